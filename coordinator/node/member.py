@@ -492,7 +492,7 @@ class MemberNode:
         return self.state.capture()
 
     def prepare(self, slices: Iterable[bytes]) -> object:
-        return StateMachine.prepare(slices)
+        return StateMachine.prepare(slices, self.state.get)
 
     def restore(self, index: int, term: int, prepared: object) -> None:
         assert isinstance(prepared, Prepared)

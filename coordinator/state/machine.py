@@ -177,7 +177,10 @@ class StateMachine:
     # --- reading --------------------------------------------------------------------------------
 
     def get(self, key: bytes) -> KeyValue | None:
-        """Returns the live version of a key; None if it does not exist."""
+        """Returns the live version of a key; None if it does not exist.
+
+        Other threads may call this, too: it is a single lookup in a dict, and versions are immutable.
+        """
         return self._keyspace.get(key)
 
     def range(
@@ -282,12 +285,13 @@ class StateMachine:
         )
 
     @staticmethod
-    def prepare(slices: Iterable[bytes]) -> Prepared:
+    def prepare(slices: Iterable[bytes], existing: schemas.Get | None = None) -> Prepared:
         """Builds the state of a snapshot, cut into any slices, for `restore`.
 
-        Touches no state machine, so it may run on any thread. Raises DamageError if the bytes are no valid snapshot.
+        Changes no state machine, so it may run on any thread. Raises DamageError if the bytes are no valid snapshot.
+        `existing`: the `get` of the state that will be replaced, so that unchanged keys are not in memory twice.
         """
-        return snapshot.prepare(slices)
+        return snapshot.prepare(slices, existing)
 
     def restore(self, prepared: Prepared) -> None:
         """Replaces the state with one that `prepare` returned, which can be used only once.

@@ -44,6 +44,7 @@ from coordinator.state.model import (
     User,
 )
 from coordinator.state.results import Result
+from coordinator.state.schemas import Get
 from coordinator.state.sessions import RESULTS_MAX, RequestResults, Sessions
 from coordinator.state.transaction import SEQUENCE_MAX
 
@@ -343,13 +344,17 @@ class Prepared:
         return parts
 
 
-def prepare(slices: Iterable[bytes]) -> Prepared:
-    """Returns the state in a snapshot; raises DamageError if no `Capture` can have written it."""
+def prepare(slices: Iterable[bytes], existing: Get | None = None) -> Prepared:
+    """Returns the state in a snapshot; raises DamageError if no `Capture` can have written it.
+
+    `existing` returns a version of a key that is in memory already. If the snapshot has an equal one, the new state
+    shares that object. So it only affects memory use, never the content of the state.
+    """
     try:
         records = _Records(slices)
         heads = list(records.of(Section.HEAD))
         _require(len(heads) == 1, "it does not have one head")
-        return _Restoration(heads[0]).run(records)
+        return _Restoration(heads[0], existing).run(records)
     except (msgspec.MsgspecError, ValueError, RecursionError) as error:
         raise _damage(str(error)) from error
 
@@ -396,7 +401,7 @@ def _split(slices: Iterable[bytes]) -> Iterator[tuple[Section, msgspec.Raw]]:
 class _Restoration:
     """Builds the state, and refuses records that no sequence of commands can have produced."""
 
-    def __init__(self, head: Head) -> None:
+    def __init__(self, head: Head, existing: Get | None) -> None:
         _require(head.revision >= FIRST_REVISION, "its revision is out of bounds")
         _require(
             0 <= head.compacted_revision <= head.revision, "its compacted revision is out of bounds"
@@ -408,6 +413,7 @@ class _Restoration:
             "its head is out of bounds",
         )
         self._head = head
+        self._existing = existing
         self._sessions = Sessions()
         self._keyspace = Keyspace(
             max(head.compacted_revision, FIRST_REVISION), head.compacted_revision
@@ -485,7 +491,7 @@ class _Restoration:
                     "a key is out of bounds",
                 )
                 last = kv.key
-            self._keyspace.load(kvs)
+            self._keyspace.load(list(map(self._shared, kvs)))
         return len(self._keyspace)
 
     def _take_changes(self, records: Iterator[list[Change]]) -> int:
@@ -523,7 +529,12 @@ class _Restoration:
         else:
             created, version = prev.create_revision, prev.version + 1
         kv = KeyValue(key, change.value, created, revision, version, change.number, stamp)
-        return Event(key, kv, prev)
+        kv = self._shared(kv)
+        return Event(kv.key, kv, prev)
+
+    def _shared(self, kv: KeyValue) -> KeyValue:
+        existing = None if self._existing is None else self._existing(kv.key)
+        return existing if existing is not None and existing == kv else kv
 
 
 def _damage(reason: str) -> DamageError:

@@ -11,7 +11,7 @@ from coordinator.config import Limits
 from coordinator.errors import RequestError, Status
 from coordinator.node import member
 from coordinator.node.member import TIDY_STEPS, TURNS_PER_RETURN
-from coordinator.state.commands import Put, Range, Selector, Txn, Write
+from coordinator.state.commands import Compact, Put, Range, Selector, Txn, Write
 from coordinator.state.machine import StateMachine
 from coordinator.state.results import RangeResult
 from tests.bus import Bus
@@ -107,6 +107,24 @@ async def test_a_member_far_behind_installs_a_snapshot_and_continues(bus: Bus) -
     await waiting
     await bus.nodes[2].propose(put("/c"), soon())
     assert bus.nodes[2].state.digest() == bus.nodes[0].state.digest()
+
+
+@pytest.mark.parametrize("compacted", [False, True])
+async def test_a_snapshot_reuses_the_keys_that_did_not_change(bus: Bus, compacted: bool) -> None:
+    leader, follower = bus.nodes[0], bus.nodes[2]
+    await follower.propose(put("/same"), soon())
+    await follower.propose(put("/changed"), soon())
+    same = follower.state.get(b"/same")
+    bus.behind = {3}
+    await leader.propose(put("/changed"), soon())
+    if compacted:
+        await leader.propose(Compact(leader.state.revision), soon())
+    follower.restore(bus.committed, bus.term, follower.prepare(leader.state.capture().encode()))
+    while follower.state.tidy(TIDY_STEPS):
+        pass
+    assert same is not None and follower.state.get(b"/same") is same
+    assert follower.state.get(b"/changed") == leader.state.get(b"/changed")
+    assert follower.state.digest() == leader.state.digest()
 
 
 async def test_the_memory_of_a_replaced_state_is_returned_while_it_is_freed(

@@ -98,6 +98,17 @@ def refuses(machine: StateMachine, slices: Iterable[bytes], reason: str = "") ->
     assert machine.digest() == before
 
 
+@pytest.mark.parametrize("damage", [{"value": b"?"}, {"session": 2}, {"stamp": None}])
+def test_a_version_that_differs_from_the_snapshot_is_not_reused(machine, damage):
+    def damaged(key):
+        kv = machine.get(key)
+        return kv and msgspec.structs.replace(kv, **damage)
+
+    other = StateMachine()
+    other.restore(StateMachine.prepare([stream(machine)], damaged))
+    assert stream(other) == stream(machine)
+
+
 def test_a_restored_state_is_complete(machine: StateMachine) -> None:
     other = StateMachine()
     other.restore(StateMachine.prepare(machine.capture().encode()))
