@@ -27,6 +27,9 @@ EXIT_USAGE = 2
 SWITCH_INTERVAL_S = 0.0005
 """How long a thread that encodes a snapshot may block the event loop: a tenth of Python's default."""
 
+UNUSED_EXTRAS = ("cryptography", "rich")
+"""PySyncObj and structlog import these if they can, for their own encryption and tracebacks. A node uses neither."""
+
 COMMANDS = {
     "certs": "coordinator.certificates.command:certs",
     "cluster": "coordinator.localcluster.command:cluster",
@@ -219,12 +222,12 @@ def serve_command(file: str | None, force_new_cluster: bool, **flags: Any) -> No
     """
     config = load(flags, file=file)
     # Imported late, because it takes long, and errors in the settings should appear at once.
-    with quick_imports():
+    with quick_imports(without=UNUSED_EXTRAS):
         from coordinator import logs
     logs.configure(config.log_level, config.log_format)
     if force_new_cluster:
         _force_once(config)
-    with quick_imports():
+    with quick_imports(without=UNUSED_EXTRAS):
         import asyncio
 
         import uvloop

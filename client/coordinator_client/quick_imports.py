@@ -3,21 +3,30 @@
 from __future__ import annotations
 
 import gc
-from collections.abc import Iterator
+import sys
+from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
 
 __all__ = ["quick_imports"]
 
 
 @contextmanager
-def quick_imports() -> Iterator[None]:
+def quick_imports(without: Iterable[str] = ()) -> Iterator[None]:
     """Imports modules without garbage collections, and keeps later ones, also that at the exit, from scanning them.
 
     Modules live as long as the program. To scan them again and again takes a quarter of the time of a short command.
+
+    `without`: packages that seem not to be installed within the block, unless they are loaded already. This is for
+    libraries that import them for features that the program does not use.
     """
+    hidden = [name for name in without if name not in sys.modules]
+    for name in hidden:
+        sys.modules[name] = None  # type: ignore[assignment]  # makes its import raise ModuleNotFoundError
     gc.disable()
     try:
         yield
     finally:
         gc.freeze()
         gc.enable()
+        for name in hidden:
+            del sys.modules[name]

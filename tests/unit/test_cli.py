@@ -82,6 +82,19 @@ def test_a_node_serves_until_it_is_stopped(tmp_path: Path, number: signal.Signal
     assert (tmp_path / "d").is_dir()
 
 
+def test_a_node_loads_optional_packages_only_when_it_needs_them(tmp_path):
+    program = """
+import sys, uvloop
+from coordinator.cli import main
+uvloop.run = lambda serving: serving.close()
+main(standalone_mode=False)
+assert {"pysyncobj", "structlog"} <= sys.modules.keys()
+assert not {"cryptography", "rich"} & sys.modules.keys()
+import cryptography.x509  # as with TLS
+"""
+    subprocess.run([sys.executable, "-c", program, *arguments(tmp_path)[3:]], check=True)
+
+
 def test_two_processes_on_one_folder_are_refused(run: Run, tmp_path: Path) -> None:
     with serving(arguments(tmp_path / "d")):
         second = run(*arguments(tmp_path / "d"))
