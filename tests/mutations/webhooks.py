@@ -17,7 +17,7 @@ MUTATIONS = [
     of_webhooks(
         "a-large-network-includes-no-metadata",
         "networks",
-        "all(_includes(guard, network) for guard in guarded)",
+        "all(_includes(each, network) for each in restricted)",
         "True",
         "networks",
     ),

@@ -13,7 +13,7 @@ from coordinator.checks.resolver import Address
 
 IpAddress = ipaddress.IPv4Address | ipaddress.IPv6Address
 
-_GUARDED = tuple(
+_RESTRICTED = tuple(
     map(
         ipaddress.ip_network,
         (
@@ -43,7 +43,7 @@ _GUARDED = tuple(
         ),
     )
 )
-"""Networks that a larger one does not include."""
+"""Networks that must be allowed explicitly: allowing a larger network is not enough."""
 
 _NAT64 = ipaddress.IPv6Network("64:ff9b::/96")
 
@@ -58,9 +58,9 @@ class WebhookNetworks:
     def admit(self, address: Address) -> bool:
         """Returns whether webhooks may connect to an address."""
         ip = _destination(ipaddress.ip_address(address.host.partition("%")[0]))
-        guarded = [network for network in _GUARDED if ip in network]
+        restricted = [network for network in _RESTRICTED if ip in network]
         return any(
-            ip in network and all(_includes(guard, network) for guard in guarded)
+            ip in network and all(_includes(each, network) for each in restricted)
             for network in self._allowed
         )
 
