@@ -30,6 +30,7 @@ UNTRANSLATED = {
         "INVALID_ARGUMENT",
         "etcdserver: authentication failed, invalid user ID or password",
     ),
+    "auth: invalid auth token": ("UNAUTHENTICATED", "etcdserver: invalid auth token"),
     "auth: user name is empty": ("INVALID_ARGUMENT", "etcdserver: user name is empty"),
 }
 """Errors that etcd returns without a status. Ours have one, and do not reveal which users have a password."""

@@ -124,12 +124,15 @@ class Session:
 
     def call(self, user: str, method: str, request: Any) -> Answer:
         metadata = []
-        if user:
+        # etcd 3.4 refuses a log-in that carries an invalid token; 3.7 and our node ignore the token.
+        if user and method != f"{AUTH}/Authenticate":
             if user not in self._tokens:
                 self._log_in(user)
             if user in self._tokens:
                 metadata = [("token", self._tokens[user])]
         code, answer = self._remote.call(method, request, metadata=metadata)
+        if code == "UNKNOWN" and answer in UNTRANSLATED:
+            code, answer = UNTRANSLATED[answer]
         if code == "UNAUTHENTICATED":
             self._tokens.pop(user, None)
         if code == "OK" and method.endswith("/AuthDisable"):
@@ -139,8 +142,6 @@ class Session:
             answer = None
         if isinstance(answer, dict):
             answer.pop("token", None)
-        if code == "UNKNOWN" and answer in UNTRANSLATED:
-            return UNTRANSLATED[answer]
         return code, answer
 
     def _log_in(self, user: str) -> None:
