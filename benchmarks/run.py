@@ -48,8 +48,8 @@ def main() -> None:
     parser.add_argument(
         "--keys",
         type=int,
-        default=1_000_000,
-        help="number of keys for memory and recovery, which are measured once, and not with --quick",
+        default=300_000,
+        help="number of keys for memory and recovery, which are not measured with --quick",
     )
     parser.add_argument(
         "--write", action="store_true", help="write docs/benchmarks.md and its plots"
@@ -85,8 +85,8 @@ def main() -> None:
     most = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
     resource.setrlimit(resource.RLIMIT_NOFILE, (most, most))
     found: Found = {}
+    scale = Scale(options.seconds, options.quick, options.keys)
     for number in range(options.rounds):
-        scale = Scale(options.seconds, options.quick, number == 0, options.keys)
         for name in systems:
             print(f"round {number + 1} of {options.rounds}: {name} ...", flush=True)
             for at, samples in uvloop.run(measure(name, rows, scale)).items():

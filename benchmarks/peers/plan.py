@@ -42,8 +42,6 @@ class Scale:
     seconds: float
     """Length of each loop, in seconds."""
     quick: bool
-    first: bool
-    """Whether this is the first round. The longest workloads only run in that round."""
     many_keys: int
     """Number of keys for memory and recovery, which are not measured if `quick` is set."""
     began_s: float = 0.0
@@ -199,7 +197,7 @@ async def run_lifecycle(system: System, scale: Scale, rows: list[str]) -> Found:
     recovers = RECOVERY.format(scale.many_keys)
     loads = [some_keys(scale.quick)] if MEMORY.format(some_keys(scale.quick)) in rows else []
     many = {MEMORY.format(scale.many_keys), recovers} & set(rows)
-    if scale.first and many and not scale.quick:
+    if many and not scale.quick:
         loads.append(scale.many_keys)
     if loads:
         samples = await lifecycle.memory(system, loads, calm_s)
