@@ -21,7 +21,7 @@ import httpx
 
 sys.path.insert(0, str(Path(__file__).resolve().parent.parent))
 
-from benchmarks.scaling import cpu_s
+from benchmarks.peers.usage import cpu_s
 from tests.cluster.harness import Cluster
 
 KEY = "benchmark/colour"
@@ -75,7 +75,7 @@ async def measure(cluster: Cluster, clients: int, changes: int) -> dict[str, obj
         watchers.append(watcher)
     await asyncio.gather(*(watcher.begun() for watcher in watchers))
     pids = [node.pid for node in cluster.nodes if node.pid is not None]
-    before_s = sum(map(cpu_s, pids))
+    before_s = cpu_s(pids)
     times = []
     async with httpx.AsyncClient(base_url=f"http://{cluster.nodes[0].http}/api/v1") as page:
         for number in range(changes):
@@ -94,7 +94,7 @@ async def measure(cluster: Cluster, clients: int, changes: int) -> dict[str, obj
         "median_ms": round(statistics.median(times) * 1000, 1),
         "p90_ms": round(times[int(len(times) * 0.9)] * 1000, 1),
         "max_ms": round(times[-1] * 1000, 1),
-        "nodes_cpu_ms": round((sum(map(cpu_s, pids)) - before_s) / changes * 1000, 1),
+        "nodes_cpu_ms": round((cpu_s(pids) - before_s) / changes * 1000, 1),
     }
 
 

@@ -22,25 +22,28 @@ import uvloop
 
 sys.path.insert(0, str(Path(__file__).resolve().parent.parent))
 
+from benchmarks.peers.usage import cpu_s, peak_resident_mib, resident_mib
+from coordinator.config import Limits
 from coordinator.localcluster.cluster import LocalCluster
 from coordinator_client import aio
 from tests.ports import find_base_port
 
 CALLERS = 64
 CLIENTS = 8
-TICKS_PER_S = os.sysconf("SC_CLK_TCK")
-PAGE_BYTES = os.sysconf("SC_PAGE_SIZE")
 KEYS_PER_FILL = 100
 RANDOM_BYTES = 64 << 20
 """Content from which values are taken, so that snapshots can't compress them."""
 SESSION_TTL_S = 30.0
+SNAPSHOTS_INSTALLED = 5
+MISSED_VALUE_BYTES = 4_096
+CALM_S = 3.0
 
 
 class Bench:
     """A running cluster."""
 
     def __init__(self, cluster: LocalCluster) -> None:
-        self._cluster = cluster
+        self.cluster = cluster
         self.endpoints = [node.client for node in cluster.nodes]
         self.pids = [node.pid for node in cluster.nodes if node.pid is not None]
 
@@ -53,18 +56,11 @@ class Bench:
 
     def cpu_s(self) -> float:
         """Returns the processor time that all nodes have used so far, in seconds."""
-        return sum(map(cpu_s, self.pids))
+        return cpu_s(self.pids)
 
     def memory_mib(self) -> float:
         """Returns the memory use of the largest node, in MiB."""
-        pages = [int(Path(f"/proc/{pid}/statm").read_text().split()[1]) for pid in self.pids]
-        return max(pages) * PAGE_BYTES / 2**20
-
-
-def cpu_s(pid: int) -> float:
-    """Returns the processor time that a process has used so far, in seconds."""
-    fields = Path(f"/proc/{pid}/stat").read_text().rpartition(") ")[2].split()
-    return (int(fields[11]) + int(fields[12])) / TICKS_PER_S
+        return max(map(resident_mib, self.pids))
 
 
 @asynccontextmanager
@@ -225,6 +221,52 @@ async def between_snapshots(bench: Bench, client: aio.Client, value: int) -> lis
     ]
 
 
+async def by_paused_follower(counts: Sequence[int], value: int) -> None:
+    """Compares the memory of a follower that has installed several snapshots with that of the other follower."""
+    rows = []
+    for count in counts:
+        async with cluster_of(3) as bench:
+            rows.append([f"{count:,}", *await paused_follower(bench, count, value)])
+    head = ["keys", "other follower, MiB", "paused follower, MiB", "its peak, MiB"]
+    show(
+        f"A follower that falls behind, values of {value:,} B",
+        [*head, "time to catch up, s", "changes of leader"],
+        rows,
+    )
+
+
+async def paused_follower(bench: Bench, count: int, value: int) -> list[str]:
+    """Pauses a follower several times, each time until the leader no longer has the entries that it missed."""
+    async with bench.connect() as client:
+        await fill(client, count, value)
+        status = await client.status()
+    nodes = bench.cluster.nodes
+    paused, other = (at for at, node in enumerate(nodes) if node.name != status.leader_name)
+    missed = 3 * Limits().journal_size_bytes_max // 2 // MISSED_VALUE_BYTES
+    times = []
+    async with (
+        aio.connect(bench.endpoints[other]) as client,
+        aio.connect(bench.endpoints[paused]) as follower,
+    ):
+        while nodes[paused].log.read_text().count("took over") < SNAPSHOTS_INSTALLED:
+            bench.cluster.pause(paused + 1)
+            for _ in range(missed // 1_000):
+                await fill(client, 1_000, MISSED_VALUE_BYTES)
+            revision = (await client.status()).revision
+            bench.cluster.resume(paused + 1)
+            began = time.perf_counter()
+            while (await follower.status()).revision < revision:
+                await asyncio.sleep(0.1)
+            times.append(time.perf_counter() - began)
+        elections = (await client.status()).term - status.term
+    # The replaced state is freed in small steps.
+    memory = float("inf")
+    while memory > (memory := resident_mib(bench.pids[paused])):
+        await asyncio.sleep(CALM_S)
+    sizes = resident_mib(bench.pids[other]), memory, peak_resident_mib(bench.pids[paused])
+    return [*(f"{size:,.0f}" for size in sizes), f"{statistics.median(times):.1f}", str(elections)]
+
+
 async def by_watchers(counts: Sequence[int]) -> None:
     rows = []
     for count in counts:
@@ -293,11 +335,11 @@ async def held(bench: Bench, count: int) -> list[str]:
     await asyncio.gather(*(open_some() for _ in range(CALLERS)))
     opens = count / (time.perf_counter() - began)
     await asyncio.sleep(SESSION_TTL_S / 3)
-    nodes_s, own_s = bench.cpu_s(), cpu_s(os.getpid())
+    nodes_s, own_s = bench.cpu_s(), cpu_s([os.getpid()])
     await asyncio.sleep(SESSION_TTL_S)
     shares = [
         100 * spent / SESSION_TTL_S
-        for spent in (bench.cpu_s() - nodes_s, cpu_s(os.getpid()) - own_s)
+        for spent in (bench.cpu_s() - nodes_s, cpu_s([os.getpid()]) - own_s)
     ]
     lost = sum(session.lost.is_set() for session in sessions)
     memory = bench.memory_mib()
@@ -325,6 +367,9 @@ async def measure(options: argparse.Namespace) -> None:
         "still": lambda: by_still_keys(
             (1_000,) if quick else (10_000, 100_000, 1_000_000), options.value
         ),
+        "follower": lambda: by_paused_follower(
+            (1_000,) if quick else (100_000, 1_000_000), options.value
+        ),
         "watchers": lambda: by_watchers((100,) if quick else (100, 1_000, 10_000)),
         "sessions": lambda: by_sessions((500,) if quick else (1_000, 10_000, 50_000)),
     }
@@ -337,10 +382,16 @@ def main() -> None:
     parser.add_argument("--quick", action="store_true", help="measure less, in about two minutes")
     parser.add_argument("--seconds", type=float, default=5.0, help="length of each load")
     parser.add_argument(
-        "--value", type=int, default=128, help="size of the values in the study `still`"
+        "--value",
+        type=int,
+        default=128,
+        help="size of the values in the studies `still` and `follower`",
     )
     parser.add_argument(
-        "studies", nargs="*", metavar="STUDY", help="nodes, value, keys, still, watchers, sessions"
+        "studies",
+        nargs="*",
+        metavar="STUDY",
+        help="nodes, value, keys, still, follower, watchers, sessions",
     )
     options = parser.parse_args()
     # A million keys of 4 KiB are more than a node holds by default.

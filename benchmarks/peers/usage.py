@@ -24,3 +24,9 @@ def resident_mib(pid: int) -> float:
     """Returns the memory use of a process, in MiB."""
     pages = int(Path(f"/proc/{pid}/statm").read_text().split()[1])
     return pages * PAGE_BYTES / 2**20
+
+
+def peak_resident_mib(pid: int) -> float:
+    """Returns the highest memory use of a process since its start, in MiB."""
+    after = Path(f"/proc/{pid}/status").read_text().partition("VmHWM:")[2]
+    return int(after.split()[0]) / 1024
