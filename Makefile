@@ -43,7 +43,7 @@ demo: $(INSTALLED) ## Show how a client notices at once when an instance of a se
 	@$(BIN)/python scripts/demo $(ARGS)
 
 test: $(INSTALLED) ## Run all tests except the slow ones, in about three minutes on two cores (ARGS: for pytest)
-	@$(BIN)/python -m pytest $(QUICK_TESTS) $(ARGS)
+	@$(BIN)/python -m pytest $(QUICK_TESTS) -m 'not full and not ci' $(ARGS)
 
 # Without ARGS, the tests that depend on the gRPC server or the client's transport run a second time, with grpcio for both.
 test-all: $(INSTALLED) $(FUZZ_INSTALLED) browser ## Run all tests (ARGS: for pytest; SEEDS=2000: number of simulations)
@@ -63,7 +63,7 @@ etcd:
 	        >/dev/null 2>&1 || { echo "etcd is not installed. On Debian and Ubuntu: apt install etcd-server etcd-client" >&2; exit 1; }; }
 
 # Without a browser, its tests are skipped.
-browser: $(BROWSER_INSTALLED) ## Install Debian's Chromium, so that `make test` also tests the dashboard
+browser: $(BROWSER_INSTALLED) ## Install Debian's Chromium, for the tests of the dashboard
 	@command -v chromium >/dev/null || command -v chromium-browser >/dev/null || command -v google-chrome >/dev/null || { \
 	    echo "Installing Debian's chromium ..."; \
 	    { apt-get update -qq && DEBIAN_FRONTEND=noninteractive apt-get install -qq -y chromium; } >/dev/null 2>&1 \
@@ -95,7 +95,7 @@ compiler: $(INSTALLED)
 	    'import os, sys, sysconfig; sys.exit(not os.path.exists(sysconfig.get_path("include") + "/Python.h"))' \
 	    || { echo "No modules are compiled. On Debian and Ubuntu, this needs: apt install gcc python3-dev"; exit 1; }
 
-test-compiled: $(INSTALLED) ## Run the tests of `make test` on the compiled modules of a wheel (ARGS: for pytest)
+test-compiled: $(INSTALLED) ## Run the tests that are not marked `full` on the compiled modules of a wheel (ARGS: for pytest)
 	@$(MAKE) --no-print-directory wheel ARGS=
 	@$(BIN)/python scripts/test-compiled $(QUICK_TESTS) $(ARGS)
 

@@ -288,6 +288,7 @@ def run_until(command: list[str], variables: dict[str, str], folder: Path, until
     ],
     ids=str,
 )
+@pytest.mark.ci
 def test_block_runs(
     block: Block, live: Cluster, python: Python, commands: Commands, tmp_path: Path
 ) -> None:
@@ -388,6 +389,7 @@ def test_named_modules_exist() -> None:
     ],
     ids=[path.name for path in EXAMPLES],
 )
+@pytest.mark.ci
 def test_example_runs(
     path: Path, live: Cluster, python: Python, commands: Commands, tmp_path: Path
 ) -> None:

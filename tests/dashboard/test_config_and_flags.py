@@ -8,7 +8,7 @@ import pytest
 
 from coordinator_client import connect
 
-pytestmark = pytest.mark.xdist_group("dashboard")
+pytestmark = [pytest.mark.ci, pytest.mark.xdist_group("dashboard")]
 
 FLAG = {"variants": {"on": True, "off": False}, "defaultVariant": "off"}
 

@@ -10,7 +10,7 @@ import pytest
 from coordinator.dashboard.pages import files
 from coordinator_client import connect
 
-pytestmark = pytest.mark.xdist_group("dashboard")
+pytestmark = [pytest.mark.ci, pytest.mark.xdist_group("dashboard")]
 
 PLAN = "monday: tests\ntuesday: release\nwednesday: rest\nthursday: talk\n"
 

@@ -10,7 +10,7 @@ from coordinator_client import connect
 from tests.clients.packages import npm
 from tests.dashboard.conftest import visit
 
-pytestmark = pytest.mark.xdist_group("dashboard")
+pytestmark = [pytest.mark.ci, pytest.mark.xdist_group("dashboard")]
 
 VIEWS = (
     "cluster",

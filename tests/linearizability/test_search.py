@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import random
 
+import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
@@ -40,6 +41,7 @@ def expected(history: list[RegisterOperation], start: RegisterState = None) -> V
 
 @settings(max_examples=share(600))
 @given(any_history())
+@pytest.mark.ci
 def test_agrees_with_brute_force(history: list[RegisterOperation]) -> None:
     assert verdict(history) is expected(history)
 
@@ -99,6 +101,7 @@ def test_thousands_of_concurrent_operations_need_few_configurations() -> None:
     assert found.configurations < 100 * len(history)
 
 
+@pytest.mark.ci
 def test_one_stale_read_among_thousands_is_detected() -> None:
     history = busy_history(random.Random(2), 5_000, 10, unknown=0.02)
     history.sort(key=lambda one: one.called_s)

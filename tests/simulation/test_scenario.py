@@ -34,10 +34,12 @@ def test_a_seed_always_gives_the_same_trace(seed: int) -> None:
     assert first.steps > 1_000
 
 
+@pytest.mark.ci
 def test_another_seed_gives_another_trace() -> None:
     assert trace_of(1)[0].digest != trace_of(2)[0].digest
 
 
+@pytest.mark.ci
 def test_the_trace_does_not_depend_on_hash_randomization() -> None:
     # This process has another order of sets, as PYTHONHASHSEED is only set for the other one.
     done = subprocess.run(
@@ -52,6 +54,7 @@ def test_the_trace_does_not_depend_on_hash_randomization() -> None:
     assert done.stdout == f"seed 1: trace {here.digest}, {here.steps} steps, {here.seconds:.1f} s\n"
 
 
+@pytest.mark.ci
 def test_a_trace_lists_the_events() -> None:
     report, trace = trace_of(1)
     lines = trace.splitlines()

@@ -51,6 +51,7 @@ def test_reduced_checks_have_the_same_validation_result(fields: dict[str, Any]) 
     ids=range(4),
 )
 @pytest.mark.parametrize("field", ["headers", "other"])
+@pytest.mark.ci
 def test_a_definition_takes_no_more_memory_than_its_key(field: str, value: object) -> None:
     fields = {"address": "a", "port": 1, "checks": {"c": {"kind": "http", field: value}}}
     kv = KeyValue(b"k", msgspec.json.encode(fields), 1, 1, 1, 0)

@@ -41,6 +41,7 @@ def run(program: str, transport: str, *arguments: str, **environment: str) -> st
 
 
 @pytest.mark.parametrize(("transport", "crashes_max"), [(HTTP2, 0), (GRPCIO, 1)])
+@pytest.mark.ci
 def test_children_of_an_idle_client_work(
     stage_thread: StageThread, transport: str, crashes_max: int
 ) -> None:

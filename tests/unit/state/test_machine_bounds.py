@@ -73,6 +73,7 @@ def test_a_command_with_too_much_work_fails(
     assert keys(machine) == []
 
 
+@pytest.mark.ci
 def test_refusing_too_much_work_is_quick(machine: StateMachine) -> None:
     """Costly commands just above the limit are refused before the work is done."""
     names = [b"k%06d" % number for number in range(VISITED_KEYS_MAX + 1)]

@@ -30,6 +30,7 @@ def test_without_the_server(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> 
         Nodes(tmp_path)
 
 
+@pytest.mark.ci
 def test_data_survives_restarts_of_nodes(tmp_path: Path) -> None:
     nodes = Nodes(tmp_path, 1)
     with nodes as (node,):
