@@ -46,11 +46,16 @@ test: $(INSTALLED) ## Run all tests except the slow ones, in about three minutes
 	@$(BIN)/python -m pytest $(QUICK_TESTS) -m 'not full and not ci' $(ARGS)
 
 # Without ARGS, the tests that depend on the gRPC server or the client's transport run a second time, with grpcio for both.
+# The timed tests mostly wait, so simulations use the idle processor time meanwhile. Status 5 means that no test was selected.
 test-all: $(INSTALLED) $(FUZZ_INSTALLED) browser ## Run all tests (ARGS: for pytest; SEEDS=2000: number of simulations)
-	@export THOROUGH=1; run() { $(BIN)/python -m pytest "$$@" $(ARGS) && return; status=$$?; [ $$status -eq 5 ] && none=$$none. || failed=1; }; \
-	    run -m 'not timed' -n 6 --dist loadgroup; run -m timed -n 2 --dist loadfile; \
+	@export THOROUGH=1; run() { $(BIN)/python -m pytest "$$@" $(ARGS); note $$?; }; \
+	    note() { case $$1 in 0) passed=1;; 5) ;; *) failed=1;; esac; }; \
+	    run -m 'not timed and not background' -n 6 --dist loadgroup; \
+	    log=$$(mktemp); nice -n 19 $(BIN)/python -m pytest -m background -n 2 --maxschedchunk 1 $(ARGS) >$$log 2>&1 & \
+	    run -m timed -n 2 --dist loadfile; \
 	    $(if $(ARGS),,export COORDINATOR_GRPC_HOST=grpcio COORDINATOR_TRANSPORT=grpcio; run $(QUICK_TESTS) $(HOSTED_TESTS);) \
-	    [ "$$none" != .. ] && [ -z "$$failed" ]
+	    wait $$!; note $$?; cat $$log; rm $$log; \
+	    [ -n "$$passed" ] && [ -z "$$failed" ]
 
 test-etcd: $(INSTALLED) etcd ## Compare etcd's API with a real etcd (PROGRAMS=10000: number of random programs; SEED)
 	@$(BIN)/python -m pytest tests/etcd $(ARGS)
