@@ -48,7 +48,7 @@ def main() -> None:
     parser.add_argument(
         "--keys",
         type=int,
-        default=300_000,
+        default=1_000_000,
         help="number of keys for memory and recovery, which are not measured with --quick",
     )
     parser.add_argument(

@@ -28,7 +28,9 @@ SWITCH_INTERVAL_S = 0.0005
 """How long a thread that encodes a snapshot may block the event loop: a tenth of Python's default."""
 
 UNUSED_EXTRAS = ("cryptography", "rich")
-"""PySyncObj and structlog import these if they can, for their own encryption and tracebacks. A node uses neither."""
+"""PySyncObj and structlog import these if they can, for their own encryption and tracebacks. A node uses neither
+feature; with TLS, it imports cryptography later.
+"""
 
 COMMANDS = {
     "certs": "coordinator.certificates.command:certs",
