@@ -97,6 +97,8 @@ class LoopBound:
     its parent entered.
     """
 
+    _own_affinity: Affinity | None = None
+
     def __init_subclass__(cls) -> None:
         super().__init_subclass__()
         for name, method in list(vars(cls).items()):
@@ -107,14 +109,14 @@ class LoopBound:
 
 def _checked(method: Any, *, closes: bool) -> Any:
     @functools.wraps(method)
-    async def call(self: Any, *arguments: Any, **named: Any) -> Any:
-        affinity: Affinity = self.__dict__.get("_own_affinity") or Affinity()
+    async def call(self: LoopBound, *arguments: Any, **named: Any) -> Any:
+        affinity = self._own_affinity or Affinity()
         if closes and affinity.inherited:
             return None
         affinity.check()
         result = await method(self, *arguments, **named)
         # Only now, as the client may have refused the call.
-        self.__dict__["_own_affinity"] = affinity
+        self._own_affinity = affinity
         return result
 
     return call

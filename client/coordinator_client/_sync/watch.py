@@ -165,7 +165,9 @@ class Watch(io.LoopBound):
 
     def __next__(self) -> EventBatch:
         try:
-            return self.next()
+            # Under load, most batches have arrived with an earlier one, and need no coroutine or deadline.
+            batch = self._take()
+            return self._next(None) if batch is None else batch
         except errors.Closed:
             raise StopIteration from None
 
@@ -175,15 +177,20 @@ class Watch(io.LoopBound):
         With 0 it only returns a batch that has arrived. Raises DeadlineExceeded after `timeout_s`, Compacted if the
         cluster no longer has the history that the watch needs to continue, and Closed after `close`.
         """
+        return self._next(timeout_s)
+
+    def _next(self, timeout_s: float | None) -> EventBatch:
         deadline = Deadline(timeout_s)
-        while True:
-            if self._closed.is_set():
-                raise errors.Closed("the watch is closed")
-            batch = self._cursor.take()
-            if batch is not None:
-                return batch
+        while (batch := self._take()) is None:
             if not self._advance(deadline):
                 raise errors.DeadlineExceeded(f"nothing happened for {timeout_s} s")
+        return batch
+
+    def _take(self) -> EventBatch | None:
+        """Returns the next batch if it has arrived. Raises Closed."""
+        if self._closed.is_set():
+            raise errors.Closed("the watch is closed")
+        return self._cursor.take()
 
     def _advance(self, deadline: Deadline) -> bool:
         """Receives one update, or deals with one failure; returns False when the deadline has passed."""
@@ -193,12 +200,13 @@ class Watch(io.LoopBound):
             return self._log_in(deadline)
         subscription = self._subscription or self._subscribe()
         timeout_s = deadline.left_s()
-        if not self._cursor.created:
+        starting = not self._cursor.created
+        if starting:
             next_check_s = min(self._created_by_s, self._ask_cluster_at_s)
             timeout_s = deadline.limit_s(max(0.0, next_check_s - io.now_s()))
         try:
             self._cursor.receive(subscription.next(timeout_s))
-            if self._cursor.created:
+            if starting and self._cursor.created:
                 self._backoff = Backoff(len(self._connection.endpoints))
                 self._refusals = 0
                 self._note_served()
