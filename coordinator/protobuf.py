@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 from functools import lru_cache
+from struct import Struct
 
 from coordinator.rpc import Message
 
@@ -17,7 +18,12 @@ _LENGTH_DELIMITED = 2
 def varint(number: int) -> bytes:
     """Returns a number, 0 <= number < 2^64, encoded as a varint."""
     if number < 0x80:
-        return bytes((number,))
+        return _ONE_BYTE[number]
+    # Most lengths, ids and revisions take two or three bytes, for which the loop is slower.
+    if number < 1 << 14:
+        return _pack_two(number & 0x7F | 0x80, number >> 7)
+    if number < 1 << 21:
+        return _pack_three(number & 0x7F | 0x80, number >> 7 & 0x7F | 0x80, number >> 14)
     groups = bytearray()
     while number >= 0x80:
         groups.append(number & 0x7F | 0x80)
@@ -38,7 +44,7 @@ def field(number: int, content: bytes) -> bytes:
 
 def field_head(number: int, length: int) -> bytes:
     """Returns what comes before the content of a field that holds bytes or a message."""
-    head = _SHORT_LENGTHS[length] if length < 0x80 else varint(length)
+    head = _ONE_BYTE[length] if length < 0x80 else varint(length)
     return _tag(number << 3 | _LENGTH_DELIMITED) + head
 
 
@@ -47,7 +53,9 @@ def packed_field(number: int, values: Iterable[int]) -> bytes:
     return field(number, b"".join(map(varint, values)))
 
 
-_SHORT_LENGTHS = tuple(bytes((length,)) for length in range(0x80))
+_ONE_BYTE = tuple(bytes((number,)) for number in range(0x80))
+_pack_two = Struct("BB").pack
+_pack_three = Struct("BBB").pack
 _tag = lru_cache(maxsize=1024)(varint)
 
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from google.protobuf.wrappers_pb2 import UInt64Value
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -27,6 +28,12 @@ def test_encoded_parts_form_a_valid_message(number: int, key: bytes) -> None:
     read = pipeline_pb2.PipelineResponse.FromString(field(1, encoded) + field(1, encoded))
     expected = pipeline_pb2.PipelineResult(id=number, put=put)
     assert list(read.results) == [expected, expected]
+
+
+def test_varints_agree_with_protobuf_where_their_length_changes():
+    for bits in range(1, 64):
+        for number in (2**bits - 1, 2**bits, 2**bits + 1):
+            assert varint_field(1, number) == UInt64Value(value=number).SerializeToString()
 
 
 def test_numbers_are_encoded_as_varints() -> None:
