@@ -15,7 +15,8 @@ import sys
 import tempfile
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, closing
+from http.client import HTTPConnection
 from pathlib import Path
 
 import uvloop
@@ -248,7 +249,7 @@ async def paused_follower(bench: Bench, count: int, value: int) -> list[str]:
         aio.connect(bench.endpoints[other]) as client,
         aio.connect(bench.endpoints[paused]) as follower,
     ):
-        while nodes[paused].log.read_text().count("took over") < SNAPSHOTS_INSTALLED:
+        while snapshots_received(nodes[paused].http) < SNAPSHOTS_INSTALLED:
             bench.cluster.pause(paused + 1)
             for _ in range(missed // 1_000):
                 await fill(client, 1_000, MISSED_VALUE_BYTES)
@@ -265,6 +266,14 @@ async def paused_follower(bench: Bench, count: int, value: int) -> list[str]:
         await asyncio.sleep(CALM_S)
     sizes = resident_mib(bench.pids[other]), memory, peak_resident_mib(bench.pids[paused])
     return [*(f"{size:,.0f}" for size in sizes), f"{statistics.median(times):.1f}", str(elections)]
+
+
+def snapshots_received(http_address: str) -> float:
+    """Returns how many snapshots a node has received from leaders."""
+    with closing(HTTPConnection(http_address, timeout=60)) as connection:
+        connection.request("GET", "/metrics")
+        metrics = connection.getresponse().read().decode()
+    return float(metrics.partition("\ncoordinator_snapshots_received_total ")[2].split()[0])
 
 
 async def by_watchers(counts: Sequence[int]) -> None:
