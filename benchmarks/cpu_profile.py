@@ -1,36 +1,57 @@
 """Shows which parts of the nodes and of a client take the processor time of a call: `python benchmarks/cpu_profile.py`.
 
-Three nodes and a program with concurrent callers run in processes of their own. The operating system reports how much
-processor time each took, in the kernel and outside it. py-spy samples the threads that hold the interpreter's lock, and
-the time outside the kernel is divided accordingly. A sample counts for the innermost frame that belongs to a part.
+This program runs a workload of `make bench` on three nodes. The operating system reports how much processor time each
+process took, in the kernel and outside it. py-spy samples the threads that hold the interpreter's lock, and the time
+outside the kernel is divided accordingly. A sample counts for the innermost frame that belongs to a part. The time of
+h2load is not included. py-spy pauses a process for each sample, and on a virtual machine it often stops at the next
+system call, so parts that make system calls appear somewhat larger than they are.
 """
 
 from __future__ import annotations
 
 import argparse
 import asyncio
+import os
 import subprocess
 import sys
 import tempfile
 from collections import Counter, defaultdict
+from collections.abc import AsyncIterator, Awaitable
+from contextlib import AsyncExitStack, asynccontextmanager
 from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).resolve().parent.parent))
 
 import uvloop
 
-from benchmarks.peers.clients import CoordinatorClient
-from benchmarks.peers.loops import LOOPS, prepare
+from benchmarks.peers import unary
+from benchmarks.peers.bare_streams import BareWatched
+from benchmarks.peers.etcd_client import EtcdClient
+from benchmarks.peers.fanout import FanOut
+from benchmarks.peers.holding import OPENERS
+from benchmarks.peers.loops import LOOPS, closed_loop, prepare
+from benchmarks.peers.plan import APART, OPENS
+from benchmarks.peers.report import Sample
+from benchmarks.peers.systems import Coordinator, System
 from benchmarks.peers.usage import cpu_times_s
-from coordinator_client.testing import Nodes
 
+SHARED_STREAMS = "events to 1,000 watchers"
 ROWS = (
     "put, 1 caller",
     "put, 64 callers",
     "linearizable get, 64 callers",
     "compare-and-set, 64 callers, a key each",
+    OPENS,
+    "unary linearizable get, 64 callers",
+    "unary local get, 64 callers, h2load",
+    "unary put, 256 callers, h2load",
+    SHARED_STREAMS,
+    APART,
 )
 """The rows of `make bench` that are measured by default."""
+ALL_ROWS = (*LOOPS, OPENS, *unary.LOOPS, *unary.BLASTS, SHARED_STREAMS, APART)
+SESSION_TTL_S = 60.0
+"""Long enough that no keep-alives are sent during a measurement of the default length."""
 SAMPLES_PER_S = 200
 SHARE_MIN = 0.005
 """Rows in which all shares are smaller are left out."""
@@ -46,32 +67,50 @@ PARTS = {
     "coordinator/consensus/": "messages between members",
     "coordinator/node/": "proposals, watches and sessions",
     "coordinator/api/": "requests and responses",
+    "coordinator/gateways/": "requests and responses",
     "coordinator/access/": "requests and responses",
     "coordinator/rpc": "requests and responses",
     "coordinator/wire/": "HTTP/2",
     "coordinator_client/http2/": "HTTP/2",
     "coordinator_client/transport/": "HTTP/2",
     "coordinator_client/": "client library",
-    "benchmarks/": "the program itself",
+    "grpc/": "client library",
+    "peers/": "the program itself",
     "uvloop/": "event loop",
     "asyncio/": "event loop",
 }
 """The part of each file, by a piece of its path; the first piece that fits counts."""
 
 
-async def make_calls(endpoints: str, row: str) -> None:
-    """Makes the calls of a row until this process is killed. Prints a line once they begin."""
-    client = CoordinatorClient(endpoints.split(","))
-    await prepare(client)
-    callers, loop = LOOPS[row]
-    step = loop(client)
+@asynccontextmanager
+async def workload(system: System, row: str, seconds: float) -> AsyncIterator[Awaitable[Sample]]:
+    """Prepares the workload of a row, which runs when it is awaited."""
+    async with AsyncExitStack() as stack:
+        client = await system.connect()
+        stack.push_async_callback(client.close)
+        await prepare(client)
+        if row in LOOPS:
+            callers, loop = LOOPS[row]
+            yield closed_loop(system, callers, seconds, loop(client))
+        elif row == OPENS:
+            sessions = system.sessions(0, SESSION_TTL_S)
+            stack.push_async_callback(sessions.abandon)
 
-    async def call(caller: int) -> None:
-        while True:
-            await step(caller)
+            async def open_session(_: int) -> bool:
+                await sessions.open()
+                return True
 
-    print("ready", flush=True)
-    await asyncio.gather(*map(call, range(callers)))
+            yield closed_loop(system, OPENERS, seconds, open_session)
+        elif row in (SHARED_STREAMS, APART):
+            watching = FanOut(BareWatched(system) if row == APART else system, 1_000)
+            await watching.open()
+            stack.push_async_callback(watching.close)
+            yield watching.saturate(seconds)
+        else:
+            endpoint = system.etcd_endpoints[await system.find_leader()]
+            etcd = EtcdClient(endpoint)
+            stack.push_async_callback(etcd.close)
+            yield unary.measure_row(system, etcd, endpoint, row, seconds)
 
 
 def part_of(stack: str) -> str:
@@ -135,36 +174,27 @@ def print_table(title: str, found: dict[str, dict[str, float]]) -> None:
             print(f"| {name} | " + " | ".join(shares) + " |")
 
 
-def profile(row: str, seconds: float) -> None:
-    with tempfile.TemporaryDirectory() as folder, Nodes(Path(folder) / "nodes") as nodes:
-        command = [sys.executable, __file__, "--only", row, "--calls", ",".join(nodes.endpoints)]
-        with subprocess.Popen(command, stdout=subprocess.PIPE) as client:
-            try:
-                if client.stdout is None or not client.stdout.readline():
-                    raise SystemExit("the client failed")
-                leader = nodes.leader().pid
-                roles = {
-                    node.pid: "leader" if node.pid == leader else "followers"
-                    for node in nodes
-                    if node.pid is not None
-                }
-                found = record(roles | {client.pid: "client"}, seconds, Path(folder))
-            finally:
-                client.kill()
+async def profile(row: str, seconds: float) -> None:
+    with tempfile.TemporaryDirectory() as folder:
+        system = Coordinator(Path(folder) / "nodes")
+        try:
+            roles = dict.fromkeys(system.processes, "followers") | {os.getpid(): "client"}
+            roles[system.processes[await system.find_leader()]] = "leader"
+            async with workload(system, row, seconds) as load:
+                recording = asyncio.to_thread(record, roles, seconds, Path(folder))
+                found, _ = await asyncio.gather(recording, load)
+        finally:
+            system.stop()
     print_table(row, found)
 
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
-    parser.add_argument("--seconds", type=float, default=5.0, help="length of each measurement")
-    parser.add_argument("--only", choices=LOOPS, help="measure only this row of `make bench`")
-    parser.add_argument("--calls", metavar="ENDPOINTS", help=argparse.SUPPRESS)
+    parser.add_argument("--seconds", type=int, default=5, help="length of each measurement")
+    parser.add_argument("--only", choices=ALL_ROWS, help="measure only this row of `make bench`")
     options = parser.parse_args()
-    if options.calls:
-        uvloop.run(make_calls(options.calls, options.only))
-        return
     for row in [options.only] if options.only else ROWS:
-        profile(row, options.seconds)
+        uvloop.run(profile(row, options.seconds))
 
 
 if __name__ == "__main__":

@@ -85,19 +85,27 @@ async def run_unary(system: System, seconds: float, rows: list[str]) -> dict[str
     try:
         await client.prepare([key_of(caller) for caller in range(256)], VALUE)
         await closed_loop(system, 64, min(seconds, 2.0), puts(client))
-        found = {}
-        for row in rows:
-            if row in LOOPS:
-                callers, make = LOOPS[row]
-                found[row] = await closed_loop(system, callers, seconds, make(client))
-            elif row in BLASTS:
-                count = partial(client.read_write_count, KEY)
-                found[row] = await blast_once(system, count, endpoint, BLASTS[row], seconds)
+        found = {
+            row: await measure_row(system, client, endpoint, row, seconds)
+            for row in rows
+            if row in LOOPS or row in BLASTS
+        }
         if PUT_CPU in rows and PUT in found:
             found[PUT_CPU] = Sample(found[PUT].cpu_us or 0.0)
         return found
     finally:
         await client.close()
+
+
+async def measure_row(
+    system: System, client: EtcdClient, endpoint: str, row: str, seconds: float
+) -> Sample:
+    """Measures a row of `LOOPS` or `BLASTS` on the member at `endpoint`, to which `client` is connected."""
+    if row in LOOPS:
+        callers, make = LOOPS[row]
+        return await closed_loop(system, callers, seconds, make(client))
+    count = partial(client.read_write_count, KEY)
+    return await blast_once(system, count, endpoint, BLASTS[row], seconds)
 
 
 async def blast_once(
