@@ -48,6 +48,7 @@ test: $(INSTALLED) ## Run all tests except the slow ones, in about three minutes
 # Without ARGS, the tests that depend on the gRPC server or the client's transport run a second time, with grpcio for both.
 # The timed tests mostly wait, so simulations use the idle processor time meanwhile. Status 5 means that no test was selected.
 test-all: $(INSTALLED) $(FUZZ_INSTALLED) browser ## Run all tests (ARGS: for pytest; SEEDS=2000: number of simulations)
+	@$(MAKE) --no-print-directory etcd || echo "The tests that need etcd are skipped."
 	@export THOROUGH=1; run() { $(BIN)/python -m pytest "$$@" $(ARGS); note $$?; }; \
 	    note() { case $$1 in 0) passed=1;; 5) ;; *) failed=1;; esac; }; \
 	    run -m 'not timed and not background' -n 6 --dist loadgroup; \

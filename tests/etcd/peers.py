@@ -21,8 +21,8 @@ START_TIMEOUT_S = 30.0
 
 
 def installed() -> bool:
-    """Whether etcd is installed on this machine."""
-    return shutil.which("etcd") is not None
+    """Whether etcd and etcdctl are installed on this machine."""
+    return all(map(shutil.which, ("etcd", "etcdctl")))
 
 
 class Etcds:

@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import os
-import shutil
 import subprocess
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
@@ -24,7 +23,7 @@ pytestmark = [
     pytest.mark.full,
     pytest.mark.timeout(900),
     pytest.mark.skipif(
-        not peers.installed() or shutil.which("etcdctl") is None,
+        not peers.installed(),
         reason="etcd is not installed: make test-etcd",
     ),
 ]
