@@ -49,6 +49,7 @@ instead.
   is the same cluster, called by a user with ten roles.
 - **Ratios** are Coordinator's median divided by that of the other system. For puts by one caller, they compare the
   time (`p50 ms`), so less is better. Some are followed by the project's target, and whether Coordinator meets it.
+  [performance.md](performance.md#missed-targets) explains each missed target, with profiles.
 """
 
 
