@@ -220,7 +220,7 @@ def serve_command(file: str | None, force_new_cluster: bool, **flags: Any) -> No
     """Runs one node until it is interrupted.
 
     Without options, it is a cluster of one that listens on loopback. Settings also come from the TOML file and from
-    environment variables, such as COORDINATOR_NAME and COORDINATOR_DATA_DIR. docs/configuration.md describes them all.
+    environment variables, such as COORDINATOR_NAME and COORDINATOR_DATA_DIR. docs/reference/settings.md lists them all.
     """
     config = load(flags, file=file)
     # Imported late, because it takes long, and errors in the settings should appear at once.

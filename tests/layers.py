@@ -1,4 +1,4 @@
-"""What each package of the server and of the client may import; docs/architecture.md says why."""
+"""What each package of the server and of the client may import; docs/develop/architecture.md says why."""
 
 from __future__ import annotations
 
@@ -140,7 +140,7 @@ PACKAGES = {
     ),
     "logs": allow("config errors", "structlog coordinator_client.printing"),
 }
-"""The packages of docs/architecture.md. The longest name that fits a module decides."""
+"""The packages of docs/develop/architecture.md. The longest name that fits a module decides."""
 
 COMPOSITION = ("server", "cli", "__main__", "")
 """The modules that put the packages together may import them all."""

@@ -26,7 +26,7 @@ from tests.ports import find_base_port
 from tests.preloaded import Python
 
 ROOT = Path(__file__).resolve().parent.parent
-PAGES = [ROOT / "README.md", *sorted((ROOT / "docs").glob("*.md"))]
+PAGES = [ROOT / "README.md", *sorted((ROOT / "docs").rglob("*.md"))]
 EXAMPLES = sorted((ROOT / "examples").glob("*.py"))
 SLOW_EXAMPLES = ("database_primary.py", "http_servers.py")
 """These examples wait until an instance that hangs or drains is removed."""
@@ -54,7 +54,7 @@ class Block:
     """How many blocks this one consists of."""
 
     def __str__(self) -> str:
-        return f"{self.page.name}:{self.line}-{self.language}"
+        return f"{self.page.relative_to(ROOT)}:{self.line}-{self.language}"
 
     def option(self, name: str) -> str | None:
         found = (word.partition("=") for word in self.words)
@@ -371,7 +371,7 @@ def test_named_modules_exist() -> None:
     sources = [ROOT, ROOT / "coordinator", ROOT / "client", ROOT / "client/coordinator_client"]
     designs = list((ROOT / "coordinator").rglob("DESIGN.md"))
     missing = []
-    for page in [ROOT / "CONTRIBUTING.md", ROOT / "docs/architecture.md", *designs]:
+    for page in [ROOT / "CONTRIBUTING.md", ROOT / "docs/develop/architecture.md", *designs]:
         for name in re.findall(r"`([\w./-]+(?:\.py|/))`", page.read_text(encoding="utf-8")):
             found = any((folder / name).exists() for folder in sources)
             # A design may name the modules below its own folder without the folder.

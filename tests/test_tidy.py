@@ -149,7 +149,7 @@ def test_server_packages_only_import_what_is_allowed() -> None:
 def test_every_server_module_belongs_to_a_package() -> None:
     report(
         [
-            f"{source.name}: belongs to no package: add it to tests/layers.py and docs/architecture.md"
+            f"{source.name}: belongs to no package: add it to tests/layers.py and docs/develop/architecture.md"
             for source in sources()
             if source.path.is_relative_to(SERVER)
             and source.module not in COMPOSITION

@@ -16,8 +16,8 @@ from statistics import median
 from benchmarks.peers.report import Results, table
 from benchmarks.peers.systems import JAR
 
-PAGE = Path("docs/benchmarks.md")
-PLOTS = Path("docs/benchmarks")
+PAGE = Path("docs/reference/benchmarks.md")
+PLOTS = Path("docs/images/benchmarks")
 LIBRARIES = ("grpcio", "uvloop", "kazoo")
 INTRODUCTION = """# Benchmarks
 
@@ -44,12 +44,12 @@ instead.
 - **Unary calls** are calls of etcd's API with one operation each, sent to the leader of etcd or Coordinator. The
   client is `grpc.aio`, or h2load, a C program of nghttp2 that uses less processor time, with 4 connections. The system
   "grpcio" is Coordinator with grpcio's server instead of its own. The echo is a call that does nothing.
-- **Compiled modules.** The system "compiled" is Coordinator with [compiled modules](installing.md#compiled-modules).
+- **Compiled modules.** The system "compiled" has [compiled modules](../start/install.md#compiled-modules).
 - **Users.** The system "users off" is Coordinator without authentication. In the same rows, the system "coordinator"
   is the same cluster, called by a user with ten roles.
 - **Ratios** are Coordinator's median divided by that of the other system. For puts by one caller, they compare the
   time (`p50 ms`), so less is better. Some are followed by the project's target, and whether Coordinator meets it.
-  [performance.md](performance.md#missed-targets) explains each missed target, with profiles.
+  [performance.md](../develop/performance.md#missed-targets) explains each missed target, with profiles.
 """
 
 
@@ -91,7 +91,7 @@ def page(results: Results, units: Mapping[str, str], facts: list[str], plots: li
     """Returns the page; `plots`: file names in the folder `PLOTS`."""
     parts = [INTRODUCTION, "## All measurements\n", "".join(f"- {fact}\n" for fact in facts)]
     parts.append(table(results, units) + "\n")
-    parts += [f"![{name.removesuffix('.svg')}]({PLOTS.name}/{name})\n" for name in plots]
+    parts += [f"![{name.removesuffix('.svg')}](../images/benchmarks/{name})\n" for name in plots]
     return "\n".join(parts)
 
 

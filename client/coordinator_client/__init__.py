@@ -5,7 +5,7 @@
 ...     client.put("/greeting", "hello")
 ...     print(client.get("/greeting").text)
 
-`coordinator_client.aio` offers the same names for asyncio. docs/client.md is the guide.
+`coordinator_client.aio` offers the same names for asyncio. docs/guides/python.md is the guide.
 """
 
 import importlib.util

@@ -5,7 +5,7 @@
 ...     await client.put("/greeting", "hello")
 ...     print((await client.get("/greeting")).text)
 
-docs/client.md is the guide.
+docs/guides/python.md is the guide.
 """
 
 from coordinator_client._async.barrier import Barrier, DoubleBarrier

@@ -1,4 +1,4 @@
-"""Health checks of instances, and their results; docs/health.md describes them.
+"""Health checks of instances, and their results; docs/guides/health.md describes them.
 
 /services/<service>/instances/<id>         the definition contains the checks, by name, under `checks`
 /services/<service>/checks/<id>/<check>    the result of one of them

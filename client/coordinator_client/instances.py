@@ -1,4 +1,4 @@
-"""The keys and JSON values that describe the instances of a service; docs/registration.md specifies them.
+"""The keys and JSON values that describe the instances of a service; docs/reference/keys.md specifies them.
 
     /services/<service>/instances/<id>   the definition, written by the instance's owner
     /services/<service>/state/<id>       the state, written by the owner and by operators

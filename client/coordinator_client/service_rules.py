@@ -1,4 +1,4 @@
-"""The rules for services and their instances, as docs/registration.md specifies them: keys, names, sizes, states.
+"""The rules for services and their instances, as docs/reference/keys.md specifies them: keys, names, sizes, states.
 
 The client library and the server both import this module, which only needs the standard library. A function named
 `…_fault` returns what is wrong with a value, as the end of a sentence that starts with the name of the field; None if

@@ -1,4 +1,4 @@
-"""The settings of a service (docs/registration.md): its proxies, which callers use in place of its instances.
+"""The settings of a service (docs/reference/keys.md): its proxies, which callers use in place of its instances.
 
     /services/<service>/settings   a JSON object, owned by no session
 

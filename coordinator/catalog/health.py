@@ -1,4 +1,4 @@
-"""Derives the state of an instance from its state key and the results of its health checks (docs/registration.md).
+"""Derives the state of an instance from its state key and the results of its health checks (docs/reference/keys.md).
 
 The client library does the same (`coordinator_client.checks`), by the same rules.
 """

@@ -1,4 +1,4 @@
-"""Parses the keys below /services/ into instances and their states, by the rules of docs/registration.md.
+"""Parses the keys below /services/ into instances and their states, by the rules of docs/reference/keys.md.
 
     /services/<service>/instances/<id>        the definition; the instance exists as long as this key
     /services/<service>/state/<id>            the state; without this key the instance is passing
@@ -58,7 +58,7 @@ CHECK_FIELDS = frozenset(
         "url",
     }
 )
-"""The fields of all kinds of checks (docs/health.md). All others are ignored."""
+"""The fields of all kinds of checks (docs/guides/health.md). All others are ignored."""
 
 TEXT_SIZE_KEPT = 2_049
 """One character more than the longest valid text, so that a longer one is still found to be invalid."""
@@ -83,7 +83,7 @@ UNKNOWN = InstanceState("unknown")
 
 
 class Instance(msgspec.Struct, frozen=True, gc=False):
-    """One endpoint of a service (docs/registration.md)."""
+    """One endpoint of a service (docs/reference/keys.md)."""
 
     service: str
     id: str

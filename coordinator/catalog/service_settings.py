@@ -1,4 +1,4 @@
-"""Parses the settings of a service, by the rules of docs/registration.md. Nothing here raises."""
+"""Parses the settings of a service, by the rules of docs/reference/keys.md. Nothing here raises."""
 
 from __future__ import annotations
 

@@ -1,1 +1,1 @@
-"""The dashboard that every node serves at `/`; `static/` has its files (docs/dashboard.md)."""
+"""The dashboard that every node serves at `/`; `static/` has its files (docs/operate/dashboard.md)."""

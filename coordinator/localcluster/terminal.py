@@ -118,7 +118,7 @@ def command(name: str, module: str) -> str:
     if sys.prefix == sys.base_prefix and shutil.which(name):
         return name
     if not installed.exists():
-        # Uninstalling either distribution removes coordctl, see docs/installing.md.
+        # Uninstalling either distribution removes coordctl, see docs/start/install.md.
         return f"{shlex.quote(shorten(Path(sys.executable)))} -m {module}"
     found = Path(shutil.which(name) or installed)
     # Another terminal may not have this virtual environment on its PATH, but it has the folder of a link into it.

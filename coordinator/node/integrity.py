@@ -30,7 +30,7 @@ SKIPPED_MAX = 10
 """Periods without a comparison while the state of the leader does not change. That of another member may."""
 REPAIR_STEPS = (
     "It must not serve its data: remove it from the cluster (coordctl member remove), empty its data folder, "
-    "add it again and start it with --join; see docs/operations.md"
+    "add it again and start it with --join; see docs/operate/members.md"
 )
 
 log = structlog.get_logger()

@@ -1,4 +1,4 @@
-# Alerts for Coordinator; docs/metrics.md explains the figures. All members of a cluster belong to one job of Prometheus,
+# Alerts for Coordinator; docs/reference/metrics.md explains the figures. All members of a cluster belong to one job of Prometheus,
 # whose name begins with "coordinator".
 groups:
   - name: coordinator

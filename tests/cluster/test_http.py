@@ -81,7 +81,7 @@ def test_every_route_is_described(shared_cluster: Cluster) -> None:
     description = httpx.get(f"{url(shared_cluster, 1)}{API}/openapi.json").json()
     for name in re.findall(r'"#/components/schemas/([^"]+)"', json.dumps(description)):
         assert name in description["components"]["schemas"]
-    pages = "".join(page.read_text() for page in (ROOT / "docs").glob("*.md"))
+    pages = "".join(page.read_text() for page in (ROOT / "docs").rglob("*.md"))
     named = {path.rstrip(".,") for path in re.findall(rf"{API}/[\w./%-]+", pages)}
     for route in description["paths"]:
         # Only the names of keys have slashes.

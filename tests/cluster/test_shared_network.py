@@ -245,8 +245,10 @@ def test_a_node_with_login_required_is_set_up_on_its_own_machine(tmp_path: Path)
 @pytest.mark.full
 @pytest.mark.timeout(900)
 def test_the_documented_steps_on_three_machines(tmp_path: Path) -> None:
-    """As docs/security.md says, each machine with only the files that it needs."""
-    _, _, section = (ROOT / "docs" / "security.md").read_text().partition(" to three machines\n")
+    """As docs/operate/security.md says, each machine with only the files that it needs."""
+    _, _, section = (
+        (ROOT / "docs/operate/security.md").read_text().partition(" to three machines\n")
+    )
     create, start, *use = re.findall(r"```sh[^\n]*\n(.*?)```", section.partition("\n## ")[0], re.S)
     one = start.partition("do\n")[2].partition("done")[0]
     # This machine may be busy.

@@ -1,4 +1,4 @@
-"""Takes the pictures of docs/dashboard.md, from a cluster with made-up services and changes.
+"""Takes the pictures of docs/operate/dashboard.md, from a cluster with made-up services and changes.
 
 `python -m tests.dashboard.pictures 300 cluster key`: after 300 seconds of changes, takes only these pictures.
 """
@@ -24,7 +24,7 @@ from scripts.environment import ROOT
 from tests.cluster.harness import Cluster
 from tests.dashboard.conftest import ARGUMENTS, find_browser
 
-FOLDER = ROOT / "docs/dashboard"
+FOLDER = ROOT / "docs/images/dashboard"
 LIFE_S = 300
 """How long there are changes before the pictures, which fills the charts."""
 PASSWORD = "top"

@@ -9,7 +9,7 @@ import pytest
 
 from coordinator.config import Config, Limits, Timing
 
-DOCUMENT = Path(__file__).parents[2] / "docs" / "configuration.md"
+DOCUMENT = Path(__file__).parents[2] / "docs/reference/settings.md"
 
 
 @pytest.mark.parametrize("kind", [Config, Limits, Timing])

@@ -187,8 +187,8 @@ class Client(Coordination, Configuration, Administration, Accounts, io.Awaited):
         Without `id`, a random one is used. The instance is removed at the end of the block, `disconnect_grace` seconds
         after its connection broke because the program died (None: only after the TTL), or `ttl` seconds after its last
         keep-alive. `drain`: how many seconds it is `draining` before it is deregistered. `protocols`: the protocols of
-        those `ports` that are not TCP, by the same names. `checks`: health checks by name (docs/health.md).
-        docs/registration.md describes the other arguments.
+        those `ports` that are not TCP, by the same names. `checks`: health checks by name (docs/guides/health.md).
+        docs/reference/keys.md describes the other arguments.
 
         `wait_s`: for a program that may start while no node can be reached: how many seconds to wait for one. If none
         answers by then, the block is entered, and the instance is registered in the background as soon as one does.
@@ -332,7 +332,7 @@ class Client(Coordination, Configuration, Administration, Accounts, io.Awaited):
         return Flags(keys, watch, on_change, on_stale, saver, wait_s)
 
     def put_flag(self, name: str, definition: Mapping[str, Any]) -> model.PutResult:
-        """Creates a feature flag, or replaces its definition (docs/flags.md); raises InvalidArgument if it is wrong."""
+        """Creates or replaces a feature flag (docs/guides/flags.md); raises InvalidArgument if it is wrong."""
         try:
             value = new_definition(name, definition)
         except Fault as fault:
@@ -341,7 +341,7 @@ class Client(Coordination, Configuration, Administration, Accounts, io.Awaited):
             ) from None
         return self.put(FLAGS + name, value)
 
-    # --- channels (docs/pubsub.md) ----------------------------------------------------------------
+    # --- channels (docs/guides/pubsub.md) ----------------------------------------------------------------
 
     def publish(
         self, channel: str | bytes, message: str | bytes, *, timeout_s: float | None = None
@@ -398,7 +398,7 @@ class Client(Coordination, Configuration, Administration, Accounts, io.Awaited):
         reply = self._connection.call_endpoint(address, calls.STATUS, request, timeout_s)
         return calls.member_status(reply, address)
 
-    # --- recipes: barriers, counters, queues, caches (docs/recipes.md) --------------------------
+    # --- recipes: barriers, counters, queues, caches (docs/guides/locks.md) --------------------------
 
     def barrier(self, name: str) -> Barrier:
         """Returns a barrier, at which programs wait until it is opened."""

@@ -31,7 +31,7 @@ REPORT_TTL_S = 10.0
 
 
 class Configuration(KeySpace):
-    """Configuration of programs; a part of `Client`. docs/config.md describes the documents and their keys."""
+    """Configuration of programs; a part of `Client`. docs/guides/app-settings.md describes the documents."""
 
     @overload
     def config(

@@ -16,7 +16,7 @@ from coordinator_client.operations import Owner, Put
 
 
 class Coordination(KeySpace):
-    """Locks, semaphores and elections; a part of `Client`. docs/recipes.md specifies the keys that they consist of.
+    """Locks, semaphores and elections; a part of `Client`. docs/reference/keys.md specifies their keys.
 
     All of them take the same arguments. `ttl`: how many seconds a holder keeps the lock while no node receives a
     keep-alive from it. `disconnect_grace`: how many seconds it keeps the lock after its connection broke. `owner`: a

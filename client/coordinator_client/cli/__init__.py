@@ -1,4 +1,4 @@
-"""The command `coordctl`, described in docs/cli.md. It needs the extra `cli` of this distribution."""
+"""The command `coordctl`, described in docs/guides/coordctl.md. It needs the extra `cli` of this distribution."""
 
 from __future__ import annotations
 

@@ -52,7 +52,7 @@ def _label_option(command: Any) -> Any:
 
 @click.group()
 def config() -> None:
-    """Shows and changes the configuration of programs (docs/config.md)."""
+    """Shows and changes the configuration of programs (docs/guides/app-settings.md)."""
 
 
 def _read(client: Client, application: str, revision: int = 0) -> tuple[KeyValue, ...]:

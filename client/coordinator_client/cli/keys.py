@@ -398,7 +398,7 @@ def history_row(version: KeyVersion) -> tuple[object, ...]:
 @click.argument("file", type=click.File("rb"), default="-")
 @shared_options
 def txn(file: BinaryIO) -> None:
-    """Runs a transaction. FILE, or standard input, contains it as JSON; docs/cli.md describes the format."""
+    """Runs a transaction. FILE, or standard input, contains it as JSON; docs/guides/coordctl.md has the format."""
     try:
         nested = parse(file.read())
     except TransactionError as error:

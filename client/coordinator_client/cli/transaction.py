@@ -1,4 +1,4 @@
-"""Parses the JSON format of transactions that docs/cli.md describes."""
+"""Parses the JSON format of transactions that docs/guides/coordctl.md describes."""
 
 from __future__ import annotations
 

@@ -1,1 +1,1 @@
-"""Configuration documents: reading them, merging them, and giving a program typed values (docs/config.md)."""
+"""Configuration documents: reading, merging, and typed values for programs (docs/guides/app-settings.md)."""

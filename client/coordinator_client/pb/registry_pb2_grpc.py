@@ -27,7 +27,7 @@ if _version_not_supported:
 
 class RegistryStub(object):
     """Registers and finds services, for programs without a client library. It reads and writes the keys that
-    docs/registration.md specifies. So DNS, the client library and KV clients find what it registers, and vice versa.
+    docs/reference/keys.md specifies. So DNS, the client library and KV clients find what it registers, and vice versa.
     Every member serves every request.
     """
 
@@ -66,7 +66,7 @@ class RegistryStub(object):
 
 class RegistryServicer(object):
     """Registers and finds services, for programs without a client library. It reads and writes the keys that
-    docs/registration.md specifies. So DNS, the client library and KV clients find what it registers, and vice versa.
+    docs/reference/keys.md specifies. So DNS, the client library and KV clients find what it registers, and vice versa.
     Every member serves every request.
     """
 
@@ -145,7 +145,7 @@ def add_RegistryServicer_to_server(servicer, server):
  # This class is part of an EXPERIMENTAL API.
 class Registry(object):
     """Registers and finds services, for programs without a client library. It reads and writes the keys that
-    docs/registration.md specifies. So DNS, the client library and KV clients find what it registers, and vice versa.
+    docs/reference/keys.md specifies. So DNS, the client library and KV clients find what it registers, and vice versa.
     Every member serves every request.
     """
 

@@ -169,7 +169,7 @@ def change_message(change: Change, matches: InstanceFilter) -> registry_pb2.Chan
 
 # --- health checks --------------------------------------------------------------------------------
 #
-# The fields of the messages are named as in a definition (docs/health.md). Fields that are not set are left out.
+# The fields of the messages are named as in a definition (docs/guides/health.md). Fields that are not set are left out.
 
 _TTL_FIELDS = frozenset({"kind", "ttl_ms", "deregister_critical_after_ms"})
 _KINDS = {

@@ -111,7 +111,7 @@ class FlagDetails(FlagSummary, kw_only=True):
     """A flag with its definition."""
 
     definition: (
-        Annotated[Definition, Meta(description="As docs/flags.md describes it.")] | UnsetType
+        Annotated[Definition, Meta(description="As docs/guides/flags.md describes it.")] | UnsetType
     ) = UNSET
 
 

@@ -1,4 +1,4 @@
-"""The figures of a node under Coordinator's own names, `coordinator_…`. docs/metrics.md explains each."""
+"""The figures of a node under Coordinator's own names, `coordinator_…`. docs/reference/metrics.md explains each."""
 
 from __future__ import annotations
 

@@ -45,7 +45,7 @@ class PortDefinition(Struct, kw_only=True, forbid_unknown_fields=True):
 
 
 class Registration(Struct, kw_only=True, forbid_unknown_fields=True):
-    """An instance. docs/registration.md explains its fields, and docs/health.md those of checks."""
+    """An instance. docs/reference/keys.md explains its fields, and docs/guides/health.md those of checks."""
 
     address: str
     port: int
@@ -193,7 +193,7 @@ class StateChange(Struct, kw_only=True, forbid_unknown_fields=True):
 
     state: Annotated[
         str,
-        Meta(description="`up`, `draining`, `maintenance`, or another of docs/registration.md."),
+        Meta(description="`up`, `draining`, `maintenance`, or another of docs/reference/keys.md."),
     ]
     reason: str = ""
 

@@ -93,7 +93,7 @@ class CheckResult(Struct, kw_only=True):
 
 
 class Instance(Struct, kw_only=True):
-    """An instance of a service. docs/registration.md explains its fields."""
+    """An instance of a service. docs/reference/keys.md explains its fields."""
 
     id: str
     address: str

@@ -1,4 +1,4 @@
-"""The command `config` without a cluster; the examples in docs/cli.md and docs/config.md test the rest."""
+"""The command `config` without a cluster; the examples in docs/guides/ test the rest."""
 
 from __future__ import annotations
 

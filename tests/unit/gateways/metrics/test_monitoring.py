@@ -19,7 +19,7 @@ from tests.ports import find_free_ports
 
 ROOT = Path(__file__).resolve().parents[4]
 MONITORING = ROOT / "examples" / "monitoring"
-PAGE = ROOT / "docs" / "metrics.md"
+PAGE = ROOT / "docs/reference/metrics.md"
 NAME = re.compile(r"\b(?:coordinator|etcd|grpc_server|process)_[a-z0-9_]+")
 
 
