@@ -11,6 +11,7 @@ from coordinator_client.cli import (
     channels,
     cluster,
     config,
+    config_history,
     flags,
     keys,
     services,
@@ -29,6 +30,9 @@ def root() -> None:
     changed), 5 outcome unknown (the write may or may not have been applied).
     """
 
+
+for command in (config_history.history, config_history.diff, config_history.rollback):
+    config.config.add_command(command)
 
 for command in (
     keys.put,

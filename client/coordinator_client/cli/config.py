@@ -2,16 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
 from pathlib import Path
 from typing import Any, BinaryIO
 
 import click
 
-from coordinator_client import Client, Delete, EventBatch, InvalidArgument, Key, KeyValue, Put
+from coordinator_client import Client, Delete, InvalidArgument, Key, KeyValue, Put
 from coordinator_client.cli import arguments, output
 from coordinator_client.cli.options import EXIT_FAILED, options, print_error, shared_options
-from coordinator_client.configuration.changes import differences, show_difference
 from coordinator_client.configuration.documents import FORMATS, merge, nest, read_properties
 from coordinator_client.configuration.keys import (
     DEFAULT_LABEL,
@@ -30,7 +28,6 @@ from coordinator_client.validation import json_object
 
 SCHEMAS = "/system/schemas"
 """The key of a schema is this, followed by that of the document."""
-HISTORY_TIMEOUT_S = 30.0
 
 
 def _profile_option(command: Any) -> Any:
@@ -55,12 +52,8 @@ def config() -> None:
     """Shows and changes the configuration of programs (docs/guides/app-settings.md)."""
 
 
-def _read(client: Client, application: str, revision: int = 0) -> tuple[KeyValue, ...]:
-    return client.range(prefix_of(application), prefix=True, revision=revision).kvs
-
-
-def _entries(kvs: Iterable[KeyValue]) -> dict[bytes, bytes]:
-    return {kv.key: kv.value for kv in kvs}
+def _read(client: Client, application: str) -> tuple[KeyValue, ...]:
+    return client.range(prefix_of(application), prefix=True).kvs
 
 
 # --- reading ----------------------------------------------------------------------------------------
@@ -305,111 +298,12 @@ def rollout(
                 operations.append(Put(document.name, following.document))
         same = Key(next_key).mod_revision == (0 if before is None else before.mod_revision)
         done = client.txn().when(same).then(*operations).commit()
-    _check_unchanged(done.succeeded)
+    check_unchanged(done.succeeded)
     _written(document.name, done.revision)
 
 
-def _check_unchanged(succeeded: bool) -> None:
+def check_unchanged(succeeded: bool) -> None:
+    """Ends the command if the conditions of its transaction did not hold."""
     if not succeeded:
         print_error("somebody else has changed the configuration at the same time: try again")
         click.get_current_context().exit(EXIT_FAILED)
-
-
-# --- history ----------------------------------------------------------------------------------------
-
-
-def _batches(client: Client, application: str) -> Iterator[EventBatch]:
-    """Yields all changes since the last compaction."""
-    status = client.status()
-    start = status.compacted_revision + 1
-    with client.watch(
-        prefix_of(application), prefix=True, start_revision=start, progress=True
-    ) as watch:
-        while watch.next_revision <= status.revision:
-            watch.request_progress()
-            batch = watch.next(HISTORY_TIMEOUT_S)
-            if batch.events:
-                yield batch
-
-
-@config.command()
-@click.argument("application", type=arguments.text)
-@shared_options
-def history(application: str) -> None:
-    """Prints who changed the configuration of an application, when, and what; the newest change first."""
-    with options().connect() as client:
-        batches = list(_batches(client, application))[::-1]
-    printer = options().printer
-    if printer.as_json:
-        printer.json({"changes": list(map(output.batch_json, batches))})
-        return
-    printer.table(
-        ("revision", "time", "author", "change", "key"),
-        (
-            (
-                batch.revision,
-                output.time(event.time),
-                event.author,
-                "put" if event.is_put else "delete",
-                output.key(event.key),
-            )
-            for batch in batches
-            for event in batch.events
-        ),
-    )
-
-
-@config.command()
-@click.argument("application", type=arguments.text)
-@click.argument("before", type=arguments.number)
-@click.argument("after", type=arguments.number, default=0)
-@shared_options
-def diff(application: str, before: int, after: int) -> None:
-    """Prints what differs between two revisions; without AFTER, between a revision and now."""
-    with options().connect() as client:
-        found = differences(
-            _entries(_read(client, application, before)),
-            _entries(_read(client, application, after)),
-        )
-    printer = options().printer
-    if printer.as_json:
-        shown = [
-            {"key": output.name_json(key)}
-            | ({} if old is None else output.field("before", old))
-            | ({} if new is None else output.field("after", new))
-            for key, (old, new) in found.items()
-        ]
-        printer.json({"differences": shown})
-        return
-    for key, (old, new) in found.items():
-        for line in show_difference(output.key(key), old, new):
-            printer.line(line)
-
-
-@config.command()
-@click.argument("application", type=arguments.text)
-@click.argument("revision", type=arguments.number)
-@click.option("--key", type=arguments.key, help="Only this document.")
-@shared_options
-def rollback(application: str, revision: int, key: bytes | None) -> None:
-    """Restores an application as it was at a revision, in one transaction."""
-    with options().connect() as client:
-        now = _read(client, application)
-        changes = differences(_entries(now), _entries(_read(client, application, revision)))
-        if key is not None:
-            changes = {name: values for name, values in changes.items() if name == key}
-        operations = [
-            Delete(name) if value is None else Put(name, value)
-            for name, (_, value) in changes.items()
-        ]
-        known = {kv.key: kv.mod_revision for kv in now}
-        same = [Key(name).mod_revision == known.get(name, 0) for name in changes]
-        done = client.txn().when(*same).then(*operations).commit()
-    _check_unchanged(done.succeeded)
-    printer = options().printer
-    if printer.as_json:
-        printer.json({"revision": done.revision, "keys": list(map(output.name_json, changes))})
-        return
-    for name, (_, value) in changes.items():
-        printer.line(f"{'deleted' if value is None else 'restored'} {output.key(name)}")
-    printer.line(f"revision {done.revision}")

@@ -2,9 +2,12 @@ from __future__ import annotations
 
 import subprocess
 import sys
+from collections import Counter
 
+import click
 import pytest
 
+from coordinator.cli import main
 from coordinator_client.cli.commands import root
 from tests.unit.cli.conftest import Coordctl
 
@@ -31,3 +34,28 @@ def test_missing_dependencies_are_named(missing: str) -> None:
     assert done.returncode == 2
     assert missing in done.stderr
     assert f"pip install {missing}" in done.stderr
+
+
+def contexts(command, name, parent=None):
+    """Yields a context for a command, and for each command below it."""
+    context = click.Context(command, parent, name, **command.context_settings)
+    yield context
+    if isinstance(command, click.Group):
+        for each in command.list_commands(context):
+            yield from contexts(command.get_command(context, each), each, context)
+
+
+@pytest.mark.parametrize(("program", "name"), [(root, "coordctl"), (main, "coordinator")])
+def test_no_command_defines_an_option_twice(program, name) -> None:
+    found = list(contexts(program, name))
+    assert any(context.command_path.count(" ") == 2 for context in found)
+    twice = []
+    for context in found:
+        parameters = context.command.params
+        flags = Counter(flag for each in parameters for flag in (*each.opts, *each.secondary_opts))
+        flags.update(context.help_option_names)
+        names = Counter(each.name for each in parameters)
+        twice += [
+            (context.command_path, key) for key, count in (flags | names).items() if count > 1
+        ]
+    assert twice == []

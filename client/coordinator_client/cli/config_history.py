@@ -1,0 +1,141 @@
+"""The commands `config history`, `config diff` and `config rollback`."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Iterable, Iterator
+from itertools import pairwise
+
+import click
+
+from coordinator_client import Client, Delete, EventBatch, Key, KeyValue, Put
+from coordinator_client.cli import arguments, output
+from coordinator_client.cli.config import check_unchanged
+from coordinator_client.cli.options import options, shared_options
+from coordinator_client.configuration.changes import differences, show_difference
+from coordinator_client.configuration.keys import ROOT, prefix_of
+
+HISTORY_TIMEOUT_S = 30.0
+
+
+def _read(client: Client, application: str, revision: int = 0) -> tuple[KeyValue, ...]:
+    return client.range(prefix_of(application), prefix=True, revision=revision).kvs
+
+
+def _entries(kvs: Iterable[KeyValue]) -> dict[bytes, bytes]:
+    return {kv.key: kv.value for kv in kvs}
+
+
+def _batches(client: Client, application: str) -> Iterator[EventBatch]:
+    """Yields all changes since the last compaction."""
+    status = client.status()
+    start = status.compacted_revision + 1
+    with client.watch(
+        prefix_of(application), prefix=True, start_revision=start, progress=True
+    ) as watch:
+        while watch.next_revision <= status.revision:
+            watch.request_progress()
+            batch = watch.next(HISTORY_TIMEOUT_S)
+            if batch.events:
+                yield batch
+
+
+@click.command()
+@click.argument("application", type=arguments.text)
+@shared_options
+def history(application: str) -> None:
+    """Prints who changed the configuration of an application, when, and what; the newest change first."""
+    with options().connect() as client:
+        batches = list(_batches(client, application))[::-1]
+    printer = options().printer
+    if printer.as_json:
+        printer.json({"changes": list(map(output.batch_json, batches))})
+        return
+    printer.table(
+        ("revision", "time", "author", "change", "key"),
+        (
+            (
+                batch.revision,
+                output.time(event.time),
+                event.author,
+                "put" if event.is_put else "delete",
+                output.key(event.key),
+            )
+            for batch in batches
+            for event in batch.events
+        ),
+    )
+
+
+@click.command()
+@click.argument("application", type=arguments.text)
+@click.argument("before", type=arguments.number)
+@click.argument("after", type=arguments.number, default=0)
+@shared_options
+def diff(application: str, before: int, after: int) -> None:
+    """Prints what differs between two revisions; without AFTER, between a revision and now."""
+    with options().connect() as client:
+        found = differences(
+            _entries(_read(client, application, before)),
+            _entries(_read(client, application, after)),
+        )
+    printer = options().printer
+    if printer.as_json:
+        shown = [
+            {"key": output.name_json(key)}
+            | ({} if old is None else output.field("before", old))
+            | ({} if new is None else output.field("after", new))
+            for key, (old, new) in found.items()
+        ]
+        printer.json({"differences": shown})
+        return
+    for key, (old, new) in found.items():
+        for line in show_difference(output.key(key), old, new):
+            printer.line(line)
+
+
+class _Rollback(click.Command):
+    """Refuses a document in `--key`, which earlier releases took. Ignoring it would roll back all documents."""
+
+    def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
+        keys = [value for name, value in pairwise(args) if name == "--key"]
+        keys += [each.removeprefix("--key=") for each in args if each.startswith("--key=")]
+        if len(keys) > 1 or any(key.startswith(ROOT) and not os.path.isfile(key) for key in keys):
+            raise click.UsageError(
+                "--key is the private key of the client certificate: name a document with --document",
+                ctx,
+            )
+        return super().parse_args(ctx, args)
+
+
+@click.command(cls=_Rollback)
+@click.argument("application", type=arguments.text)
+@click.argument("revision", type=arguments.number)
+@click.option("--document", type=arguments.key, metavar="KEY", help="Only this document.")
+@shared_options
+def rollback(application: str, revision: int, document: bytes | None) -> None:
+    """Restores an application as it was at a revision, in one transaction."""
+    if document is not None and not document.startswith(prefix_of(application).encode()):
+        raise click.UsageError(
+            f"--document must be a key that begins with {prefix_of(application)}"
+        )
+    with options().connect() as client:
+        now = _read(client, application)
+        changes = differences(_entries(now), _entries(_read(client, application, revision)))
+        if document is not None:
+            changes = {name: values for name, values in changes.items() if name == document}
+        operations = [
+            Delete(name) if value is None else Put(name, value)
+            for name, (_, value) in changes.items()
+        ]
+        known = {kv.key: kv.mod_revision for kv in now}
+        same = [Key(name).mod_revision == known.get(name, 0) for name in changes]
+        done = client.txn().when(*same).then(*operations).commit()
+    check_unchanged(done.succeeded)
+    printer = options().printer
+    if printer.as_json:
+        printer.json({"revision": done.revision, "keys": list(map(output.name_json, changes))})
+        return
+    for name, (_, value) in changes.items():
+        printer.line(f"{'deleted' if value is None else 'restored'} {output.key(name)}")
+    printer.line(f"revision {done.revision}")
