@@ -82,7 +82,8 @@ check: $(INSTALLED) $(GEN_INSTALLED) ## Check generated code, format, lint, type
 	@$(GEN_VENV)/bin/python scripts/gen --check
 	@$(BIN)/ruff format --check --quiet --diff .
 	@$(BIN)/ruff check --quiet .
-	@$(BIN)/mypy
+	@$(BIN)/mypy --platform linux
+	@$(BIN)/mypy --platform darwin --cache-dir .mypy_cache/darwin
 	@$(BIN)/python -m pytest --quiet tests/test_tidy.py $(ARGS)
 
 fix: $(INSTALLED) gen ## Generate code, and fix format and lint where tools can

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import resource
 from collections.abc import Sequence
 from dataclasses import replace
@@ -12,6 +13,8 @@ from coordinator.config import Limits
 
 RESERVED = 256
 """File descriptors for files, other members, listeners, and libraries."""
+OPEN_MAX = 10_240
+"""What macOS allows even if it refuses more; a process starts there with 256."""
 CONNECTIONS = (
     "connections_max",
     "http_connections_max",
@@ -54,9 +57,10 @@ def _raise_to(needed: int) -> int:
     if soft == resource.RLIM_INFINITY or soft >= needed:
         return needed
     raised = needed if hard == resource.RLIM_INFINITY else min(needed, hard)
-    try:
-        resource.setrlimit(resource.RLIMIT_NOFILE, (raised, hard))
-    except (OSError, ValueError):
-        # Some systems have a further limit, which can't be queried.
-        return soft
-    return raised
+    # Some systems have a further limit, which can't be queried.
+    for wanted in (raised, min(raised, OPEN_MAX)):
+        with contextlib.suppress(OSError, ValueError):
+            if wanted > soft:
+                resource.setrlimit(resource.RLIMIT_NOFILE, (wanted, hard))
+                return wanted
+    return soft

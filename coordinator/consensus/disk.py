@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import contextlib
 import os
+import sys
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Protocol
@@ -23,7 +24,26 @@ RESERVE_BYTES = 256 * 1024
 _RESERVING_APPEND_BYTES_MAX = 65_536
 """A larger append reserves no space: the file would have to grow again soon."""
 
-_sync_contents = getattr(os, "fdatasync", os.fsync)
+if sys.platform == "darwin":
+    import errno
+    import fcntl
+
+    def _sync_all(descriptor: int) -> None:
+        # Here fsync leaves the data in the cache of the drive, which a power loss empties.
+        try:
+            fcntl.fcntl(descriptor, fcntl.F_FULLFSYNC)
+        except OSError as error:
+            # Only if the file system lacks it: after a failed write, another sync could report success wrongly.
+            if error.errno not in (errno.ENOTSUP, errno.ENOTTY, errno.EINVAL):
+                raise
+            os.fsync(descriptor)
+
+    _sync_contents = _sync_all
+else:
+    _sync_contents = os.fdatasync
+
+    def _sync_all(descriptor: int) -> None:
+        os.fsync(descriptor)
 
 
 class Disk(Protocol):
@@ -147,7 +167,7 @@ class LocalDisk:
         descriptor = os.open(self.folder / name, os.O_WRONLY | os.O_CLOEXEC)
         try:
             os.ftruncate(descriptor, size)
-            os.fsync(descriptor)
+            _sync_all(descriptor)
         finally:
             os.close(descriptor)
 
@@ -162,6 +182,6 @@ class LocalDisk:
     def sync_folder(self) -> None:
         descriptor = os.open(self.folder, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
         try:
-            os.fsync(descriptor)
+            _sync_all(descriptor)
         finally:
             os.close(descriptor)

@@ -73,7 +73,7 @@ class StateExport:
         step()
         if self._file.tell() - self._synced >= SYNC_SIZE_BYTES:
             self._synced = self._file.tell()
-            os.fdatasync(self._file.fileno())
+            os.fsync(self._file.fileno())
 
 
 class SnapshotDownloads:

@@ -75,3 +75,16 @@ def test_limits_of_further_connections_are_reduced_too(monkeypatch: pytest.Monke
     monkeypatch.setattr(resource, "getrlimit", system.get)
     cut = open_files.fit_open_files(Limits(), ["redis_connections_max"])
     assert cut.redis_connections_max == cut.connections_max < 4_096 / 2
+
+
+def test_a_hidden_limit_as_on_macos_is_used_up(monkeypatch):
+    system = System(256, UNLIMITED)
+
+    def set_limit(kind, limits):
+        system.refuses = limits[0] > 10_240
+        system.set(kind, limits)
+
+    monkeypatch.setattr(resource, "getrlimit", system.get)
+    monkeypatch.setattr(resource, "setrlimit", set_limit)
+    assert open_files.fit_open_files(Limits()).connections_max > 8_000
+    assert system.limits == (10_240, UNLIMITED)

@@ -6,6 +6,7 @@ import contextlib
 import select
 import selectors
 import socket
+import sys
 
 READ, WRITE = selectors.EVENT_READ, selectors.EVENT_WRITE
 
@@ -71,47 +72,51 @@ class Poller:
         return self.socket.fileno(), self._wakes.fileno(), self._waker.fileno()
 
 
-class EpollPoller(Poller):
-    """For Linux, where changes take effect while a thread waits."""
+if sys.platform == "linux":
 
-    shared = True
+    class EpollPoller(Poller):
+        """For Linux, where changes take effect while a thread waits."""
 
-    def _register(self) -> None:
-        self._number = self.socket.fileno()
-        self._epoll = select.epoll()
-        self._epoll.register(self._number, select.EPOLLIN)
-        self._epoll.register(self._wakes.fileno(), select.EPOLLIN)
-        self._here = select.poll()
-        self._here.register(self._number, select.POLLIN)
-        self._here.register(self._wakes.fileno(), select.POLLIN)
+        shared = True
 
-    def watch(self, wanted: int) -> None:
-        events = (select.EPOLLIN if wanted & READ else 0) | (
-            select.EPOLLOUT if wanted & WRITE else 0
-        )
-        with contextlib.suppress(OSError, ValueError):  # It has ended.
-            self._epoll.modify(self._number, events)
+        def _register(self) -> None:
+            self._number = self.socket.fileno()
+            self._epoll = select.epoll()
+            self._epoll.register(self._number, select.EPOLLIN)
+            self._epoll.register(self._wakes.fileno(), select.EPOLLIN)
+            self._here = select.poll()
+            self._here.register(self._number, select.POLLIN)
+            self._here.register(self._wakes.fileno(), select.POLLIN)
 
-    def wait(self, timeout_s: float) -> int:
-        found = 0
-        for number, events in self._epoll.poll(timeout_s):
-            if number != self._number:
-                self._calm()
-            else:
-                found = (WRITE if events & select.EPOLLOUT else 0) | (
-                    READ if events & ~select.EPOLLOUT else 0
-                )
-        return found
+        def watch(self, wanted: int) -> None:
+            events = (select.EPOLLIN if wanted & READ else 0) | (
+                select.EPOLLOUT if wanted & WRITE else 0
+            )
+            with contextlib.suppress(OSError, ValueError):  # It has ended.
+                self._epoll.modify(self._number, events)
 
-    def wait_here(self, timeout_s: float) -> bool:
-        return any(number == self._number for number, _ in self._here.poll(timeout_s * 1000))
+        def wait(self, timeout_s: float) -> int:
+            found = 0
+            for number, events in self._epoll.poll(timeout_s):
+                if number != self._number:
+                    self._calm()
+                else:
+                    found = (WRITE if events & select.EPOLLOUT else 0) | (
+                        READ if events & ~select.EPOLLOUT else 0
+                    )
+            return found
 
-    def close(self) -> None:
-        self._epoll.close()
-        self._wakes.close()
-        self._waker.close()
+        def wait_here(self, timeout_s: float) -> bool:
+            return any(number == self._number for number, _ in self._here.poll(timeout_s * 1000))
+
+        def close(self) -> None:
+            self._epoll.close()
+            self._wakes.close()
+            self._waker.close()
 
 
 def poller_for(connected: socket.socket) -> Poller:
     """Returns the best poller for this system. With gevent, there is no `select.epoll`."""
-    return EpollPoller(connected) if hasattr(select, "epoll") else Poller(connected)
+    if sys.platform == "linux" and hasattr(select, "epoll"):
+        return EpollPoller(connected)
+    return Poller(connected)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import itertools
 import socket
+import sys
 from collections.abc import Callable
 from typing import Protocol
 
@@ -25,7 +26,11 @@ from coordinator.rpc import CLIENT
 
 BACKLOG = 1024
 """How many connections the system queues until they are accepted."""
-KEEPALIVE = ((socket.TCP_KEEPIDLE, 60), (socket.TCP_KEEPINTVL, 10), (socket.TCP_KEEPCNT, 3))
+if sys.platform == "darwin":
+    _KEEP_IDLE = socket.TCP_KEEPALIVE
+else:
+    _KEEP_IDLE = socket.TCP_KEEPIDLE
+KEEPALIVE = ((_KEEP_IDLE, 60), (socket.TCP_KEEPINTVL, 10), (socket.TCP_KEEPCNT, 3))
 """A client whose machine has disappeared is noticed after 90 seconds."""
 FOREIGN_COMMANDS = frozenset({b"post", b"host:"})
 """What HTTP requests look like. A page of another site can make a browser send one, with commands in its body."""
