@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 import contextlib
-import errno
 import hashlib
 import os
 from pathlib import Path
 
 from coordinator_client import model
 from coordinator_client.errors import CoordinatorError
+from coordinator_client.files import private
+from coordinator_client.files.private import check_target as check_target
 from coordinator_client.pb import cluster_pb2 as pb
 
 _TRAILER_MAGIC = b"\xc0End"
@@ -21,12 +22,6 @@ class SnapshotDamaged(CoordinatorError):
     """The received snapshot is damaged. It was deleted."""
 
 
-def check_target(path: Path) -> None:
-    """Raises OSError if the file would replace something that is not a regular file, such as /dev/stdout."""
-    if path.exists() and not path.is_file():
-        raise OSError(errno.EINVAL, "it exists, and is no regular file", str(path))
-
-
 class IncomingSnapshot:
     """Receives the parts of one file. Methods raise OSError. `finish` and `discard` remove the temporary file."""
 
@@ -36,7 +31,7 @@ class IncomingSnapshot:
         self._about = about
         self._digest = hashlib.blake2b(digest_size=16)
         self._tail = b""
-        self._file = self._temporary.open("wb")
+        self._file = private.create(self._temporary)
         self.received = 0
         """Bytes."""
 

@@ -13,7 +13,6 @@ import json
 import logging
 import os
 import stat
-import tempfile
 import time
 from collections.abc import Sequence
 from dataclasses import dataclass, field
@@ -22,13 +21,13 @@ from typing import Any
 
 from coordinator_client import validation
 from coordinator_client.errors import InvalidArgument
+from coordinator_client.files import private
 from coordinator_client.instances import service_prefix
 from coordinator_client.model import EventBatch, KeyValue, apply_batch
 
 FORMAT = "coordinator-view"
 VERSION = 1
 FILE_SIZE_BYTES_MAX = 64 * 1024 * 1024
-SUFFIX = ".new"
 LEFT_AFTER_S = 600.0
 """A temporary file that is older was left by a program that was killed."""
 
@@ -170,7 +169,7 @@ def load(path: Path, service: str, prefixes: Sequence[str] = ()) -> StoredView |
 
 def _tidy(path: Path) -> None:
     """Removes temporary files of programs that were killed while they wrote."""
-    for left in path.parent.glob(f".{glob.escape(path.name)}.*{SUFFIX}"):
+    for left in path.parent.glob(f".{glob.escape(path.name)}.*{private.SUFFIX}"):
         with contextlib.suppress(OSError):
             if time.time() - left.stat().st_mtime > LEFT_AFTER_S:
                 left.unlink()
@@ -194,26 +193,4 @@ def _read(path: Path) -> bytes | None:
 
 def save(path: Path, view: StoredView) -> None:
     """Replaces the file atomically and durably; only this user can read it. Raises Unstorable or OSError."""
-    content = encode(view)
-    number, name = tempfile.mkstemp(prefix=f".{path.name}.", suffix=SUFFIX, dir=path.parent)
-    try:
-        with open(number, "wb") as file:
-            file.write(content)
-            file.flush()
-            os.fsync(number)
-        os.replace(name, path)
-    except BaseException:
-        with contextlib.suppress(OSError):
-            os.unlink(name)
-        raise
-    _sync_folder(path.parent)
-
-
-def _sync_folder(folder: Path) -> None:
-    # Some systems can't open a folder; there, the rename may not be durable.
-    with contextlib.suppress(OSError):
-        number = os.open(folder, os.O_RDONLY)
-        try:
-            os.fsync(number)
-        finally:
-            os.close(number)
+    private.replace(path, encode(view))

@@ -52,3 +52,18 @@ def test_a_snapshot_only_replaces_files(tmp_path):
         with pytest.raises(OSError, match="no regular file"):
             snapshots.check_target(special)
     snapshots.check_target(tmp_path / "new")
+
+
+def test_only_the_owner_can_ever_read_a_snapshot(tmp_path):
+    target, part = tmp_path / "f", tmp_path / "f.part"
+    for old in (target, part):
+        old.write_bytes(b"before")
+        old.chmod(0o666)
+    with part.open("rb") as opened_earlier:
+        about = cluster_pb2.SnapshotAbout(size_bytes=len(CONTENT))
+        incoming = snapshots.IncomingSnapshot(target, about)
+        assert part.stat().st_mode & 0o777 == 0o600
+        incoming.add(CONTENT)
+        incoming.finish()
+        assert opened_earlier.read() == b"before"
+    assert target.stat().st_mode & 0o777 == 0o600

@@ -1,0 +1,1 @@
+"""Files that users hand over, and files that are written for them."""

@@ -1,0 +1,54 @@
+"""Writes files that only their owner can read, from the first byte on: backups, exports and stored views.
+
+An existing file is replaced, never overwritten: it may have a wider mode, or be open in another user's process.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import errno
+import os
+import tempfile
+from pathlib import Path
+from typing import BinaryIO
+
+SUFFIX = ".new"
+"""Ends the name of the temporary file of `replace`."""
+
+
+def check_target(path: Path) -> None:
+    """Raises OSError if the file would replace something that is not a regular file, such as /dev/stdout."""
+    if path.exists() and not path.is_file():
+        raise OSError(errno.EINVAL, "it exists, and is no regular file", str(path))
+
+
+def create(path: Path) -> BinaryIO:
+    """Returns a new, empty file, in place of any file or link with this name. Raises OSError."""
+    path.unlink(missing_ok=True)
+    return open(path, "xb", opener=lambda name, flags: os.open(name, flags, 0o600))
+
+
+def replace(path: Path, content: bytes) -> None:
+    """Writes a file atomically and durably. Raises OSError."""
+    number, name = tempfile.mkstemp(prefix=f".{path.name}.", suffix=SUFFIX, dir=path.parent)
+    try:
+        with open(number, "wb") as file:
+            file.write(content)
+            file.flush()
+            os.fsync(number)
+        os.replace(name, path)
+    except BaseException:
+        with contextlib.suppress(OSError):
+            os.unlink(name)
+        raise
+    _sync_folder(path.parent)
+
+
+def _sync_folder(folder: Path) -> None:
+    # Some systems can't open a folder; there, the rename may not be durable.
+    with contextlib.suppress(OSError):
+        number = os.open(folder, os.O_RDONLY)
+        try:
+            os.fsync(number)
+        finally:
+            os.close(number)
