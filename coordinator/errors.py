@@ -114,3 +114,13 @@ class OutcomeUnknown(RequestError):
 
     def __init__(self, message: str, details: Mapping[str, str] | None = None) -> None:
         super().__init__(Status.UNKNOWN, "OUTCOME_UNKNOWN", message, details)
+
+
+def unknown_command() -> RequestError:
+    """Returns the error for a command that one of the checks has no case for."""
+    return RequestError(
+        Status.INTERNAL,
+        "INTERNAL",
+        "this node has no rule for the command, and refuses it: please report this as a bug",
+        {"applied": "no"},
+    )

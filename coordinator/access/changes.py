@@ -6,13 +6,14 @@ from collections.abc import Iterable
 
 from coordinator.audit.entries import CHANGE, DENIED, Event, short, short_key
 from coordinator.consensus.interface import AddLearner, MemberChange, Move, Promote, Remove
+from coordinator.errors import unknown_command
 from coordinator.state.accounts import Need
 from coordinator.state.commands import (
     AddRole,
     AddUser,
     ChangeAccounts,
     ChangePassword,
-    Command,
+    ClientCommand,
     Compact,
     DeleteRole,
     DeleteUser,
@@ -22,7 +23,11 @@ from coordinator.state.commands import (
     GrantRole,
     RevokePermission,
     RevokeRole,
+    SessionClose,
+    SessionOpen,
     SetAlarm,
+    Write,
+    unhandled,
 )
 from coordinator.state.model import Access, signed_id
 
@@ -47,8 +52,11 @@ def change_of_keys(action: str, key: bytes, end: bytes | None, **details: str) -
     )
 
 
-def describe_command(command: Command) -> Event | None:
-    """Returns the administrative call that proposes a command; None for other commands."""
+def describe_command(command: ClientCommand) -> Event | None:
+    """Returns the administrative call that proposes a command; None for commands that are not recorded.
+
+    Raises RequestError for one without a case here, which is then not proposed.
+    """
     match command:
         case Compact():
             return change("compact", revision=str(command.revision))
@@ -58,7 +66,10 @@ def describe_command(command: Command) -> Event | None:
             return change(action, alarm=kind, member=str(alarm.member))
         case ChangeAccounts():
             return _describe_accounts(command)
-    return None
+        case Write() | SessionOpen() | SessionClose():
+            return None
+        case _:
+            raise unhandled(command, unknown_command())
 
 
 def _describe_accounts(command: ChangeAccounts) -> Event:
@@ -88,6 +99,8 @@ def _describe_accounts(command: ChangeAccounts) -> Event:
             return change("enable authentication")
         case DisableAuth():
             return change("disable authentication")
+        case _:
+            raise unhandled(command.change, unknown_command())
 
 
 def describe_member_change(command: MemberChange, names: dict[int, str], *, force: bool) -> Event:

@@ -32,7 +32,7 @@ from coordinator.audit.log import Record
 from coordinator.certificates.names import members_in
 from coordinator.config import Limits, Timing
 from coordinator.consensus.interface import ConsensusStatus, MemberChange, Peer
-from coordinator.errors import RequestError, Status, permission_denied
+from coordinator.errors import RequestError, Status, permission_denied, unknown_command
 from coordinator.node.channels.subscriber import Refuses, Subscriber
 from coordinator.node.interface import Alarm, MemberStatus, State, UncheckedNode
 from coordinator.node.messages import ONLY_LOOK, ChannelQuestion, ChannelReport, Figures, Renewal
@@ -42,9 +42,11 @@ from coordinator.rpc import CLIENT
 from coordinator.state.accounts import Accounts, Need, Rights, may_use, sessions_of
 from coordinator.state.commands import (
     ChangeAccounts,
+    ClientCommand,
     Command,
     Compact,
     DisableAuth,
+    LeaderCommand,
     Op,
     Put,
     Range,
@@ -55,6 +57,7 @@ from coordinator.state.commands import (
     SetAlarm,
     Txn,
     Write,
+    unhandled,
 )
 from coordinator.state.model import Access, Batch, Cause, KeyValue, Session
 from coordinator.state.results import Failure, Outcome, RangeResult, TxnResult
@@ -208,21 +211,27 @@ class UserNode:
             sessions.append(command.request.session)
         return self._refusal(denial_of_sessions(self._user, sessions), client)
 
-    def _authored(self, command: Command) -> Command:
-        """Returns another command with its author, after a check."""
-        if isinstance(command, (SessionOpen, SessionClose, ChangeAccounts)):
-            if isinstance(command, ChangeAccounts):
-                self.require_root()
-                if self._login_required and isinstance(command.change, DisableAuth):
-                    raise _always_on()
-            else:
+    def _authored(self, command: Command) -> ClientCommand:
+        """Returns a command with the user as its author. Raises RequestError unless the user may propose it."""
+        if isinstance(command, Write):
+            self.require(command.op)
+            if command.request is not None:
                 self.require_user()
+            return Write(command.op, command.request, self._user)
+        if isinstance(command, (SessionOpen, SessionClose)):
+            self.require_user()
+            return msgspec.structs.replace(command, author=self._user)
+        if isinstance(command, ChangeAccounts):
+            self.require_root()
+            if self._login_required and isinstance(command.change, DisableAuth):
+                raise _always_on()
             return msgspec.structs.replace(command, author=self._user)
         if isinstance(command, (Compact, SetAlarm)):
             self.require_root()
-        else:
-            self.require_user()
-        return command
+            return command
+        if isinstance(command, LeaderCommand):
+            raise permission_denied()
+        raise unhandled(command, unknown_command())
 
     # --- reading and writing ----------------------------------------------------------------------------
 
@@ -232,7 +241,7 @@ class UserNode:
         accounts = state.accounts
         return state if not accounts.enabled or accounts.rights(self._user).root else self._state
 
-    async def propose(self, command: Command, deadline: float) -> Outcome:
+    async def propose(self, command: ClientCommand, deadline: float) -> Outcome:
         if isinstance(command, Write):
             return await self.offer(command, deadline)
         authored = self._authored(command)
@@ -247,24 +256,17 @@ class UserNode:
                 recorded.failed(outcome.result.code.name)
         return outcome
 
-    def offer(self, command: Command, deadline: float) -> asyncio.Future[Outcome]:
+    def offer(self, command: ClientCommand, deadline: float) -> asyncio.Future[Outcome]:
         if not isinstance(command, Write):
             return asyncio.ensure_future(self.propose(command, deadline))
-        rights = self.rights
-        if rights.root:
+        if self.rights.root:
             authored = Write(command.op, command.request, self._user) if self._user else command
             return self._node.offer(authored, deadline)
-        missing = rights.missing(command.op)
-        if missing is not None:
-            raise self.refusal(missing)
-        if command.request is not None:
-            self.require_user()
-        authored = Write(command.op, command.request, self._user)
-        return self._node.offer(authored, deadline, self._denied(authored))
+        return self._node.offer(self._authored(command), deadline, self._denied(command))
 
-    def _denied(self, authored: Write | SessionClose) -> Callable[[], RequestError]:
+    def _denied(self, command: Write | SessionClose) -> Callable[[], RequestError]:
         """See `UncheckedNode.offer`."""
-        return partial(self._late_refusal, authored, CLIENT.get())
+        return partial(self._late_refusal, command, CLIENT.get())
 
     async def read(self, *, local: bool, min_revision: int, deadline: float) -> None:
         await self._node.read(local=local, min_revision=min_revision, deadline=deadline)

@@ -17,7 +17,7 @@ from coordinator.node.messages import ChannelQuestion, ChannelReport, Figures, R
 from coordinator.node.snapshot_downloads import SnapshotDownload, StateExport
 from coordinator.node.watches import Allows, WatchStream
 from coordinator.state.accounts import Accounts
-from coordinator.state.commands import Command, Range, RequestId, Selector, Txn
+from coordinator.state.commands import ClientCommand, Range, RequestId, Selector, Txn
 from coordinator.state.model import Batch, Cause, KeyValue, Session
 from coordinator.state.results import Failure, Outcome, RangeResult, TxnResult
 
@@ -190,7 +190,7 @@ class Node(Protocol):
         """Returns all members, in ascending order of the name."""
         ...
 
-    async def propose(self, command: Command, deadline: float) -> Outcome:
+    async def propose(self, command: ClientCommand, deadline: float) -> Outcome:
         """Proposes a command and waits until it is applied here.
 
         A proposal that is certainly lost is made again until the deadline.
@@ -198,7 +198,7 @@ class Node(Protocol):
         """
         ...
 
-    def offer(self, command: Command, deadline: float) -> asyncio.Future[Outcome]:
+    def offer(self, command: ClientCommand, deadline: float) -> asyncio.Future[Outcome]:
         """Like `propose`, but returns a future. Raises RequestError if the proposal is refused at once.
 
         A caller that stops waiting should cancel the future, so that a proposal that was not sent yet is dropped.
@@ -325,7 +325,10 @@ class UncheckedNode(Node, Protocol):
     """The node itself, for the part that checks what each user may do."""
 
     def offer(
-        self, command: Command, deadline: float, denied: Callable[[], RequestError] | None = None
+        self,
+        command: ClientCommand,
+        deadline: float,
+        denied: Callable[[], RequestError] | None = None,
     ) -> asyncio.Future[Outcome]:
         """See `Node`.
 

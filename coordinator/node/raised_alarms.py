@@ -5,7 +5,17 @@ from __future__ import annotations
 from coordinator.errors import RequestError, Status
 from coordinator.node.interface import Alarm, AlarmKind
 from coordinator.node.space import grows, refusal
-from coordinator.state.commands import Command, Compact, SessionClose, SessionOpen, Write
+from coordinator.state.commands import (
+    ChangeAccounts,
+    Command,
+    Compact,
+    LeaderCommand,
+    SessionClose,
+    SessionOpen,
+    SetAlarm,
+    Write,
+    unhandled,
+)
 from coordinator.state.machine import StateMachine
 
 
@@ -39,10 +49,18 @@ class RaisedAlarms:
         """Raises RequestError for a client's command that is refused now."""
         if not self._state.alarms:
             return
-        if any(alarm.corrupt for alarm in self._state.alarms) and isinstance(
-            command, (Write, Compact, SessionOpen, SessionClose)
+        if any(alarm.corrupt for alarm in self._state.alarms) and not _allowed_while_corrupt(
+            command
         ):
             text = "an operator raised the alarm CORRUPT: clear it with `etcdctl alarm disarm`"
             raise RequestError(Status.DATA_LOSS, "CORRUPT", text, {"applied": "no"})
         if (why := self.refuses_growth()) and grows(command):
             raise refusal(why)
+
+
+def _allowed_while_corrupt(command: Command) -> bool:
+    if isinstance(command, (Write, Compact, SessionOpen, SessionClose)):
+        return False
+    if isinstance(command, (SetAlarm, ChangeAccounts, LeaderCommand)):
+        return True
+    return unhandled(command, False)

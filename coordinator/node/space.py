@@ -18,12 +18,19 @@ from coordinator.errors import RequestError, Status
 from coordinator.node.interface import Alarm, AlarmKind
 from coordinator.node.messages import DiskReport, encode_message
 from coordinator.state.commands import (
+    ChangeAccounts,
     Command,
-    Put,
+    Compact,
+    DeleteRange,
+    LeaderCommand,
+    Range,
+    SessionClose,
     SessionOpen,
+    SetAlarm,
     Txn,
     Write,
     decode_command,
+    unhandled,
 )
 from coordinator.state.machine import StateMachine
 
@@ -41,10 +48,16 @@ log = structlog.get_logger()
 
 def grows(command: Command) -> bool:
     """Returns whether a command may add to the state. Small sessions do not count, see SMALL_METADATA_BYTES_MAX."""
+    if isinstance(command, Write):
+        return _has_put(command.op)
     if isinstance(command, SessionOpen):
         size = sum(len(name.encode()) + len(value.encode()) for name, value in command.metadata)
         return size > SMALL_METADATA_BYTES_MAX
-    return isinstance(command, Write) and _has_put(command.op)
+    if isinstance(command, (Compact, SessionClose, SetAlarm, LeaderCommand)):
+        return False
+    if isinstance(command, ChangeAccounts):
+        return False  # Accounts have a limit of their own, and operators need them to make room.
+    return unhandled(command, True)
 
 
 def grows_encoded(command: msgspec.Raw) -> bool:
@@ -58,7 +71,7 @@ def grows_encoded(command: msgspec.Raw) -> bool:
 def _has_put(op: object) -> bool:
     if isinstance(op, Txn):
         return any(map(_has_put, (*op.success, *op.failure)))
-    return isinstance(op, Put)
+    return not isinstance(op, (Range, DeleteRange))
 
 
 def refusal(why: str) -> RequestError:

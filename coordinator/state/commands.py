@@ -14,6 +14,7 @@ from __future__ import annotations
 
 import enum
 from collections.abc import Iterable
+from typing import Never, TypeVar
 
 import msgspec
 
@@ -358,18 +359,22 @@ class ChangeAccounts(msgspec.Struct, frozen=True, array_like=True, tag="ac"):
     author: str = ""
 
 
-Command = (
-    Write
-    | Compact
-    | SessionOpen
-    | SessionClose
-    | SessionExpire
-    | LeaderElected
-    | DigestCheck
-    | UseVersion
-    | SetAlarm
-    | ChangeAccounts
-)
+ClientCommand = Write | Compact | SessionOpen | SessionClose | SetAlarm | ChangeAccounts
+"""What may be proposed for a client, if it has the rights."""
+LeaderCommand = SessionExpire | LeaderElected | DigestCheck | UseVersion
+"""What only the leader proposes, of its own accord. No user may, not even root."""
+Command = ClientCommand | LeaderCommand
+
+AnswerT = TypeVar("AnswerT")
+
+
+def unhandled(command: Never, answer: AnswerT) -> AnswerT:
+    """Returns `answer`, the safe one for a command that a function has no case for.
+
+    Every function that distinguishes commands ends with this. As with `assert_never`, mypy reports the call if a case
+    is missing. But it does not raise, which applying a command never may.
+    """
+    return answer
 
 
 class Proposal(msgspec.Struct, frozen=True, array_like=True):

@@ -16,6 +16,7 @@ from coordinator.state.commands import (
     Command,
     Compact,
     DigestCheck,
+    LeaderCommand,
     LeaderElected,
     Put,
     Range,
@@ -28,6 +29,7 @@ from coordinator.state.commands import (
     Txn,
     UseVersion,
     Write,
+    unhandled,
 )
 from coordinator.state.digest import DigestParts
 from coordinator.state.frozen_state import FrozenState
@@ -375,10 +377,15 @@ class StateMachine:
 
     def _execute(self, command: Command) -> tuple[int, Result]:
         """Executes a command, unless it is a numbered one with a stored result; returns its revision and result."""
-        request = _request_of(command)
-        if self.accounts.enabled and not (
-            self._allows(command) and (request is None or self._may_number(command, request))
-        ):
+        if isinstance(command, Write):
+            request = command.request  # Nearly all commands are writes, so they skip two calls.
+        else:
+            # The version comes first: members that can't decode a command don't store its result, either.
+            found = _too_early(command, self._version) or _request_of(command)
+            if isinstance(found, Failure):
+                return self._keyspace.revision, found
+            request = found
+        if self.accounts.enabled and not self._allows(command, request):
             return self._keyspace.revision, DENIED
         if request is None:
             result = self._change(command)
@@ -402,32 +409,39 @@ class StateMachine:
         self._sessions.keep(request.session, request.sequence, self._keyspace.revision, result)
         return self._keyspace.revision, result
 
-    def _allows(self, command: Command) -> bool:
-        """Returns whether the author of a command has the rights that it needs."""
+    def _allows(self, command: Command, request: RequestId | None) -> bool:
+        """Returns whether the author of a command has the rights that it needs, also to number it."""
         if isinstance(command, Write):
-            op = command.op
-            if isinstance(op, Txn) and nests_too_deep(op):
-                return True  # It is refused later, without a look at all that is inside it.
-            if self.accounts.rights(command.author).missing(op) is not None:
-                return False
-            if isinstance(op, Put) and not op.session:
-                return True
-            return all(self._owns(command.author, session) for session in sessions_of(op))
+            return self._may_write(command) and self._may_number(command.author, request)
         if isinstance(command, SessionClose):
-            return self._owns(command.author, command.id)
+            author = command.author
+            return self._owns(author, command.id) and self._may_number(author, request)
         if isinstance(command, ChangeAccounts):
             return self.accounts.rights(command.author).root
-        return True
+        if isinstance(command, (SessionOpen, Compact, SetAlarm)):
+            return True  # Only the member that proposes them checks the rights.
+        if isinstance(command, LeaderCommand):
+            return True
+        return unhandled(command, False)
 
-    def _may_number(self, command: Command, request: RequestId) -> bool:
-        """Returns whether the author of a command may number it in this session.
+    def _may_write(self, command: Write) -> bool:
+        op = command.op
+        if isinstance(op, Txn) and nests_too_deep(op):
+            return True  # It is refused later, without a look at all that is inside it.
+        if self.accounts.rights(command.author).missing(op) is not None:
+            return False
+        if isinstance(op, Put) and not op.session:
+            return True
+        return all(self._owns(command.author, session) for session in sessions_of(op))
+
+    def _may_number(self, author: str, request: RequestId | None) -> bool:
+        """Returns whether an author may number a command in this session.
 
         The session keeps results, which can contain what others may not read. So only the author who opened it may.
         """
-        session = self._sessions.get(request.session)
-        if session is None or isinstance(command, Compact):
+        session = None if request is None else self._sessions.get(request.session)
+        if session is None:
             return True
-        author = command.author if isinstance(command, (Write, SessionClose)) else ""
         return session.author in ("", author) or self.accounts.rights(author).root
 
     def _owns(self, author: str, session: int) -> bool:
@@ -463,13 +477,15 @@ class StateMachine:
         if isinstance(command, DigestCheck):
             return Done()
         if isinstance(command, ChangeAccounts):
-            return OLD_VERSION if self._version < 2 else self.accounts.change(command.change)
+            return self.accounts.change(command.change)
         if isinstance(command, UseVersion):
             self._version = max(self._version, min(command.version, VERSION))
             return Done()
         if isinstance(command, SetAlarm):
-            return UNDECODABLE if self._version < 2 else self._set_alarm(command)
-        return self._elect(command)
+            return self._set_alarm(command)
+        if isinstance(command, LeaderElected):
+            return self._elect(command)
+        return unhandled(command, UNDECODABLE)
 
     def _stamp_of(self, author: str) -> Stamp | None:
         """Returns the stamp of a change that is made now; the changes of an entry by one author share it."""
@@ -570,11 +586,27 @@ class StateMachine:
         return Done()
 
 
-def _request_of(command: Command) -> RequestId | None:
+def _too_early(command: Command, version: int) -> Failure | None:
+    """Returns the Failure of a command that this version of the state does not have yet."""
+    if isinstance(command, (Write, Compact, SessionOpen, SessionClose)):
+        return None
+    if isinstance(command, (SessionExpire, LeaderElected, DigestCheck, UseVersion)):
+        return None
+    if isinstance(command, ChangeAccounts):
+        return OLD_VERSION if version < 2 else None
+    if isinstance(command, SetAlarm):
+        return UNDECODABLE if version < 2 else None
+    return unhandled(command, UNDECODABLE)
+
+
+def _request_of(command: Command) -> RequestId | Failure | None:
+    """Returns the number under which the result of a command is stored, so that it is applied only once."""
     if isinstance(command, (Write, Compact)):
         return command.request
     if isinstance(command, SessionClose):
         request = command.request
         # The results of a session are removed with it, so this one can't be stored.
         return None if request is not None and request.session == command.id else request
-    return None
+    if isinstance(command, (SessionOpen, SetAlarm, ChangeAccounts, LeaderCommand)):
+        return None
+    return unhandled(command, UNDECODABLE)

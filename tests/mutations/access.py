@@ -5,9 +5,24 @@ from __future__ import annotations
 from tests.mutations.mutation import Mutation
 
 STREAMS = "tests/unit/access/test_user_streams.py"
+FAIL_CLOSED = "tests/unit/access/test_commands_fail_closed.py"
 JOINING = "tests/unit/access/test_joining.py"
 
 MUTATIONS = [
+    Mutation(
+        "no-user-proposes-a-command-of-the-leader",
+        "coordinator/access/user_node.py",
+        "LeaderCommand):\n            raise permission_denied()",
+        "LeaderCommand):\n            return command",
+        FAIL_CLOSED,
+    ),
+    Mutation(
+        "an-unknown-command-is-not-allowed",
+        "coordinator/state/machine.py",
+        "        return unhandled(command, False)",
+        "        return unhandled(command, True)",
+        FAIL_CLOSED,
+    ),
     Mutation(
         "a-stream-ends-with-its-token",
         "coordinator/access/user_streams.py",

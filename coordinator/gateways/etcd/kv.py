@@ -27,7 +27,7 @@ from coordinator.rpc import (
     deadline_of,
     send_in_time,
 )
-from coordinator.state.commands import Command, Compact, Range, Write
+from coordinator.state.commands import ClientCommand, Compact, Range, Write
 from coordinator.state.model import KeyValue
 from coordinator.state.results import (
     DeleteResult,
@@ -179,7 +179,7 @@ class KVService:
     async def _read(self, call: Call, *, local: bool) -> None:
         await self._node.read(local=local, min_revision=0, deadline=self._deadline(call))
 
-    async def _propose(self, call: Call, command: Command) -> Outcome:
+    async def _propose(self, call: Call, command: ClientCommand) -> Outcome:
         outcome = await self._node.propose(command, self._deadline(call))
         _result_of(outcome)
         return outcome
