@@ -167,7 +167,7 @@ def measure(
     options: argparse.Namespace,
 ) -> dict[str, object]:
     endpoints = ",".join(cluster.endpoints)
-    addresses = [cluster.nodes[i - 1].dns for i in nodes]
+    addresses = [cluster.nodes[i - 1].gateways["dns"] for i in nodes]
     with (
         program("change", endpoints, str(instances)),
         program("storm", endpoints, str(options.storm)) as storming,

@@ -6,6 +6,7 @@ import errno
 import importlib.util
 import os
 import sys
+from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
@@ -14,7 +15,8 @@ import click
 from coordinator import __version__
 from coordinator.config import Config
 from coordinator.errors import ConfigError, FatalError
-from coordinator.settings import load
+from coordinator.server_settings import SECTIONS
+from coordinator.settings.load import all_settings, load
 from coordinator_client.printing import visible
 from coordinator_client.quick_imports import quick_imports
 from coordinator_client.standard_streams import drop_output, open_missing
@@ -103,114 +105,25 @@ def main() -> None:
     open_missing()
 
 
+def _setting_flags(command: Callable[..., None]) -> Callable[..., None]:
+    """Adds an option for each setting that has a flag. Values are validated later, like those from other sources."""
+    for setting in reversed(all_settings(SECTIONS).values()):
+        if setting.flag:
+            is_flag = isinstance(setting.default, bool)
+            default = f"  [default: {setting.default_text}]" if setting.default else ""
+            command = click.option(
+                setting.flag,
+                is_flag=is_flag,
+                default=None,
+                metavar=None if is_flag else setting.metavar,
+                help=setting.help + default,
+            )(command)
+    return command
+
+
 @main.command("serve")
 @click.option("--config", "file", metavar="FILE", help="TOML file with settings.")
-@click.option("--name", help="Name of this node.  [default: n1]")
-@click.option("--data-dir", help="Folder for journal and snapshots.  [default: coordinator-data]")
-@click.option(
-    "--client-address",
-    help="host:port where the node listens for clients.  [default: 127.0.0.1:2379]",
-)
-@click.option(
-    "--peer-address",
-    help="host:port where the node listens for other nodes.  [default: 127.0.0.1:2380]",
-)
-@click.option(
-    "--cluster",
-    help="The first nodes with their peer addresses, name=host:port,...  [default: a cluster of one]",
-)
-@click.option(
-    "--join",
-    help="Instead of --cluster: client addresses of a running cluster to which this node was added.",
-)
-@click.option(
-    "--join-secret",
-    help="What `coordctl member add` printed, if the cluster has users.  [default: none]",
-)
-@click.option(
-    "--cluster-token",
-    help="Separates clusters whose nodes have the same names; must be the same on all the first "
-    "nodes.  [default: coordinator]",
-)
-@click.option(
-    "--tls-cert-file",
-    help="Certificate of this node (PEM). With a certificate and key, clients must use TLS.",
-)
-@click.option("--tls-key-file", help="Private key of the certificate (PEM).")
-@click.option(
-    "--tls-client-ca-file",
-    help="Certificate authorities (PEM); clients need a certificate signed by one of them.",
-)
-@click.option(
-    "--tls-join-ca-file",
-    help="Certificate authorities (PEM) of the nodes at --join.  [default: those of "
-    "--tls-client-ca-file, or the public ones]",
-)
-@click.option(
-    "--tls-optional",
-    is_flag=True,
-    default=None,
-    help="Also accept clients without TLS, while a running cluster changes to it.",
-)
-@click.option(
-    "--peer-tls-cert-file",
-    help="Certificate of this node for other nodes (PEM). With it, nodes must use TLS.",
-)
-@click.option("--peer-tls-key-file", help="Private key of that certificate (PEM).")
-@click.option(
-    "--peer-tls-ca-file",
-    help="Certificate authorities (PEM) that sign the certificates of the nodes.",
-)
-@click.option(
-    "--peer-tls-optional",
-    is_flag=True,
-    default=None,
-    help="Also connect to nodes without TLS, while a running cluster changes to it.",
-)
-@click.option("--grpc-host", help="The gRPC server: front or grpcio.  [default: front]")
-@click.option("--http-address", help="A further host:port for HTTP.  [default: none]")
-@click.option(
-    "--http-names",
-    help="Further host names by which browsers may reach this node, name,...  [default: none]",
-)
-@click.option(
-    "--flag-origins",
-    help="Sites whose pages may evaluate feature flags, https://shop.example,... or *.  [default: none]",
-)
-@click.option("--redis-address", help="host:port for Redis clients.  [default: none]")
-@click.option("--dns-address", help="host:port for DNS, over UDP and TCP.  [default: none]")
-@click.option("--dns-domain", help="DNS domain of the services.  [default: coordinator.]")
-@click.option(
-    "--dns-forwarders",
-    help="Resolvers for names outside of the domain, address:port,...  [default: none]",
-)
-@click.option(
-    "--checks-allowed-networks",
-    help="Networks that health checks may connect to, 10.0.0.0/8,...  [default: all]",
-)
-@click.option(
-    "--webhook-networks",
-    help="Networks that webhooks may connect to, 10.0.0.0/8,...  [default: none]",
-)
-@click.option(
-    "--refresh-networks",
-    help="Networks in which Spring programs are told of new configuration, 10.0.0.0/8,...  [default: none]",
-)
-@click.option(
-    "--login-required",
-    is_flag=True,
-    default=None,
-    help="Only serve clients on this machine until users are set up.",
-)
-@click.option(
-    "--insecure",
-    is_flag=True,
-    default=None,
-    help="Allow addresses that other machines can reach, without encryption or authentication.",
-)
-@click.option("--audit-log-file", help="File of the audit log.  [default: audit.log in --data-dir]")
-@click.option("--log-level", help="debug, info, warning or error.  [default: info]")
-@click.option("--log-format", help="text or json.  [default: text]")
+@_setting_flags
 @click.option(
     "--force-new-cluster",
     is_flag=True,
@@ -222,7 +135,7 @@ def serve_command(file: str | None, force_new_cluster: bool, **flags: Any) -> No
     Without options, it is a cluster of one that listens on loopback. Settings also come from the TOML file and from
     environment variables, such as COORDINATOR_NAME and COORDINATOR_DATA_DIR. docs/reference/settings.md lists them all.
     """
-    config = load(flags, file=file)
+    config = load(flags, file=file, sections=SECTIONS)
     # Imported late, because it takes long, and errors in the settings should appear at once.
     with quick_imports(without=UNUSED_EXTRAS):
         from coordinator import logs

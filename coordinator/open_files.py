@@ -4,41 +4,36 @@ from __future__ import annotations
 
 import contextlib
 import resource
-from collections.abc import Sequence
 from dataclasses import replace
 
 import structlog
 
-from coordinator.config import Limits
+from coordinator.config import Config
+from coordinator.settings.fields import Section, addresses, declared
 
 RESERVED = 256
 """File descriptors for files, other members, listeners, and libraries."""
 OPEN_MAX = 10_240
 """What macOS allows even if it refuses more; a process starts there with 256."""
-CONNECTIONS = (
-    "connections_max",
-    "http_connections_max",
-    "dns_tcp_connections_max",
-    "dns_forwards_max",
-    "checks_concurrent_max",
-)
-"""The limits of connections, each of which takes a file descriptor."""
 
 log = structlog.get_logger()
 
 
-def fit_open_files(limits: Limits, further: Sequence[str] = ()) -> Limits:
-    """Raises the limit of open files to what the connection limits need; returns the limits to use.
+def fit_open_files(config: Config) -> Config:
+    """Raises the limit of open files to what the connection limits need; returns the settings to use.
 
     If the system allows fewer open files, the connection limits are reduced in proportion: a node without a free file
-    descriptor can't write its journal, and uvloop may stop listening. `further`:
-    connection limits of what only some nodes serve.
+    descriptor can't write its journal, and uvloop may stop listening.
     """
-    configured = {name: int(getattr(limits, name)) for name in (*CONNECTIONS, *further)}
+    configured = {
+        name: count
+        for section in config.sections
+        for name, count in _connection_limits(section).items()
+    }
     needed = RESERVED + sum(configured.values())
     allowed = _raise_to(needed)
     if allowed >= needed:
-        return limits
+        return config
     share = (allowed - min(RESERVED, allowed // 2)) / (needed - RESERVED)
     reduced = {name: max(1, int(share * count)) for name, count in configured.items()}
     log.warning(
@@ -48,7 +43,21 @@ def fit_open_files(limits: Limits, further: Sequence[str] = ()) -> Limits:
         needed=needed,
         **reduced,
     )
-    return replace(limits, **reduced)
+    return config.having(
+        *(
+            replace(section, **{name: reduced[name] for name in names})
+            for section in config.sections
+            if (names := _connection_limits(section))
+        )
+    )
+
+
+def _connection_limits(section: Section) -> dict[str, int]:
+    """Returns the limits that take file descriptors; none if the section has addresses and all of them are empty."""
+    settings = list(declared(type(section)))
+    if any(each.listening for each in settings) and not any(addresses(section)):
+        return {}
+    return {each.name: getattr(section, each.name) for each in settings if each.descriptors}
 
 
 def _raise_to(needed: int) -> int:

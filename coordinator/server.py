@@ -11,7 +11,6 @@ import socket
 import sys
 import threading
 from collections.abc import Callable, Iterator
-from dataclasses import replace
 from pathlib import Path
 
 import structlog
@@ -37,8 +36,10 @@ from coordinator.garbage_collection import GcFreezer
 from coordinator.gateways.configuration.changes import CHANGES
 from coordinator.gateways.configuration.endpoints import ENDPOINTS as CONFIGURATION_ENDPOINTS
 from coordinator.gateways.configuration.refresh import Refresher
+from coordinator.gateways.configuration.settings import RefreshSettings
 from coordinator.gateways.configuration.spring import SpringGateway
 from coordinator.gateways.dns.gateway import DnsGateway
+from coordinator.gateways.dns.settings import DnsSettings
 from coordinator.gateways.etcd.gateway import EtcdGateway, etcd_identity
 from coordinator.gateways.etcd.json_gateway import JsonGateway
 from coordinator.gateways.etcd.metrics import EtcdCollector
@@ -46,15 +47,18 @@ from coordinator.gateways.flags.endpoints import FlagApi
 from coordinator.gateways.flags.ofrep import OfrepGateway
 from coordinator.gateways.flags.reader import FlagReader
 from coordinator.gateways.flags.rollouts import RolloutRunner
+from coordinator.gateways.flags.settings import FlagSettings
 from coordinator.gateways.flags.use import UseRecorder
 from coordinator.gateways.metrics.endpoint import register_metrics
 from coordinator.gateways.metrics.node import NodeCollector
 from coordinator.gateways.redis.connection import Connection as RedisConnection
 from coordinator.gateways.redis.gateway import RedisGateway
+from coordinator.gateways.redis.settings import RedisSettings
 from coordinator.gateways.rest.gateway import RestGateway
 from coordinator.gateways.webhooks.endpoints import WebhookApi
 from coordinator.gateways.webhooks.networks import WebhookNetworks
 from coordinator.gateways.webhooks.runner import WebhookRunner
+from coordinator.gateways.webhooks.settings import WebhookSettings
 from coordinator.http.health import register_health
 from coordinator.http.listener import HttpListener
 from coordinator.measures import Measures
@@ -181,30 +185,32 @@ class Server:
         self._etcd_services = self._gate.services(
             self._etcd.services, etcd_identity(self._gate.identify)
         )
-        webhook_hosts = Resolver(WebhookNetworks(config.webhook_networks), "webhooks")
+        webhook_hosts = Resolver(
+            WebhookNetworks(config.of(WebhookSettings).webhook_networks), "webhooks"
+        )
         self._webhook_api = WebhookApi(self._gate, webhook_hosts, config)
         self._webhooks = (
             WebhookRunner(self._gate, webhook_hosts, config, self._measures)
-            if config.webhook_networks
+            if config.of(WebhookSettings).webhook_networks
             else None
         )
         self._flags = FlagReader()
         self._rollouts = RolloutRunner(self._gate.node_of(SYSTEM), self._catalog, self._flags)
         self._refresher = (
             Refresher(self._gate.node_of(SYSTEM), self._catalog, config)
-            if config.refresh_networks
+            if config.of(RefreshSettings).refresh_networks
             else None
         )
         self._flag_use = UseRecorder(self._gate.node_of(SYSTEM))
         # The front server passes HTTP/1 connections to the HTTP server, even if that has no address of its own.
         serves_http = config.http_address or config.grpc_host == "front"
         self._http = self._listen_for_http() if serves_http else None
-        self._redis = self._listen_for_redis() if config.redis_address else None
+        self._redis = self._listen_for_redis() if config.of(RedisSettings).redis_address else None
         self._grpc = self._listen_for_grpc()
         dns_user = self._gate.node_of(DNS_USER)
         self._dns = (
             DnsGateway(dns_user, self._gate.catalog_of(dns_user), config)
-            if config.dns_address
+            if config.of(DnsSettings).dns_address
             else None
         )
         self._checks = CheckRunner(self._gate.node_of(SYSTEM), self._catalog, config)
@@ -270,7 +276,9 @@ class Server:
             (
                 *CONFIGURATION_ENDPOINTS,
                 *CHANGES,
-                *FlagApi(self._gate.node_of(SYSTEM), self._flags).endpoints(),
+                *FlagApi(
+                    self._gate.node_of(SYSTEM), self._flags, self.config.of(FlagSettings)
+                ).endpoints(),
                 *self._webhook_api.endpoints(),
             ),
             names=self.config.http_names,
@@ -279,7 +287,7 @@ class Server:
         self._rest.register(listener)
         SpringGateway(self._gate, self._rest).register(listener)
         OfrepGateway(
-            self._gate, self._rest, self._flags, self._flag_use, self.config.flag_origins
+            self._gate, self._rest, self._flags, self._flag_use, self.config.of(FlagSettings)
         ).register(listener)
         Dashboard(
             lambda: [member.client_address for member in self.node.members()],
@@ -353,8 +361,8 @@ class Server:
             peers=self.config.peer_address,
             peer_tls=_peer_tls_mode(self.config),
             http=self.config.http_address or ("off" if self._http is None else "as clients"),
-            redis=self.config.redis_address or "off",
-            dns=self.config.dns_address or "off",
+            redis=self.config.of(RedisSettings).redis_address or "off",
+            dns=self.config.of(DnsSettings).dns_address or "off",
             data_dir=self.config.data_dir,
             members=len(self._engine.members),
         )
@@ -499,8 +507,7 @@ async def serve(config: Config) -> None:
         finding.cancel()
         await asyncio.wait({finding})
         return
-    further = ("redis_connections_max",) if config.redis_address else ()
-    config = replace(config, limits=fit_open_files(config.limits, further))
+    config = fit_open_files(config)
     server = Server(config, finding.result())
     try:
         await server.start()

@@ -114,10 +114,10 @@ PACKAGES = {
     "protobuf": allow("rpc", ""),
     "errors": allow("", ""),
     "measures": allow("", ""),
-    "config": allow("errors", ""),
+    "config": allow("errors naming settings.fields", ""),
     "settings": allow("config errors naming", ""),
     "localcluster": allow(
-        "errors certificates",
+        "errors certificates server_settings settings",
         "click grpc coordinator_client.pb coordinator_client.standard_streams coordinator_client.tls",
     ),
     "certificates": allow(
@@ -126,7 +126,7 @@ PACKAGES = {
     "naming": allow("", ""),
     "garbage_collection": allow("", ""),
     "listening": allow("", ""),
-    "open_files": allow("config", "structlog"),
+    "open_files": allow("config settings.fields", "structlog"),
     "bootstrap": allow(
         "config errors consensus.folder consensus.interface",
         "structlog grpc coordinator_client.pb coordinator_client.tls coordinator_client.errors",
@@ -136,13 +136,17 @@ PACKAGES = {
         "click grpc coordinator_client.tls coordinator_client.errors coordinator_client.printing",
     ),
     "recovery": allow(
-        "errors config settings consensus state", "click msgspec coordinator_client.printing"
+        "errors config server_settings settings consensus state",
+        "click msgspec coordinator_client.printing",
     ),
     "logs": allow("config errors", "structlog coordinator_client.printing"),
 }
 """The packages of docs/develop/architecture.md. The longest name that fits a module decides."""
 
-COMPOSITION = ("server", "cli", "__main__", "")
+DECLARING = {"config", "errors", "settings.fields"}
+"""What a module that declares settings may import, in any package."""
+
+COMPOSITION = ("server", "server_settings", "cli", "__main__", "")
 """The modules that put the packages together may import them all."""
 
 CLIENT_PACKAGES = {
@@ -186,7 +190,10 @@ def complain_about_import(module: str, imported: str) -> str | None:
         fine = includes(rules.third_party, imported)
         return None if fine else f"{home}/ may not import {top}: see PACKAGES in tests/layers.py"
     name = imported.removeprefix("coordinator").lstrip(".")
-    fine = includes(rules.own | {home, "__version__"}, name)
+    fine = includes(
+        rules.own | {home, "__version__"} | (DECLARING if module.endswith(".settings") else set()),
+        name,
+    )
     return None if fine else f"{home}/ may not import coordinator.{name}: pass it in from server.py"
 
 

@@ -17,8 +17,9 @@ from pathlib import Path
 
 import pytest
 
-from coordinator import settings
 from coordinator.localcluster.layout import PORTS_PER_NODE, plan_next_node
+from coordinator.server_settings import SECTIONS
+from coordinator.settings.load import load
 from coordinator_client import connect, errors
 from tests.cluster.harness import Cluster
 from tests.commands import Commands
@@ -326,7 +327,7 @@ def test_json_is_json(block: Block) -> None:
 def test_toml_is_a_configuration(block: Block, tmp_path: Path) -> None:
     file = tmp_path / "coordinator.toml"
     file.write_text(block.text)
-    settings.load({}, environment={}, file=str(file))
+    load({}, environment={}, file=str(file), sections=SECTIONS)
 
 
 @pytest.mark.parametrize("block", of("proto"), ids=str)

@@ -23,6 +23,7 @@ from coordinator.checks.probes import NotRun, Prober
 from coordinator.checks.resolver import AllowedNetworks, Resolver
 from coordinator.checks.scheduled_check import ScheduledCheck, result_to_write
 from coordinator.checks.scheduling import ConcurrencyLimit, Schedule
+from coordinator.checks.settings import CheckSettings
 from coordinator.config import Config
 from coordinator.errors import RequestError
 from coordinator.node.interface import Node
@@ -63,14 +64,15 @@ class CheckRunner:
         self._node = node
         self._catalog = catalog
         self._limits = config.limits
+        self._settings = settings = config.of(CheckSettings)
         self._loop = asyncio.get_running_loop()
-        networks = AllowedNetworks(config.checks_allowed_networks)
-        self._prober = Prober(Resolver(networks), config.limits.check_body_bytes_max)
+        networks = AllowedNetworks(settings.checks_allowed_networks)
+        self._prober = Prober(Resolver(networks), settings.check_body_bytes_max)
         self._assignment = SlotAssignment(
             node, config.timing.checks_session_ttl_ms, self._slots_changed
         )
         self._concurrency: ConcurrencyLimit[ScheduledCheck] = ConcurrencyLimit(
-            config.limits.checks_concurrent_max
+            settings.checks_concurrent_max
         )
         self._schedule: Schedule[ScheduledCheck] = Schedule()
         self._timer: asyncio.TimerHandle | None = None
@@ -197,7 +199,7 @@ class CheckRunner:
 
     def _admit(self, pair: InstanceId, name: str) -> bool:
         admitted = self._admitted.setdefault(pair, {})
-        if name not in admitted and self._admitted_count < self._limits.checks_max:
+        if name not in admitted and self._admitted_count < self._settings.checks_max:
             admitted[name] = None
             self._admitted_count += 1
         return name in admitted
@@ -326,11 +328,11 @@ class CheckRunner:
             # If it were admitted now, nothing would remove it again.
             return None
         names = sorted(instance.check_definitions)
-        most = self._limits.checks_per_instance_max
+        most = self._settings.checks_per_instance_max
         if scheduled.name in names[most:]:
             return f"not checked: an instance may have {most} checks (checks_per_instance_max)"
         if not self._admit(scheduled.pair, scheduled.name):
-            most = self._limits.checks_max
+            most = self._settings.checks_max
             return f"not checked: there are {most} checks already (checks_max)"
         return None
 

@@ -42,11 +42,11 @@ def serve_arguments(node: Node, nodes: Sequence[Node], launch: Launch) -> list[s
         "serve",
         f"--name={node.name}",
         f"--data-dir={node.data_dir}",
-        f"--client-address={node.client}",
-        f"--peer-address={node.peer}",
-        f"--http-address={node.http}",
-        f"--dns-address={node.dns}",
-        *([f"--redis-address={node.redis}"] if node.redis else ()),
+        *(
+            f"--{name.replace('_', '-')}-address={address}"
+            for name, address in node.addresses.items()
+            if address
+        ),
         cluster,
         f"--cluster-token={launch.token}",
         *(certificates.serve_options(node) if launch.tls else ()),

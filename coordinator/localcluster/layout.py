@@ -1,6 +1,6 @@
 """The nodes of a local cluster, their ports, and the files in the cluster's folder.
 
-DIR/cluster.json   {"nodes": [{"name", "pid", "client", "peer", "http", "dns", "redis", "data_dir"}, …]}, for others
+DIR/cluster.json   {"nodes": [{"name", "pid", "client", "peer", "http", "data_dir", "dns", …}, …]}, for others
 DIR/launch.json    for this package only: the cluster's token, and the identity of each process
 DIR/lock           locked while a process changes the two files above
 DIR/certs/         certificates and keys, if the cluster was started with --tls
@@ -20,13 +20,21 @@ from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import asdict, dataclass, field
 from pathlib import Path
 
+from coordinator.server_settings import SECTIONS
+from coordinator.settings.load import all_settings
+
 FOLDER_VARIABLE = "COORDINATOR_CLUSTER_DIR"
 CHECKOUT = Path(__file__).resolve().parent.parent.parent
 """The root of the repository, if this package runs from a checkout."""
 HOST = "127.0.0.1"
 PORTS_PER_NODE = 10
-PORTS_USED = 5
-"""The first ports of those that are reserved for a node."""
+PORTS = {
+    setting.name.removesuffix("_address"): setting.listening.local_port
+    for setting in all_settings(SECTIONS).values()
+    if setting.listening is not None and setting.listening.local_port is not None
+}
+"""Which of its ports a node uses for what; the names are those of the settings, without `_address`."""
+PORTS_USED = max(PORTS.values()) + 1
 LOCK_TIMEOUT_S = 60.0
 
 EXIT_FAILED = 1
@@ -50,19 +58,42 @@ class Node:
     client: str
     peer: str
     http: str
-    dns: str
     data_dir: str
-    redis: str = ""
-    """Empty for nodes that were planned before nodes served Redis clients."""
+    gateways: dict[str, str] = field(default_factory=dict)
+    """Further addresses, by the names of PORTS. A node has those that there were when it was planned."""
+
+    @classmethod
+    def from_entry(
+        cls,
+        name: str,
+        pid: int | None,
+        client: str,
+        peer: str,
+        http: str,
+        data_dir: str,
+        **gateways: str,
+    ) -> Node:
+        """Returns the node of an entry of cluster.json."""
+        return cls(name, pid, client, peer, http, data_dir, gateways)
+
+    @property
+    def entry(self) -> dict[str, object]:
+        """The entry of cluster.json."""
+        return {"name": self.name, "pid": self.pid, **self.addresses, "data_dir": self.data_dir}
 
     @property
     def log(self) -> Path:
         return Path(self.data_dir) / "log"
 
     @property
+    def addresses(self) -> dict[str, str]:
+        """All addresses, by the names of PORTS."""
+        return {"client": self.client, "peer": self.peer, "http": self.http, **self.gateways}
+
+    @property
     def listening(self) -> tuple[str, ...]:
         """The addresses that the node binds."""
-        return tuple(filter(None, (self.client, self.peer, self.http, self.dns, self.redis)))
+        return tuple(filter(None, self.addresses.values()))
 
 
 @dataclass
@@ -107,16 +138,8 @@ def plan_nodes(folder: Path, count: int, base_port: int) -> list[Node]:
 
 def plan_node(folder: Path, number: int, port: int) -> Node:
     """Returns a node that uses the first of the ports from `port` on."""
-    return Node(
-        name=f"n{number}",
-        pid=None,
-        client=f"{HOST}:{port}",
-        peer=f"{HOST}:{port + 1}",
-        http=f"{HOST}:{port + 2}",
-        dns=f"{HOST}:{port + 3}",
-        data_dir=str(folder / f"n{number}"),
-        redis=f"{HOST}:{port + 4}",
-    )
+    addresses = {name: f"{HOST}:{port + offset}" for name, offset in PORTS.items()}
+    return Node.from_entry(f"n{number}", None, data_dir=str(folder / f"n{number}"), **addresses)
 
 
 def plan_next_node(folder: Path, nodes: Sequence[Node]) -> Node:
@@ -183,7 +206,7 @@ class Folder:
             return
         try:
             entries = json.loads((self.path / "cluster.json").read_text())["nodes"]
-            self.nodes = [Node(**entry) for entry in entries]
+            self.nodes = [Node.from_entry(**entry) for entry in entries]
             self.launch = Launch(**json.loads((self.path / "launch.json").read_text()))
         except (OSError, ValueError, KeyError, TypeError) as error:
             raise ClusterError(
@@ -196,7 +219,7 @@ class Folder:
 
     def write(self) -> None:
         self._write("launch.json", asdict(self.launch))
-        self._write("cluster.json", {"nodes": [asdict(node) for node in self.nodes]})
+        self._write("cluster.json", {"nodes": [node.entry for node in self.nodes]})
 
     def _write(self, name: str, content: object) -> None:
         draft = self.path / f"{name}.new"

@@ -18,7 +18,9 @@ from coordinator.recovery import new_cluster
 from coordinator.recovery.inspection import inspect
 from coordinator.recovery.new_cluster import REVISION_BUMP_DEFAULT
 from coordinator.recovery.render import new_cluster_lines, report_lines
-from coordinator.settings import load, parse_address
+from coordinator.server_settings import SECTIONS
+from coordinator.settings.fields import parse_address
+from coordinator.settings.load import load
 from coordinator_client.printing import escape_json, visible
 
 EXIT_FAILED = 1
@@ -79,7 +81,7 @@ def restore_command(snapshot: str, file: str | None, bump_revision: int, **flags
     the nodes. Like `coordinator serve`, it also reads settings from the TOML file and the environment.
     """
     # `serve` checks whether the node may listen on its addresses; this command does not listen.
-    config = load({**flags, "insecure": True}, file=file)
+    config = load({**flags, "insecure": True}, file=file, sections=SECTIONS)
     reborn = new_cluster.restore(
         Path(snapshot),
         Path(config.data_dir),

@@ -21,7 +21,7 @@ PAY = "pay.service.coordinator."
 def resolver_of(cluster: Cluster, i: int) -> dns.resolver.Resolver:
     """A resolver without a cache that only queries node `i`."""
     resolver = dns.resolver.Resolver(configure=False)
-    host, _, port = cluster.nodes[i - 1].dns.rpartition(":")
+    host, _, port = cluster.nodes[i - 1].gateways["dns"].rpartition(":")
     resolver.nameservers = [host]
     resolver.port = int(port)
     resolver.use_edns(0, 0, 1232)
@@ -96,7 +96,7 @@ def test_five_hundred_instances(shared_cluster: Cluster) -> None:
         wait_for(shared_cluster, i, addresses, name)
         services = find(shared_cluster, i, name, "SRV")
         assert services is not None and len(services) == 500
-        host, _, port = shared_cluster.nodes[i - 1].dns.rpartition(":")
+        host, _, port = shared_cluster.nodes[i - 1].gateways["dns"].rpartition(":")
         asked = dns.message.make_query(name, "SRV", use_edns=0, payload=1232)
         part = dns.query.udp(asked, host, 5, int(port))
         assert part.flags & dns.flags.TC and 20 < len(part.answer[0]) < 30

@@ -44,7 +44,7 @@ class Reply:
 
 
 def dig(cluster: Cluster, node: int, *words: str) -> Reply:
-    host, _, port = cluster.nodes[node - 1].dns.rpartition(":")
+    host, _, port = cluster.nodes[node - 1].gateways["dns"].rpartition(":")
     command = ["dig", f"@{host}", "-p", port, "+time=5", "+tries=1", "+norecurse", *words]
     text = subprocess.run(command, capture_output=True, text=True, timeout=30).stdout
     reply, section = Reply(text=text), ""

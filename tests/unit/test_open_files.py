@@ -7,8 +7,12 @@ import resource
 import pytest
 
 from coordinator import open_files
-from coordinator.config import Limits
+from coordinator.checks.settings import CheckSettings
+from coordinator.config import Config, Limits
+from coordinator.gateways.dns.settings import DnsSettings
+from coordinator.gateways.redis.settings import RedisSettings
 
+CONFIG = Config().having(DnsSettings(dns_address="127.0.0.1:53"), CheckSettings(), RedisSettings())
 NEEDED = 256 + 10_000 + 1_000 + 3 * 256
 UNLIMITED = resource.RLIM_INFINITY
 
@@ -47,8 +51,7 @@ def test_the_limit_is_raised_to_what_is_needed(
     system = System(soft, hard)
     monkeypatch.setattr(resource, "getrlimit", system.get)
     monkeypatch.setattr(resource, "setrlimit", system.set)
-    limits = Limits()
-    assert open_files.fit_open_files(limits) is limits
+    assert open_files.fit_open_files(CONFIG) is CONFIG
     assert system.limits == (after, hard)
 
 
@@ -62,8 +65,16 @@ def test_connection_limits_are_reduced(
     system = System(soft, hard, refuses)
     monkeypatch.setattr(resource, "getrlimit", system.get)
     monkeypatch.setattr(resource, "setrlimit", system.set)
-    cut = open_files.fit_open_files(Limits())
-    shares = [getattr(cut, name) for name in open_files.CONNECTIONS]
+    fitted = open_files.fit_open_files(CONFIG)
+    cut, dns = fitted.limits, fitted.of(DnsSettings)
+    shares = [
+        cut.connections_max,
+        cut.http_connections_max,
+        dns.dns_tcp_connections_max,
+        dns.dns_forwards_max,
+        fitted.of(CheckSettings).checks_concurrent_max,
+    ]
+    assert fitted.of(RedisSettings) == RedisSettings(), "it is off"
     assert min(shares) >= 1 and cut.connections_max == max(shares)
     assert sum(shares) <= allowed - min(256, allowed // 2) + len(shares)
     assert cut.connections_max >= 0.7 * (allowed - min(256, allowed // 2))
@@ -73,8 +84,8 @@ def test_connection_limits_are_reduced(
 def test_limits_of_further_connections_are_reduced_too(monkeypatch: pytest.MonkeyPatch) -> None:
     system = System(4_096, 4_096)
     monkeypatch.setattr(resource, "getrlimit", system.get)
-    cut = open_files.fit_open_files(Limits(), ["redis_connections_max"])
-    assert cut.redis_connections_max == cut.connections_max < 4_096 / 2
+    cut = open_files.fit_open_files(CONFIG.having(RedisSettings(redis_address="127.0.0.1:6379")))
+    assert cut.of(RedisSettings).redis_connections_max == cut.limits.connections_max < 4_096 / 2
 
 
 def test_a_hidden_limit_as_on_macos_is_used_up(monkeypatch):
@@ -86,5 +97,5 @@ def test_a_hidden_limit_as_on_macos_is_used_up(monkeypatch):
 
     monkeypatch.setattr(resource, "getrlimit", system.get)
     monkeypatch.setattr(resource, "setrlimit", set_limit)
-    assert open_files.fit_open_files(Limits()).connections_max > 8_000
+    assert open_files.fit_open_files(CONFIG).limits.connections_max > 8_000
     assert system.limits == (10_240, UNLIMITED)

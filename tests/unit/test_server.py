@@ -22,6 +22,7 @@ from coordinator.catalog.catalog import Catalog
 from coordinator.config import Config, Limits, Member, Timing
 from coordinator.consensus.interface import Role
 from coordinator.errors import ConfigError
+from coordinator.gateways.dns.settings import DnsSettings
 from coordinator.gateways.etcd.pb import kv_pb2 as etcd_pb2
 from coordinator.node.interface import AlarmKind
 from coordinator.server import Server
@@ -228,8 +229,8 @@ async def test_a_node_runs_health_checks(tmp_path: Path) -> None:
 
 
 async def test_a_node_answers_dns_if_configured(tmp_path: Path) -> None:
-    settings = replace(config(tmp_path), dns_address=f"127.0.0.1:{free_port()}")
-    port = int(settings.dns_address.rpartition(":")[2])
+    settings = config(tmp_path).having(DnsSettings(dns_address=f"127.0.0.1:{free_port()}"))
+    port = int(settings.of(DnsSettings).dns_address.rpartition(":")[2])
     asked = dns.message.make_query("pay.service.coordinator.", "A")
     server = await make(settings)
     await server.start()
@@ -255,7 +256,9 @@ async def test_a_catalog_that_fails_stops_the_node(
         raise ZeroDivisionError
 
     monkeypatch.setattr(Catalog, "run", fail)
-    server = await make(replace(config(tmp_path), dns_address=f"127.0.0.1:{free_port()}"))
+    server = await make(
+        config(tmp_path).having(DnsSettings(dns_address=f"127.0.0.1:{free_port()}"))
+    )
     await server.start()
     async with asyncio.timeout(5):
         assert isinstance(await server.failed(), ZeroDivisionError)
@@ -264,9 +267,9 @@ async def test_a_catalog_that_fails_stops_the_node(
 
 @pytest.mark.parametrize("field", ["client_address", "peer_address", "dns_address"])
 async def test_an_address_in_use_is_a_config_error(tmp_path: Path, field: str) -> None:
-    settings = replace(config(tmp_path), dns_address=f"127.0.0.1:{free_port()}")
+    settings = config(tmp_path).having(DnsSettings(dns_address=f"127.0.0.1:{free_port()}"))
     with socket.socket() as taken:
-        port = int(getattr(settings, field).rpartition(":")[2])
+        port = int((vars(settings) | vars(settings.of(DnsSettings)))[field].rpartition(":")[2])
         taken.bind(("127.0.0.1", port))
         taken.listen()
         server = await make(settings)

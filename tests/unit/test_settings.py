@@ -2,21 +2,24 @@
 
 from __future__ import annotations
 
+from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 from typing import Any
 
 import pytest
 
-from coordinator.config import Config, Member
+from coordinator.checks.settings import CheckSettings
+from coordinator.config import Config, Limits, Member, Timing, parse_cluster
 from coordinator.errors import ConfigError
-from coordinator.settings import (
-    is_loopback,
-    load,
-    parse_address,
-    parse_cluster,
-    parse_list,
-)
+from coordinator.localcluster.layout import PORTS_PER_NODE
+from coordinator.server_settings import SECTIONS
+from coordinator.settings import load as loading
+from coordinator.settings.fields import Section, address, declared, limit, parse_address
+from coordinator.settings.load import all_settings, is_loopback
 
+load = partial(loading.load, sections=SECTIONS)
+DEFAULTS = [section() for section in SECTIONS]
 TLS = {"tls_cert_file": "c", "tls_key_file": "k"}
 MUTUAL = {**TLS, "tls_client_ca_file": "a"}
 PEER_TLS = {"peer_tls_cert_file": "c", "peer_tls_key_file": "k", "peer_tls_ca_file": "a"}
@@ -24,7 +27,7 @@ PEER_ENV = {f"COORDINATOR_{field.upper()}": file for field, file in PEER_TLS.ite
 
 
 def test_the_defaults_are_a_cluster_of_one_on_loopback() -> None:
-    assert load({}, {}) == Config()
+    assert load({}, {}) == Config().having(*DEFAULTS)
 
 
 def test_a_flag_wins_over_the_environment_over_the_file(tmp_path: Path) -> None:
@@ -137,7 +140,7 @@ def test_an_invalid_setting_is_reported(values: dict[str, Any], word: str) -> No
         ("[limits]\ndisk_free_bytes_min = -1", "from 0"),
         ("[timing]\nscrub_pause_ms = 'never'", "from 0"),
         ("[limits]\ndns_udp_size_bytes_max = 511", "between 512 and 4096"),
-        ("[timing]\ndns_ttl_s = 1000000", "at most"),
+        ("[timing]\ndns_ttl_s = 1000000", "between 0 and 604800"),
         ("[limits]\nnothing_max = 1", "no setting limits.nothing_max"),
         ("[limits]\nsession_ttl_ms_min = 99999999999", "above"),
         ("[limits]\npeer_frame_size_bytes_max = 1000", "two of the largest"),
@@ -190,7 +193,7 @@ def test_an_empty_variable_is_ignored_unless_it_is_a_valid_value(tmp_path):
         "HTTP_ADDRESS",
     )
     config = load({}, {f"COORDINATOR_{name}": "" for name in empty}, str(file))
-    assert config == Config(name="f")
+    assert config == Config(name="f").having(*DEFAULTS)
 
 
 def test_a_missing_file_is_reported(tmp_path: Path) -> None:
@@ -233,31 +236,71 @@ def test_any_peer_address_is_allowed_with_member_certificates() -> None:
 def test_addresses_and_clusters_are_parsed() -> None:
     assert parse_address("a", "[::1]:80") == ("::1", 80)
     assert parse_address("a", "host:80") == ("host", 80)
-    assert parse_cluster("a=h:1, b=h:2") == (Member("a", "h:1"), Member("b", "h:2"))
+    assert parse_cluster("cluster", "a=h:1, b=h:2") == (Member("a", "h:1"), Member("b", "h:2"))
     assert is_loopback("localhost") and is_loopback("127.9.9.9") and is_loopback("::1")
     assert not is_loopback("example.org") and not is_loopback("0.0.0.0")
 
 
 def test_addresses_to_join() -> None:
-    assert (
-        parse_list("join", " h:1, h:2,,h:1") == parse_list("join", ["h:1", "h:2"]) == ("h:1", "h:2")
-    )
-    assert parse_list("join", "") == ()
+    for given in (" h:1, h:2,,h:1", ["h:1", "h:2"]):
+        assert load({"join": given}, {}).join == ("h:1", "h:2")
+    assert load({"join": ""}, {}).join == ()
     for wrong in (7, ["h:1", 7], {"h": 1}):
         with pytest.raises(ConfigError, match="join must be"):
-            parse_list("join", wrong)
-    assert load({"join": "h:1"}, {}).join == ("h:1",)
+            load({"join": wrong}, {})
 
 
 def test_networks_are_text_or_a_list() -> None:
     expected = ("10.0.0.0/8", "fd00::/8")
-    assert (
-        load({"checks_allowed_networks": "10.0.0.0/8, fd00::/8,"}, {}).checks_allowed_networks
-        == expected
-    )
-    environment = {"COORDINATOR_CHECKS_ALLOWED_NETWORKS": "10.0.0.0/8,fd00::/8"}
-    assert load({}, environment).checks_allowed_networks == expected
-    assert parse_list("checks_allowed_networks", list(expected)) == expected
+    for config in (
+        load({"checks_allowed_networks": "10.0.0.0/8, fd00::/8,"}, {}),
+        load({}, {"COORDINATOR_CHECKS_ALLOWED_NETWORKS": "10.0.0.0/8,fd00::/8"}),
+        load({"checks_allowed_networks": list(expected)}, {}),
+    ):
+        assert config.of(CheckSettings).checks_allowed_networks == expected
+
+
+def test_each_variable_and_default_is_accepted():
+    for setting in all_settings(SECTIONS).values():
+        assert load({}, {setting.variable: setting.default_text}) == load({}, {}), setting.name
+        assert setting.help.endswith("."), setting.name
+
+
+def test_the_defaults_fit_together() -> None:
+    limits, timing = Limits(), Timing()
+    assert limits.peer_send_window_bytes_max >= 2 * limits.peer_frame_size_bytes_max
+    assert limits.range_reply_size_bytes_max < 4 << 20
+    assert timing.heartbeat_ms * 3 <= timing.election_timeout_ms_min
+
+
+def test_each_address_has_a_local_port_of_its_own():
+    listening = [each.listening for each in all_settings(SECTIONS).values() if each.listening]
+    ports = [each.local_port for each in listening if each.local_port is not None]
+    assert len(set(ports)) == len(ports) and set(ports) <= set(range(PORTS_PER_NODE))
+
+
+def test_a_new_address_needs_insecure_even_with_tls():
+    @dataclass(frozen=True)
+    class Echo(Section):
+        echo_address: str = address("Where.")
+
+    with pytest.raises(ConfigError, match=r"echo_address: 0.0.0.0 can be reached"):
+        load({"echo_address": "0.0.0.0:7", **MUTUAL}, {}, sections=[Echo])
+
+
+def test_mistakes_in_declarations_are_refused():
+    @dataclass(frozen=True)
+    class Undeclared(Section):
+        echo_address: str = ""
+
+    @dataclass(frozen=True)
+    class Twice(Section):
+        watches_max: int = limit(1, "Watches.")
+
+    with pytest.raises(TypeError, match="echo_address is not declared"):
+        list(declared(Undeclared))
+    with pytest.raises(TypeError, match="watches_max is declared twice"):
+        all_settings([Twice])
 
 
 @pytest.mark.parametrize("ttl", ["499", "600001"])

@@ -19,10 +19,12 @@ from coordinator.checks.resolver import Resolver
 from coordinator.config import Config
 from coordinator.consensus.interface import Role
 from coordinator.errors import RequestError
+from coordinator.gateways.configuration.settings import RefreshSettings
 from coordinator.gateways.rest.feed import follow
 from coordinator.gateways.webhooks.definitions import parse_url
 from coordinator.gateways.webhooks.networks import WebhookNetworks
 from coordinator.gateways.webhooks.sender import NotDelivered, Sender
+from coordinator.gateways.webhooks.settings import WebhookSettings
 from coordinator.node.interface import Node
 from coordinator.state.view import with_prefix
 from coordinator_client.configuration.keys import ROOT, SHARED, place_of
@@ -48,7 +50,9 @@ class Refresher:
         self._node = node
         self._services = services
         self._config = config
-        self._resolver = Resolver(WebhookNetworks(config.refresh_networks), "refreshes")
+        self._resolver = Resolver(
+            WebhookNetworks(config.of(RefreshSettings).refresh_networks), "refreshes"
+        )
         self._changed: dict[str, float] = {}
         """The applications that were changed lately, and when."""
         self._loop = asyncio.get_running_loop()
@@ -114,7 +118,7 @@ class Refresher:
         fault = ""
         try:
             target = parse_url(f"http://{host}:{port}/{path}", self._config.limits)
-            timeout_s = self._config.timing.webhook_request_ms / 1000
+            timeout_s = self._config.of(WebhookSettings).webhook_request_ms / 1000
             sender = Sender(target, b"", self._resolver, timeout_s)
             try:
                 for attempt in range(ATTEMPTS_MAX):

@@ -14,6 +14,7 @@ from coordinator.gateways.dns.messages import ServerInfo
 from coordinator.gateways.dns.names import read_domain
 from coordinator.gateways.dns.rate_limit import ResponseRateLimit
 from coordinator.gateways.dns.responder import Responder
+from coordinator.gateways.dns.settings import DnsSettings
 from coordinator.gateways.dns.zone import Zone
 from coordinator.naming import split_address
 from coordinator.node.interface import Node
@@ -24,29 +25,29 @@ class DnsGateway:
 
     def __init__(self, node: Node, catalog: Services, config: Config) -> None:
         self._node = node
-        self._address = split_address(config.dns_address)
-        limits, timing = config.limits, config.timing
+        settings = config.of(DnsSettings)
+        self._address = split_address(settings.dns_address)
         zone = Zone(
             catalog,
-            read_domain(config.dns_domain),
-            timing.dns_ttl_s,
-            timing.dns_negative_ttl_s,
+            read_domain(settings.dns_domain),
+            settings.dns_ttl_s,
+            settings.dns_negative_ttl_s,
             self._member_addresses,
         )
-        resolvers = [split_address(address) for address in config.dns_forwarders]
-        forwarder = Forwarder(resolvers, timing.dns_forward_ms / 1000, limits.dns_forwards_max)
-        self._hosts = HostLookup(timing.dns_forward_ms / 1000, limits.dns_forwards_max)
-        info = ServerInfo(limits.dns_udp_size_bytes_max, recursive=bool(resolvers))
+        resolvers = [split_address(address) for address in settings.dns_forwarders]
+        forwarder = Forwarder(resolvers, settings.dns_forward_ms / 1000, settings.dns_forwards_max)
+        self._hosts = HostLookup(settings.dns_forward_ms / 1000, settings.dns_forwards_max)
+        info = ServerInfo(settings.dns_udp_size_bytes_max, recursive=bool(resolvers))
         self._listener = Listener(
             Responder(
                 zone,
                 info,
-                ResponseRateLimit(limits.dns_large_answers_per_s_max),
+                ResponseRateLimit(settings.dns_large_answers_per_s_max),
                 looks_up_hosts=True,
             ),
             forwarder if resolvers else None,
-            limits.dns_tcp_connections_max,
-            timing.dns_tcp_idle_ms / 1000,
+            settings.dns_tcp_connections_max,
+            settings.dns_tcp_idle_ms / 1000,
             self._hosts,
         )
 

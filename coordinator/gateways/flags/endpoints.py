@@ -18,6 +18,7 @@ from coordinator.audit.entries import format_time
 from coordinator.errors import RequestError, Status
 from coordinator.gateways.flags.changes import change_flag
 from coordinator.gateways.flags.reader import EVERY, FlagReader, StoredFlag, key_of
+from coordinator.gateways.flags.settings import FlagSettings
 from coordinator.gateways.flags.use import key_of_use
 from coordinator.gateways.rest.calls import HttpCall
 from coordinator.gateways.rest.conditions import Conditions
@@ -133,10 +134,11 @@ class Flags(Struct, kw_only=True):
 class FlagApi:
     """The handlers of the endpoints."""
 
-    def __init__(self, node: Node, reader: FlagReader) -> None:
+    def __init__(self, node: Node, reader: FlagReader, settings: FlagSettings) -> None:
         """`node`: as its own members may use it."""
         self._node = node
         self._reader = reader
+        self._settings = settings
 
     def endpoints(self) -> tuple[Endpoint, ...]:
         """Returns the endpoints."""
@@ -297,10 +299,9 @@ class FlagApi:
         assert revision is not None
         return Imported(revision=revision, written=len(puts), deleted=0)
 
-    @staticmethod
-    def _check_count(call: HttpCall, keys: Iterable[bytes]) -> None:
+    def _check_count(self, call: HttpCall, keys: Iterable[bytes]) -> None:
         """Raises RequestError if there would be too many flags with these."""
-        node, most = call.node, call.node.limits.flags_max
+        node, most = call.node, self._settings.flags_max
         if node.rights.missing(Range(EVERY)) is not None:
             return
         found = node.state.range(Range(EVERY, count_only=True))

@@ -27,6 +27,7 @@ from coordinator.access.user_node import UserNode
 from coordinator.access.user_streams import Identify
 from coordinator.errors import RequestError, Status
 from coordinator.gateways.flags.reader import EVERY, FlagReader, StoredFlag, key_of
+from coordinator.gateways.flags.settings import FlagSettings
 from coordinator.gateways.flags.use import UseRecorder
 from coordinator.gateways.rest.browsers import HEADERS
 from coordinator.gateways.rest.calls import HttpCall
@@ -128,15 +129,15 @@ class OfrepGateway:
         rest: RestGateway,
         reader: FlagReader,
         use: UseRecorder,
-        origins: Sequence[str] = (),
+        settings: FlagSettings,
     ) -> None:
-        """`origins`: see `Config.flag_origins`."""
         self._node = gate.node_of(SYSTEM)
         self._gate = gate
         self._rest = rest
         self._reader = reader
         self._use = use
-        self._origins = frozenset(origin.lower() for origin in origins)
+        self._origins = frozenset(origin.lower() for origin in settings.flag_origins)
+        self._context_bytes_max = settings.flag_context_bytes_max
 
     def register(self, listener: HttpListener) -> None:
         """Registers the routes."""
@@ -230,7 +231,7 @@ class OfrepGateway:
     async def _context(self, request: web.Request) -> tuple[str | None, dict[str, Any]]:
         """Returns the user and its attributes. Raises RequestError."""
         content = await self._rest.body_of(request)
-        most = self._node.limits.flag_context_bytes_max
+        most = self._context_bytes_max
         if len(content) > most:
             raise too_large("the size of the body in bytes", len(content), most)
         context = read_document(Request, content or b"{}").context

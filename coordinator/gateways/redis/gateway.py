@@ -18,6 +18,7 @@ from coordinator.errors import ConfigError, RequestError
 from coordinator.gateways.redis.commands import Commands
 from coordinator.gateways.redis.connection import Connection
 from coordinator.gateways.redis.requests import Request
+from coordinator.gateways.redis.settings import RedisSettings
 from coordinator.listening import listen
 from coordinator.measures import Measures
 from coordinator.naming import split_address
@@ -62,7 +63,8 @@ class RedisGateway:
         """`accept_encrypted`: None if connections are not encrypted."""
         self._node = node
         self._gate = gate
-        self._address = config.redis_address
+        self._settings = config.of(RedisSettings)
+        self._address = self._settings.redis_address
         self._measures = measures
         self._accept_encrypted = accept_encrypted
         self._commands = Commands(gate.logins, lambda: len(self._connections))
@@ -129,7 +131,7 @@ class RedisGateway:
 
     def add(self, connection: Connection) -> bool:
         """Counts a connection; returns False if there are too many."""
-        if len(self._connections) >= self._node.limits.redis_connections_max:
+        if len(self._connections) >= self._settings.redis_connections_max:
             return False
         self._connections[connection] = None
         self._measures.redis_connections = len(self._connections)

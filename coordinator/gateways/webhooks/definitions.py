@@ -105,9 +105,9 @@ def progress_key(id: str) -> bytes:
     return PROGRESS + id.encode()
 
 
-def read_webhooks(state: State, limits: Limits) -> Iterator[Webhook]:
-    """Yields all webhooks, in ascending order of their ids. Invalid keys are left out."""
-    found = state.range(Range(ALL_DEFINITIONS, limit=limits.webhooks_max))
+def read_webhooks(state: State, limits: Limits, most: int) -> Iterator[Webhook]:
+    """Yields at most `most` webhooks, in ascending order of their ids. Invalid keys are left out."""
+    found = state.range(Range(ALL_DEFINITIONS, limit=most))
     assert isinstance(found, RangeResult)
     for kv in found.kvs:
         webhook = _read(kv, limits)

@@ -21,6 +21,7 @@ from coordinator.gateways.rest.feed import Feed, follow
 from coordinator.gateways.webhooks.definitions import Progress, Webhook
 from coordinator.gateways.webhooks.requests import Request, changes_requests, compacted_request
 from coordinator.gateways.webhooks.sender import NotDelivered, Sender
+from coordinator.gateways.webhooks.settings import WebhookSettings
 from coordinator.measures import Measures
 from coordinator.state.commands import Range
 
@@ -50,6 +51,7 @@ class Delivery:
         save: Save,
         confirmed: Callable[[], bool],
         measures: Measures,
+        settings: WebhookSettings,
     ) -> None:
         """`owner`: the node as the owner may use it. `save` returns whether the progress was written.
 
@@ -58,6 +60,7 @@ class Delivery:
         self.webhook = webhook
         self._progress = self._saved = progress
         self._owner = owner
+        self._settings = settings
         self._sender = sender
         self._save = save
         self._confirmed = confirmed
@@ -107,7 +110,7 @@ class Delivery:
                     self.webhook.id,
                     self._progress.revision,
                     batches,
-                    self._owner.limits.webhook_body_bytes_max,
+                    self._settings.webhook_body_bytes_max,
                 )
                 idle = True
                 for request in requests:
@@ -149,7 +152,7 @@ class Delivery:
         return True
 
     def _pause_s(self, failures: int) -> float:
-        longest_s = self._owner.timing.webhook_retry_ms_max / 1000
+        longest_s = self._settings.webhook_retry_ms_max / 1000
         pause_s = min(RETRY_S * (1 << min(failures - 1, 30)), longest_s)
         return pause_s * random.uniform(1 - JITTER, 1 + JITTER)
 

@@ -47,6 +47,7 @@ from coordinator.gateways.webhooks.definitions import (
     read_webhook,
     read_webhooks,
 )
+from coordinator.gateways.webhooks.settings import WebhookSettings
 from coordinator.rpc import invalid
 from coordinator.state.commands import (
     Compare,
@@ -160,7 +161,8 @@ class WebhookApi:
         self._node = gate.node_of(SYSTEM)
         self._resolver = resolver
         self._limits = config.limits
-        self._enabled = bool(config.webhook_networks)
+        self._settings = config.of(WebhookSettings)
+        self._enabled = bool(self._settings.webhook_networks)
 
     def endpoints(self) -> tuple[Endpoint, ...]:
         """Returns the endpoints."""
@@ -176,7 +178,7 @@ class WebhookApi:
         """Returns the user's webhooks; with the role root, all."""
         call.node.require_user()
         await call.read()
-        found = read_webhooks(self._node.state, self._limits)
+        found = read_webhooks(self._node.state, self._limits, self._settings.webhooks_max)
         return Webhooks(webhooks=[self._reply(each) for each in found if _may_see(call.node, each)])
 
     async def show_webhook(self, call: HttpCall, query: WebhookPath) -> WebhookReply:
@@ -306,12 +308,12 @@ class WebhookApi:
         state = self._node.state
         found = state.range(Range(ALL_DEFINITIONS, count_only=True))
         assert isinstance(found, RangeResult)
-        if found.count >= self._limits.webhooks_max:
+        if found.count >= self._settings.webhooks_max:
             raise RequestError(
                 Status.RESOURCE_EXHAUSTED,
                 "TOO_MANY_WEBHOOKS",
                 f"there are {found.count} webhooks already (webhooks_max)",
-                {"limit": str(self._limits.webhooks_max), "applied": "no"},
+                {"limit": str(self._settings.webhooks_max), "applied": "no"},
             )
         none_since = Compare(
             ALL_DEFINITIONS, Operator.LESS, Target.CREATE_REVISION, state.revision + 1

@@ -29,6 +29,7 @@ from coordinator.gateways.webhooks.definitions import (
 )
 from coordinator.gateways.webhooks.delivery import Delivery
 from coordinator.gateways.webhooks.sender import Sender
+from coordinator.gateways.webhooks.settings import WebhookSettings
 from coordinator.measures import Measures
 from coordinator.node.watches import Compacted, Filter
 from coordinator.state.commands import Compare, Operator, Put, Selector, Target, Txn, Write
@@ -50,7 +51,7 @@ class WebhookRunner:
         self._gate = gate
         self._node = gate.node_of(SYSTEM)
         self._resolver = resolver
-        self._config = config
+        self._settings = config.of(WebhookSettings)
         self._measures = measures
         self._loop = asyncio.get_running_loop()
         self._assignment = SlotAssignment(
@@ -97,7 +98,9 @@ class WebhookRunner:
         try:
             stream.create(1, Filter(ALL_DEFINITIONS), self._node.state.revision + 1)
             while True:
-                found = read_webhooks(self._node.state, self._config.limits)
+                found = read_webhooks(
+                    self._node.state, self._node.limits, self._settings.webhooks_max
+                )
                 self._webhooks = {
                     webhook.id: webhook for webhook in found if not webhook.definition.paused
                 }
@@ -141,7 +144,7 @@ class WebhookRunner:
                 await asyncio.sleep(RETRY_S)
 
     def _delivery_of(self, webhook: Webhook) -> Delivery:
-        timeout_s = self._config.timing.webhook_request_ms / 1000
+        timeout_s = self._settings.webhook_request_ms / 1000
         return Delivery(
             webhook,
             read_progress(self._node.state, webhook),
@@ -150,6 +153,7 @@ class WebhookRunner:
             self._save,
             self._assignment.confirmed,
             self._measures,
+            self._settings,
         )
 
     async def _save(self, webhook: Webhook, progress: Progress) -> bool:

@@ -32,10 +32,12 @@ from coordinator.gateways.etcd.json_gateway import PATHS, JsonGateway
 from coordinator.gateways.flags.endpoints import FlagApi
 from coordinator.gateways.flags.ofrep import OfrepGateway
 from coordinator.gateways.flags.reader import FlagReader
+from coordinator.gateways.flags.settings import FlagSettings
 from coordinator.gateways.flags.use import UseRecorder
 from coordinator.gateways.rest.gateway import RestGateway
 from coordinator.gateways.webhooks.endpoints import WebhookApi
 from coordinator.gateways.webhooks.networks import WebhookNetworks
+from coordinator.gateways.webhooks.settings import WebhookSettings
 from coordinator.http.listener import HttpListener
 from coordinator.rpc import Unary
 from coordinator.state.accounts import Need, Rights
@@ -60,7 +62,7 @@ from tests.unit.access.conftest import Gated, running
 from tests.unit.access.user_requests import ANNS, BOBS, FOLDERS, KEYS, SERVICES, value_for
 
 USER = "ann"
-CONFIG = Config(webhook_networks=("127.0.0.0/8",))
+CONFIG = Config().having(WebhookSettings(webhook_networks=("127.0.0.0/8",)))
 TOTALS = {
     # Of the whole store: for monitoring, open to everyone.
     *("key_count", "state_size_bytes", "history_size_bytes", "dbSize", "dbSizeInUse"),
@@ -284,21 +286,23 @@ async def twins(chance: random.Random, folder: Path) -> AsyncIterator[Twins]:
             gated = await stack.enter_async_context(running(accounts, folder / name))
             listener = HttpListener(1 << 20, 10, 10.0)
             JsonGateway(gated.node, gated.etcd_services).register(listener)
-            resolver = Resolver(WebhookNetworks(CONFIG.webhook_networks), "webhooks")
+            resolver = Resolver(
+                WebhookNetworks(CONFIG.of(WebhookSettings).webhook_networks), "webhooks"
+            )
             stack.callback(resolver.close)
             webhooks = WebhookApi(gated.gate, resolver, CONFIG)
             flags = FlagReader()
             endpoints = (
                 *CONFIGURATION_ENDPOINTS,
                 *CHANGES,
-                *FlagApi(gated.gate.node_of(SYSTEM), flags).endpoints(),
+                *FlagApi(gated.gate.node_of(SYSTEM), flags, FlagSettings()).endpoints(),
                 *webhooks.endpoints(),
             )
             rest = RestGateway(gated.node, gated.gate, endpoints)
             rest.register(listener)
             SpringGateway(gated.gate, rest).register(listener)
             use = UseRecorder(gated.gate.node_of(SYSTEM))
-            OfrepGateway(gated.gate, rest, flags, use).register(listener)
+            OfrepGateway(gated.gate, rest, flags, use, FlagSettings()).register(listener)
             port = listener.bind("127.0.0.1", 0)
             await listener.start()
             stack.push_async_callback(listener.stop, 0)

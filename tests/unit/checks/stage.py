@@ -14,6 +14,7 @@ from coordinator.catalog.catalog import Catalog
 from coordinator.catalog.instances import Instance
 from coordinator.checks.assignment import ROOT, ROOT_END, SLOTS, slot_key
 from coordinator.checks.runner import CheckRunner
+from coordinator.checks.settings import CheckSettings
 from coordinator.config import Config, Limits, Timing
 from coordinator.node.member import MemberNode
 from coordinator.state.commands import DeleteRange, Put, Range, Selector, SessionOpen, Txn, Write
@@ -140,10 +141,10 @@ class Stage:
 
 @contextlib.asynccontextmanager
 async def stage(
-    names: str = "a", limits: Limits = LIMITS, ttl_ms: int = 1_000, networks: tuple[str, ...] = ()
+    names: str = "a", limits: Limits = LIMITS, ttl_ms: int = 1_000, **settings: Any
 ) -> AsyncIterator[Stage]:
     timing = Timing(checks_session_ttl_ms=ttl_ms)
-    config = Config(limits=limits, timing=timing, checks_allowed_networks=networks)
+    config = Config(limits=limits, timing=timing).having(CheckSettings(**settings))
     async with Bus(names, limits=limits, timing=timing) as bus:
         made = Stage(bus, config)
         for number in range(len(names)):

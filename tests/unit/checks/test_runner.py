@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-from dataclasses import replace
 from typing import Any
 
 import pytest
@@ -12,7 +11,7 @@ from coordinator.checks.assignment import SLOTS, slot_key, slot_of
 from coordinator.node.watches import Filter
 from coordinator.state.commands import DeleteRange, Put, Selector
 from coordinator.state.model import Cause, Event
-from tests.unit.checks.stage import FAST, LIMITS, SESSION, stage, target
+from tests.unit.checks.stage import FAST, SESSION, stage, target
 
 TCP = {"kind": "tcp", "failures_before_critical": 1} | FAST
 RESULT = b"/services/pay/checks/i/tcp"
@@ -208,8 +207,7 @@ async def test_no_removal_unless_the_check_is_critical_for_clients() -> None:
 
 
 async def test_limits_do_not_cause_removals() -> None:
-    limits = replace(LIMITS, checks_max=1)
-    async with stage(limits=limits) as on, target() as aim:
+    async with stage(checks_max=1) as on, target() as aim:
         await on.register("i", aim.port, a=TCP)
         await on.wait_status("i", "passing")
         await on.register("j", aim.port, a=TCP | {"deregister_critical_after_ms": 1})
@@ -279,8 +277,7 @@ async def test_an_invalid_check_is_critical_with_the_reason() -> None:
 
 
 async def test_checks_beyond_a_limit_are_critical_with_the_reason() -> None:
-    limits = replace(LIMITS, checks_max=2, checks_per_instance_max=1)
-    async with stage(limits=limits) as on, target() as aim:
+    async with stage(checks_max=2, checks_per_instance_max=1) as on, target() as aim:
         await on.register("i", aim.port, a=TCP, b=TCP)
         await on.wait_status("i", "critical")
         assert "checks_per_instance_max" in on.note("i") and on.note("i").startswith("b: ")
@@ -292,7 +289,7 @@ async def test_checks_beyond_a_limit_are_critical_with_the_reason() -> None:
 
 
 async def test_only_allowed_networks_are_connected_to() -> None:
-    async with stage(networks=("10.0.0.0/8", "::1/128")) as on, target() as aim:
+    async with stage(checks_allowed_networks=("10.0.0.0/8", "::1/128")) as on, target() as aim:
         await on.register("i", aim.port, tcp=TCP, name=TCP | {"host": "127.0.0.1"})
         await on.wait_status("i", "critical")
         assert "outside of the networks" in on.note("i")
@@ -300,8 +297,7 @@ async def test_only_allowed_networks_are_connected_to() -> None:
 
 
 async def test_a_slow_target_delays_no_other() -> None:
-    limits = replace(LIMITS, checks_concurrent_max=4)
-    async with stage(limits=limits) as on, target() as aim, target(silent=True) as silent:
+    async with stage(checks_concurrent_max=4) as on, target() as aim, target(silent=True) as silent:
         slow = TCP | {"kind": "http", "timeout_ms": 20_000}
         await on.register("slow", silent.port, **{f"c{n}": slow for n in range(3)})
         await on.register("i", aim.port, tcp=TCP)

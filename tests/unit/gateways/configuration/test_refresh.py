@@ -12,6 +12,7 @@ from aiohttp import web
 from coordinator.catalog.catalog import Catalog
 from coordinator.config import Config
 from coordinator.gateways.configuration.refresh import Refresher
+from coordinator.gateways.configuration.settings import RefreshSettings
 from coordinator.state.commands import Put, Write
 from tests.bus import Bus
 
@@ -64,7 +65,7 @@ async def refreshing(networks: tuple[str, ...]) -> AsyncIterator[Bus]:
         catalogs = [Catalog(node) for node in bus.nodes]
         following = [asyncio.create_task(catalog.run()) for catalog in catalogs]
         refreshers = [
-            Refresher(node, catalog, Config(refresh_networks=networks))
+            Refresher(node, catalog, Config().having(RefreshSettings(refresh_networks=networks)))
             for node, catalog in zip(bus.nodes, catalogs, strict=True)
         ]
         for refresher in refreshers:

@@ -9,8 +9,9 @@ import dns.asyncquery
 import dns.message
 
 from coordinator.catalog.catalog import Catalog
-from coordinator.config import Config, Limits, Timing
+from coordinator.config import Config
 from coordinator.gateways.dns.gateway import DnsGateway
+from coordinator.gateways.dns.settings import DnsSettings
 from coordinator.state.commands import Put, Write
 from tests.bus import Bus
 from tests.ports import find_free_ports
@@ -23,12 +24,14 @@ def free_address() -> str:
 
 async def test_settings_are_applied() -> None:
     address = free_address()
-    config = Config(
+    settings = DnsSettings(
         dns_address=address,
         dns_domain="SD.Example.",
-        limits=Limits(dns_udp_size_bytes_max=600),
-        timing=Timing(dns_ttl_s=7, dns_negative_ttl_s=8),
+        dns_udp_size_bytes_max=600,
+        dns_ttl_s=7,
+        dns_negative_ttl_s=8,
     )
+    config = Config().having(settings)
     async with Bus() as bus:
         bus.addresses.update({2: "10.0.0.2:2379", 3: "0.0.0.0:2379"})
         node = bus.nodes[0]

@@ -21,6 +21,7 @@ from coordinator.gateways.flags.endpoints import FlagApi
 from coordinator.gateways.flags.ofrep import OfrepGateway
 from coordinator.gateways.flags.reader import FlagReader
 from coordinator.gateways.flags.rollouts import RolloutRunner
+from coordinator.gateways.flags.settings import FlagSettings
 from coordinator.gateways.flags.use import UseRecorder
 from coordinator.gateways.rest.gateway import RestGateway
 from coordinator.http.listener import HttpListener
@@ -55,7 +56,7 @@ class Reply:
 class Stage:
     """Members, each with its HTTP interfaces."""
 
-    def __init__(self, bus: Bus, limits: Limits, folder: Path) -> None:
+    def __init__(self, bus: Bus, limits: Limits, folder: Path, settings: FlagSettings) -> None:
         self.bus = bus
         self.audit = AuditLog(folder / "audit.log", limits)
         self.listeners = []
@@ -67,10 +68,12 @@ class Stage:
             gate, flags = Gate(node, catalog, self.audit), FlagReader()
             self.runners.append(RolloutRunner(gate.node_of(SYSTEM), catalog, flags))
             listener = HttpListener(2 * limits.request_size_bytes_max, 100, 10.0)
-            rest = RestGateway(node, gate, FlagApi(gate.node_of(SYSTEM), flags).endpoints())
+            rest = RestGateway(
+                node, gate, FlagApi(gate.node_of(SYSTEM), flags, settings).endpoints()
+            )
             rest.register(listener)
             self.uses.append(UseRecorder(gate.node_of(SYSTEM)))
-            OfrepGateway(gate, rest, flags, self.uses[-1], (SHOP,)).register(listener)
+            OfrepGateway(gate, rest, flags, self.uses[-1], settings).register(listener)
             self.listeners.append(listener)
             self.ports.append(listener.bind("127.0.0.1", 0))
         self.http: aiohttp.ClientSession
@@ -141,11 +144,11 @@ class Stage:
 
 @contextlib.asynccontextmanager
 async def open_stage(
-    folder: Path, limits: Limits, members: str = "ab", *, rollouts: bool = False
+    folder: Path, limits: Limits, members: str = "ab", *, rollouts: bool = False, **settings
 ) -> AsyncIterator[Stage]:
     """`rollouts`: they change by themselves."""
     async with Bus(members, limits) as bus:
-        stage = Stage(bus, limits, folder)
+        stage = Stage(bus, limits, folder, FlagSettings(flag_origins=(SHOP,), **settings))
         await stage.propose(UseVersion(2))
         for listener in stage.listeners:
             await listener.start()

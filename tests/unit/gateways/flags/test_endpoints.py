@@ -103,7 +103,7 @@ async def test_a_faulty_key_is_reported(stage: Stage) -> None:
 
 
 async def test_the_number_of_flags_is_limited(tmp_path: Path) -> None:
-    async with open_stage(tmp_path, Limits(flags_max=2)) as stage:
+    async with open_stage(tmp_path, Limits(), flags_max=2) as stage:
         for name in ("a", "b", "a"):
             await stage.write(name)
         definition = {"variants": {"on": True}}

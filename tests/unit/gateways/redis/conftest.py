@@ -17,6 +17,7 @@ from coordinator.audit.log import AuditLog
 from coordinator.catalog.catalog import Catalog
 from coordinator.config import Config, Limits, Timing
 from coordinator.gateways.redis.gateway import RedisGateway
+from coordinator.gateways.redis.settings import RedisSettings
 from coordinator.state.commands import AccountChange, ChangeAccounts, UseVersion
 from coordinator.state.model import SYSTEM
 from coordinator.state.results import Failure
@@ -76,13 +77,15 @@ class Talk:
 class Members:
     """The members and their gateways."""
 
-    def __init__(self, bus: Bus, folder: Path, limits: Limits) -> None:
+    def __init__(self, bus: Bus, folder: Path, limits: Limits, **settings) -> None:
         self.bus = bus
         self.ports = find_free_ports(2)
         self.gateways = []
         for node, port in zip(bus.nodes, self.ports, strict=True):
             gate = Gate(node, Catalog(node), AuditLog(folder / f"audit{port}.log", limits))
-            config = Config(redis_address=f"127.0.0.1:{port}", limits=limits)
+            config = Config(limits=limits).having(
+                RedisSettings(redis_address=f"127.0.0.1:{port}", **settings)
+            )
             self.gateways.append(RedisGateway(node, gate, config, node.measures))
 
     def talk(self, member: int = 0) -> Talk:
@@ -100,10 +103,10 @@ class Members:
 
 @contextlib.asynccontextmanager
 async def serving(
-    folder: Path, limits: Limits, timing: Timing | None = None
+    folder: Path, limits: Limits, timing: Timing | None = None, **settings
 ) -> AsyncIterator[Members]:
     async with Bus("ab", limits, timing) as bus:
-        members = Members(bus, folder, limits)
+        members = Members(bus, folder, limits, **settings)
         deadline = asyncio.get_running_loop().time() + 5
         await bus.nodes[0].propose(UseVersion(2), deadline)
         for gateway in members.gateways:

@@ -9,6 +9,7 @@ from pathlib import Path
 
 from coordinator.bootstrap import find_initial_cluster
 from coordinator.config import Config
+from coordinator.gateways.redis.settings import RedisSettings
 from coordinator.server import Server
 from tests.certificates import Authority, needs_openssl
 from tests.ports import find_free_ports
@@ -25,8 +26,7 @@ async def test_clients_need_a_certificate(tmp_path: Path) -> None:
         data_dir=str(tmp_path / "data"),
         client_address=f"127.0.0.1:{client}",
         peer_address=f"127.0.0.1:{peer}",
-        redis_address=f"127.0.0.1:{redis}",
-    )
+    ).having(RedisSettings(redis_address=f"127.0.0.1:{redis}"))
     config = replace(
         config,
         tls_cert_file=str(certificate),

@@ -160,7 +160,7 @@ async def test_clients_that_send_http_are_disconnected(members: Members) -> None
 
 async def test_the_number_of_connections_is_limited(tmp_path: Path) -> None:
     async with (
-        serving(tmp_path, Limits(redis_connections_max=1)) as members,
+        serving(tmp_path, Limits(), redis_connections_max=1) as members,
         members.talk() as first,
     ):
         assert await first.ask("PING") == b"+PONG"

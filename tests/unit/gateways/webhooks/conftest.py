@@ -18,11 +18,12 @@ from coordinator.access.gate import Gate
 from coordinator.audit.log import AuditLog
 from coordinator.catalog.catalog import Catalog
 from coordinator.checks.resolver import Resolver
-from coordinator.config import Config, Limits, Timing
+from coordinator.config import Config
 from coordinator.gateways.rest.gateway import RestGateway
 from coordinator.gateways.webhooks.endpoints import WebhookApi
 from coordinator.gateways.webhooks.networks import WebhookNetworks
 from coordinator.gateways.webhooks.runner import WebhookRunner
+from coordinator.gateways.webhooks.settings import WebhookSettings
 from coordinator.http.listener import HttpListener
 from coordinator.state.commands import (
     AccountChange,
@@ -37,7 +38,7 @@ from coordinator.state.results import Failure
 from tests.bus import Bus
 from tests.unit.access.conftest import ACCOUNTS
 
-QUICK = Timing(webhook_request_ms=2_000, webhook_retry_ms_max=1)
+QUICK = {"webhook_request_ms": 2_000, "webhook_retry_ms_max": 1}
 LOOPBACK = ("127.0.0.0/8",)
 
 
@@ -113,7 +114,9 @@ class Stage:
         self.http: aiohttp.ClientSession
 
     def make_resolver(self) -> Resolver:
-        return Resolver(WebhookNetworks(self.config.webhook_networks), "webhooks")
+        return Resolver(
+            WebhookNetworks(self.config.of(WebhookSettings).webhook_networks), "webhooks"
+        )
 
     def make_runner(self, number: int) -> WebhookRunner:
         node = self.bus.nodes[number]
@@ -175,10 +178,9 @@ async def open_stage(
     members: str = "a",
     *,
     networks: tuple[str, ...] = LOOPBACK,
-    limits: Limits | None = None,
-    timing: Timing = QUICK,
+    **settings: int,
 ) -> AsyncIterator[Stage]:
-    config = Config(limits=limits or Limits(), timing=timing, webhook_networks=networks)
+    config = Config().having(WebhookSettings(webhook_networks=networks, **QUICK | settings))
     async with Bus(members, config.limits, config.timing) as bus:
         stage = Stage(bus, config, folder)
         for runner in stage.runners:

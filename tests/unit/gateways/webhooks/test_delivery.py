@@ -8,7 +8,6 @@ from pathlib import Path
 import pytest
 from aiohttp import web
 
-from coordinator.config import Limits
 from coordinator.gateways.webhooks import delivery
 from coordinator.gateways.webhooks.definitions import ROOT, progress_key
 from coordinator.state.commands import (
@@ -22,7 +21,7 @@ from coordinator.state.commands import (
     Write,
 )
 from coordinator.state.model import Access, Permission
-from tests.unit.gateways.webhooks.conftest import QUICK, Stage, Target, open_stage, open_target
+from tests.unit.gateways.webhooks.conftest import Stage, Target, open_stage, open_target
 
 
 async def test_changes_arrive_in_order_and_only_those_selected(
@@ -247,8 +246,7 @@ async def test_a_deleted_webhook_leaves_nothing_behind(stage: Stage, target: Tar
 
 
 async def test_large_changes_come_in_several_requests(tmp_path: Path, target: Target) -> None:
-    limits = Limits(webhook_body_bytes_max=5_000)
-    async with open_stage(tmp_path, limits=limits, timing=QUICK) as stage:
+    async with open_stage(tmp_path, webhook_body_bytes_max=5_000) as stage:
         await stage.create(target)
         for number in range(30):
             await stage.put(f"/a/{number:02d}", "x" * 1_000)

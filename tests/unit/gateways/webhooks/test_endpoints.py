@@ -10,7 +10,6 @@ import pytest
 from coordinator.audit.entries import CHANGE
 from coordinator.audit.files import Query
 from coordinator.checks.resolver import Resolver
-from coordinator.config import Limits
 from coordinator.state.commands import Compact
 from tests.unit.gateways.webhooks.conftest import Stage, Target, open_stage
 
@@ -89,7 +88,7 @@ async def test_targets_outside_of_the_networks_are_refused(tmp_path: Path, targe
 async def test_there_is_a_limit_even_for_simultaneous_requests(
     tmp_path: Path, target: Target
 ) -> None:
-    async with open_stage(tmp_path, limits=Limits(webhooks_max=3)) as stage:
+    async with open_stage(tmp_path, webhooks_max=3) as stage:
         body = {"url": target.url()}
         replies = await asyncio.gather(*(stage.ask("POST", "", body) for _ in range(6)))
         refused = [reply for reply in replies if "secret" not in reply]

@@ -1,0 +1,245 @@
+"""Declares settings. Each is a field of a frozen dataclass, a *section*, which stands beside the code that uses it:
+
+    @dataclass(frozen=True)
+    class EchoSettings(Section):
+        echo_address: str = address("Where the node serves echo clients; empty: nowhere.", local_port=9)
+        echo_connections_max: int = limit(100, "Connections of echo clients.", descriptors=True)
+
+The flag, the environment variable, the entry in the file, the validation, the port in local clusters and the row in the
+manual all come from this declaration. Names are unique over all sections, and end with their unit.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+import ipaddress
+from collections.abc import Callable, Iterator, Mapping
+from dataclasses import dataclass
+from functools import partial
+from typing import TYPE_CHECKING, Any, TypeVar
+
+from coordinator.errors import ConfigError
+from coordinator.naming import split_address
+
+if TYPE_CHECKING:
+    from coordinator.config import Config
+
+TABLES = ("limits", "timing")
+"""The tables of the file. Their settings have no flags."""
+NETWORKS_MAX = 256
+
+_BOOLEANS = dict.fromkeys(("true", "1", "yes", "on"), True) | dict.fromkeys(
+    ("false", "0", "no", "off", ""), False
+)
+
+ValueT = TypeVar("ValueT")
+
+
+@dataclass(frozen=True)
+class Section:
+    """The settings of one part of a node."""
+
+    def check(self, config: Config) -> None:
+        """Raises ConfigError if the settings don't fit together. Each of them is valid by itself."""
+
+
+@dataclass(frozen=True)
+class Listening:
+    """What the declaration of an address says about the server that listens there."""
+
+    tls: bool
+    """Whether it uses the TLS settings for clients. If not, only `insecure` allows other addresses than loopback."""
+    local_port: int | None
+    """Which of its ten ports a node of a local cluster uses for it; None: local clusters don't serve it."""
+
+
+@dataclass(frozen=True)
+class Setting:
+    """The declaration of one setting."""
+
+    help: str
+    parse: Callable[[str, object], object]
+    """Takes the full name and what the user gave; returns the value, or raises ConfigError."""
+    metavar: str = "TEXT"
+    table: str = ""
+    """One of TABLES, or empty."""
+    listening: Listening | None = None
+    """Set if the node listens at this address."""
+    descriptors: bool = False
+    """Whether it limits something that takes a file descriptor each."""
+    name: str = ""
+    default: object = None
+
+    @property
+    def full_name(self) -> str:
+        """The name with its table, such as `limits.watches_max`."""
+        return f"{self.table}.{self.name}" if self.table else self.name
+
+    @property
+    def flag(self) -> str:
+        """The option of `coordinator serve`; empty: there is none."""
+        return "" if self.table else f"--{self.name.replace('_', '-')}"
+
+    @property
+    def variable(self) -> str:
+        """The environment variable."""
+        return f"COORDINATOR_{self.full_name.replace('.', '_').upper()}"
+
+    @property
+    def default_text(self) -> str:
+        """The default as users would write it."""
+        if isinstance(self.default, bool):
+            return str(self.default).lower()
+        return str(self.default) if self.default != () else ""
+
+
+def declared(section: type[Section]) -> Iterator[Setting]:
+    """Yields the settings of a section. Raises TypeError if a field is not declared by a function of this module."""
+    for field in dataclasses.fields(section):
+        if Setting in field.metadata:
+            setting: Setting = field.metadata[Setting]
+            yield dataclasses.replace(setting, name=field.name, default=field.default)
+        elif Section not in field.metadata:
+            raise TypeError(f"{section.__name__}.{field.name} is not declared as a setting")
+
+
+def addresses(section: Section) -> Iterator[tuple[str, str, Listening]]:
+    """Yields name, value and declaration of each address of a section that is set."""
+    for setting in declared(type(section)):
+        if setting.listening is not None and (value := getattr(section, setting.name)):
+            yield setting.name, value, setting.listening
+
+
+def declare(default: ValueT, setting: Setting, *, secret: bool = False) -> ValueT:
+    """Declares a setting with a parser of its own. `secret`: `repr` leaves it out."""
+    return dataclasses.field(default=default, repr=not secret, metadata={Setting: setting})
+
+
+def text(default: str, help: str, *, metavar: str = "TEXT", secret: bool = False) -> str:
+    """Declares a text."""
+    return declare(default, Setting(help, _text, metavar), secret=secret)
+
+
+def file(help: str) -> str:
+    """Declares the path of a file, by default none."""
+    return text("", help, metavar="FILE")
+
+
+def switch(help: str) -> bool:
+    """Declares something that is off by default."""
+    return declare(False, Setting(help, _boolean))
+
+
+def choice(words: tuple[str, ...], help: str, synonyms: Mapping[str, str] | None = None) -> str:
+    """Declares one of some words, in lower or upper case; by default the first."""
+    return declare(
+        words[0], Setting(help, partial(_choice, words, synonyms or {}), "|".join(words))
+    )
+
+
+def address(
+    help: str, default: str = "", *, tls: bool = False, local_port: int | None = None
+) -> str:
+    """Declares a `host:port` where the node listens; without a default, it may be empty. See `Listening`."""
+
+    def parse(name: str, value: object) -> str:
+        found = _text(name, value)
+        if found or default:
+            parse_address(name, found)
+        return found
+
+    return declare(default, Setting(help, parse, "HOST:PORT", listening=Listening(tls, local_port)))
+
+
+def items(
+    example: str,
+    help: str,
+    check: Callable[[str, str], object] | None = None,
+    most: int | None = None,
+) -> tuple[str, ...]:
+    """Declares a list, by default empty. `check` takes the name of the setting and an item, and raises ConfigError."""
+
+    def parse(name: str, value: object) -> tuple[str, ...]:
+        parts = value.split(",") if isinstance(value, str) else value
+        if not isinstance(parts, list) or not all(isinstance(part, str) for part in parts):
+            raise ConfigError(f"{name} must be text like {example},{example}, or a list")
+        found = tuple(dict.fromkeys(filter(None, (part.strip() for part in parts))))
+        if most is not None and len(found) > most:
+            raise ConfigError(f"{name}: more than {most} items")
+        if check is not None:
+            for item in found:
+                check(name, item)
+        return found
+
+    return declare((), Setting(help, parse, f"{example},..."))
+
+
+def networks(help: str) -> tuple[str, ...]:
+    """Declares a list of IP networks."""
+    return items("10.0.0.0/8", help, _check_network, NETWORKS_MAX)
+
+
+def limit(
+    default: int, help: str, *, least: int = 1, most: int | None = None, descriptors: bool = False
+) -> int:
+    """Declares a number in the table `limits`. `descriptors`: each thing that it counts takes a file descriptor."""
+    parse = partial(_number, least, most)
+    return declare(default, Setting(help, parse, table="limits", descriptors=descriptors))
+
+
+def timing(default: int, help: str, *, least: int = 1, most: int | None = None) -> int:
+    """Declares a timeout or a period, in the table `timing`."""
+    return declare(default, Setting(help, partial(_number, least, most), table="timing"))
+
+
+def parse_address(name: str, address: str) -> tuple[str, int]:
+    """Returns host and port of `host:port`, IPv6 in brackets. Raises ConfigError, which names the setting."""
+    try:
+        return split_address(address)
+    except ValueError as error:
+        raise ConfigError(f"{name}: {error}") from None
+
+
+def _text(name: str, value: object) -> str:
+    if not isinstance(value, str):
+        raise ConfigError(f"{name} must be text, not {value!r}")
+    return value
+
+
+def _boolean(name: str, value: object) -> bool:
+    if isinstance(value, bool):
+        return value
+    if isinstance(value, str) and (word := value.strip().lower()) in _BOOLEANS:
+        return _BOOLEANS[word]
+    raise ConfigError(f"{name} must be true or false, not {value!r}")
+
+
+def _choice(words: tuple[str, ...], synonyms: Mapping[str, str], name: str, value: object) -> str:
+    word = value.strip().lower() if isinstance(value, str) else ""
+    word = synonyms.get(word, word)
+    if word not in words:
+        raise ConfigError(f"{name} must be one of {', '.join(words)}, not {value!r}")
+    return word
+
+
+def _number(least: int, most: int | None, name: str, value: Any) -> int:
+    try:
+        number = None if isinstance(value, bool | float) else int(value)
+    except (TypeError, ValueError):
+        number = None
+    if number is not None and number >= least and (most is None or number <= most):
+        return number
+    if most is not None:
+        wanted = f"a whole number between {least} and {most}"
+    else:
+        wanted = "a positive whole number" if least == 1 else f"a whole number from {least}"
+    raise ConfigError(f"{name} must be {wanted}, not {value!r}")
+
+
+def _check_network(name: str, network: str) -> None:
+    try:
+        ipaddress.ip_network(network)
+    except ValueError:
+        raise ConfigError(
+            f"{name}: {network!r} is not a network like 10.0.0.0/8 or fd00::/8"
+        ) from None

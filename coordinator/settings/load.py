@@ -1,0 +1,169 @@
+"""Reads and validates the settings of a node, from flags, the environment and a TOML file, in this precedence.
+
+Raises `errors.ConfigError`, whose message names the invalid setting and the valid values.
+"""
+
+from __future__ import annotations
+
+import ipaddress
+import json
+import os
+import tomllib
+from collections.abc import Iterator, Mapping, Sequence
+from pathlib import Path
+from typing import Any
+
+from coordinator.config import CORE, Config
+from coordinator.errors import ConfigError
+from coordinator.settings.fields import (
+    TABLES,
+    Listening,
+    Section,
+    Setting,
+    addresses,
+    declared,
+    parse_address,
+)
+
+ENVIRONMENT_PREFIX = "COORDINATOR_"
+
+
+def load(
+    flags: Mapping[str, Any],
+    environment: Mapping[str, str] = os.environ,
+    file: str | None = None,
+    *,
+    sections: Sequence[type[Section]],
+) -> Config:
+    """Returns the validated settings.
+
+    `flags`: the values from the command line, by name. `sections`: those of gateways and features.
+    """
+    known = all_settings(sections)
+    given = dict(_from_file(file)) if file is not None else {}
+    given.update(_from_environment(environment, known))
+    given.update({name: value for name, value in flags.items() if value is not None})
+    values: dict[str, Any] = {}
+    for name, value in given.items():
+        if name not in known:
+            raise ConfigError(f"there is no setting {name}")
+        values[known[name].name] = known[name].parse(name, value)
+    config, *others = (
+        kind(**{each.name: values[each.name] for each in declared(kind) if each.name in values})
+        for kind in (*CORE, *sections)
+    )
+    assert isinstance(config, Config)
+    config = config.having(*others)
+    for section in config.sections:
+        section.check(config)
+    _check_addresses(config)
+    return config
+
+
+def all_settings(sections: Sequence[type[Section]]) -> dict[str, Setting]:
+    """Returns the settings of the core and of further sections, by their full names."""
+    found: dict[str, Setting] = {}
+    for kind in (*CORE, *sections):
+        for setting in declared(kind):
+            if found.setdefault(setting.name, setting) is not setting:
+                raise TypeError(f"the setting {setting.name} is declared twice")
+    return {setting.full_name: setting for setting in found.values()}
+
+
+def _from_file(file: str) -> Iterator[tuple[str, object]]:
+    for name, value in _read_file(Path(file)).items():
+        if name not in TABLES:
+            yield name, value
+        elif isinstance(value, dict):
+            yield from ((f"{name}.{key}", each) for key, each in value.items())
+        else:
+            raise ConfigError(f"{file}: limits and timing are tables")
+
+
+def _from_environment(
+    environment: Mapping[str, str], known: Mapping[str, Setting]
+) -> Iterator[tuple[str, object]]:
+    for variable, value in environment.items():
+        if not variable.startswith(ENVIRONMENT_PREFIX):
+            continue
+        name, text = variable.removeprefix(ENVIRONMENT_PREFIX).lower(), value.strip()
+        table, underscore, rest = name.partition("_")
+        # Many tools pass unset variables as empty ones. So these only count where the default is empty, too.
+        if table in TABLES and underscore:
+            if text:
+                yield f"{table}.{rest}", text
+        elif name in known and (text or not known[name].default):
+            yield name, text
+
+
+def _read_file(path: Path) -> dict[str, Any]:
+    try:
+        content = path.read_bytes()
+    except (OSError, ValueError) as error:
+        reason = getattr(error, "strerror", None) or error
+        raise ConfigError(f"can't read the configuration file {path}: {reason}") from error
+    # Editors, above all on Windows, save text as UTF-16 or begin it with a byte-order mark.
+    encoding = json.detect_encoding(content)
+    try:
+        return tomllib.loads(content.decode(encoding))
+    except UnicodeDecodeError as error:
+        line = content.count(b"\n", 0, error.start) + 1
+        raise ConfigError(
+            f"the configuration file {path} is not UTF-8, see line {line}; save it as UTF-8"
+        ) from error
+    except tomllib.TOMLDecodeError as error:
+        raise ConfigError(f"the configuration file {path} is not TOML: {error}") from error
+
+
+def _check_addresses(config: Config) -> None:
+    """Refuses an address that is used twice, or that other machines can reach without protection."""
+    seen: dict[str, str] = {}
+    for section in config.sections:
+        for name, address, listening in addresses(section):
+            host, _ = parse_address(name, address)
+            danger = _danger(config, name, listening)
+            if danger and not config.insecure and not is_loopback(host):
+                raise ConfigError(
+                    f"{name}: {host} can be reached from other machines, and {danger}, use a loopback address, or "
+                    "allow it with --insecure"
+                )
+            if seen.setdefault(address, name) != name:
+                raise ConfigError(f"{seen[address]} and {name} are the same")
+
+
+def _danger(config: Config, name: str, listening: Listening) -> str:
+    """Returns the danger if other machines can reach an address, and the remedy; empty: there is none."""
+    if listening.tls:
+        if not config.tls_cert_file:
+            return (
+                "connections are not encrypted; set tls_cert_file, tls_key_file and either tls_client_ca_file or "
+                "login_required"
+            )
+        if not config.tls_client_ca_file and not config.login_required:
+            return (
+                "without tls_client_ca_file anybody may write there; set it, or login_required for clients with "
+                "passwords"
+            )
+        if config.tls_optional:
+            return "with tls_optional anybody may write there; leave it out"
+        return ""
+    if name == "peer_address":
+        if not config.peer_tls_cert_file:
+            return (
+                "connections are not encrypted; set peer_tls_cert_file, peer_tls_key_file and "
+                "peer_tls_ca_file"
+            )
+        if config.peer_tls_optional:
+            return "with peer_tls_optional members need no certificate; leave it out"
+        return ""
+    return "connections are not encrypted; leave it out"
+
+
+def is_loopback(host: str) -> bool:
+    """Returns whether an address can only be reached from this machine."""
+    if host == "localhost":
+        return True
+    try:
+        return ipaddress.ip_address(host).is_loopback
+    except ValueError:
+        return False
