@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Generates the blocking client, `_sync/`, from the asyncio client, `_async/`.
+"""Generates the blocking client, `_sync/` and `_blocking.py`, from the asyncio client, `_async/` and `aio.py`.
 
 It replaces words, such as `await`. This is enough because the source only waits through the functions of `_io_async`,
 and `_io_sync` has blocking versions with the same names. It needs ruff, which formats the result.
@@ -21,6 +21,11 @@ CLIENT = ROOT / "client"
 SOURCE = Path("coordinator_client/_async")
 BLOCKING = Path("coordinator_client/_sync")
 """Folders, relative to client/."""
+SOURCE_NAMES = Path("coordinator_client/aio.py")
+BLOCKING_NAMES = Path("coordinator_client/_blocking.py")
+NAMES_DOCSTRING = (
+    '"""The names of `coordinator_client`, which loads this module when one of them is used."""'
+)
 
 HEADER = "# Generated from {source} by scripts/unasync.py; edit that file instead.\n"
 
@@ -35,6 +40,7 @@ REPLACEMENTS: tuple[tuple[re.Pattern[str], str], ...] = tuple(
         (r"\b_io_async\b", "_io_sync"),
         (r"\b_async\b", "_sync"),
         (r"\bcoordinator_client\.aio\b", "coordinator_client"),
+        (r"\baio_channel\b", "blocking_channel"),
         # Names of httpx.
         (r"\bAsync(BaseTransport|HTTPTransport|Client)\b", r"\1"),
         (r"\bAsyncByteStream\b", "SyncByteStream"),
@@ -74,14 +80,22 @@ def run_ruff(text: str, name: Path, *arguments: str) -> str:
     return done.stdout
 
 
-def generate_file(source: Path) -> str:
+def sources() -> dict[Path, Path]:
+    """Returns each generated file with its source, both relative to client/."""
+    modules = sorted(path.name for path in (CLIENT / SOURCE).glob("*.py"))
+    return {BLOCKING / name: SOURCE / name for name in modules} | {BLOCKING_NAMES: SOURCE_NAMES}
+
+
+def generate_file(target: Path, source: Path) -> str:
     """Returns the blocking version of one file of the asyncio client."""
+    text = (CLIENT / source).read_text(encoding="utf-8")
+    if source == SOURCE_NAMES:
+        text = NAMES_DOCSTRING + text.split('"""', 2)[2]
     try:
-        text = translate(source.read_text(encoding="utf-8"))
+        text = HEADER.format(source=source.as_posix()) + translate(text)
     except ValueError as error:
         raise ValueError(f"{source.name}, {error}") from None
-    text = HEADER.format(source=(SOURCE / source.name).as_posix()) + text
-    name = CLIENT / BLOCKING / source.name
+    name = CLIENT / target
     # Because names have changed, imports need sorting and lines need wrapping again.
     return run_ruff(
         run_ruff(text, name, "check", "--select=I,UP028", "--fix", "--unsafe-fixes"), name, "format"
@@ -91,15 +105,15 @@ def generate_file(source: Path) -> str:
 def generate_blocking_client(out: Path) -> None:
     """Writes the blocking client below `out`, which is laid out like client/."""
     (out / BLOCKING).mkdir(parents=True, exist_ok=True)
-    for source in sorted((CLIENT / SOURCE).glob("*.py")):
-        (out / BLOCKING / source.name).write_text(generate_file(source), encoding="utf-8")
+    for target, source in sources().items():
+        (out / target).write_text(generate_file(target, source), encoding="utf-8")
 
 
 def find_differences() -> dict[Path, str | None]:
-    """Returns the files in `_sync/` that are wrong, with their correct text, or None if they should not exist."""
+    """Returns the generated files that are wrong, with their correct text, or None if they should not exist."""
     folder = CLIENT / BLOCKING
     wanted = {
-        folder / source.name: generate_file(source) for source in (CLIENT / SOURCE).glob("*.py")
+        CLIENT / target: generate_file(target, source) for target, source in sources().items()
     }
     different: dict[Path, str | None] = {
         path: text

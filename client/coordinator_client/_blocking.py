@@ -1,3 +1,4 @@
+# Generated from coordinator_client/aio.py by scripts/unasync.py; edit that file instead.
 """The names of `coordinator_client`, which loads this module when one of them is used."""
 
 from coordinator_client._sync.barrier import Barrier, DoubleBarrier

@@ -71,9 +71,10 @@ def test_check_names_differing_files_and_changes_nothing(tmp_path: Path) -> None
     shutil.copy(SCRIPT, tmp_path / "scripts")
     (source / "one.py").write_text("async def f() -> None:\n    await f()\n")
     (target / "two.py").write_text("old\n")
+    (tmp_path / "client" / unasync.SOURCE_NAMES).write_text('"""For asyncio."""\n')
     done = run(tmp_path, "--check")
     assert done.returncode == 1
-    assert "one.py" in done.stderr and "two.py" in done.stderr
+    assert "one.py" in done.stderr and "two.py" in done.stderr and "_blocking.py" in done.stderr
     assert [path.name for path in target.iterdir()] == ["two.py"]
     assert run(tmp_path).returncode == 0
     assert [path.name for path in target.iterdir()] == ["one.py"]
@@ -84,7 +85,7 @@ def test_check_names_differing_files_and_changes_nothing(tmp_path: Path) -> None
 def test_unreadable_sources_are_an_error(tmp_path: Path) -> None:
     (tmp_path / "broken.py").write_text("def (:\n")
     with pytest.raises(RuntimeError, match=r"broken\.py"):
-        unasync.generate_file(tmp_path / "broken.py")
+        unasync.generate_file(Path("broken.py"), tmp_path / "broken.py")
     (tmp_path / "foreign.py").write_text("import asyncio\n")
     with pytest.raises(ValueError, match=r"foreign\.py, line 1"):
-        unasync.generate_file(tmp_path / "foreign.py")
+        unasync.generate_file(Path("foreign.py"), tmp_path / "foreign.py")
