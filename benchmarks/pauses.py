@@ -30,7 +30,7 @@ from coordinator.consensus.engine.engine import Engine
 from coordinator.consensus.interface import Role
 from coordinator.node.freed_memory import return_freed_memory
 from coordinator.node.member import MemberNode
-from coordinator.server import Server
+from coordinator.server.server import Server
 from coordinator.state.commands import Put, Txn, Write
 
 PUTS_PER_TXN = 100

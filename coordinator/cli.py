@@ -147,7 +147,7 @@ def serve_command(file: str | None, force_new_cluster: bool, **flags: Any) -> No
 
         import uvloop
 
-        from coordinator.server import serve
+        from coordinator.server.server import serve
     sys.setswitchinterval(SWITCH_INTERVAL_S)
     try:
         uvloop.run(serve(config))

@@ -146,7 +146,7 @@ PACKAGES = {
 DECLARING = {"config", "errors", "settings.fields"}
 """What a module that declares settings may import, in any package."""
 
-COMPOSITION = ("server", "server_settings", "cli", "__main__", "")
+COMPOSITION = ("server", "server.server", "server_settings", "cli", "__main__", "")
 """The modules that put the packages together may import them all."""
 
 CLIENT_PACKAGES = {

@@ -83,7 +83,7 @@ def main() -> None:
     # These are imported here because tests that use nodes need neither. The command itself imports the server only when
     # it serves.
     with quick_imports():
-        from coordinator import server  # noqa: F401
+        from coordinator.server import server  # noqa: F401
 
     # So that no ended node remains as a zombie.
     signal.signal(signal.SIGCHLD, signal.SIG_IGN)

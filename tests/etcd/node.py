@@ -11,7 +11,7 @@ from typing import TypeVar
 
 from coordinator.bootstrap import find_initial_cluster
 from coordinator.config import Config, Limits
-from coordinator.server import Server
+from coordinator.server.server import Server
 from coordinator.state.model import VERSION
 from tests.hosts import HOST
 from tests.ports import find_free_ports

@@ -46,7 +46,7 @@ Run = Callable[..., subprocess.CompletedProcess[str]]
 def run(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Run]:
     """Runs a command that ends by itself, like `python -m coordinator`, but with the server already imported."""
     folder = tmp_path_factory.mktemp("commands")
-    with Python(folder, "coordinator.cli", "coordinator.server") as python:
+    with Python(folder, "coordinator.cli", "coordinator.server.server") as python:
 
         def run(*command: str, cwd: Path = folder) -> subprocess.CompletedProcess[str]:
             assert command[:3] == (sys.executable, "-m", "coordinator")

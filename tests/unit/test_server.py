@@ -16,7 +16,6 @@ import grpc
 import httpx
 import pytest
 
-from coordinator import server as server_module
 from coordinator.bootstrap import find_initial_cluster
 from coordinator.catalog.catalog import Catalog
 from coordinator.config import Config, Limits, Member, Timing
@@ -25,7 +24,8 @@ from coordinator.errors import ConfigError
 from coordinator.gateways.dns.settings import DnsSettings
 from coordinator.gateways.etcd.pb import kv_pb2 as etcd_pb2
 from coordinator.node.interface import AlarmKind
-from coordinator.server import Server
+from coordinator.server import server as server_module
+from coordinator.server.server import Server
 from coordinator.state.commands import Put, Write
 from coordinator_client import aio
 from coordinator_client.errors import Compacted, LimitExceeded
@@ -365,7 +365,7 @@ async def test_a_diverged_node_stops_and_the_others_continue(tmp_path: Path, lea
 
 HANGING = """
 import asyncio, signal, sys
-from coordinator import server
+from coordinator.server import server
 from coordinator.config import Config, Timing
 from coordinator.node.member import MemberNode
 

@@ -22,6 +22,7 @@ from aiohttp import hdrs, web
 from msgspec import UNSET, Struct, UnsetType
 
 from coordinator.access import tokens
+from coordinator.access.browsers import HEADERS
 from coordinator.access.gate import Gate
 from coordinator.access.user_node import UserNode
 from coordinator.access.user_streams import Identify
@@ -29,7 +30,6 @@ from coordinator.errors import RequestError, Status
 from coordinator.gateways.flags.reader import EVERY, FlagReader, StoredFlag, key_of
 from coordinator.gateways.flags.settings import FlagSettings
 from coordinator.gateways.flags.use import UseRecorder
-from coordinator.gateways.rest.browsers import HEADERS
 from coordinator.gateways.rest.calls import HttpCall
 from coordinator.gateways.rest.endpoints import read_document
 from coordinator.gateways.rest.feed import follow

@@ -8,8 +8,8 @@ import msgspec
 from aiohttp import web
 from msgspec import Meta
 
+from coordinator.access.browsers import PAGE_TOKEN
 from coordinator.errors import OutcomeUnknown, RequestError, Status
-from coordinator.gateways.rest.browsers import PAGE_TOKEN
 from coordinator.http.statuses import HTTP_STATUS
 
 REVISION_MISMATCH = "REVISION_MISMATCH"

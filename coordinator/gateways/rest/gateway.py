@@ -10,6 +10,7 @@ from typing import Any
 import msgspec
 from aiohttp import web
 
+from coordinator.access.browsers import HEADERS, check_name, check_page
 from coordinator.access.gate import Gate
 from coordinator.errors import RequestError, Status
 from coordinator.gateways.rest import (
@@ -26,7 +27,6 @@ from coordinator.gateways.rest import (
     transactions,
     watch,
 )
-from coordinator.gateways.rest.browsers import HEADERS, check_name, check_page
 from coordinator.gateways.rest.calls import Callers, HttpCall
 from coordinator.gateways.rest.endpoints import PREFIX, Endpoint, Reply, read_document, read_query
 from coordinator.gateways.rest.failures import failure

@@ -11,7 +11,7 @@ import msgspec
 from aiohttp import web
 
 from coordinator import __version__
-from coordinator.gateways.rest.browsers import PAGE_TOKEN, SAFE_METHODS
+from coordinator.access.browsers import PAGE_TOKEN, SAFE_METHODS
 from coordinator.gateways.rest.calls import HttpCall
 from coordinator.gateways.rest.endpoints import PREFIX, Endpoint
 from coordinator.gateways.rest.failures import Problem

@@ -8,8 +8,8 @@ from contextlib import aclosing
 
 from aiohttp import web
 
+from coordinator.access.browsers import HEADERS
 from coordinator.errors import RequestError
-from coordinator.gateways.rest.browsers import HEADERS
 from coordinator.gateways.rest.calls import HttpCall
 
 SMALL_BYTES = 16 * 1024

@@ -14,7 +14,7 @@ from prometheus_client.parser import text_string_to_metric_families
 
 from coordinator.bootstrap import find_initial_cluster
 from coordinator.config import Config
-from coordinator.server import Server
+from coordinator.server.server import Server
 from tests.ports import find_free_ports
 
 ROOT = Path(__file__).resolve().parents[4]

@@ -10,7 +10,7 @@ from pathlib import Path
 from coordinator.bootstrap import find_initial_cluster
 from coordinator.config import Config
 from coordinator.gateways.redis.settings import RedisSettings
-from coordinator.server import Server
+from coordinator.server.server import Server
 from tests.certificates import Authority, needs_openssl
 from tests.ports import find_free_ports
 

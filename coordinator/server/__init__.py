@@ -1,0 +1,1 @@
+"""Puts a node together: its parts, and the gateways that run on it."""
