@@ -25,6 +25,7 @@ def allow(own: str, third_party: str, banned_stdlib: str = "") -> Allowed:
 
 NODE = (
     "node.interface node.snapshot_downloads node.watches node.channels consensus.interface "
+    "node.failures node.numbered_writes "
     "state.commands state.model state.results"
 )
 """The interface of a node, and the modules whose types it uses."""

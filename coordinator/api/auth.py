@@ -14,6 +14,7 @@ from coordinator.api import render
 from coordinator.api.audit import AuditSearch
 from coordinator.api.convert import Converter
 from coordinator.audit.log import AuditLog
+from coordinator.node.failures import error_of
 from coordinator.rpc import Call, Service, Unary, deadline_of, invalid, too_large
 from coordinator.state.commands import (
     AccountChange,
@@ -119,7 +120,7 @@ class AuthService:
     async def _change(self, call: Call, change: AccountChange) -> pb.AuthResponse:
         outcome = await self._node.propose(ChangeAccounts(change), self._deadline(call))
         if isinstance(outcome.result, Failure):
-            raise render.error(outcome.result)
+            raise error_of(outcome.result)
         return pb.AuthResponse(header=render.header(self._node, outcome.revision))
 
     async def enable(self, call: Call, request: pb.AuthEnableRequest) -> pb.AuthResponse:
@@ -214,7 +215,7 @@ class AuthService:
             self._node.require_root()
         user = self._node.state.accounts.user(request.name)
         if user is None:
-            raise render.error(Failure(Code.USER_NOT_FOUND, "the user does not exist"))
+            raise error_of(Failure(Code.USER_NOT_FOUND, "the user does not exist"))
         return pb.GetUserResponse(
             header=render.header(self._node),
             roles=user.roles,
@@ -238,7 +239,7 @@ class AuthService:
             self._node.require_root()
         role = accounts.role(request.name)
         if role is None:
-            raise render.error(Failure(Code.ROLE_NOT_FOUND, "the role does not exist"))
+            raise error_of(Failure(Code.ROLE_NOT_FOUND, "the role does not exist"))
         return pb.GetRoleResponse(
             header=render.header(self._node), permissions=map(_permission_message, role.permissions)
         )

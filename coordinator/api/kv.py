@@ -10,9 +10,10 @@ from typing import Any, Generic, NamedTuple, TypeVar
 from coordinator.api import render
 from coordinator.api.convert import Converter, writes
 from coordinator.api.encoded_keys import EncodedKeyCache
-from coordinator.api.numbered_writes import check_window
 from coordinator.errors import RequestError, Status
+from coordinator.node.failures import error_of
 from coordinator.node.interface import Node
+from coordinator.node.numbered_writes import check_window
 from coordinator.protobuf import PartlyEncoded
 from coordinator.rpc import (
     Call,
@@ -135,7 +136,7 @@ class KVService:
         size_max = node.limits.range_reply_size_bytes_max
         result = node.state.range(read.query, size_bytes_max=size_max)
         if isinstance(result, Failure):
-            raise render.error(result)
+            raise error_of(result)
         if len(result.kvs) < CACHED_KEYS_MIN:
             encoded = render.encoded_header(node, node.state.revision, local=read.request.local)
             return PartlyEncoded(render.range_response(result), (encoded,))
@@ -200,7 +201,7 @@ class KVService:
             )
         result = node.state.evaluate(finished.query)
         if isinstance(result, Failure):
-            raise render.error(result)
+            raise error_of(result)
         self._check_reply(result)
         return render.txn_response(result, render.header(node, local=finished.request.local))
 
@@ -290,7 +291,7 @@ def _range_message(result: RangeResult, header: ResponseHeader, kvs: list[bytes]
 def _result_of(outcome: Outcome) -> Result:
     """Returns the result of a command. Raises RequestError if it is a failure."""
     if isinstance(outcome.result, Failure):
-        raise render.error(outcome.result)
+        raise error_of(outcome.result)
     return outcome.result
 
 

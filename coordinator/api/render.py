@@ -5,15 +5,12 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Sequence
 from functools import lru_cache
 
-from coordinator.errors import OutcomeUnknown, RequestError, Status
 from coordinator.node.interface import Node
 from coordinator.node.watches import MatchedBatch
 from coordinator.protobuf import PartlyEncoded, field, varint_field
 from coordinator.state.model import SYSTEM, Cause, Event, KeyValue, Session, Stamp, signed_id
 from coordinator.state.results import (
-    Code,
     DeleteResult,
-    Failure,
     PutResult,
     RangeResult,
     TxnResult,
@@ -22,44 +19,6 @@ from coordinator_client.pb import common_pb2, kv_pb2, session_pb2
 
 SYSTEM_NAME = "system"
 """The author of what members write by themselves, as clients see it."""
-
-_STATUS = {
-    Code.COMPACTED: (Status.OUT_OF_RANGE, "compacted_revision"),
-    Code.FUTURE_REVISION: (Status.OUT_OF_RANGE, "revision"),
-    Code.SESSION_NOT_FOUND: (Status.NOT_FOUND, "session"),
-    Code.SESSION_EXISTS: (Status.ALREADY_EXISTS, "session"),
-    Code.DUPLICATE_KEY: (Status.INVALID_ARGUMENT, ""),
-    Code.SEQUENCE_EXHAUSTED: (Status.RESOURCE_EXHAUSTED, ""),
-    Code.REQUEST_WINDOW: (Status.RESOURCE_EXHAUSTED, ""),
-    Code.TOO_MUCH_WORK: (Status.RESOURCE_EXHAUSTED, ""),
-    Code.KEY_NOT_FOUND: (Status.NOT_FOUND, ""),
-    Code.UNDECODABLE: (Status.INTERNAL, ""),
-    Code.PERMISSION_DENIED: (Status.PERMISSION_DENIED, ""),
-    Code.USER_EXISTS: (Status.ALREADY_EXISTS, ""),
-    Code.USER_NOT_FOUND: (Status.NOT_FOUND, ""),
-    Code.ROLE_EXISTS: (Status.ALREADY_EXISTS, ""),
-    Code.ROLE_NOT_FOUND: (Status.NOT_FOUND, ""),
-    Code.ROLE_NOT_GRANTED: (Status.NOT_FOUND, ""),
-    Code.PERMISSION_NOT_GRANTED: (Status.NOT_FOUND, ""),
-    Code.ROOT_MISSING: (Status.FAILED_PRECONDITION, ""),
-    Code.ROOT_ROLE_MISSING: (Status.FAILED_PRECONDITION, ""),
-    Code.ROOT_PROTECTED: (Status.FAILED_PRECONDITION, ""),
-    Code.INVALID_NAME: (Status.INVALID_ARGUMENT, ""),
-    Code.OLD_VERSION: (Status.FAILED_PRECONDITION, ""),
-    Code.UNPROVEN: (Status.FAILED_PRECONDITION, ""),
-    Code.ACCOUNTS_FULL: (Status.RESOURCE_EXHAUSTED, "limit"),
-}
-
-
-def error(failure: Failure) -> RequestError:
-    """Returns the exception for a failure of the state machine."""
-    if failure.code is Code.REQUEST_FORGOTTEN:
-        # `session` tells the client that its session has ended. Without it, the write may still be in progress, and the
-        # client may send it again.
-        return OutcomeUnknown(failure.message, {"session": str(failure.value)})
-    status, name = _STATUS[failure.code]
-    details = {name: str(failure.value)} if name else {}
-    return RequestError(status, failure.code.name, failure.message, details)
 
 
 def header(

@@ -9,10 +9,11 @@ from itertools import islice
 
 from coordinator.api import render
 from coordinator.api.convert import Converter
-from coordinator.api.numbered_writes import check_window
 from coordinator.errors import RequestError, Status
 from coordinator.node.expiry import SYSTEM_PREFIX
+from coordinator.node.failures import error_of
 from coordinator.node.interface import Node
+from coordinator.node.numbered_writes import check_window
 from coordinator.rpc import (
     Bidi,
     Call,
@@ -97,7 +98,7 @@ class SessionService:
                     ttl_ms=result.session.ttl_ms,
                 )
             assert isinstance(result, Failure)
-            error = render.error(result)
+            error = error_of(result)
             if request.id or result.code is not Code.SESSION_EXISTS:
                 break
         raise error
@@ -188,7 +189,7 @@ class SessionService:
         check_window(self._node, command.request)
         outcome = await self._node.propose(command, self._deadline(call))
         if isinstance(outcome.result, Failure):
-            raise render.error(outcome.result)
+            raise error_of(outcome.result)
         assert isinstance(outcome.result, SessionResult)
         return session_pb2.SessionCloseResponse(
             header=render.header(self._node, outcome.revision), deleted=outcome.result.deleted

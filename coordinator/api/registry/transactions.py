@@ -5,12 +5,12 @@ from __future__ import annotations
 from collections.abc import Callable
 from dataclasses import dataclass
 
-from coordinator.api import render
-from coordinator.api.numbered_writes import check_window
 from coordinator.catalog.encoding import encode_state, state_kept
 from coordinator.catalog.instances import parse_state
 from coordinator.errors import RequestError, Status
+from coordinator.node.failures import error_of
 from coordinator.node.interface import Node
+from coordinator.node.numbered_writes import check_window
 from coordinator.state.commands import (
     Compare,
     DeleteRange,
@@ -70,7 +70,7 @@ class TransactionRunner:
         check_window(self._node, request_id)
         outcome = await self._node.propose(Write(txn, request_id), deadline)
         if isinstance(outcome.result, Failure):
-            raise render.error(outcome.result)
+            raise error_of(outcome.result)
         assert isinstance(outcome.result, TxnResult)
         return Committed(outcome.revision, outcome.result)
 

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from coordinator.api import render
 from coordinator.gateways.flags.reader import StoredFlag
+from coordinator.node.failures import error_of
 from coordinator.node.interface import Node
 from coordinator.state.commands import Compare, Operator, Put, Selector, Target, Txn, Write
 from coordinator.state.results import Failure, TxnResult
@@ -18,6 +18,6 @@ async def change_flag(
     unchanged = Compare(Selector(key), Operator.EQUAL, Target.MOD_REVISION, stored.kv.mod_revision)
     outcome = await node.propose(Write(Txn((unchanged,), (Put(key, write(definition)),))), deadline)
     if isinstance(outcome.result, Failure):
-        raise render.error(outcome.result)
+        raise error_of(outcome.result)
     assert isinstance(outcome.result, TxnResult)
     return outcome.revision if outcome.result.succeeded else None

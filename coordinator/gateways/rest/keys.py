@@ -10,7 +10,6 @@ import msgspec
 from aiohttp import web
 from msgspec import Meta, Struct
 
-from coordinator.api import render
 from coordinator.api.convert import Converter
 from coordinator.errors import RequestError, Status
 from coordinator.gateways.rest.calls import HttpCall
@@ -20,6 +19,7 @@ from coordinator.gateways.rest.failures import key_not_found, revision_mismatch
 from coordinator.gateways.rest.feed import follow
 from coordinator.gateways.rest.selection import AtRevision, Local, Wait, one_key
 from coordinator.gateways.rest.values import Id, session_of, signature
+from coordinator.node.failures import error_of
 from coordinator.rpc import invalid
 from coordinator.state.commands import (
     Compare,
@@ -109,7 +109,7 @@ async def read_key(call: HttpCall, query: Read) -> web.Response:
 def _find(call: HttpCall, key: bytes, revision: int) -> KeyValue | None:
     result = call.node.state.range(Range(Selector(key), revision=revision))
     if isinstance(result, Failure):
-        raise render.error(result)
+        raise error_of(result)
     return result.kvs[0] if result.kvs else None
 
 
@@ -193,7 +193,7 @@ async def _write(call: HttpCall, op: Put | DeleteRange | Txn) -> tuple[int, Resu
     """Returns the revision and the result of a write. Raises RequestError."""
     outcome = await call.node.propose(Write(op), call.deadline_s())
     if isinstance(outcome.result, Failure):
-        raise render.error(outcome.result)
+        raise error_of(outcome.result)
     return outcome.revision, outcome.result
 
 

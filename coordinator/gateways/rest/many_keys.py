@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from coordinator.api import render
 from coordinator.errors import RequestError, Status
 from coordinator.gateways.rest.calls import HttpCall
+from coordinator.node.failures import error_of
 from coordinator.node.interface import Node
 from coordinator.rpc import too_large
 from coordinator.state.commands import (
@@ -32,7 +32,7 @@ def read_all(node: Node, selector: Selector, revision: int = 0) -> tuple[KeyValu
     limit = node.limits.import_keys_max
     result = node.state.range(Range(selector, revision, limit), counted=False)
     if isinstance(result, Failure):
-        raise render.error(result)
+        raise error_of(result)
     if result.more:
         raise too_large("the number of keys", limit + 1, limit)
     return result.kvs
@@ -65,7 +65,7 @@ async def run_all(
     write = Write(Txn(tuple(compares), tuple(ops)))
     outcome = await call.node.propose(write, call.deadline_s())
     if isinstance(outcome.result, Failure):
-        raise render.error(outcome.result)
+        raise error_of(outcome.result)
     assert isinstance(outcome.result, TxnResult)
     return outcome.revision if outcome.result.succeeded else None
 

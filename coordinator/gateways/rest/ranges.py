@@ -10,11 +10,11 @@ from typing import Annotated
 
 from msgspec import UNSET, Meta, Struct, UnsetType
 
-from coordinator.api import render
 from coordinator.gateways.rest.calls import HttpCall
 from coordinator.gateways.rest.endpoints import Endpoint
 from coordinator.gateways.rest.selection import AtRevision, Local, Prefix, ValueLimit
 from coordinator.gateways.rest.values import Entry, entry, text_of
+from coordinator.node.failures import error_of
 from coordinator.node.interface import Node
 from coordinator.rpc import invalid
 from coordinator.state.commands import Range, Selector
@@ -134,7 +134,7 @@ def _read(
 ) -> RangeResult:
     result = node.state.range(query, size_max, counted=counted)
     if isinstance(result, Failure):
-        raise render.error(result)
+        raise error_of(result)
     return result
 
 

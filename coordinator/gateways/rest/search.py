@@ -9,12 +9,12 @@ from typing import Annotated
 from aiohttp import web
 from msgspec import Meta, Struct
 
-from coordinator.api import render
 from coordinator.gateways.rest.calls import HttpCall
 from coordinator.gateways.rest.endpoints import Endpoint
 from coordinator.gateways.rest.selection import Prefix
 from coordinator.gateways.rest.server_sent_events import EVENT_STREAM, event, ping, send_events
 from coordinator.gateways.rest.values import entry
+from coordinator.node.failures import error_of
 from coordinator.node.interface import Node
 from coordinator.state.commands import Range, Selector
 from coordinator.state.model import KeyValue
@@ -97,7 +97,7 @@ class _Hits:
         wanted = Range(selector, limit=SLICE_KEYS, start_after=self._after)
         found = node.state.range(wanted, SLICE_SIZE_BYTES, counted=False)
         if isinstance(found, Failure):
-            raise render.error(found)
+            raise error_of(found)
         hits = _matching(found.kvs, self._text)
         self._searched += len(found.kvs)
         complete = not found.more and len(hits) <= self._left

@@ -12,7 +12,6 @@ import msgspec
 from aiohttp import web
 from msgspec import UNSET, Meta, Struct, UnsetType
 
-from coordinator.api import render
 from coordinator.errors import RequestError, Status
 from coordinator.gateways.rest.calls import HttpCall
 from coordinator.gateways.rest.endpoints import Endpoint, read_document
@@ -36,6 +35,7 @@ from coordinator.gateways.rest.values import (
     bytes_of,
     text_of,
 )
+from coordinator.node.failures import error_of
 from coordinator.node.interface import Node
 from coordinator.rpc import invalid
 from coordinator.state.commands import (
@@ -190,7 +190,7 @@ async def _export(
         query = Range(selector, revision, start_after=after)
         found = node.state.range(query, PAGE_SIZE_BYTES, counted=False)
         if isinstance(found, Failure):
-            raise render.error(found)
+            raise error_of(found)
         lines = [_line(kv) for kv in found.kvs if not kv.session]
         total += len(lines)
         yield encode(lines)

@@ -9,7 +9,6 @@ import msgspec
 from aiohttp import web
 from msgspec import UNSET, Meta, Struct, UnsetType
 
-from coordinator.api import render
 from coordinator.gateways.rest.calls import HttpCall
 from coordinator.gateways.rest.endpoints import Endpoint
 from coordinator.gateways.rest.feed import compacted, follow
@@ -31,6 +30,7 @@ from coordinator.gateways.rest.values import (
     signature,
     text_of,
 )
+from coordinator.node.failures import error_of
 from coordinator.node.interface import Node
 from coordinator.node.watches import MatchedBatch
 from coordinator.rpc import invalid
@@ -130,7 +130,7 @@ async def _start(call: HttpCall, wanted: int | None) -> int:
         return revision + 1
     if wanted > revision + 1:
         message = f"the cluster is at revision {revision}"
-        raise render.error(Failure(Code.FUTURE_REVISION, message, revision))
+        raise error_of(Failure(Code.FUTURE_REVISION, message, revision))
     if 0 < wanted <= node.state.compacted_revision:
         raise compacted(node.state.compacted_revision)
     return wanted

@@ -17,7 +17,6 @@ from msgspec import UNSET, Meta, Struct, UnsetType
 from coordinator.access.changes import change
 from coordinator.access.gate import Gate
 from coordinator.access.user_node import UserNode
-from coordinator.api import render
 from coordinator.audit.entries import format_time
 from coordinator.checks.assignment import unchanged
 from coordinator.checks.definitions import InvalidCheck
@@ -26,7 +25,7 @@ from coordinator.config import Config
 from coordinator.errors import RequestError, Status
 from coordinator.gateways.rest.calls import HttpCall
 from coordinator.gateways.rest.endpoints import Endpoint
-from coordinator.gateways.rest.feed import compacted
+from coordinator.node.feed import compacted
 from coordinator.gateways.rest.selection import select
 from coordinator.gateways.rest.values import (
     Base64Key,
@@ -48,6 +47,7 @@ from coordinator.gateways.webhooks.definitions import (
     read_webhooks,
 )
 from coordinator.gateways.webhooks.settings import WebhookSettings
+from coordinator.node.failures import error_of
 from coordinator.rpc import invalid
 from coordinator.state.commands import (
     Compare,
@@ -324,7 +324,7 @@ class WebhookApi:
     async def _run(self, call: HttpCall, txn: Txn) -> TxnResult:
         outcome = await self._node.propose(Write(txn), call.deadline_s())
         if isinstance(outcome.result, Failure):
-            raise render.error(outcome.result)
+            raise error_of(outcome.result)
         assert isinstance(outcome.result, TxnResult)
         return outcome.result
 

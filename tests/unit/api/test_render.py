@@ -2,16 +2,11 @@
 
 from __future__ import annotations
 
-import pytest
-
 from coordinator.api import render
-from coordinator.errors import OutcomeUnknown, Status
 from coordinator.node.watches import MatchedBatch
 from coordinator.state.model import Cause, Event, KeyValue, Session, Stamp
 from coordinator.state.results import (
-    Code,
     DeleteResult,
-    Failure,
     PutResult,
     RangeResult,
     TxnResult,
@@ -21,17 +16,6 @@ from coordinator_client.pb import common_pb2, kv_pb2
 
 def kv(key: bytes, size: int = 1) -> KeyValue:
     return KeyValue(key, b"x" * size, 1, 2, 3, 4)
-
-
-@pytest.mark.parametrize("code", list(Code))
-def test_every_failure_has_a_status(code: Code) -> None:
-    error = render.error(Failure(code, "why", 7))
-    assert error.message == "why"
-    if code is Code.REQUEST_FORGOTTEN:
-        assert isinstance(error, OutcomeUnknown)
-        assert error.details == {"session": "7"}
-    else:
-        assert error.reason == code.name and isinstance(error.status, Status)
 
 
 def test_causes_have_the_numbers_of_the_api() -> None:

@@ -1,0 +1,20 @@
+"""Failures of the state machine are converted to errors."""
+
+from __future__ import annotations
+
+import pytest
+
+from coordinator.errors import OutcomeUnknown, Status
+from coordinator.node.failures import error_of
+from coordinator.state.results import Code, Failure
+
+
+@pytest.mark.parametrize("code", list(Code))
+def test_every_failure_has_a_status(code: Code) -> None:
+    error = error_of(Failure(code, "why", 7))
+    assert error.message == "why"
+    if code is Code.REQUEST_FORGOTTEN:
+        assert isinstance(error, OutcomeUnknown)
+        assert error.details == {"session": "7"}
+    else:
+        assert error.reason == code.name and isinstance(error.status, Status)
