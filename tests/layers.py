@@ -25,7 +25,7 @@ def allow(own: str, third_party: str, banned_stdlib: str = "") -> Allowed:
 
 NODE = (
     "node.interface node.snapshot_downloads node.watches node.channels consensus.interface "
-    "node.failures node.numbered_writes "
+    "node.failures node.feed node.numbered_writes "
     "state.commands state.model state.results"
 )
 """The interface of a node, and the modules whose types it uses."""
@@ -62,7 +62,8 @@ PACKAGES = {
         "msgspec structlog coordinator_client.service_rules coordinator_client.validation",
     ),
     "checks": allow(
-        f"errors config catalog {NODE}", "aiohttp yarl grpc grpc_health msgspec structlog"
+        f"errors config catalog state.view {NODE}",
+        "aiohttp yarl grpc grpc_health msgspec structlog",
     ),
     "api": allow(
         "errors config rpc protobuf naming access audit catalog checks.definitions node.expiry node.messages "
@@ -89,13 +90,14 @@ PACKAGES = {
         f"errors rpc http access api audit.entries catalog gateways.rest state.view {NODE}",
         "aiohttp msgspec structlog coordinator_client.flags",
     ),
+    "gateways.kit": allow(NODE, ""),
     "gateways.metrics": allow(f"measures http {NODE}", "aiohttp prometheus_client"),
     "gateways.redis": allow(
         f"errors config listening measures naming rpc access node.messages {NODE}", "structlog"
     ),
     "gateways.rest": allow(
         "errors config measures rpc http access api audit.entries catalog node.messages state.accounts "
-        f"state.view {NODE}",
+        f"gateways.kit state.view {NODE}",
         "aiohttp google.protobuf msgspec coordinator_client.pb coordinator_client.service_rules",
     ),
     "gateways.configuration": allow(

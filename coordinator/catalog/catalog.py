@@ -16,15 +16,11 @@ from coordinator.catalog.instances import ROOT, ROOT_END, Instance
 from coordinator.catalog.service_settings import ServiceSettings
 from coordinator.catalog.subscriptions import EVERY, Subscription, Subscriptions
 from coordinator.errors import RequestError, Status
+from coordinator.node.feed import Follower, Reload, follow_prefix
 from coordinator.node.interface import Node
 from coordinator.node.watches import (
-    Compacted,
-    Delivery,
-    Filter,
     MatchedBatch,
-    Revoked,
     Snapshot,
-    Watcher,
 )
 from coordinator.state.commands import Selector
 
@@ -44,7 +40,7 @@ class Catalog:
         self._revision = 0
         self._ready = asyncio.Event()
         self._subscriptions = Subscriptions()
-        self._watcher: Watcher | None = None
+        self._follower: Follower | None = None
         self._busy = False
         """Whether it is applying events that it has already taken from its watch."""
         self._updated = asyncio.Event()
@@ -67,10 +63,8 @@ class Catalog:
     @property
     def seen(self) -> int:
         """The revision of the store that the catalog reflects."""
-        watcher = self._watcher
-        if watcher is not None and watcher.idle and not self._busy:
-            return self._node.state.revision
-        return self._revision
+        seen = None if self._follower is None or self._busy else self._follower.seen
+        return self._revision if seen is None else seen
 
     async def reach(self, revision: int, deadline: float) -> None:
         """Waits until the catalog reflects a revision that the node has applied. Raises RequestError."""
@@ -150,8 +144,8 @@ class Catalog:
         """Keeps the catalog current until it is cancelled."""
         while not await self._catch_up():
             await asyncio.sleep(RETRY_S)
-        while True:
-            await self._follow()
+        with follow_prefix(self._node, Selector(ROOT, ROOT_END), snapshot=True) as self._follower:
+            await self._follow(self._follower)
 
     async def _catch_up(self) -> bool:
         """Waits until the node has applied all that is committed now; returns False if there was no quorum in time."""
@@ -163,41 +157,26 @@ class Catalog:
             return False
         return True
 
-    async def _follow(self) -> None:
-        """Reads a snapshot and applies all later events; returns if events were lost and it must begin again."""
-        stream = self._node.open_watch_stream()
-        try:
-            self._watcher = stream.create(
-                1,
-                Filter(Selector(ROOT, ROOT_END)),
-                self._node.state.revision + 1,
-                snapshot=True,
-            )
-            new: Index | None = Index()
-            while True:
-                await stream.wait()
-                taken = stream.take()
-                delivery: Delivery = taken[1] if taken is not None else []
-                if isinstance(delivery, (Compacted, Revoked)):
-                    return
-                self._busy = True
-                if isinstance(delivery, Snapshot):
-                    assert new is not None
-                    await self._read(new, delivery)
-                    if delivery.last:
-                        # Until the new index is complete, the catalog keeps returning the old one.
-                        self._index, new = new, None
-                        self._revision = delivery.revision
-                        self._ready.set()
-                        self._subscriptions.reset()
-                else:
-                    await self._apply(delivery)
-                self._busy = False
-                self._announce_update()
-                await asyncio.sleep(0)
-        finally:
-            self._watcher, self._busy = None, False
-            stream.close()
+    async def _follow(self, follower: Follower) -> None:
+        """Reads a snapshot and applies all later events; begins again if events were lost."""
+        new = Index()
+        while True:
+            update = await follower.next()
+            self._busy = True
+            if isinstance(update, Reload):
+                new = Index()
+            elif isinstance(update, Snapshot):
+                await self._read(new, update)
+                if update.last:
+                    # Until the new index is complete, the catalog keeps returning the old one.
+                    self._index = new
+                    self._revision = update.revision
+                    self._ready.set()
+                    self._subscriptions.reset()
+            else:
+                await self._apply(update)
+            self._busy = False
+            self._announce_update()
 
     def _announce_update(self) -> None:
         self._updated.set()

@@ -20,8 +20,8 @@ from functools import partial
 import structlog
 
 from coordinator.errors import RequestError
+from coordinator.node.feed import follow_prefix
 from coordinator.node.interface import Node
-from coordinator.node.watches import Compacted, Filter
 from coordinator.state.commands import (
     Compare,
     DeleteRange,
@@ -36,6 +36,7 @@ from coordinator.state.commands import (
 )
 from coordinator.state.model import KeyValue
 from coordinator.state.results import Outcome, SessionResult, TxnResult
+from coordinator.state.view import with_prefix
 
 SLOTS = 64
 """Not a setting, as it must be the same on all nodes."""
@@ -211,22 +212,10 @@ class SlotAssignment:
     async def _follow(self) -> None:
         """Takes part, and adjusts the held slots to this node's share. Returns if its `node_key` is deleted."""
         await self._propose(Put(self._own_key, b"", self._session))
-        while self._takes_part():
-            stream = self._node.open_watch_stream()
-            try:
-                revision = self._node.state.revision
-                # "0" is the character after "/".
-                everything = Selector(self.root, self.root[:-1] + b"0")
-                stream.create(1, Filter(everything), revision + 1)
+        with follow_prefix(self._node, with_prefix(self.root)) as keys:
+            while self._takes_part():
+                await keys.changed()
                 self._reconcile()
-                while self._takes_part():
-                    await stream.wait()
-                    taken = stream.take()
-                    if taken is not None and isinstance(taken[1], Compacted):
-                        break
-                    self._reconcile()
-            finally:
-                stream.close()
 
     def _takes_part(self) -> bool:
         kv = self._node.state.get(self._own_key)

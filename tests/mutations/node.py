@@ -106,8 +106,8 @@ PROPOSALS = [
     of_state(
         "numbers-need-ones-own-session",
         "machine",
-        "self._allows(command) and (request is None or self._may_number(command, request))",
-        "self._allows(command)",
+        "self._may_write(command) and self._may_number(command.author, request)",
+        "self._may_write(command)",
         "accounts",
     ),
 ]

@@ -16,14 +16,14 @@ MUTATIONS = [
     of_services(
         "a-busy-catalog-does-not-report-a-newer-revision",
         "catalog/catalog",
-        "if watcher is not None and watcher.idle and not self._busy:",
-        "if watcher is not None and watcher.idle:",
+        "if self._follower is None or self._busy else",
+        "if self._follower is None else",
         "catalog",
     ),
     of_services(
         "subscribers-start-again-with-the-catalog",
         "catalog/catalog",
-        "                        self._subscriptions.reset()\n",
+        "                    self._subscriptions.reset()\n",
         "",
         "catalog",
     ),
@@ -135,8 +135,8 @@ MUTATIONS = [
     of_services(
         "a-catalog-that-missed-events-starts-again",
         "catalog/catalog",
-        "                if isinstance(delivery, (Compacted, Revoked)):\n                    return",
-        "                if isinstance(delivery, (Compacted, Revoked)):\n                    continue",
+        "Reload):\n                new = Index()",
+        "Reload):\n                pass",
         "catalog",
     ),
     of_services(

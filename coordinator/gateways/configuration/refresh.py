@@ -7,6 +7,7 @@ fails, the next one repeats those of the last seconds: to refresh twice does no 
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import secrets
 from collections.abc import Iterator
 
@@ -18,14 +19,14 @@ from coordinator.checks.definitions import InvalidCheck
 from coordinator.checks.resolver import Resolver
 from coordinator.config import Config
 from coordinator.consensus.interface import Role
-from coordinator.errors import RequestError
 from coordinator.gateways.configuration.settings import RefreshSettings
-from coordinator.gateways.rest.feed import follow
 from coordinator.gateways.webhooks.definitions import parse_url
 from coordinator.gateways.webhooks.networks import WebhookNetworks
 from coordinator.gateways.webhooks.sender import NotDelivered, Sender
 from coordinator.gateways.webhooks.settings import WebhookSettings
+from coordinator.node.feed import Reload, follow_prefix
 from coordinator.node.interface import Node
+from coordinator.node.watches import MatchedBatch, Snapshot
 from coordinator.state.view import with_prefix
 from coordinator_client.configuration.keys import ROOT, SHARED, place_of
 
@@ -75,23 +76,23 @@ class Refresher:
         self._resolver.close()
 
     async def _run(self) -> None:
-        while True:
-            try:
-                await self._follow()
-            except RequestError as error:
-                # The history was compacted in the meantime, or there are too many watches.
-                log.warning("changes of the configuration may be missed", reason=error.message)
-            await asyncio.sleep(LOOK_S)
-
-    async def _follow(self) -> None:
-        start = self._node.state.revision + 1
-        with follow(self._node, with_prefix(ROOT.encode()), start) as feed:
+        with follow_prefix(self._node, with_prefix(ROOT.encode())) as documents:
             while True:
-                for batch in await feed.take(LOOK_S):
-                    for event in batch.events:
-                        if (place := place_of(event.key)) is not None:
-                            self._changed[place.application] = self._loop.time()
+                with contextlib.suppress(TimeoutError):
+                    async with asyncio.timeout(LOOK_S):
+                        self._note(await documents.next())
                 self._tell_all()
+
+    def _note(self, update: Reload | Snapshot | list[MatchedBatch]) -> None:
+        if isinstance(update, list):
+            for batch in update:
+                for event in batch.events:
+                    if (place := place_of(event.key)) is not None:
+                        self._changed[place.application] = self._loop.time()
+        elif isinstance(update, Reload) and update.missed:
+            log.warning(
+                "changes of the configuration may be missed", reason="history was compacted"
+            )
 
     def _tell_all(self) -> None:
         """Sends what is due, if this node leads."""

@@ -32,11 +32,11 @@ from coordinator.gateways.flags.settings import FlagSettings
 from coordinator.gateways.flags.use import UseRecorder
 from coordinator.gateways.rest.calls import HttpCall
 from coordinator.gateways.rest.endpoints import read_document
-from coordinator.gateways.rest.feed import follow
 from coordinator.gateways.rest.gateway import RestGateway
 from coordinator.gateways.rest.server_sent_events import PING_S, event, ping, send_events
 from coordinator.http.listener import HttpListener
 from coordinator.http.statuses import HTTP_STATUS
+from coordinator.node.feed import follow
 from coordinator.rpc import too_large
 from coordinator.state.commands import Range, Selector
 from coordinator.state.model import SYSTEM

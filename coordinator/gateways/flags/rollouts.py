@@ -20,8 +20,8 @@ from coordinator.catalog.subscriptions import EVERY as EVERY_SERVICE
 from coordinator.errors import RequestError
 from coordinator.gateways.flags.changes import change_flag
 from coordinator.gateways.flags.reader import EVERY, FlagReader, StoredFlag
+from coordinator.node.feed import follow_prefix
 from coordinator.node.interface import Node
-from coordinator.node.watches import Compacted, Filter
 from coordinator_client.flags.definitions import Rollout
 from coordinator_client.flags.rollouts import active, advance, service_fault, stop
 
@@ -78,23 +78,16 @@ class RolloutRunner:
     # --- what happens -------------------------------------------------------------------------------
 
     async def _follow_flags(self) -> None:
-        """Knows the active rollouts. Returns if it has to begin again."""
-        stream = self._node.open_watch_stream()
-        try:
-            stream.create(1, Filter(EVERY), self._node.state.revision + 1)
+        """Keeps the active rollouts current."""
+        with follow_prefix(self._node, EVERY) as flags:
             while True:
+                await flags.changed()
                 self._active = {
                     stored.name: (stored, rollout)
                     for stored in self._reader.all(self._node.state)
                     if stored.flag is not None and (rollout := active(stored.flag.definition))
                 }
                 self._wake.set()
-                await stream.wait()
-                while (taken := stream.take()) is not None:
-                    if isinstance(taken[1], Compacted):
-                        return
-        finally:
-            stream.close()
 
     async def _follow_services(self) -> None:
         subscription = self._services.subscribe(EVERY_SERVICE)

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 from typing import Annotated
 from urllib.parse import quote
 
@@ -12,11 +11,11 @@ from msgspec import Meta, Struct
 
 from coordinator.api.convert import Converter
 from coordinator.errors import RequestError, Status
+from coordinator.gateways.kit.long_polls import wait_for_change
 from coordinator.gateways.rest.calls import HttpCall
 from coordinator.gateways.rest.conditions import Conditions
 from coordinator.gateways.rest.endpoints import Endpoint, Reply
 from coordinator.gateways.rest.failures import key_not_found, revision_mismatch
-from coordinator.gateways.rest.feed import follow
 from coordinator.gateways.rest.selection import AtRevision, Local, Wait, one_key
 from coordinator.gateways.rest.values import Id, session_of, signature
 from coordinator.node.failures import error_of
@@ -122,13 +121,12 @@ def _is_old(found: KeyValue | None, conditions: Conditions) -> bool:
 
 async def _wait(call: HttpCall, key: bytes, conditions: Conditions, wait_s: int) -> KeyValue | None:
     """Returns the value once it is new, or the old one after this time."""
-    loop = asyncio.get_running_loop()
-    ends_at = loop.time() + wait_s
-    with follow(call.node, Selector(key), call.node.state.revision + 1) as feed:
-        async with call.streams.wait(call):
-            while await feed.take(ends_at - loop.time()):
-                if not _is_old(found := _find(call, key, 0), conditions):
-                    return found
+
+    async def is_news(revision: int) -> bool:
+        return not _is_old(_find(call, key, 0), conditions)
+
+    start, waiting = call.node.state.revision + 1, call.streams.wait(call)
+    await wait_for_change(call.node, Selector(key), start, wait_s, waiting=waiting, is_news=is_news)
     return _find(call, key, 0)
 
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 from typing import Annotated
 
 from aiohttp import web
@@ -11,10 +10,10 @@ from msgspec import UNSET, Meta, Struct, UnsetType
 from coordinator.access.user_catalog import keys_of
 from coordinator.api.registry.messages import STATUSES, check_service_field
 from coordinator.catalog.encoding import definition_key, definitions_prefix, state_key
+from coordinator.gateways.kit.long_polls import wait_for_change
 from coordinator.gateways.rest.calls import HttpCall
 from coordinator.gateways.rest.conditions import Conditions
 from coordinator.gateways.rest.endpoints import Endpoint, Reply
-from coordinator.gateways.rest.feed import follow
 from coordinator.gateways.rest.ranges import HasNext, Limit, Next, position_of, token_of
 from coordinator.gateways.rest.selection import Local, Wait
 from coordinator.gateways.rest.values import Id, signature
@@ -190,15 +189,14 @@ async def read_service(call: HttpCall, query: ServiceQuery) -> Reply[Service] | 
 
 async def _wait(call: HttpCall, query: ServiceQuery, conditions: Conditions) -> None:
     """Returns when the service has changed, or after the time that the client allows."""
-    catalog, loop = call.api.catalog, asyncio.get_running_loop()
-    ends_at = loop.time() + query.wait
-    with follow(call.node, keys_of(query.service), catalog.seen + 1) as feed:
-        async with call.streams.wait(call):
-            while conditions.known(catalog.revision_of(query.service)):
-                changes = await feed.take(ends_at - loop.time())
-                if not changes:
-                    return
-                await catalog.reach(changes[-1].revision, call.deadline_s())
+    catalog = call.api.catalog
+
+    async def is_news(revision: int) -> bool:
+        await catalog.reach(revision, call.deadline_s())
+        return not conditions.known(catalog.revision_of(query.service))
+
+    keys, start, waiting = keys_of(query.service), catalog.seen + 1, call.streams.wait(call)
+    await wait_for_change(call.node, keys, start, query.wait, waiting=waiting, is_news=is_news)
 
 
 def _instance(call: HttpCall, found: registry_pb2.Instance) -> Instance:

@@ -9,9 +9,9 @@ import msgspec
 from aiohttp import web
 from msgspec import UNSET, Meta, Struct, UnsetType
 
+from coordinator.gateways.kit.long_polls import wait_for_change
 from coordinator.gateways.rest.calls import HttpCall
 from coordinator.gateways.rest.endpoints import Endpoint
-from coordinator.gateways.rest.feed import compacted, follow
 from coordinator.gateways.rest.selection import Key, Prefix, Service, ValueLimit, select
 from coordinator.gateways.rest.server_sent_events import (
     EVENT_STREAM,
@@ -31,6 +31,7 @@ from coordinator.gateways.rest.values import (
     text_of,
 )
 from coordinator.node.failures import error_of
+from coordinator.node.feed import compacted, follow
 from coordinator.node.interface import Node
 from coordinator.node.watches import MatchedBatch
 from coordinator.rpc import invalid
@@ -139,15 +140,16 @@ async def _start(call: HttpCall, wanted: int | None) -> int:
 async def _poll(
     call: HttpCall, selector: Selector, start: int, wait_s: int, value_limit: int | None
 ) -> Poll:
-    with follow(call.node, selector, start) as feed:
-        async with call.streams.wait(call):
-            found, size = list[Changes](), 0
-            for matched in await feed.take(wait_s):
-                found += _changes(matched, value_limit)
-                size += sum(_size(event, value_limit) for event in matched.events)
-                if size > POLL_SIZE_BYTES:
-                    break
-        return Poll(revision=found[-1].revision if found else feed.seen or start - 1, events=found)
+    polled = await wait_for_change(
+        call.node, selector, start, wait_s, waiting=call.streams.wait(call)
+    )
+    found, size = list[Changes](), 0
+    for matched in polled.changes:
+        found += _changes(matched, value_limit)
+        size += sum(_size(event, value_limit) for event in matched.events)
+        if size > POLL_SIZE_BYTES:
+            break
+    return Poll(revision=found[-1].revision if found else polled.revision, events=found)
 
 
 async def _events(

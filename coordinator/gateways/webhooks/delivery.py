@@ -17,12 +17,12 @@ import structlog
 
 from coordinator.access.user_node import UserNode
 from coordinator.errors import RequestError
-from coordinator.gateways.rest.feed import Feed, follow
 from coordinator.gateways.webhooks.definitions import Progress, Webhook
 from coordinator.gateways.webhooks.requests import Request, changes_requests, compacted_request
 from coordinator.gateways.webhooks.sender import NotDelivered, Sender
 from coordinator.gateways.webhooks.settings import WebhookSettings
 from coordinator.measures import Measures
+from coordinator.node.feed import Feed, follow
 from coordinator.state.commands import Range
 
 SAVE_S = 1.0

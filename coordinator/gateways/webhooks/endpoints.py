@@ -25,7 +25,6 @@ from coordinator.config import Config
 from coordinator.errors import RequestError, Status
 from coordinator.gateways.rest.calls import HttpCall
 from coordinator.gateways.rest.endpoints import Endpoint
-from coordinator.node.feed import compacted
 from coordinator.gateways.rest.selection import select
 from coordinator.gateways.rest.values import (
     Base64Key,
@@ -48,6 +47,7 @@ from coordinator.gateways.webhooks.definitions import (
 )
 from coordinator.gateways.webhooks.settings import WebhookSettings
 from coordinator.node.failures import error_of
+from coordinator.node.feed import compacted
 from coordinator.rpc import invalid
 from coordinator.state.commands import (
     Compare,

@@ -31,7 +31,7 @@ from coordinator.gateways.webhooks.delivery import Delivery
 from coordinator.gateways.webhooks.sender import Sender
 from coordinator.gateways.webhooks.settings import WebhookSettings
 from coordinator.measures import Measures
-from coordinator.node.watches import Compacted, Filter
+from coordinator.node.feed import follow_prefix
 from coordinator.state.commands import Compare, Operator, Put, Selector, Target, Txn, Write
 from coordinator.state.model import SYSTEM
 from coordinator.state.results import TxnResult
@@ -93,11 +93,10 @@ class WebhookRunner:
                 await asyncio.sleep(RETRY_S)
 
     async def _follow(self) -> None:
-        """Notices new, changed and deleted webhooks. Returns if it has to begin again."""
-        stream = self._node.open_watch_stream()
-        try:
-            stream.create(1, Filter(ALL_DEFINITIONS), self._node.state.revision + 1)
+        """Notices new, changed and deleted webhooks."""
+        with follow_prefix(self._node, ALL_DEFINITIONS) as definitions:
             while True:
+                await definitions.changed()
                 found = read_webhooks(
                     self._node.state, self._node.limits, self._settings.webhooks_max
                 )
@@ -106,12 +105,6 @@ class WebhookRunner:
                 }
                 self._assignment.set_needed(bool(self._webhooks))
                 self._reconcile()
-                await stream.wait()
-                while (taken := stream.take()) is not None:
-                    if isinstance(taken[1], Compacted):
-                        return
-        finally:
-            stream.close()
 
     def _reconcile(self) -> None:
         """Delivers exactly the webhooks of the slots that this node holds."""

@@ -1,0 +1,50 @@
+"""Long polls: requests that are answered when keys have changed, or after the time that the client allows."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable
+from contextlib import AbstractAsyncContextManager
+from typing import NamedTuple
+
+from coordinator.node.feed import follow
+from coordinator.node.interface import Node
+from coordinator.node.watches import MatchedBatch
+from coordinator.state.commands import Selector
+
+
+class Polled(NamedTuple):
+    """How a long poll ended."""
+
+    changes: list[MatchedBatch]
+    """Those that ended it; none if the time ran out."""
+    revision: int
+    """No change up to this revision was missed."""
+
+
+async def wait_for_change(
+    node: Node,
+    selector: Selector,
+    start: int,
+    wait_s: float,
+    *,
+    waiting: AbstractAsyncContextManager[None],
+    is_news: Callable[[int], Awaitable[bool]] | None = None,
+) -> Polled:
+    """Waits for a change of keys at revision `start` or later. Raises RequestError.
+
+    `waiting`: entered for the wait; it limits the number of waiting clients, and ends the wait if it must.
+    `is_news`: gets the revision of a change, and returns whether the client's answer is different now; if not, the wait
+    goes on. None: every change is news.
+    """
+    loop = asyncio.get_running_loop()
+    ends_at, revision = loop.time() + wait_s, start - 1
+    with follow(node, selector, start) as feed:
+        async with waiting:
+            while changes := await feed.take(ends_at - loop.time()):
+                revision = changes[-1].revision
+                if is_news is None or await is_news(revision):
+                    return Polled(changes, revision)
+                if loop.time() >= ends_at:
+                    break
+            return Polled([], feed.seen or revision)
