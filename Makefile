@@ -11,6 +11,7 @@ BIN := $(VENV)/bin
 INSTALLED := $(VENV)/installed
 FUZZ_INSTALLED := $(VENV)/fuzz-installed
 BENCH_INSTALLED := $(VENV)/bench-installed
+DOCS_INSTALLED := $(VENV)/docs-installed
 BROWSER_INSTALLED := $(VENV)/browser-installed
 GEN_VENV := .gen-venv
 GEN_INSTALLED := $(GEN_VENV)/installed
@@ -29,7 +30,7 @@ export PYTHONDONTWRITEBYTECODE :=
 export PATH := $(CURDIR)/$(BIN):$(PATH)
 
 .DEFAULT_GOAL := help
-.PHONY: help install run demo test test-all test-etcd test-compiled etcd browser gen check fix wheel compiler try-install bench peers clean python
+.PHONY: help install run demo test test-all test-etcd test-compiled etcd browser gen docs check fix wheel compiler try-install bench peers clean python
 
 help: ## List the targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-13s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -75,11 +76,17 @@ browser: $(BROWSER_INSTALLED) ## Install Debian's Chromium, for the tests of the
 	    { apt-get update -qq && DEBIAN_FRONTEND=noninteractive apt-get install -qq -y chromium; } >/dev/null 2>&1 \
 	        || echo "There is no browser. On Debian and Ubuntu: apt install chromium" >&2; }
 
-gen: $(INSTALLED) $(GEN_INSTALLED) ## Generate the protobuf code and the blocking client
+gen: $(INSTALLED) $(GEN_INSTALLED) ## Generate the protobuf code, the blocking client and the reference pages
 	@$(GEN_VENV)/bin/python scripts/gen $(ARGS)
+	@$(BIN)/python -m scripts.reference $(ARGS)
 
-check: $(INSTALLED) $(GEN_INSTALLED) ## Check generated code, format, lint, types and the project's own rules; change nothing
+docs: $(DOCS_INSTALLED) ## Build the manual as a site with search in build/site (ARGS=serve: show it in a browser)
+	@NO_MKDOCS_2_WARNING=1 $(BIN)/mkdocs $(or $(ARGS),build) --config-file scripts/site/mkdocs.yml
+
+check: $(INSTALLED) $(GEN_INSTALLED) ## Check generated files, links, format, lint, types and the project's own rules; change nothing
 	@$(GEN_VENV)/bin/python scripts/gen --check
+	@$(BIN)/python -m scripts.reference --check
+	@out=$$($(MAKE) --no-print-directory docs ARGS= 2>&1) || { echo "$$out"; exit 1; }
 	@$(BIN)/ruff format --check --quiet --diff .
 	@$(BIN)/ruff check --quiet .
 	@$(BIN)/mypy --platform linux
@@ -149,6 +156,10 @@ $(FUZZ_INSTALLED): $(INSTALLED)
 
 $(BROWSER_INSTALLED): $(INSTALLED)
 	@PYTHONWARNINGS=ignore $(BIN)/python -m pip install $(PIP_FLAGS) -e '.[browser]'
+	@touch $@
+
+$(DOCS_INSTALLED): $(INSTALLED)
+	@PYTHONWARNINGS=ignore $(BIN)/python -m pip install $(PIP_FLAGS) -e '.[docs]'
 	@touch $@
 
 $(BENCH_INSTALLED): $(INSTALLED)

@@ -21,6 +21,7 @@ from coordinator.localcluster.layout import PORTS_PER_NODE, plan_next_node
 from coordinator.server_settings import SECTIONS
 from coordinator.settings.load import load
 from coordinator_client import connect, errors
+from scripts.reference import MARK
 from tests.cluster.harness import Cluster
 from tests.commands import Commands
 from tests.ports import find_base_port
@@ -65,7 +66,8 @@ class Block:
 def read_blocks(page: Path) -> list[Block]:
     """Returns the code blocks of a page, in order; fails if one is not closed."""
     blocks: list[Block] = []
-    lines = page.read_text(encoding="utf-8").splitlines()
+    # Generated pages have signatures and usages, which are no programs.
+    lines = page.read_text(encoding="utf-8").partition(MARK)[0].splitlines()
     number, previous_end = 0, -10
     while number < len(lines):
         opening = FENCE.match(lines[number])
@@ -357,14 +359,15 @@ def test_every_block_has_a_language_that_is_tested() -> None:
     assert not strange, "see CONTRIBUTING.md for what a block may be"
 
 
-def test_links_have_targets() -> None:
-    broken = []
-    for page in [*PAGES, ROOT / "CONTRIBUTING.md"]:
-        prose = re.sub(r"`[^`]*`", "", page.read_text(encoding="utf-8"))
-        for target in re.findall(r"\]\(([^)#\s]+)[^)]*\)", prose):
-            if "://" not in target and not (page.parent / target).exists():
-                broken.append(f"{page.name}: {target}")
-    assert not broken
+def test_pages_that_the_source_names_exist() -> None:
+    """`make check` verifies the links between pages."""
+    missing = []
+    for tree in ("benchmarks", "client", "coordinator", "examples", "proto", "scripts", "tests"):
+        for path in (ROOT / tree).rglob("*"):
+            if path.suffix in (".py", ".proto", ".md", ".yml", ".js"):
+                named = re.findall(r"(?<![\w/])docs/[\w/-]+\.md", path.read_text(encoding="utf-8"))
+                missing += [f"{path}: {name}" for name in named if not (ROOT / name).exists()]
+    assert not missing
 
 
 def test_named_modules_exist() -> None:

@@ -1,4 +1,4 @@
-"""The dashboard, the alerts and the documentation name exactly the metrics that a node has."""
+"""The dashboard and the alerts only use metrics that a node has."""
 
 from __future__ import annotations
 
@@ -19,7 +19,6 @@ from tests.ports import find_free_ports
 
 ROOT = Path(__file__).resolve().parents[4]
 MONITORING = ROOT / "examples" / "monitoring"
-PAGE = ROOT / "docs/reference/metrics.md"
 NAME = re.compile(r"\b(?:coordinator|etcd|grpc_server|process)_[a-z0-9_]+")
 
 
@@ -70,15 +69,3 @@ def test_every_query_uses_metrics_that_exist(metrics: dict[str, str]) -> None:
         used = NAME.findall(query)
         assert used or "up{" in query, title
         assert not set(used) - metrics.keys(), title
-
-
-def test_the_page_describes_every_metric(metrics: dict[str, str]) -> None:
-    described = set(re.findall(rf"`({NAME.pattern})`", PAGE.read_text()))
-    assert not described - set(metrics.values())
-    own = {shown for shown in metrics.values() if not shown.startswith("process_")}
-    assert not own - described
-
-
-def test_the_page_describes_every_alert() -> None:
-    names = re.findall(r"- alert: (\w+)", (MONITORING / "alerts.yml").read_text())
-    assert set(re.findall(r"`(Coordinator\w+)`", PAGE.read_text())) == set(names)

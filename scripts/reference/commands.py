@@ -1,0 +1,82 @@
+"""Describes `coordctl` and `coordinator` by their help texts."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator
+
+import click
+
+from coordinator.cli import main
+from coordinator_client.cli.commands import root
+from scripts.reference.markdown import inline, listing, paragraphs, table
+
+
+def describe_coordctl() -> Iterator[str]:
+    """Yields the paragraphs about the client's command."""
+    return _describe_program(root, "coordctl")
+
+
+def describe_coordinator() -> Iterator[str]:
+    """Yields the paragraphs about the server's command."""
+    return _describe_program(main, "coordinator")
+
+
+def _describe_program(program: click.Group, name: str) -> Iterator[str]:
+    context = click.Context(program, info_name=name)
+    shared = _options(context)
+    yield "## Global options"
+    yield table(("option", "meaning"), shared)
+    yield "## Commands"
+    yield table(
+        ("command", "purpose"),
+        (
+            (f"[`{child.info_name}`](#{child.command_path.replace(' ', '-')})", _summary(child))
+            for child in _children(context)
+        ),
+    )
+    for child in _children(context):
+        yield from _describe_command(child, 2, shared)
+
+
+def _describe_command(
+    context: click.Context, level: int, shared: list[tuple[str, str]]
+) -> Iterator[str]:
+    command = context.command
+    yield f"{'#' * level} {context.command_path}"
+    if not isinstance(command, click.Group):
+        yield listing(" ".join([context.command_path, *command.collect_usage_pieces(context)]))
+    yield paragraphs(command.help)
+    yield table(("option", "meaning"), (row for row in _options(context) if row not in shared))
+    yield paragraphs(command.epilog)
+    for child in _children(context):
+        yield from _describe_command(child, level + 1, shared)
+
+
+def _children(context: click.Context) -> Iterator[click.Context]:
+    group = context.command
+    if isinstance(group, click.Group):
+        for name in group.list_commands(context):
+            command = group.get_command(context, name)
+            if command is not None and not command.hidden:
+                yield click.Context(command, info_name=name, parent=context)
+
+
+def _summary(context: click.Context) -> str:
+    return re.split(r"(?<=\.)\s", inline(context.command.help or ""))[0]
+
+
+def _options(context: click.Context) -> list[tuple[str, str]]:
+    options = (one for one in context.command.params if isinstance(one, click.Option))
+    records = filter(None, (option.get_help_record(context) for option in options))
+    return [(f"`{names}`", inline(_notes(text))) for names, text in records]
+
+
+def _notes(text: str) -> str:
+    """Turns what click appends in brackets, such as `[default: 3]`, into sentences."""
+
+    def sentence(note: re.Match[str]) -> str:
+        parts = (f"`{one}`" if re.search(r"x[<>]", one) else one for one in note[1].split("; "))
+        return " " + " ".join(f"{part[0].upper()}{part[1:]}." for part in parts)
+
+    return re.sub(r"(?:^|  )\[([^]]+)\]", sentence, text)

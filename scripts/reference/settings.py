@@ -1,0 +1,39 @@
+"""Describes the settings of a node by their declarations."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from coordinator.server_settings import SECTIONS
+from coordinator.settings.fields import Setting
+from coordinator.settings.load import all_settings
+from scripts.reference.markdown import inline, table
+
+SETTINGS = tuple(all_settings(SECTIONS).values())
+TABLES = {"": "General", "limits": "Limits", "timing": "Timing"}
+SIZES = {"GiB": 1 << 30, "MiB": 1 << 20, "KiB": 1 << 10}
+TIMES = {"d": 86_400_000, "min": 60_000, "s": 1000}
+
+
+def describe() -> Iterator[str]:
+    """Yields the paragraphs."""
+    for name, title in TABLES.items():
+        yield f"## {title}"
+        yield table(
+            (f"`[{name}]`" if name else "setting", "default", "meaning"),
+            (
+                (f"`{setting.name}`", _default(setting), inline(setting.help))
+                for setting in SETTINGS
+                if setting.table == name
+            ),
+        )
+
+
+def _default(setting: Setting) -> str:
+    """Returns the default as users write it, and a large one also in a larger unit."""
+    text = setting.default_text and f"`{setting.default_text}`"
+    units = SIZES if "_bytes" in setting.name else TIMES if "_ms" in setting.name else {}
+    for unit, size in units.items():
+        if isinstance(setting.default, int) and setting.default >= size:
+            return f"{text} ({setting.default / size:.3g}&nbsp;{unit})"
+    return text

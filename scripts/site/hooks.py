@@ -1,0 +1,46 @@
+"""Lets MkDocs build the site from the pages as they are in the repository.
+
+The site has the layout of the repository, so links to files outside of docs/ work, and README.md is its home page.
+"""
+
+from __future__ import annotations
+
+import re
+from pathlib import Path
+from typing import Any
+
+from mkdocs.structure.files import File, Files
+
+ROOT = Path(__file__).resolve().parents[2]
+CONTENTS = ROOT / "docs/index.md"
+FILES = ("*.md", "docs/**/*.*", "scripts/site/*.css", "LICENSE", "proto/*.proto")
+EXAMPLES = ("examples/*.py", "examples/monitoring/*")
+DESIGNS = ("coordinator/**/DESIGN.md", "client/**/DESIGN.md", "tests/*/README.md")
+
+
+def on_config(config: Any) -> None:
+    """Makes each heading of the contents a section, and the first link of each item below it a page."""
+    pages: list[dict[str, str]] = [{"Overview": "README.md"}, {"Contents": "docs/index.md"}]
+    config.nav = [{"Home": pages}]
+    for line in CONTENTS.read_text(encoding="utf-8").splitlines():
+        if line.startswith("## "):
+            pages = []
+            config.nav.append({line.removeprefix("## "): pages})
+        elif link := re.match(r"- \[(.+?)\]\((.+?\.md)\)", line):
+            pages.append(
+                {link[1]: (CONTENTS.parent / link[2]).resolve().relative_to(ROOT).as_posix()}
+            )
+    config.not_in_nav = type(config).not_in_nav.run_validation("\n".join(DESIGNS))
+
+
+def on_files(files: Files, config: Any) -> Files:
+    """Returns the files of the theme, and those of the repository under their paths in it."""
+    theme = [file for file in files if file.src_dir != config.docs_dir]
+    paths = sorted(path for pattern in (*FILES, *EXAMPLES, *DESIGNS) for path in ROOT.glob(pattern))
+    names = (path.relative_to(ROOT).as_posix() for path in paths)
+    return Files([*theme, *(File(name, str(ROOT), config.site_dir, False) for name in names)])
+
+
+def on_page_markdown(markdown: str, **_: Any) -> str:
+    """Removes the words after the language of a code block, which are for tests/test_docs.py."""
+    return re.sub(r"^( *```\w+) .*$", r"\1", markdown, flags=re.MULTILINE)
