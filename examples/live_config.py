@@ -14,7 +14,7 @@ import asyncio
 import dataclasses
 import os
 
-from coordinator_client import InvalidConfig, aio
+from coordinator_client import CoordinatorError, InvalidConfig, aio
 
 ENDPOINTS = os.environ.get("COORDINATOR_ENDPOINTS", "127.0.0.1:2379")
 KEY = "/config/shop/prod.yaml"
@@ -31,7 +31,7 @@ class Settings:
 
 
 async def main() -> None:
-    news: asyncio.Queue[Settings | InvalidConfig] = asyncio.Queue()
+    news: asyncio.Queue[Settings | CoordinatorError] = asyncio.Queue()
     async with aio.connect(ENDPOINTS) as client:
         await client.put("/config/shop/default.yaml", "port: 8080")
         async with client.config(

@@ -7,12 +7,13 @@ it was issued. So a token is never sent to another cluster.
 from __future__ import annotations
 
 import contextlib
+import functools
 import json
 import os
 import tempfile
 import time
-from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, field
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any
 
@@ -35,6 +36,10 @@ class Credentials:
     password: str = field(default="", repr=False)
     token: str = field(default="", repr=False)
     """A token of an earlier log-in."""
+    find_stored: Callable[[], Credentials | None] = field(
+        default=lambda: None, repr=False, compare=False
+    )
+    """Returns what `coordctl login` has stored by now."""
 
 
 def find_credentials(
@@ -60,15 +65,16 @@ def find_credentials(
         raise InvalidArgument("password is not text, or empty")
     if password:
         return Credentials(user, password)
-    stored = StoredTokens(environment).find(endpoints)
+    find_stored = functools.partial(StoredTokens(environment).find, endpoints)
+    stored = find_stored()
     if stored is not None and user in ("", stored.user):
-        return stored
+        return replace(stored, find_stored=find_stored)
     if user:
         raise InvalidArgument(
             f"the user {validation.shown(user)} has no password: give one, set {PASSWORD_VARIABLE}, or use "
             "coordctl login"
         )
-    return Credentials()
+    return Credentials(find_stored=find_stored)
 
 
 def has_password(

@@ -288,7 +288,9 @@ class Backoff:
     FIRST_S = 0.05
     LAST_S = 1.0
 
-    def __init__(self, endpoint_count: int) -> None:
+    def __init__(self, endpoint_count: int, last_s: float | None = None) -> None:
+        """`last_s`: the longest pause, by default `LAST_S`."""
+        self._last_s = self.LAST_S if last_s is None else last_s
         self._free = endpoint_count - 1
         self._endpoint_count = endpoint_count
         self._pause_s = self.FIRST_S
@@ -299,7 +301,7 @@ class Backoff:
             self._free -= 1
             return 0.0
         self._free = self._endpoint_count - 1
-        pause, self._pause_s = self._pause_s, min(self._pause_s * 2, self.LAST_S)
+        pause, self._pause_s = self._pause_s, min(self._pause_s * 2, self._last_s)
         return pause * random.uniform(0.5, 1.0)
 
 

@@ -8,14 +8,16 @@
 
 from __future__ import annotations
 
+import contextlib
 import logging
 import os
 import threading
 from collections.abc import Mapping, Sequence
 from typing import Any
 
+from openfeature import api
 from openfeature.evaluation_context import EvaluationContext
-from openfeature.event import ProviderEventDetails
+from openfeature.event import EventDetails, ProviderEvent, ProviderEventDetails
 from openfeature.exception import ErrorCode, ProviderFatalError
 from openfeature.flag_evaluation import FlagResolutionDetails, FlagValueType, Reason
 from openfeature.provider import AbstractProvider, Metadata
@@ -59,6 +61,8 @@ class FlagProvider(AbstractProvider):
         self._client: Client | None = None
         self._flags: Flags | None = None
         self._closed = threading.Event()
+        self._reporting = threading.RLock()
+        """Keeps the events about staleness in the order of their causes."""
 
     def get_metadata(self) -> Metadata:
         """Returns the name of the provider."""
@@ -89,6 +93,8 @@ class FlagProvider(AbstractProvider):
             keep_wait_s=self._keep_wait_s,
         )
         self._flags = flags.open()
+        if flags.stale:
+            api.add_handler(ProviderEvent.PROVIDER_READY, self._correct_ready)
         if self._closed.is_set():
             self._close()
 
@@ -108,6 +114,8 @@ class FlagProvider(AbstractProvider):
         self._close()
 
     def _close(self) -> None:
+        with contextlib.suppress(ValueError):  # There is none, unless it started from the file.
+            api.remove_handler(ProviderEvent.PROVIDER_READY, self._correct_ready)
         flags, self._flags = self._flags, None
         if flags is not None:
             flags.close()
@@ -119,10 +127,19 @@ class FlagProvider(AbstractProvider):
         self.emit_provider_configuration_changed(ProviderEventDetails(flags_changed=list(names)))
 
     def _report_stale(self, stale: bool) -> None:
-        if stale:
-            self.emit_provider_stale(ProviderEventDetails(message="no node sends changes now"))
-        else:
-            self.emit_provider_ready(ProviderEventDetails())
+        with self._reporting:
+            if stale:
+                self.emit_provider_stale(ProviderEventDetails(message="no node sends changes now"))
+            else:
+                self.emit_provider_ready(ProviderEventDetails())
+
+    def _correct_ready(self, details: EventDetails) -> None:
+        """Reports flags from the file as stale. The SDK sets READY after `initialize`, whatever was reported before."""
+        with self._reporting:
+            flags = self._flags
+            ours = details.provider_name == self.get_metadata().name
+            if ours and flags is not None and flags.stale:
+                self._report_stale(True)
 
     # --- evaluation -----------------------------------------------------------------------------
 

@@ -133,6 +133,13 @@ def port(value: int | str, name: str) -> int:
     return int(digits)
 
 
+def callbacks(**named: object) -> None:
+    """Raises InvalidArgument if one of these arguments is neither a function nor None."""
+    for name, value in named.items():
+        if value is not None and not callable(value):
+            raise InvalidArgument(f"{name} is {shown(value)}, not a function")
+
+
 def flag(value: bool, name: str) -> bool:
     """Returns True or False; 1 and 0 are also accepted."""
     if not isinstance(value, int) or value not in (0, 1):

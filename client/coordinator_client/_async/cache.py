@@ -2,21 +2,18 @@
 
 from __future__ import annotations
 
-import logging
 from collections.abc import Callable, Iterator
 from typing import Self
 
 from coordinator_client import _io_async as io
 from coordinator_client import errors, validation
 from coordinator_client._async.deadline import Deadline
-from coordinator_client._async.live_view import LiveView, Reader
+from coordinator_client._async.live_view import LiveView, OnError, Reader
 from coordinator_client._async.single_flight import SingleFlight
 from coordinator_client._async.watch import Watch
 from coordinator_client.cached_keys import CacheChange, CacheChangeBuffer, SortedKeys
 from coordinator_client.failures import Backoff
 from coordinator_client.model import EventBatch, KeyValue
-
-_log = logging.getLogger("coordinator_client")
 
 FILL_TIMEOUT_S = 60.0
 
@@ -45,9 +42,10 @@ class Cache(LiveView[CacheChange]):
         watch: Watch,
         prefix: bytes,
         on_change: Callable[[CacheChange], None] | None,
+        on_error: OnError | None = None,
     ) -> None:
         shown_prefix = prefix.decode(errors="backslashreplace")
-        super().__init__(watch, f"the cache of {shown_prefix}*", "coordinator-cache")
+        super().__init__(watch, f"the cache of {shown_prefix}*", "coordinator-cache", on_error)
         self._keys = SortedKeys(prefix)
         self._on_change = on_change
         self._waiting: dict[io.Flag, int] = {}
@@ -82,7 +80,7 @@ class Cache(LiveView[CacheChange]):
     @property
     def stale(self) -> bool:
         """Whether no node sends changes now: before `open`, after the end, and while it looks for another node."""
-        return self._worker is None or self._error is not None or not self._watch.served
+        return self._worker is None or self._ended or not self._watch.served
 
     # --- reads ----------------------------------------------------------------------------------
 
@@ -141,8 +139,7 @@ class Cache(LiveView[CacheChange]):
         validation.timeout(timeout_s)
         try:
             await self._watch.open()
-            self._keys.apply(await self._watch.next(timeout_s))
-            self._origin = (self._watch.cluster_id, 0)
+            self._apply(await self._watch.next(timeout_s))
         except BaseException:
             await self._watch.close()
             raise
@@ -163,7 +160,7 @@ class Cache(LiveView[CacheChange]):
 
         Use it with the revision that a write returned to make sure that the cache contains this write. Raises
         DeadlineExceeded after `timeout_s` seconds, ClusterMismatch when another cluster replaces the one that was
-        written to, Closed after `close`, and the error that ended the cache if there was one.
+        written to, and Closed after `close`.
         """
         validation.whole(revision, "revision")
         deadline = Deadline(timeout_s)
@@ -192,13 +189,14 @@ class Cache(LiveView[CacheChange]):
                     )
                 # A watch reports changes of other keys only if it is asked for its progress. If the node had not
                 # applied the revision yet, it is asked again after a pause.
-                await self._request_progress()
+                await self.request_progress()
                 await reached.wait(deadline.limit_s(pauses.next_s()))
         finally:
             with self._mutex:
                 self._waiting.pop(reached, None)
 
-    async def _request_progress(self) -> None:
+    async def request_progress(self) -> None:
+        """Asks the node which revision it has reached; `revision` follows when the answer arrives."""
         if self._progress_request.begin():
             try:
                 await self._watch.request_progress()
@@ -216,13 +214,8 @@ class Cache(LiveView[CacheChange]):
         return changes
 
     def _report(self, changes: list[CacheChange]) -> None:
-        if self._on_change is None:
-            return
         for change in changes:
-            try:
-                self._on_change(change)
-            except Exception:
-                _log.exception("on_change of %s failed", self._title)
+            self._notify("on_change", self._on_change, change)
 
     def _wake_all(self) -> None:
         super()._wake_all()

@@ -128,8 +128,7 @@ class Client(Coordination, Configuration, Administration, Accounts, io.Awaited):
         `close`.
         """
         request = open_request(ttl, disconnect_grace, metadata, owner_id(id, "id"))
-        if on_lost is not None and not callable(on_lost):
-            raise errors.InvalidArgument(f"on_lost is {validation.shown(on_lost)}, not a function")
+        validation.callbacks(on_lost=on_lost)
         return Session(self._connection, request, on_lost, self._writes)
 
     async def sessions(self, *, local: bool = False) -> tuple[model.SessionRecord, ...]:
@@ -236,6 +235,7 @@ class Client(Coordination, Configuration, Administration, Accounts, io.Awaited):
         tag: str | None = None,
         zone: str | None = None,
         proxies: bool = True,
+        on_error: Callable[[errors.CoordinatorError], None] | None = None,
         keep_in: str | os.PathLike[str] | None = None,
         keep_wait_s: float = KEEP_WAIT_S,
     ) -> ServiceView:
@@ -243,11 +243,13 @@ class Client(Coordination, Configuration, Administration, Accounts, io.Awaited):
 
         `healthy`: only instances that are passing or warning; if there are none, those that the cluster keeps because
         too many were lost at once. `tag`, `zone`: only instances with these. `proxies` False: the instances themselves,
-        even if the service publishes proxies in their place.
+        even if the service publishes proxies in their place. `on_error`: called in the background with the reason when
+        the view can't follow changes; see its `error`.
 
         `keep_in`: a file in which the view stores the instances. If no node can be reached within `keep_wait_s` seconds
         at the next start of this program or another one, the view opens with the instances in the file, and is `stale`.
         """
+        validation.callbacks(on_error=on_error)
         watch = self.watch(layout.service_prefix(service), prefix=True, snapshot=True)
         table = ServiceTable(
             service,
@@ -256,7 +258,9 @@ class Client(Coordination, Configuration, Administration, Accounts, io.Awaited):
             validation.flag(healthy, "healthy"),
         )
         saver = None if keep_in is None else ViewSaver(path_of(keep_in), table.service)
-        return ServiceView(watch, table, saver, validation.wait(keep_wait_s, "keep_wait_s"))
+        return ServiceView(
+            watch, table, saver, validation.wait(keep_wait_s, "keep_wait_s"), on_error
+        )
 
     async def instances(
         self, service: str, *, proxies: bool = True, local: bool = False
@@ -310,25 +314,26 @@ class Client(Coordination, Configuration, Administration, Accounts, io.Awaited):
         *,
         on_change: Callable[[Sequence[str]], None] | None = None,
         on_stale: Callable[[bool], None] | None = None,
+        on_error: Callable[[errors.CoordinatorError], None] | None = None,
         keep_in: str | os.PathLike[str] | None = None,
         keep_wait_s: float = FLAGS_KEEP_WAIT_S,
     ) -> Flags:
         """Returns all feature flags: a context manager that evaluates them, and is updated in the background.
 
         `on_change`: called in the background with the names of the flags that have changed. `on_stale`: called with
-        True when no node sends changes any more, and with False when one does again. `keep_in`, `keep_wait_s`: a file
-        in which the flags are stored, so that the next start needs no node, as for `discover`.
+        True when no node sends changes any more, and with False when one does again. `on_error`: called with the
+        reason when they can't follow changes; see their `error`.
+
+        `keep_in`, `keep_wait_s`: a file in which the flags are stored, so that the next start needs no node, as for
+        `discover`.
         """
-        for name, callback in (("on_change", on_change), ("on_stale", on_stale)):
-            if callback is not None and not callable(callback):
-                shown = validation.shown(callback)
-                raise errors.InvalidArgument(f"{name} is {shown}, not a function")
+        validation.callbacks(on_change=on_change, on_stale=on_stale, on_error=on_error)
         watch = self.watch(FLAGS, prefix=True, snapshot=True)
         saver = None if keep_in is None else ViewSaver(path_of(keep_in), STORED_AS, (FLAGS,))
         wait_s = validation.wait(keep_wait_s, "keep_wait_s")
         # To report their use, numbered writes would need a session for each program.
         keys = KeySpace(self._connection, Writes(self._connection))
-        return Flags(keys, watch, on_change, on_stale, saver, wait_s)
+        return Flags(keys, watch, on_change, on_stale, saver, wait_s, on_error)
 
     async def put_flag(self, name: str, definition: Mapping[str, Any]) -> model.PutResult:
         """Creates or replaces a feature flag (docs/guides/flags.md); raises InvalidArgument if it is wrong."""
@@ -425,18 +430,20 @@ class Client(Coordination, Configuration, Administration, Accounts, io.Awaited):
         return PriorityQueue(self, name)
 
     def cache(
-        self, prefix: str | bytes, *, on_change: Callable[[CacheChange], None] | None = None
+        self,
+        prefix: str | bytes,
+        *,
+        on_change: Callable[[CacheChange], None] | None = None,
+        on_error: Callable[[errors.CoordinatorError], None] | None = None,
     ) -> Cache:
         """Returns a copy of all keys that start with `prefix`: a context manager that is updated in the background.
 
-        `on_change`: called in the background with every change after the cache was first filled.
+        `on_change`: called in the background with every change after the cache was first filled. `on_error`: called
+        with the reason when the cache can't follow changes; see its `error`.
         """
-        if on_change is not None and not callable(on_change):
-            raise errors.InvalidArgument(
-                f"on_change is {validation.shown(on_change)}, not a function"
-            )
+        validation.callbacks(on_change=on_change, on_error=on_error)
         watch = self.watch(prefix, prefix=True, snapshot=True, progress=True)
-        return Cache(watch, validation.to_bytes(prefix, "prefix"), on_change)
+        return Cache(watch, validation.to_bytes(prefix, "prefix"), on_change, on_error)
 
 
 def connect(

@@ -40,7 +40,7 @@ class Configuration(KeySpace):
         profile: str | Sequence[str] = (),
         label: str = "",
         on_change: Callable[[dict[str, Any]], None] | None = None,
-        on_error: Callable[[errors.InvalidConfig], None] | None = None,
+        on_error: Callable[[errors.CoordinatorError], None] | None = None,
         keep_in: str | os.PathLike[str] | None = None,
         keep_wait_s: float = KEEP_WAIT_S,
         instance: str | None = None,
@@ -56,7 +56,7 @@ class Configuration(KeySpace):
         label: str = "",
         into: type[SettingsT],
         on_change: Callable[[SettingsT], None] | None = None,
-        on_error: Callable[[errors.InvalidConfig], None] | None = None,
+        on_error: Callable[[errors.CoordinatorError], None] | None = None,
         keep_in: str | os.PathLike[str] | None = None,
         keep_wait_s: float = KEEP_WAIT_S,
         instance: str | None = None,
@@ -71,7 +71,7 @@ class Configuration(KeySpace):
         label: str = "",
         into: type[Any] = dict,
         on_change: Callable[[Any], None] | None = None,
-        on_error: Callable[[errors.InvalidConfig], None] | None = None,
+        on_error: Callable[[errors.CoordinatorError], None] | None = None,
         keep_in: str | os.PathLike[str] | None = None,
         keep_wait_s: float = KEEP_WAIT_S,
         instance: str | None = None,
@@ -81,7 +81,8 @@ class Configuration(KeySpace):
 
         `profile`: one or several, of which the last one counts most. `into`: the type of the settings, a dataclass,
         msgspec Struct or pydantic model; by default a dictionary. `on_change`: called in the background with the new
-        settings. `on_error`: called with the reason if a change does not fit, so that the program keeps its settings.
+        settings. `on_error`: called with the reason if a change does not fit (InvalidConfig), or if changes can't be
+        followed, as after the loss of a right. In both cases the program keeps its settings.
 
         `keep_in`: a file in which the last settings are stored that fit. If no node can be reached within `keep_wait_s`
         seconds at the next start, the program starts with them.
@@ -99,11 +100,7 @@ class Configuration(KeySpace):
                 validation.pairs(instance_labels, "instance_labels"),
             ),
         )
-        for callback, name in ((on_change, "on_change"), (on_error, "on_error")):
-            if callback is not None and not callable(callback):
-                raise errors.InvalidArgument(
-                    f"{name} is {validation.shown(callback)}, not a function"
-                )
+        validation.callbacks(on_change=on_change, on_error=on_error)
         if not isinstance(into, type):
             raise errors.InvalidArgument(f"into is {validation.shown(into)}, not a class")
         saver = None

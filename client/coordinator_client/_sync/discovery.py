@@ -8,7 +8,7 @@ from typing import Self
 
 from coordinator_client import errors, validation
 from coordinator_client._sync.deadline import Deadline
-from coordinator_client._sync.live_view import LiveView, Reader
+from coordinator_client._sync.live_view import LiveView, OnError, Reader
 from coordinator_client._sync.view_saver import ViewSaver
 from coordinator_client._sync.watch import Watch
 from coordinator_client.balancing import Balancer, Ejection, Policy
@@ -45,9 +45,12 @@ class ServiceView(LiveView[Change]):
         table: ServiceTable,
         keeper: ViewSaver | None = None,
         keep_wait_s: float = KEEP_WAIT_S,
+        on_error: OnError | None = None,
     ) -> None:
         service = table.service
-        super().__init__(watch, f"the view of {service}", f"coordinator-discover-{service}")
+        super().__init__(
+            watch, f"the view of {service}", f"coordinator-discover-{service}", on_error
+        )
         self._table = table
         self._saver = keeper
         self._keep_wait_s = keep_wait_s

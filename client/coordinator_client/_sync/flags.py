@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+import copy
 import logging
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any, Self, TypeVar, cast
@@ -10,7 +11,7 @@ from typing import Any, Self, TypeVar, cast
 from coordinator_client import errors
 from coordinator_client._sync.flag_use import UseReporter
 from coordinator_client._sync.keys import KeySpace
-from coordinator_client._sync.live_view import LiveView, Reader
+from coordinator_client._sync.live_view import LiveView, OnError, Reader
 from coordinator_client._sync.view_saver import ViewSaver
 from coordinator_client._sync.watch import Watch
 from coordinator_client.flags.evaluation import SCALARS, Evaluation, fit
@@ -69,14 +70,14 @@ class Flags(LiveView[str]):
         on_stale: Callable[[bool], None] | None = None,
         saver: ViewSaver | None = None,
         keep_wait_s: float = KEEP_WAIT_S,
+        on_error: OnError | None = None,
     ) -> None:
-        super().__init__(watch, "the view of the feature flags", "coordinator-flags")
+        super().__init__(watch, "the view of the feature flags", "coordinator-flags", on_error)
         self._keys = keys
         self._table = FlagTable[KeyValue]()
         self._reporter = UseReporter(keys, self._table)
         self._on_change = on_change
         self._on_stale = on_stale
-        watch.on_served = self._note_served
         self._saver = saver
         self._keep_wait_s = keep_wait_s
         self._revision = 0
@@ -192,7 +193,9 @@ class Flags(LiveView[str]):
             self._table.restore(name, [each.kv for each in versions if not each.deleted])
 
     def _apply(self, batch: EventBatch) -> list[str]:
-        table = self._table
+        # Other threads evaluate flags meanwhile, and must get all changes of a transaction at once.
+        table = copy.copy(self._table)
+        table.flags = dict(table.flags)
         if batch.snapshot:
             changed = table.replace(batch.kvs)
         else:
@@ -201,6 +204,7 @@ class Flags(LiveView[str]):
                 for event in batch.events
             ]
             changed = [name for name in names if name is not None]
+        self._table.flags = table.flags
         self._revision = batch.revision
         self._from_node = True
         self._note_faults()
@@ -220,6 +224,7 @@ class Flags(LiveView[str]):
         self._reported = dict(self._table.faults)
 
     def _note_served(self, served: bool) -> None:
+        super()._note_served(served)
         # While it opens, the program does not use the flags yet.
         if self._worker is not None and not self._closed.is_set():
             self._notify("on_stale", self._on_stale, not served)
@@ -227,14 +232,6 @@ class Flags(LiveView[str]):
     def _report(self, changes: list[str]) -> None:
         if changes:
             self._notify("on_change", self._on_change, changes)
-
-    def _notify(self, name: str, callback: Callable[[Any], None] | None, news: Any) -> None:
-        if callback is None:
-            return
-        try:
-            callback(news)
-        except Exception:
-            _log.exception("%s of %s failed", name, self._title)
 
     def changes(self) -> FlagChanges:
         """Returns a new iterator over the names of flags, one for each flag that changes from now on."""

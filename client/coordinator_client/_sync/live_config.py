@@ -14,12 +14,13 @@ from typing import Any, Generic, Self
 
 from coordinator_client import _io_sync as io
 from coordinator_client import errors, forks
-from coordinator_client._sync.cache import Cache
+from coordinator_client._sync.cache import FILL_TIMEOUT_S
 from coordinator_client._sync.deadline import Deadline
 from coordinator_client._sync.fault_reporter import FaultReporter
+from coordinator_client._sync.joint_keys import JointKeys
+from coordinator_client._sync.live_view import JOIN_TIMEOUT_S, OnError
 from coordinator_client._sync.view_saver import ViewSaver
 from coordinator_client._sync.watch import Watch
-from coordinator_client.cached_keys import CacheChange
 from coordinator_client.configuration.documents import Properties, merge, nest
 from coordinator_client.configuration.keys import prefix_of
 from coordinator_client.configuration.placeholders import resolve
@@ -31,36 +32,9 @@ from coordinator_client.model import EventBatch, KeyValue
 KEEP_WAIT_S = 1.0
 """How long a configuration waits for a node before it opens with the documents that its file contains."""
 
+WORKER_NAME = "coordinator-config"
+
 _log = logging.getLogger("coordinator_client")
-
-
-class ApplicationKeys(Cache):
-    """The documents of one application."""
-
-    def __init__(self, watch: Watch, application: str, notify: Callable[[], None]) -> None:
-        super().__init__(watch, prefix_of(application).encode(), None)
-        self._notify = notify
-
-    @property
-    def lost_at_s(self) -> float | None:
-        """When the last node was lost that sent changes, as of `now_s`; None: none ever did."""
-        return self._watch.lost_at_s
-
-    def open_with(self, stored: EventBatch, wait_s: float) -> None:
-        """Opens with stored keys if no node sends the current ones in this time."""
-        try:
-            self._apply(self._watch.next(wait_s))
-        except errors.DeadlineExceeded:
-            kvs = tuple(kv for kv in stored.kvs if kv.key.startswith(self.prefix))
-            self._keys.apply(EventBatch(stored.revision, snapshot=True, kvs=kvs))
-        except BaseException:
-            self._watch.close()
-            raise
-        self._start()
-
-    def _report(self, changes: list[CacheChange]) -> None:
-        if changes:
-            self._notify()
 
 
 @dataclass(frozen=True)
@@ -76,8 +50,11 @@ class LiveConfig(io.LoopBound, Generic[SettingsT]):
     """The configuration of a program, updated in the background; made by `Client.config`.
 
     Use it as a context manager: when the block is entered, `current` has the settings. Each change replaces them as a
-    whole. A change that can't be read, or that does not fit the program, leaves them as they are, and is in `error`.
-    While no node can be reached, they are the last known ones, and `stale` is True.
+    whole, and a transaction is one change, whichever documents it writes.
+
+    A change that can't be read, or that does not fit the program, leaves them as they are, and is in `error`.
+    While no node can be reached, or the cluster refuses the user, they are the last known ones, and `stale` is True;
+    the updates resume when the cause is gone.
     """
 
     def __init__(
@@ -86,17 +63,15 @@ class LiveConfig(io.LoopBound, Generic[SettingsT]):
         open_watch: Callable[[str], Watch],
         into: type[SettingsT],
         on_change: Callable[[SettingsT], None] | None,
-        on_error: Callable[[errors.InvalidConfig], None] | None,
+        on_error: OnError | None,
         saver: ViewSaver | None,
         keep_wait_s: float,
         reporter: FaultReporter,
     ) -> None:
         """`open_watch`: returns a watch of a prefix."""
         self._request = request
-        self._caches = [
-            ApplicationKeys(open_watch(prefix_of(application)), application, self._changed)
-            for application in request.all_applications
-        ]
+        prefixes = [prefix_of(application) for application in request.all_applications]
+        self._keys = JointKeys({each: open_watch(each) for each in prefixes}, self._report_error)
         self._into = into
         self._on_change = on_change
         self._on_error = on_error
@@ -107,15 +82,13 @@ class LiveConfig(io.LoopBound, Generic[SettingsT]):
         """When the file was written that it started with, since 1970; 0: it started with a node."""
         self._loaded: _Loaded[SettingsT] | None = None
         self._error: errors.InvalidConfig | None = None
-        self._mutex = io.Mutex()
-        self._pending = False
-        """Whether keys have changed since they were last read."""
-        self._reading = False
+        self._worker: io.Worker | None = None
         forks.register(self)
 
     def restart_in_child(self) -> None:
-        """See `forks`: the thread that read changes is in the parent."""
-        self._reading = False
+        """See `forks`: the thread that reads changes is in the parent."""
+        if self._worker is not None:
+            self._worker = io.resume_in_child(self._follow, WORKER_NAME)
 
     def __repr__(self) -> str:
         state = "stale" if self.stale else "current"
@@ -139,25 +112,29 @@ class LiveConfig(io.LoopBound, Generic[SettingsT]):
         return 0 if self._loaded is None else self._loaded.revision
 
     @property
-    def error(self) -> errors.InvalidConfig | None:
-        """Why the newest documents are not used; None: they are."""
-        return self._error
+    def error(self) -> errors.CoordinatorError | None:
+        """Why the newest documents are not used; None: they are, or the node was only just lost.
+
+        InvalidConfig if they don't fit. Else why changes can't be followed, such as PermissionDenied or LoginFailed, or
+        Unavailable if no node has answered for the client's timeout.
+        """
+        return self._keys.error or self._error
 
     @property
     def stale(self) -> bool:
         """Whether it may miss newer changes, because no node sends them now."""
-        return any(cache.stale for cache in self._caches)
+        return self._keys.stale
 
     @property
     def age_s(self) -> float:
         """How long ago the settings were known to be current, in seconds; 0 while a node sends changes."""
-        lost = [cache.lost_at_s for cache in self._caches if cache.stale]
+        lost = self._keys.lost_at_s
         if not lost:
             return 0.0
         ages = [io.now_s() - at_s for at_s in lost if at_s is not None]
         if self._stored_at_s and None in lost:
             ages.append(time.time() - self._stored_at_s)
-        return max(0.0, *ages)
+        return max([0.0, *ages])
 
     @property
     def _known(self) -> _Loaded[SettingsT]:
@@ -176,35 +153,33 @@ class LiveConfig(io.LoopBound, Generic[SettingsT]):
         if self._loaded is not None:
             raise errors.Closed("a configuration can be opened only once")
         stored = None if self._saver is None else self._saver.load()
-        deadline = Deadline(self._keep_wait_s)
+        deadline = Deadline(FILL_TIMEOUT_S if stored is None else self._keep_wait_s)
         try:
-            for cache in self._caches:
+            self._keys.open(None if stored is None else deadline.left_s())
+            try:
+                kvs: Sequence[KeyValue] = self._keys.next(deadline.left_s())
+            except errors.DeadlineExceeded:
                 if stored is None:
-                    cache.open()
-                else:
-                    cache.open_with(stored.batch(), deadline.left_s() or 0.0)
-            if stored is not None and self.stale:
-                self._stored_at_s = stored.time_s
+                    raise
+                kvs, self._stored_at_s = stored.kvs, stored.time_s
                 _log.warning(
                     "no node returned the configuration of %s within %s s: using the one that was stored %.0f s ago",
                     ",".join(self._request.applications), self._keep_wait_s, self.age_s,
                 )  # fmt: skip
             try:
-                self._load(self._read())
+                self._load(kvs)
             except errors.InvalidConfig as error:
                 if stored is None:
                     raise
                 self._load(stored.kvs)
                 self._refuse(error)
-            if self._pending:
-                # A key has changed since it was read.
-                self._changed()
         except BaseException:
-            self._close_caches()
+            self._keys.close()
             self._reporter.close()
             raise
         if self._saver is not None:
             self._saver.start()
+        self._worker = io.Worker(self._follow, WORKER_NAME)
         return self
 
     def __enter__(self) -> Self:
@@ -220,36 +195,32 @@ class LiveConfig(io.LoopBound, Generic[SettingsT]):
 
     def close(self) -> None:
         """Ends the updates; `current` stays as it is."""
-        self._close_caches()
+        self._keys.close()
+        worker, self._worker = self._worker, None
+        if worker is not None:
+            worker.join(JOIN_TIMEOUT_S)
         self._reporter.close()
         if self._saver is not None:
             self._saver.close()
 
-    def _close_caches(self) -> None:
-        for cache in self._caches:
-            cache.close()
-
     # --- changes --------------------------------------------------------------------------------
 
-    def _changed(self) -> None:
-        """Reads the documents after a change. Only one thread does so at a time, and the last one sees all changes."""
-        with self._mutex:
-            self._pending = True
-            if self._reading or self._loaded is None:
-                return
-            self._reading = True
+    def _follow(self) -> None:
         while True:
-            with self._mutex:
-                if not self._pending:
-                    self._reading = False
-                    return
-                self._pending = False
-            self._refresh()
+            try:
+                kvs = self._keys.next()
+            except errors.Closed:
+                return
+            try:
+                self._refresh(kvs)
+            except Exception as error:
+                # Whatever is wrong with these documents, later ones may be right.
+                self._refuse(errors.InvalidConfig(f"the configuration can't be read: {error!r}"))
 
-    def _refresh(self) -> None:
+    def _refresh(self, kvs: Sequence[KeyValue]) -> None:
         before = self._known.properties
         try:
-            self._load(self._read())
+            self._load(kvs)
         except errors.InvalidConfig as error:
             self._refuse(error)
             return
@@ -260,9 +231,6 @@ class LiveConfig(io.LoopBound, Generic[SettingsT]):
                 self._on_change(self._known.settings)
             except Exception:
                 _log.exception("on_change of %r failed", self)
-
-    def _read(self) -> list[KeyValue]:
-        return [kv for cache in self._caches for kv in cache]
 
     def _load(self, kvs: Sequence[KeyValue]) -> None:
         """Replaces the settings by those in these documents. Raises InvalidConfig."""
@@ -296,6 +264,9 @@ class LiveConfig(io.LoopBound, Generic[SettingsT]):
             "since_ms": int(time.time() * 1000),
         }
         self._reporter.note(json.dumps(report).encode())
+        self._report_error(error)
+
+    def _report_error(self, error: errors.CoordinatorError) -> None:
         if self._on_error is not None:
             try:
                 self._on_error(error)

@@ -5,9 +5,9 @@ from __future__ import annotations
 
 import logging
 import weakref
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from types import TracebackType
-from typing import Generic, Protocol, Self, TypeVar
+from typing import Any, Generic, Protocol, Self, TypeVar
 
 from coordinator_client import _io_sync as io
 from coordinator_client import errors, forks
@@ -20,6 +20,7 @@ _log = logging.getLogger("coordinator_client")
 JOIN_TIMEOUT_S = 10.0
 
 Item = TypeVar("Item")
+OnError = Callable[[errors.CoordinatorError], None]
 
 
 class Buffer(Protocol[Item]):
@@ -71,8 +72,8 @@ class Reader(io.LoopBound, Generic[Item]):
     def next(self, timeout_s: float | None = None) -> Item:
         """Returns the next change; waits for it at most `timeout_s` seconds, by default without limit.
 
-        Raises DeadlineExceeded after `timeout_s`, Closed when this iterator, the view or the client is closed, and the
-        error that ended the view if there was one.
+        Raises DeadlineExceeded after `timeout_s`, and Closed when this iterator, the view or the client is closed.
+        While the view has an `error`, it keeps waiting.
         """
         deadline = Deadline(timeout_s)
         while True:
@@ -98,9 +99,14 @@ class Reader(io.LoopBound, Generic[Item]):
 
 
 class LiveView(io.LoopBound, Generic[Item]):
-    """A copy of some keys that a watch keeps up to date in the background. Subclasses hold the copy."""
+    """A copy of some keys that a watch keeps up to date in the background. Subclasses hold the copy.
 
-    def __init__(self, watch: Watch, title: str, worker_name: str) -> None:
+    Once it is open, only closing it or its client ends the updates.
+    """
+
+    def __init__(
+        self, watch: Watch, title: str, worker_name: str, on_error: OnError | None = None
+    ) -> None:
         """`title`: what messages call it. `worker_name`: of the thread or task that reads the watch."""
         self._watch = watch
         self._title = title
@@ -108,15 +114,18 @@ class LiveView(io.LoopBound, Generic[Item]):
         self._readers: weakref.WeakSet[Reader[Item]] = weakref.WeakSet()
         self._mutex = io.Mutex()
         self._closed = io.Flag()
+        self._on_error = on_error
         self._error: errors.CoordinatorError | None = None
-        """Why it gets no more changes."""
+        self._ended = False
+        """Whether the watch has ended, because the view or its client was closed."""
+        watch.on_served = self._note_served
         self._worker: io.Worker | None = None
         forks.register(self)
 
     def restart_in_child(self) -> None:
         """See `forks`: the child reads all keys again, and shows what the parent knew until then."""
         self._readers = weakref.WeakSet(self._readers)
-        if self._worker is not None and self._error is None and not self._closed.is_set():
+        if self._worker is not None and not self._ended and not self._closed.is_set():
             self._worker = io.resume_in_child(self._follow, self._worker_name)
 
     @property
@@ -125,11 +134,20 @@ class LiveView(io.LoopBound, Generic[Item]):
         raise NotImplementedError
 
     @property
+    def error(self) -> errors.CoordinatorError | None:
+        """Why it can't follow changes now; None: it can, or has only just lost its node.
+
+        PermissionDenied or LoginFailed, for example, or Unavailable if no node has answered for the client's timeout.
+        It keeps trying in the background, and catches up when the cause is gone.
+        """
+        return self._error
+
+    @property
     def _state(self) -> str:
         """For `repr`."""
         if self._closed.is_set():
             return "closed"
-        if self._error is not None:
+        if self._ended:
             return "ended"
         if self._worker is None:
             return "not open yet"
@@ -141,6 +159,7 @@ class LiveView(io.LoopBound, Generic[Item]):
 
     def _start(self) -> None:
         """Starts to follow the watch, after the first snapshot was applied."""
+        self._watch.on_error = self._note_error
         self._worker = io.Worker(self._follow, self._worker_name)
 
     def __enter__(self) -> Self:
@@ -165,11 +184,11 @@ class LiveView(io.LoopBound, Generic[Item]):
         self._wake_all()
 
     def check_open(self) -> None:
-        """Raises Closed after `close`, and the error that ended the updates if there was one."""
+        """Raises Closed after it or its client was closed."""
         if self._closed.is_set():
             raise errors.Closed(f"{self._title} is closed")
-        if self._error is not None:
-            raise self._error
+        if self._ended:
+            raise errors.Closed(f"the client of {self._title} is closed")
 
     def forget(self, reader: Reader[Item]) -> None:
         """Sends no more changes to the reader."""
@@ -185,12 +204,31 @@ class LiveView(io.LoopBound, Generic[Item]):
                     for reader in list(self._readers) if changes else ():
                         reader.add(changes)
                 self._report(changes)
-        except errors.CoordinatorError as error:
-            _log.error("%s is not updated any more: %s", self._title, error)
+        finally:
+            self._ended = True
+            self._wake_all()
+
+    def _note_error(self, error: errors.CoordinatorError) -> None:
+        """Called after each failed attempt to follow; reports each cause once."""
+        if type(error) is not type(self._error):
             self._error = error
-        else:
-            self._error = errors.Closed(f"the client of {self._title} is closed")
-        self._wake_all()
+            _log.error("%s is not updated now, trying again: %s", self._title, error)
+            self._notify("on_error", self._on_error, error)
+
+    def _note_served(self, served: bool) -> None:
+        """Called when a node begins to send changes, and when it is lost."""
+        if served and self._error is not None:
+            self._error = None
+            _log.info("%s is updated again", self._title)
+
+    def _notify(self, name: str, callback: Callable[[Any], None] | None, news: Any) -> None:
+        """Calls a function of the program, which may fail."""
+        if callback is None:
+            return
+        try:
+            callback(news)
+        except Exception:
+            _log.exception("%s of %s failed", name, self._title)
 
     def _apply(self, batch: EventBatch) -> list[Item]:
         """Applies a batch of the watch to the copy; returns what changed. The caller holds the mutex."""

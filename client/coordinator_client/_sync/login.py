@@ -40,6 +40,8 @@ class Login:
         self._failure: Failure | None = None
         """Why the last log-in failed."""
         self._refused_until_s = 0.0
+        self._refused_token = ""
+        """The stored token that the cluster refused last. It is tried again later, as a node may have been behind."""
         self._next_password = ""
         """See `expect_password`."""
 
@@ -47,6 +49,11 @@ class Login:
     def user(self) -> str:
         """The name of the user; empty if the client has none."""
         return self._credentials.user
+
+    @property
+    def expired(self) -> bool:
+        """Whether the cluster has refused the stored token, and there is no other one yet."""
+        return bool(self._refused_token) and not self.token
 
     def expect_password(self, password: str) -> None:
         """Called before the client changes the password of its own user.
@@ -76,19 +83,37 @@ class Login:
             if self._credentials.password:
                 self.ready = False
                 return True
+            if self.token:
+                self._refused_token, self._refused_until_s = self.token, io.now_s() + REFUSED_S
             # A stored token that is not valid any more is as good as none.
-            dropped, self.token = bool(self.token), ""
-            self.number += dropped
-            return dropped
+            before, self.token = self.token, self._read_stored_token()
+            self.number += self.token != before
+            return self.token != before
+
+    def _read_stored_token(self) -> str:
+        """Returns the token that `coordctl login` has stored by now; empty if there is none to try.
+
+        A running program never becomes another user, who may have more rights.
+        """
+        stored = self._credentials.find_stored()
+        if stored is None or self._credentials.user not in ("", stored.user):
+            return ""
+        if stored.token == self._refused_token and io.now_s() < self._refused_until_s:
+            return ""
+        self._credentials = replace(self._credentials, user=stored.user)
+        return stored.token
 
     def may_be_off(self) -> bool:
         """Called after a refusal. If authentication was off at the last log-in, `ensure` makes another one.
 
-        Returns whether the client has a user at all.
+        Without a password or token, it looks for a stored token. Returns whether the client has a user at all.
         """
         with self._mutex:
             if self._credentials.password and not self.token:
                 self.ready = False
+            elif not self.token:
+                self.token = self._read_stored_token()
+                self.number += bool(self.token)
         return bool(self._credentials.user)
 
     def ensure(self, channel: io.Channel, timeout_s: float) -> float:

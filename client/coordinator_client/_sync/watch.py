@@ -24,6 +24,8 @@ CREATE_TIMEOUT_S_MIN = 1.0
 """How long a node may at least take to start a watch before another node is tried."""
 REFUSALS_MAX = 2
 """Refusals after which the watch ends: the first may be due to an old token, the second to an old stream."""
+REFUSED_PAUSE_S_MAX = 5.0
+"""The longest pause before a watch with `on_error` tries again after a refusal."""
 SILENCE_S = 0.3
 """If a node has not started a watch after this time, the watch asks it which cluster it serves. Earlier releases of the
 server compare the cluster only after they have applied the revision that the watch has reached, and in another cluster
@@ -58,6 +60,13 @@ class Watch(io.LoopBound):
         """When the last node that served the watch was lost, as of `now_s`; None: none was."""
         self.on_served: Callable[[bool], None] = lambda served: None
         """Called with True when a node begins to serve the watch, and with False when it is lost."""
+        self.on_error: Callable[[errors.CoordinatorError], None] | None = None
+        """If set, a refusal does not end the watch: this is called with the error, and the watch tries again. It is
+        also called while no node has served the watch for the client's timeout.
+        """
+        self._refused_pauses = Backoff(1, REFUSED_PAUSE_S_MAX)
+        self._search: Deadline | None = None
+        """When the search for a node has taken too long; None: none has failed since one answered."""
         self._was_served = False
         self._refusals = 0
         """How often the cluster has refused the client's user since it last started the watch."""
@@ -143,11 +152,14 @@ class Watch(io.LoopBound):
                 raise error_of(self._last_failure[1], safe=True)
             if not in_time:
                 self._end()
-                reason = explain(self._last_failure[1].message) if self._last_failure else ""
-                raise errors.Unavailable(
-                    f"no node started the watch within {self._connection.timeout_s} s{': ' if reason else ''}{reason}"
-                )
+                raise self._unavailable()
         return self
+
+    def _unavailable(self) -> errors.Unavailable:
+        reason = explain(self._last_failure[1].message) if self._last_failure else ""
+        return errors.Unavailable(
+            f"no node started the watch within {self._connection.timeout_s} s{': ' if reason else ''}{reason}"
+        )
 
     def __enter__(self) -> Self:
         return self.open()
@@ -208,7 +220,9 @@ class Watch(io.LoopBound):
             self._cursor.receive(subscription.next(timeout_s))
             if starting and self._cursor.created:
                 self._backoff = Backoff(len(self._connection.endpoints))
+                self._refused_pauses = Backoff(1, REFUSED_PAUSE_S_MAX)
                 self._refusals = 0
+                self._search = None
                 self._note_served()
         except TimeoutError:
             if not self._cursor.created and io.now_s() >= self._created_by_s:
@@ -233,19 +247,35 @@ class Watch(io.LoopBound):
             return self._try_next_node(subscription.endpoint, deadline)
         except CallFailed as failed:
             return self._handle_failure(subscription.endpoint, failed, deadline)
-        except errors.PermissionDenied:
+        except errors.PermissionDenied as error:
             # The stream has no user if it was opened while authentication was off: try another one.
             if self._refusals >= REFUSALS_MAX or not self._connection.login.may_be_off():
-                self._end()
-                raise
+                if self.on_error is not None and not self._connection.login.token:
+                    subscription.abandon()
+                return self._handle_refusal(error, deadline)
             self._refusals += 1
             subscription.abandon()
             self._drop_subscription()
             return not deadline.passed
-        except errors.CoordinatorError:
-            self._end()
-            raise
+        except errors.CoordinatorError as error:
+            return self._handle_refusal(error, deadline)
         return True
+
+    def _handle_refusal(self, error: errors.CoordinatorError, deadline: Deadline) -> bool:
+        """Ends the watch and raises the error; with `on_error`, reports it and prepares to try again."""
+        if self.on_error is None:
+            self._end()
+            raise error
+        if isinstance(error, errors.PermissionDenied) and self._connection.login.expired:
+            error = errors.LoginFailed(
+                "the stored token is not valid any more: use coordctl login", "INVALID_TOKEN"
+            )
+        self._drop_subscription()
+        # One more attempt at once is left for each round, in case there is a new token by then.
+        self._refusals, self._search = REFUSALS_MAX - 1, None
+        self.on_error(error)
+        self._closed.wait(deadline.limit_s(self._refused_pauses.next_s()))
+        return not deadline.passed
 
     def _log_in(self, deadline: Deadline) -> bool:
         """Logs in before it subscribes; the result is that of `_advance`."""
@@ -268,8 +298,7 @@ class Watch(io.LoopBound):
             self._drop_subscription()
             return not deadline.passed
         if decide(failure, safe=True) is Decision.RAISE:
-            self._end()
-            raise error_of(failure, safe=True) from failed
+            return self._handle_refusal(error_of(failure, safe=True), deadline)
         self._last_failure = endpoint, failure
         return self._try_next_node(endpoint, deadline)
 
@@ -316,6 +345,10 @@ class Watch(io.LoopBound):
     def _leave_node(self, endpoint: str) -> None:
         self._drop_subscription()
         self._connection.leave(endpoint)
+        if self._search is None:
+            self._search = Deadline(self._connection.timeout_s)
+        elif self._search.passed and self.on_error is not None:
+            self.on_error(self._unavailable())
 
     def _drop_subscription(self) -> None:
         if self.served:

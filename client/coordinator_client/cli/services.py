@@ -292,12 +292,9 @@ def state_word(instance: Instance) -> str:
 
 def follow(client: Client, name: str | None) -> Iterator[Change]:
     """Yields an `added` for each existing instance, then the changes, of one service or of all."""
-    if name is not None:
-        with client.discover(name, proxies=False) as view:
-            yield from view
-        return
+    prefix = ROOT if name is None else service_prefix(name)
     tables: dict[str, ServiceTable] = {}
-    with client.watch(ROOT, prefix=True, snapshot=True) as batches:
+    with client.watch(prefix, prefix=True, snapshot=True) as batches:
         for batch in batches:
             for service in services_in(batch) | (tables.keys() if batch.snapshot else set()):
                 if service not in tables:

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 import coordinator_client
-from coordinator_client import Access, LoginFailed, Permission, PermissionDenied, aio
+from coordinator_client import Access, LoginFailed, Permission, PermissionDenied, Put, aio
 from coordinator_client.credentials import StoredTokens, find_credentials
 from coordinator_client.errors import InvalidArgument, SessionLost
 from tests.unit.client.children import in_child
@@ -166,16 +166,102 @@ async def test_a_user_is_no_error_for_members_without_users(stage: Stage) -> Non
         await client.put("/a", "1")
 
 
-async def test_a_watch_and_a_view_end_when_the_right_is_revoked(
-    root: aio.Client, ann: aio.Client
-) -> None:
-    async with ann.watch("/a/", prefix=True) as watch, ann.cache("/a/") as cache:
-        changes = cache.changes()
+async def test_a_watch_ends_when_the_right_is_revoked(root: aio.Client, ann: aio.Client) -> None:
+    async with ann.watch("/a/", prefix=True) as watch:
         await root.revoke_permission("shop", "/a/", prefix=True)
         with pytest.raises(PermissionDenied):
             await watch.next(WAIT_S)
-        with pytest.raises(PermissionDenied):
-            await changes.next(WAIT_S)
+
+
+async def test_views_resume_when_the_right_is_back(root: aio.Client, ann: aio.Client) -> None:
+    await root.grant_permission("shop", "read", "/", prefix=True)
+    await root.put("/config/shop/default.yaml", "size: 1")
+    errors, sizes = asyncio.Queue(), asyncio.Queue()
+    on_error = errors.put_nowait
+    async with (
+        ann.cache("/a/", on_error=on_error) as cache,
+        ann.discover("web", on_error=on_error) as view,
+        ann.flags(on_error=on_error) as flags,
+        ann.config("shop", on_change=sizes.put_nowait, on_error=on_error) as config,
+        asyncio.timeout(WAIT_S),
+    ):
+        views = (cache, view, flags, config)
+        keys, instances, names = cache.changes(), view.changes(), flags.changes()
+        for size in (2, 3):
+            await root.revoke_role("ann", "shop")
+            for _ in views:
+                assert isinstance(await errors.get(), PermissionDenied)
+            assert all(isinstance(each.error, PermissionDenied) and each.stale for each in views)
+            await root.put("/a/size", str(size))
+            await root.put("/config/shop/default.yaml", f"size: {size}")
+            await root.put_flag("size", {"variants": {"v": size}, "defaultVariant": "v"})
+            await root.register("web", "127.0.0.1", size).open()
+            await root.grant_role("ann", "shop")
+            assert (await keys.next()).kv.text == str(size)
+            assert (await instances.next()).instance.port == size
+            assert await names.next() == "size" and flags.get("size", 0) == size
+            assert await sizes.get() == {"size": size}
+            assert all(each.error is None and not each.stale for each in views)
+            assert errors.empty()
+
+
+async def test_a_view_says_that_no_node_answers(stage: Stage) -> None:
+    errors = asyncio.Queue()
+    async with (
+        aio.connect(stage.addresses, timeout_s=0.5) as client,
+        client.cache("/a/", on_error=errors.put_nowait) as cache,
+        asyncio.timeout(WAIT_S),
+    ):
+        for node in range(3):
+            await stage.stop_front(node)
+        assert await errors.get() is cache.error
+        assert isinstance(cache.error, coordinator_client.Unavailable)
+        await stage.start_front(1)
+        async with aio.connect(stage.addresses) as writer:
+            await cache.wait_for_revision((await writer.put("/a/1", "")).revision)
+        assert cache.error is None and errors.empty()
+
+
+async def test_a_transaction_is_one_change_for_a_user_of_two_prefixes(
+    root: aio.Client, ann: aio.Client
+) -> None:
+    shared, own = "/config/application/default.yaml", "/config/shop/default.yaml"
+    for prefix in ("/config/application/", "/config/shop/"):
+        await root.grant_permission("shop", "read", prefix, prefix=True)
+    seen = asyncio.Queue()
+    async with ann.config("shop", on_change=seen.put_nowait), asyncio.timeout(WAIT_S):
+        for n in range(5):
+            await root.txn().then(Put(shared, f"host: {n}"), Put(own, f"password: {n}")).commit()
+            assert await seen.get() == {"host": n, "password": n}
+        await root.put(shared, "host: alone")
+        assert await seen.get() == {"host": "alone", "password": 4}
+
+
+async def store_login(stage: Stage, user: str, password: str) -> None:
+    """Does what `coordctl login` does."""
+    async with aio.connect(stage.addresses, user=user, password=password) as client:
+        await client.auth_status()
+        StoredTokens().store(stage.endpoints, user, client._connection.login.token, 60_000)
+
+
+async def test_a_running_program_reads_the_token_of_a_new_login(
+    guarded: Stage, root: aio.Client
+) -> None:
+    await store_login(guarded, "ann", "secret")
+    errors = asyncio.Queue()
+    async with (
+        aio.connect(guarded.addresses) as client,
+        client.cache("/a/", on_error=errors.put_nowait) as cache,
+        asyncio.timeout(WAIT_S),
+    ):
+        await root.change_password("ann", "other")
+        assert isinstance(await errors.get(), LoginFailed)
+        await store_login(guarded, "root", "top")
+        with pytest.raises(LoginFailed):
+            await client.get("/b/only-for-root")
+        await store_login(guarded, "ann", "other")
+        await cache.wait_for_revision((await root.put("/a/1", "new")).revision)
+        assert cache.error is None and (await client.get("/a/1")).text == "new"
 
 
 async def test_locks_and_registrations_report_missing_rights(ann: aio.Client) -> None:

@@ -182,6 +182,27 @@ def test_events(stage_thread: StageThread, blocking: Client, events: Events) -> 
     events.next(ProviderEvent.PROVIDER_READY)
 
 
+def test_flags_from_a_file_are_stale(
+    stage_thread: StageThread, blocking: Client, events: Events, tmp_path: Path
+) -> None:
+    blocking.put("/flags/a", definition())
+    with blocking.flags(keep_in=tmp_path / "flags"):
+        pass
+    for node in range(3):
+        stage_thread.stop_front(node)
+    api.set_provider_and_wait(
+        FlagProvider(stage_thread.addresses, keep_in=tmp_path / "flags", keep_wait_s=0)
+    )
+    while events._received.get(timeout=WAIT_S)[0] is not ProviderEvent.PROVIDER_STALE:
+        pass
+    client = api.get_client()
+    assert client.get_provider_status() is ProviderStatus.STALE
+    assert client.get_boolean_value("a", False) is True
+    stage_thread.start_front(0)
+    while client.get_provider_status() is not ProviderStatus.READY:
+        events._received.get(timeout=WAIT_S)
+
+
 def test_it_waits_for_the_cluster(
     stage_thread: StageThread, blocking: Client, events: Events, monkeypatch: pytest.MonkeyPatch
 ) -> None:
