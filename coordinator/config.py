@@ -162,8 +162,8 @@ class Limits(Section):
     )
     import_keys_max: int = limit(
         10_000,
-        "Keys that one copy, rename or import over HTTP may affect. All keys and values together may take half of "
-        "`peer_frame_size_bytes_max`.",
+        "Keys that one copy, rename or import over HTTP may affect, and a bulk transaction, as of `coordctl config "
+        "push`. Over HTTP, all keys and values together may take half of `peer_frame_size_bytes_max`.",
     )
     check_interval_ms_min: int = limit(1_000, "Shortest interval of a health check.")
     channel_size_bytes_max: int = limit(1 * KIB, "Size of the name of a channel, and of a pattern.")

@@ -129,7 +129,11 @@ class Converter:
         depth, count = _size_of(request)
         if depth > self._depth_max:
             raise too_large("the depth of nested transactions", depth, self._depth_max)
-        if count > self._limits.txn_ops_max:
+        if request.bulk and _has_single_keys(request):
+            count = max(len(request.compares), count - len(request.compares))
+            if count > self._limits.import_keys_max:
+                raise too_large("the number of keys", count, self._limits.import_keys_max)
+        elif count > self._limits.txn_ops_max:
             raise too_large(
                 "the number of compares and operations", count, self._limits.txn_ops_max
             )
@@ -198,6 +202,17 @@ def writes(txn: Txn) -> bool:
 def _refuse_request_id(field: str, present: bool) -> None:
     if present:
         raise invalid(field, "request is allowed only on the outermost transaction")
+
+
+def _has_single_keys(request: kv_pb2.TxnRequest) -> bool:
+    """Returns whether a transaction only compares, puts and deletes single keys, so that its size limits its work."""
+    selectors = [compare.selector for compare in request.compares]
+    for op in (*request.success, *request.failure):
+        if op.HasField("delete_range"):
+            selectors.append(op.delete_range.selector)
+        elif not op.HasField("put"):
+            return False
+    return not any(selector.prefix or selector.range_end for selector in selectors)
 
 
 def _size_of(request: kv_pb2.TxnRequest) -> tuple[int, int]:

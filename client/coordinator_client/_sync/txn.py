@@ -6,7 +6,7 @@ from __future__ import annotations
 from typing import NoReturn, Self
 
 from coordinator_client import _io_sync as io
-from coordinator_client import calls
+from coordinator_client import calls, validation
 from coordinator_client._sync.connection import Connection
 from coordinator_client._sync.writes import Writes
 from coordinator_client.compares import Compare
@@ -51,13 +51,15 @@ class Txn(io.LoopBound):
         self._otherwise += operations
         return self
 
-    def commit(self, *, timeout_s: float | None = None) -> TxnResult:
+    def commit(self, *, bulk: bool = False, timeout_s: float | None = None) -> TxnResult:
         """Executes the transaction atomically, in one revision.
 
+        `bulk`: if it only compares, puts and deletes single keys, the limit is `import_keys_max`, not `txn_ops_max`.
         Raises OutcomeUnknown if it writes and its answer was lost, SessionNotFound, InvalidArgument or LimitExceeded.
         """
         nested = Nested(self._when, self._then, self._otherwise)
         request = nested.message()
+        request.bulk = validation.flag(bulk, "bulk")
         if only_reads((*self._then, *self._otherwise)):
             reply = self._connection.call(calls.TXN, request, safe=True, timeout_s=timeout_s)
         else:

@@ -329,3 +329,16 @@ async def test_a_too_large_reply_reports_that_the_request_was_applied(small_api:
     assert (code, reason) == (grpc.StatusCode.RESOURCE_EXHAUSTED, "REPLY_TOO_LARGE")
     assert details["applied"] == "yes"
     assert (await range_(small_api, selector=prefix("/"))).count == 0
+
+
+async def test_a_bulk_transaction_may_have_more_single_keys(small_api):
+    puts = [put_op(f"/{i}") for i in range(6)]
+    assert (await txn(small_api, kv_pb2.TxnRequest(success=puts, bulk=True))).succeeded
+    everything = {"selector": {"key": b"/", "prefix": True}}
+    for more in (
+        {"failure": [{"delete_range": everything}]},
+        {"failure": [{"range": {"selector": {"key": b"/"}}}]},
+        {"compares": [everything | {"version": 1}]},
+    ):
+        request = kv_pb2.TxnRequest(success=puts, bulk=True, **more)
+        assert (await refused(txn(small_api, request)))[2]["limit"] == "5"
