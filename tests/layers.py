@@ -98,7 +98,8 @@ PACKAGES = {
     "gateways.rest": allow(
         "errors config measures rpc http access api audit.entries catalog node.messages state.accounts "
         f"gateways.kit state.view {NODE}",
-        "aiohttp google.protobuf msgspec coordinator_client.pb coordinator_client.service_rules",
+        "aiohttp google.protobuf msgspec coordinator_client.pb coordinator_client.service_rules "
+        "coordinator_client.configuration.text coordinator_client.files.json_text",
     ),
     "gateways.configuration": allow(
         "errors config rpc http access api catalog checks gateways.rest gateways.webhooks "
@@ -118,7 +119,7 @@ PACKAGES = {
     "errors": allow("", ""),
     "measures": allow("", ""),
     "config": allow("errors naming settings.fields", ""),
-    "settings": allow("config errors naming", ""),
+    "settings": allow("config errors naming", "coordinator_client.configuration.text"),
     "localcluster": allow(
         "errors certificates server_settings settings",
         "click grpc coordinator_client.pb coordinator_client.standard_streams coordinator_client.tls",
@@ -155,7 +156,11 @@ COMPOSITION = ("server", "server.server", "server_settings", "cli", "__main__", 
 CLIENT_PACKAGES = {
     "cli": allow("coordinator_client", "click msgspec rich"),
     "configuration": allow("coordinator_client", "javaproperties msgspec yaml"),
-    "flags": allow("coordinator_client.flags coordinator_client.validation", "mmh3 msgspec"),
+    "flags": allow(
+        "coordinator_client.configuration coordinator_client.files coordinator_client.flags "
+        "coordinator_client.validation",
+        "mmh3 msgspec",
+    ),
     "http2": allow("coordinator_client.http2", "hpack msgspec"),
     "model": allow("", "msgspec"),
     "openfeature": allow("coordinator_client", "openfeature"),

@@ -6,7 +6,6 @@ Raises `errors.ConfigError`, whose message names the invalid setting and the val
 from __future__ import annotations
 
 import ipaddress
-import json
 import os
 import tomllib
 from collections.abc import Iterator, Mapping, Sequence
@@ -24,6 +23,7 @@ from coordinator.settings.fields import (
     declared,
     parse_address,
 )
+from coordinator_client.configuration.text import InvalidDocument, decode
 
 ENVIRONMENT_PREFIX = "COORDINATOR_"
 
@@ -102,14 +102,11 @@ def _read_file(path: Path) -> dict[str, Any]:
     except (OSError, ValueError) as error:
         reason = getattr(error, "strerror", None) or error
         raise ConfigError(f"can't read the configuration file {path}: {reason}") from error
-    # Editors, above all on Windows, save text as UTF-16 or begin it with a byte-order mark.
-    encoding = json.detect_encoding(content)
     try:
-        return tomllib.loads(content.decode(encoding))
-    except UnicodeDecodeError as error:
-        line = content.count(b"\n", 0, error.start) + 1
+        return tomllib.loads(decode(content))
+    except InvalidDocument as error:
         raise ConfigError(
-            f"the configuration file {path} is not UTF-8, see line {line}; save it as UTF-8"
+            f"the configuration file {path} is not UTF-8, see line {error.line}; save it as UTF-8"
         ) from error
     except tomllib.TOMLDecodeError as error:
         raise ConfigError(f"the configuration file {path} is not TOML: {error}") from error

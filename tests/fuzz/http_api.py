@@ -38,6 +38,13 @@ _SEEDS = [
         b"",
         b'{"key": "/a", "value_base64": "/w=="}\n{"total": 1}',
     ),
+    (
+        b"POST",
+        b"/import",
+        b"",
+        b"",
+        b'key,key_base64,value,value_base64\r\n/a,,"1\n",\r\n,YQ==,,/w==',
+    ),
     (b"POST", b"/sessions", b"Authorization", b"Basic YTpi", b'{"ttl_s": 1.5, "metadata": {}}'),
     (b"POST", b"/login", b"Origin", b"null", b'{"user": "a", "password": "b"}'),
     (

@@ -244,7 +244,7 @@ def schema(application: str, file: BinaryIO | None, profile: str, label: str, de
         if file is None:
             _written(key, client.delete(key).revision)
         else:
-            _written(key, client.put(key, file.read()).revision)
+            _written(key, client.put(key, _read_file(file, "json")[1]).revision)
 
 
 @config.command()

@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
+import codecs
 import sys
 from typing import BinaryIO
 
 import click
+
+from coordinator_client.configuration.text import InvalidDocument, decode
 
 password_file = click.option(
     "--password-file",
@@ -23,10 +26,15 @@ def read_password(file: BinaryIO | None, question: str, *, new: bool = False) ->
     if file is None and sys.stdin.isatty():
         typed: str = click.prompt(question, hide_input=True, confirmation_prompt=new, err=True)
         return typed
-    line = (file or sys.stdin.buffer).readline().rstrip(b"\r\n")
+    source = file or sys.stdin.buffer
+    content = source.readline()
+    if b"\0" in content or content.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)):
+        # In UTF-16, a line does not end at the byte of a line feed.
+        content += source.read()
     try:
-        password = line.decode()
-    except UnicodeDecodeError:
+        password = decode(content).partition("\n")[0]
+    except InvalidDocument:
+        # Its message would show a byte of the password.
         raise click.UsageError("the password is not UTF-8") from None
     if not password:
         raise click.UsageError("the password is missing: the first line is empty")

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import base64
-import json
 import operator
 from collections.abc import Callable
 from typing import Any
@@ -21,7 +20,9 @@ from coordinator_client import (
     Span,
 )
 from coordinator_client.cli.arguments import INT64_MAX, is_utf8
+from coordinator_client.configuration.text import InvalidDocument, decode
 from coordinator_client.errors import InvalidArgument
+from coordinator_client.files.json_text import read_json
 
 OPERATORS: dict[str, Callable[[Any, Any], Any]] = {
     "==": operator.eq,
@@ -43,12 +44,8 @@ class TransactionError(ValueError):
 def parse(text: bytes) -> Nested:
     """Returns the transaction of a JSON document; raises TransactionError."""
     try:
-        document = json.loads(text)
-    except UnicodeDecodeError as error:
-        raise TransactionError(
-            f"the transaction is not UTF-8: byte {error.start + 1} is invalid"
-        ) from error
-    except (ValueError, RecursionError) as error:
+        document = read_json(decode(text))
+    except InvalidDocument as error:
         raise TransactionError(f"the transaction is not JSON: {error}") from error
     return _txn(document, "", 0)
 

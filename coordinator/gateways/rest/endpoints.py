@@ -22,6 +22,8 @@ from msgspec import inspect
 
 from coordinator.errors import RequestError
 from coordinator.rpc import invalid
+from coordinator_client.configuration.text import InvalidDocument, decode
+from coordinator_client.files.json_text import as_utf8
 
 PREFIX = "/api/v1"
 
@@ -33,6 +35,7 @@ _VARIABLE = re.compile(r"\{(/?)(\w+)\}")
 _BROKEN_ESCAPE = re.compile(rb"%(?![0-9A-Fa-f]{2})")
 _WORDS = {"int": "a whole number", "bool": "true or false", "str": "text"}
 """How errors name types."""
+_POSITION = re.compile(r"\(byte (\d+)\)$")
 _FAULT = re.compile(r"(.*?)(?: - at `\$\.?(.*)`)?", re.DOTALL)
 
 
@@ -165,13 +168,28 @@ def _text(name: str, content: bytes) -> str:
 def read_document(kind: Any, content: bytes) -> Any:
     """Returns a JSON document as this type. Raises RequestError."""
     try:
-        return msgspec.json.decode(content, type=kind)
+        content = as_utf8(content)
+        try:
+            return msgspec.json.decode(content, type=kind)
+        except UnicodeDecodeError:
+            # This error names the line.
+            return msgspec.json.decode(decode(content), type=kind)
     except msgspec.ValidationError as error:
         raise _explain(str(error)) from None
-    except msgspec.DecodeError as error:
+    except InvalidDocument as error:
         raise invalid("the body", f"is not valid JSON: {error}") from None
+    except msgspec.DecodeError as error:
+        raise invalid("the body", f"is not valid JSON: {_with_line(str(error), content)}") from None
     except RecursionError:
         raise invalid("the body", "is nested too deeply") from None
+
+
+def _with_line(fault: str, content: bytes) -> str:
+    """Returns a syntax error with its line, if there are several."""
+    found = _POSITION.search(fault)
+    before = content[: int(found[1])] if found else content.rstrip()
+    breaks = before.count(b"\n") + before.count(b"\r") - before.count(b"\r\n")
+    return f"line {breaks + 1}: {fault}" if breaks else fault
 
 
 def _explain(fault: str) -> RequestError:

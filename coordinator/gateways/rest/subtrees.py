@@ -3,8 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import csv
-import io
 from collections.abc import AsyncGenerator, Callable, Iterable
 from typing import Annotated, Literal
 
@@ -14,7 +12,15 @@ from msgspec import UNSET, Meta, Struct, UnsetType
 
 from coordinator.errors import RequestError, Status
 from coordinator.gateways.rest.calls import HttpCall
-from coordinator.gateways.rest.endpoints import Endpoint, read_document
+from coordinator.gateways.rest.endpoints import Endpoint
+from coordinator.gateways.rest.export_formats import (
+    CSV_HEADER,
+    Line,
+    encode_csv,
+    encode_json,
+    in_line,
+    read_lines,
+)
 from coordinator.gateways.rest.failures import key_not_found
 from coordinator.gateways.rest.keys import ATTEMPTS_MAX
 from coordinator.gateways.rest.many_keys import (
@@ -27,11 +33,7 @@ from coordinator.gateways.rest.many_keys import (
 from coordinator.gateways.rest.parts import send_parts
 from coordinator.gateways.rest.selection import Prefix, one_key
 from coordinator.gateways.rest.values import (
-    Base64Key,
-    Base64Value,
     Revision,
-    TextKey,
-    TextValue,
     bytes_of,
     text_of,
 )
@@ -56,8 +58,6 @@ PAGE_SIZE_BYTES = 256 * 1024
 """How much of an export is read at a time."""
 SLICE_LINES = 250
 """Lines of an import that are read before other tasks get their turn."""
-FORMULA = ("=", "+", "-", "@", "\t", "\r")
-"""How a cell begins that a spreadsheet would calculate instead of showing it."""
 
 
 def _refused(reason: str, message: str) -> RequestError:
@@ -134,17 +134,6 @@ async def copy(call: HttpCall, body: Copy) -> Copied:
 # --- export -----------------------------------------------------------------------------------------
 
 
-class Line(Struct, kw_only=True):
-    """A key, as one line of an export."""
-
-    key: TextKey | UnsetType = UNSET
-    key_base64: Base64Key | UnsetType = UNSET
-    value: TextValue | UnsetType = UNSET
-    value_base64: Base64Value | UnsetType = UNSET
-    total: int | UnsetType = UNSET
-    """The number of keys: only in the last line, which has no key. So an export that broke off is noticed."""
-
-
 class ExportQuery(Struct, kw_only=True):
     """Parameters for an export."""
 
@@ -163,9 +152,9 @@ async def export(call: HttpCall, query: ExportQuery) -> web.StreamResponse:
     selector = with_prefix(query.prefix or b"")
     await call.read()
     kind, encode = (
-        (CSV + "; charset=utf-8", _encode_csv)
+        (CSV + "; charset=utf-8", encode_csv)
         if query.format == "csv"
-        else (JSON_LINES, _encode_json)
+        else (JSON_LINES, encode_json)
     )
     response = web.StreamResponse(
         headers={
@@ -183,8 +172,8 @@ async def _export(
 ) -> AsyncGenerator[bytes]:
     node = call.node
     revision, after, total = node.state.revision, b"", 0
-    if encode is _encode_csv:
-        yield b"key,key_base64,value,value_base64\r\n"
+    if encode is encode_csv:
+        yield CSV_HEADER
     while True:
         call.streams.check(call)
         query = Range(selector, revision, start_after=after)
@@ -198,8 +187,8 @@ async def _export(
             break
         after = found.kvs[-1].key
         await asyncio.sleep(0)
-    if encode is _encode_json:
-        yield _encode_json([Line(total=total)])
+    if encode is encode_json:
+        yield encode_json([Line(total=total)])
 
 
 def _line(kv: KeyValue) -> Line:
@@ -207,25 +196,6 @@ def _line(kv: KeyValue) -> Line:
     line.key, line.key_base64 = text_of(kv.key)
     line.value, line.value_base64 = text_of(kv.value)
     return line
-
-
-def _encode_json(lines: Iterable[Line]) -> bytes:
-    return b"".join(msgspec.json.encode(line) + b"\n" for line in lines)
-
-
-def _encode_csv(lines: Iterable[Line]) -> bytes:
-    text = io.StringIO()
-    csv.writer(text).writerows(
-        [_cell(line.key), _cell(line.key_base64), _cell(line.value), _cell(line.value_base64)]
-        for line in lines
-    )
-    return text.getvalue().encode()
-
-
-def _cell(text: str | UnsetType) -> str:
-    if not text:
-        return ""
-    return f"'{text}" if text.startswith(FORMULA) else text
 
 
 # --- import -----------------------------------------------------------------------------------------
@@ -240,7 +210,7 @@ class ImportQuery(Struct, kw_only=True):
     replace: Annotated[
         bool,
         Meta(
-            description="Also delete the keys with the prefix that are not imported. The last line must be there."
+            description="Also delete the keys with the prefix that are not imported. Needs the line with the total."
         ),
     ] = False
 
@@ -254,7 +224,7 @@ class Imported(Struct, kw_only=True):
 
 
 async def import_keys(call: HttpCall, query: ImportQuery, body: bytes) -> Imported:
-    """Writes the keys of an export, in one revision."""
+    """Writes the keys of an export, JSON lines or CSV, in one revision."""
     prefix = query.prefix or b""
     puts = await _parse(call.node, body, prefix, complete=query.replace)
     selector = with_prefix(prefix)
@@ -280,13 +250,12 @@ async def import_keys(call: HttpCall, query: ImportQuery, body: bytes) -> Import
 async def _parse(node: Node, content: bytes, prefix: bytes, *, complete: bool) -> list[Put]:
     """Returns the keys of an export. Raises RequestError. `complete`: it must have its last line."""
     puts, total = list[Put](), None
-    for number, text in enumerate(content.split(b"\n"), 1):
-        if number % SLICE_LINES == 0:
+    for count, (number, line) in enumerate(read_lines(content), 1):
+        if count % SLICE_LINES == 0:
             await asyncio.sleep(0)
-        if not text.strip():
+        if line is None:
             continue
         try:
-            line = read_document(Line, text)
             if total is not None:
                 raise invalid("total", "must be in the last line")
             if isinstance(line.total, int):
@@ -297,15 +266,14 @@ async def _parse(node: Node, content: bytes, prefix: bytes, *, complete: bool) -
             if not key.startswith(prefix):
                 raise invalid("key", "does not begin with the prefix")
         except RequestError as error:
-            raise RequestError(
-                error.status, error.reason, f"line {number}: {error.message}", error.details
-            ) from None
+            raise in_line(number, error) from None
         puts.append(Put(key, value))
     if not puts and total is None:
         raise invalid("the body", "is empty")
     if total != len(puts) and (complete or total is not None):
         raise invalid(
-            "the last line", f'should be {{"total": {len(puts)}}}: is this a part of an export?'
+            "the last line",
+            f'should be {{"total": {len(puts)}}}: is this a part of an export, or CSV?',
         )
     return puts
 
@@ -313,5 +281,5 @@ async def _parse(node: Node, content: bytes, prefix: bytes, *, complete: bool) -
 ENDPOINTS = (
     Endpoint("POST", "/copy", copy),
     Endpoint("GET", "/export", export, media_types=(JSON_LINES, CSV)),
-    Endpoint("POST", "/import", import_keys, media_types=(JSON_LINES,)),
+    Endpoint("POST", "/import", import_keys, media_types=(JSON_LINES, CSV)),
 )

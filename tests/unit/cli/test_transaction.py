@@ -86,7 +86,7 @@ def test_all_fields_and_operations() -> None:
             '{"success": [{"range": {"key": "a", "limit": -9223372036854775809}}]}',
             "does not fit in 64 bits",
         ),
-        ('{"compares": [{"key": "a", "version": {">": 1e400}}]}', "must be a whole number"),
+        ('{"compares": [{"key": "a", "version": {">": 1e400}}]}', "line 1: 1e400 is no value"),
         (
             '{"compares": [{"key": "a", "version": 99999999999999999999}]}',
             "does not fit in 64 bits",
@@ -116,7 +116,7 @@ def test_errors_name_the_wrong_part(text: str, complaint: str) -> None:
 
 def test_invalid_utf_8() -> None:
     with pytest.raises(
-        TransactionError, match=r"^the transaction is not UTF-8: byte 3 is invalid$"
+        TransactionError, match=r"^the transaction is not JSON: line 1: the byte 0xff is not UTF-8"
     ):
         parse(b'{"\xff": 1}')
 

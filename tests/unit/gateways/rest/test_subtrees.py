@@ -163,3 +163,52 @@ async def test_search(rest: Rest) -> None:
         found = [await events.next() for _ in range(4)]
     assert found[-1] == ("end", {"searched": 33, "complete": False})
     assert (await rest.get("/search?text=")).status == 400
+
+
+FRAGILE = {
+    b"/a": "Zoë \u2028 \ufeff".encode(),
+    b"/b,;": b'one\r\ntwo\r"three"\n',
+    b"/c": b"\xfb\xff\0",
+    b"/d": b"",
+    b"/e": b"\0",
+    b"/f": b"two\n\nlines",
+    b"/g": b"'=1",
+    b"/h": b"'quoted'",
+    b"/large": b"x" * 140_000,
+    b"=key": b"-1",
+}
+
+
+@pytest.mark.parametrize("format", ["json", "csv"])
+async def test_every_export_is_imported_however_it_was_saved(rest, format):
+    await write(rest, FRAGILE)
+    before = (await rest.get("/export")).body
+    text = (await rest.get(f"/export?format={format}")).body.decode().replace("\r\n", "\n")
+    for encoding, line_end in (("utf-8", "\n"), ("utf-8-sig", "\r\n"), ("utf-16", "\r")):
+        await rest.ask("POST", "/import?replace=1", b'{"total": 0}')
+        saved = text.replace("\n", line_end).encode(encoding)
+        assert (await rest.ask("POST", "/import", saved)).json["written"] == len(FRAGILE)
+        assert (await rest.get("/export")).body == before
+
+
+async def test_tables_of_spreadsheets_are_imported_or_refused_by_line(rest):
+    for body, error in (
+        (b'key,value\n/a,"1\n2"\n/b,1,2\n', "line 4: there are 3 cells, not 2"),
+        (b'key,value\n/a,1\n/b,"open\n', "line 3: unexpected end"),
+        (b"key,valeu\n/a,1\n", "line 1: the columns are not"),
+        (b"key,value\n/a,1\n,2\n", "line 3: key"),
+        (b"key,value\n/a,\xe9\n", "line 2: the byte 0xe9"),
+    ):
+        assert (await rest.ask("POST", "/import", body)).json["error"].startswith(error)
+    assert (await rest.get("/export")).body == b'{"total":0}\n'
+    await rest.ask("POST", "/import", b"sep=;\r\nValue;Key;\r\n1,5;/a;\r\n;;\r\n")
+    assert (await rest.get("/export")).body == b'{"key":"/a","value":"1,5"}\n{"total":1}\n'
+
+
+async def test_json_bodies_may_be_saved_in_any_way(rest):
+    await write(rest, {b"/a": b"1"})
+    for encoding in ("utf-8-sig", "utf-16", "utf-16-be", "utf-32"):
+        body = f'{{"from": "/a",\r\n"to": "/{encoding}"}}'.encode(encoding)
+        assert (await rest.ask("POST", "/copy", body)).status == 200
+    for body in (b'{"from": "/a",\r\n"to": "/\xe9"}', b'{"from": "/a",\r"to" "/b"}'):
+        assert "line 2" in (await rest.ask("POST", "/copy", body)).json["error"]

@@ -1,0 +1,21 @@
+"""The password is the first line of a file, however it was saved."""
+
+from __future__ import annotations
+
+import io
+
+import click
+import pytest
+
+from coordinator_client.cli.passwords import read_password
+
+
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16", "utf-16-be"])
+@pytest.mark.parametrize("end", ["", "\n", "\r\n", "\rmore", "\nmore\n"])
+def test_marks_and_line_ends_are_no_part_of_it(encoding, end):
+    assert read_password(io.BytesIO(f" pä\u010ass {end}".encode(encoding)), "") == " pä\u010ass "
+
+
+def test_an_error_shows_nothing_of_it():
+    with pytest.raises(click.UsageError, match=r"^the password is not UTF-8$"):
+        read_password(io.BytesIO(b"p\xe4ss"), "")
