@@ -114,7 +114,7 @@ def test_values_are_the_same() -> None:
         flags[f"flag-{number}"] = {
             "state": "ENABLED", "variants": VARIANTS, "defaultVariant": "c", "targeting": rule,
         }  # fmt: skip
-    _compare(maker, seed, {"flags": flags}, read_flagd({"flags": flags}))
+    _compare(maker, seed, {"flags": flags}, read_flagd(json.dumps({"flags": flags}).encode()).flags)
 
 
 def test_a_rollout_has_the_same_users_in_flagd() -> None:

@@ -131,7 +131,7 @@ def test_the_scenarios_of_openfeature(node: Node) -> None:
     with connect(node.client) as client:
         for name, fields in file["flags"].items():
             try:
-                found = read_flagd(file | {"flags": {name: fields}})
+                found = read_flagd(json.dumps(file | {"flags": {name: fields}}).encode()).flags
             except Fault:
                 refused.add(name)
             else:

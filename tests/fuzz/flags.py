@@ -72,14 +72,10 @@ def check_definition(content: bytes) -> None:
 def check_file(content: bytes) -> None:
     """A file of flagd contains flags that can be written again, or is an error."""
     try:
-        document = json.loads(content)
-    except (ValueError, RecursionError):
-        return
-    try:
-        definitions = read_flagd(document)
+        definitions = read_flagd(content).flags
     except Fault:
         return
-    again = read_flagd(json.loads(json.dumps(write_flagd(definitions))))
+    again = read_flagd(json.dumps(write_flagd(definitions)).encode()).flags
     assert [_evaluate(Flag(str(name), each)) for name, each in definitions.items()] == [
         _evaluate(Flag(str(name), each)) for name, each in again.items()
     ]
@@ -94,18 +90,23 @@ TARGETS = [
     Target(
         "flagd",
         check_file,
-        lambda: [
-            json.dumps(
-                {
-                    "flags": {
-                        "a": {"targeting": {"if": [{"$ref": "r"}, "true"]}},
-                        "b": _definition(rule),
-                    },
-                    "$evaluators": {"r": rule},
-                    "metadata": {"m": "x"},
-                }
-            ).encode()
-            for rule in _RULES
-        ],
+        lambda: (
+            [
+                json.dumps(
+                    {
+                        "flags": {
+                            "a": {"targeting": {"if": [{"$ref": "r"}, "true"]}},
+                            "b": _definition(rule),
+                        },
+                        "$evaluators": {"r": rule},
+                        "metadata": {"m": "x"},
+                    }
+                ).encode()
+                for rule in _RULES
+            ]
+            + [
+                b"flags:\n  a: &a\n    variants: {on: 1.5, 2: 0o7}\n    defaultVariant: on\n  b: {<<: *a}\n"
+            ]
+        ),
     ),
 ]

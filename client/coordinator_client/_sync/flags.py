@@ -7,6 +7,7 @@ import copy
 import logging
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any, Self, TypeVar, cast
+from uuid import UUID
 
 from coordinator_client import errors
 from coordinator_client._sync.flag_use import UseReporter
@@ -100,13 +101,14 @@ class Flags(LiveView[str]):
         self,
         key: str,
         default: ValueT,
-        user: str | None = None,
+        user: str | int | UUID | None = None,
         attributes: Mapping[str, Any] = NO_ATTRIBUTES,
     ) -> ValueT:
         """Returns the value of a flag for a user.
 
         `default`: the value if the flag does not exist, is disabled, or has another type than this. `user`: identifies
-        the user, so that a rollout always gives it the same value. `attributes`: what the rules of the flag ask for.
+        the user, so that a rollout always gives it the same value; a number or UUID is the same user as its text.
+        `attributes`: what the rules of the flag ask for.
         """
         value: Any = self._table.evaluate(key, user, attributes).value
         if value.__class__ is not default.__class__ or value.__class__ not in SCALARS:
@@ -117,7 +119,7 @@ class Flags(LiveView[str]):
         self,
         key: str,
         default: Any,
-        user: str | None = None,
+        user: str | int | UUID | None = None,
         attributes: Mapping[str, Any] = NO_ATTRIBUTES,
     ) -> Evaluation:
         """Like `get`, but also returns the name of the value, and why the user gets it."""

@@ -5,7 +5,8 @@ from __future__ import annotations
 import json
 import sys
 import time
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from pathlib import Path
 from typing import Any, BinaryIO
 
 import click
@@ -16,17 +17,21 @@ from coordinator_client.cli import arguments
 from coordinator_client.cli.keys import fail_not_found
 from coordinator_client.cli.options import options, print_error, shared_options
 from coordinator_client.compares import Key
-from coordinator_client.errors import InvalidArgument, NotFound
+from coordinator_client.configuration.text import InvalidDocument, decode
+from coordinator_client.errors import CoordinatorError, InvalidArgument, LimitExceeded, NotFound
+from coordinator_client.files import private
+from coordinator_client.files.json_text import read_json
 from coordinator_client.flags import use
 from coordinator_client.flags.definitions import DISABLED, ENABLED, ROOT, Definition, Rollout, write
 from coordinator_client.flags.evaluation import Flag, new_definition
 from coordinator_client.flags.faults import Fault
-from coordinator_client.flags.flagd import read_flagd, write_flagd
+from coordinator_client.flags.flagd import not_exported, read_flagd, write_flagd
 from coordinator_client.flags.table import FlagTable
 from coordinator_client.operations import Put
 
 PART_FLAGS = 100
-"""Flags that an import writes in one transaction."""
+PART_SIZE_BYTES = 1024 * 1024
+"""What an import writes in one transaction, if one request can't hold all flags."""
 ATTEMPTS_MAX = 10
 DAY_S = 86_400
 ON_OFF: dict[str, Any] = {"variants": {"on": True, "off": False}, "defaultVariant": "off"}
@@ -182,8 +187,8 @@ def put(name: str, definition: str | None) -> None:
         else:
             content = sys.stdin.buffer.read() if definition == "-" else definition.encode()
             try:
-                document = json.loads(content)
-            except (ValueError, RecursionError) as error:
+                document = read_json(decode(content))
+            except InvalidDocument as error:
                 raise InvalidArgument(f"the definition is not JSON: {error}") from None
             revision = client.put(ROOT + name, checked(name, document)).revision
     show_written(name, revision)
@@ -214,15 +219,18 @@ def rollout(name: str, percent: float, variant: str | None) -> None:
 @click.argument("name", type=arguments.text)
 @shared_options
 def disable(name: str) -> None:
-    """Turns flag NAME off: every program uses its own default."""
+    """Disables flag NAME: every program uses the default in its own code, which need not be off."""
     change(name, lambda definition: msgspec.structs.replace(definition, state=DISABLED))
+    printer = options().printer
+    if not printer.as_json:
+        printer.line("disabled: each program now uses the default in its own code, on or off")
 
 
 @flag.command("enable")
 @click.argument("name", type=arguments.text)
 @shared_options
 def enable(name: str) -> None:
-    """Turns flag NAME on again, as it was."""
+    """Enables flag NAME again, as it was."""
     change(name, lambda definition: msgspec.structs.replace(definition, state=ENABLED))
 
 
@@ -259,8 +267,8 @@ def evaluate(name: str, id: str | None, attribute: dict[str, str]) -> None:
 def read_value(text: str) -> Any:
     """Returns the value of an attribute."""
     try:
-        return json.loads(text)
-    except ValueError:
+        return read_json(text)
+    except InvalidDocument:
         return text
 
 
@@ -280,29 +288,74 @@ def delete(name: str) -> None:
 @click.argument("file", type=click.File("rb"))
 @shared_options
 def import_flags(file: BinaryIO) -> None:
-    """Writes the flags in FILE, which is one of flagd; - is standard input. Flags with the same names are replaced."""
+    """Writes the flags in FILE, a file of flagd in JSON or YAML; - is standard input.
+
+    Flags with the same names are replaced. What the file says beyond its flags is listed on standard error.
+    """
     try:
-        found = read_flagd(json.loads(file.read()))
+        found = read_flagd(file.read())
     except Fault as fault:
         raise InvalidArgument(str(fault)) from None
-    except (ValueError, RecursionError) as error:
-        raise InvalidArgument(f"the file is not JSON: {error}") from None
-    puts = [Put(ROOT + name, write(definition)) for name, definition in found.items()]
+    puts = [Put(ROOT + name, write(definition)) for name, definition in found.flags.items()]
     with options().connect() as client:
-        for start in range(0, len(puts), PART_FLAGS):
-            client.txn().then(*puts[start : start + PART_FLAGS]).commit()
+        try:
+            client.txn().then(*puts).commit(bulk=True)
+        except LimitExceeded as error:
+            if error.reason != "LIMIT_EXCEEDED":
+                raise
+            write_in_parts(client, puts)
+    report_left_out(found.left_out)
     printer = options().printer
     if printer.as_json:
-        printer.json({"written": len(puts)})
+        left_out = {"left_out": found.left_out} if found.left_out else {}
+        printer.json({"written": len(puts), **left_out})
     else:
         printer.line(f"wrote {len(puts)} flags")
 
 
+def write_in_parts(client: Client, puts: Sequence[Put]) -> None:
+    """Writes flags that are too large for one request."""
+    parts: list[list[Put]] = [[]]
+    size_bytes = 0
+    for each in puts:
+        size_bytes += len(each.value)
+        if parts[-1] and (len(parts[-1]) == PART_FLAGS or size_bytes > PART_SIZE_BYTES):
+            parts.append([])
+            size_bytes = len(each.value)
+        parts[-1].append(each)
+    for part in parts:
+        # Without conditions, `otherwise` never runs, but its rights and limits are checked.
+        client.txn().otherwise(*part).commit()
+    for number, part in enumerate(parts):
+        try:
+            client.txn().then(*part).commit()
+        except CoordinatorError:
+            written = sum(map(len, parts[:number]))
+            print_error(f"the first {written} of {len(puts)} flags are written: import again")
+            raise
+
+
+def report_left_out(descriptions: Iterable[str]) -> None:
+    for each in descriptions:
+        print_error(f"left out: {each}")
+
+
 @flag.command("export")
+@click.argument("file", type=click.Path(dir_okay=False, allow_dash=True), default="-")
 @shared_options
-def export() -> None:
-    """Prints all flags as a file of flagd. Rollouts become rules; their steps and gates are left out."""
+def export(file: str) -> None:
+    """Prints all flags as a file of flagd, or saves them to FILE with mode 600.
+
+    Rollouts become rules. Their steps and gates are left out, and listed on standard error.
+    """
     with options().connect() as client:
         table = read_flags(client)
-    document = write_flagd({name: table.flags[name].definition for name in sorted(table.flags)})
-    print(json.dumps(document, indent=2, ensure_ascii=False))
+    definitions = {name: table.flags[name].definition for name in sorted(table.flags)}
+    content = f"{json.dumps(write_flagd(definitions), indent=2, ensure_ascii=False)}\n".encode()
+    if file == "-":
+        options().printer.raw(content, newline=False)
+    else:
+        private.check_target(Path(file))
+        private.replace(Path(file), content)
+    report_left_out(not_exported(definitions))
+    report_left_out(f"flag {name}, which has no valid definition" for name in table.lost())

@@ -41,6 +41,11 @@ def read_yaml(text: str) -> list[Value]:
     return list(_Reader(text).documents())
 
 
+def read_yaml_as_json(text: str) -> list[Value]:
+    """Like `read_yaml`, for files that stand for JSON, as those of flagd do: YAML 1.2, and all keys are text."""
+    return list(_JsonReader(text).documents())
+
+
 def scalar(text: str) -> str | int | float | bool | None:
     """Returns the value that a text without quotes stands for."""
     if text in _NULLS:
@@ -203,6 +208,27 @@ class _Reader:
                 event, f"there are more than {VALUES_MAX} values, those of aliases included"
             )
         return size
+
+
+class _JsonReader(_Reader):
+    """Reads as Go's yaml.v3 does: `on`, `NO` and `12:30` are text."""
+
+    def _scalar(self, event: Any, depth: int = 0) -> tuple[Value, int]:
+        value, text = super()._scalar(event)[0], str(event.value)
+        if event.tag is None and event.implicit[0]:
+            if ":" in text or (isinstance(value, bool) and text.lower() not in ("true", "false")):
+                value = text
+            elif re.fullmatch("0o[0-7]{1,30}", text):
+                value = int(text, 0)
+        if isinstance(value, float) and not math.isfinite(value):
+            raise _fault(event, f"{text} is no value in JSON: put it in quotes")
+        return value, 1
+
+    def _key(self, event: Any) -> object:
+        if (key := super()._key(event)) is _MERGE:
+            return key
+        value = self._scalar(event)[0]
+        return str(value).lower() if isinstance(value, bool) else str(value)
 
 
 def _mappings_in(event: Any, value: Value) -> list[dict[str, Value]]:

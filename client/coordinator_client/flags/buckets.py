@@ -11,8 +11,6 @@ from typing import Any
 
 import mmh3
 
-from coordinator_client.flags.values import text
-
 SPACE = 1 << 32
 """Hashes are less than this."""
 
@@ -77,11 +75,7 @@ def flag_prefix(key: str) -> bytes:
 
 def hash_of_user(prefix: bytes, user: str) -> int:
     """Returns the hash of a flag and a user, like `hash_of([key, user])`."""
-    try:
-        content = user.encode()
-    except AttributeError:
-        # Programs also identify users by numbers or UUIDs.
-        content = text(user).encode()
+    content = user.encode()
     size = len(content)
     head = _TEXT_HEADS[size] if size < 256 else _head(_TEXT, size)
     return mmh3.hash(prefix + head + content, 0, False)

@@ -10,6 +10,8 @@ from typing import Any, Literal
 
 import msgspec
 
+from coordinator_client.configuration.text import InvalidDocument
+from coordinator_client.files.json_text import as_utf8
 from coordinator_client.flags.faults import Fault
 from coordinator_client.validation import shown
 
@@ -109,7 +111,9 @@ def read(value: bytes) -> Definition:
     if len(value) > SIZE_BYTES_MAX:
         raise Fault(f"it has {len(value)} bytes, more than {SIZE_BYTES_MAX}")
     try:
-        found = _decode(value)
+        found = _decode(as_utf8(value))
+    except InvalidDocument as error:
+        raise Fault(str(error)) from None
     except (msgspec.DecodeError, UnicodeDecodeError) as error:
         raise Fault(_explain(str(error))) from None
     except RecursionError:

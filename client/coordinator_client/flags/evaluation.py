@@ -89,13 +89,15 @@ Evaluate = Callable[[str | None, Mapping[str, Any]], Evaluation]
 class Flag:
     """A flag that is ready to be evaluated."""
 
-    __slots__ = ("definition", "evaluate", "key", "kind")
+    __slots__ = ("definition", "evaluate", "fractions", "key", "kind")
 
     def __init__(self, key: str, definition: Definition) -> None:
         """Raises Fault if the rule can't be used."""
         self.key = key
         self.definition = definition
         self.kind = kind_of(next(iter(definition.variants.values())))
+        self.fractions = any(isinstance(value, float) for value in definition.variants.values())
+        """Whether its values are floats for programs that tell them from integers, even if some are whole."""
         self.evaluate: Evaluate = _build(key, definition)
         """Returns the value for a user, by its id and attributes. Never raises an error."""
 

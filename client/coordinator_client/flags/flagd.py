@@ -2,14 +2,17 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass, field
 from fractions import Fraction
 from typing import Any
 
 import msgspec
 
-from coordinator_client.flags.definitions import Definition, Rollout, check, key_fault
-from coordinator_client.flags.evaluation import Flag
+from coordinator_client.configuration.text import InvalidDocument, decode
+from coordinator_client.files.json_text import read_json
+from coordinator_client.flags.definitions import Definition, Rollout, read
+from coordinator_client.flags.evaluation import new_definition
 from coordinator_client.flags.faults import Fault
 from coordinator_client.flags.targeting import DEPTH_MAX, WEIGHTS_MAX
 from coordinator_client.flags.values import text
@@ -17,60 +20,118 @@ from coordinator_client.validation import shown
 
 REFERENCES_MAX = 1000
 """References to shared rules in one flag, including those within other shared rules."""
+RULE_VALUES_MAX = 2_000_000
+"""Values in the rules of a file, with those that references repeat."""
 
-_FIELDS = frozenset({"state", "variants", "defaultVariant", "targeting", "metadata"})
+_FIELDS = frozenset(each.encode_name for each in msgspec.structs.fields(Definition))
+_FILE_FIELDS = frozenset({"$schema", "$evaluators", "flags", "metadata"})
 _BOOLEAN = {"true": True, "false": False}
 """The variants of a flag that names none."""
 
 Document = dict[str, Any]
 
 
-def read_flagd(document: Any) -> dict[str, Definition]:
-    """Returns the flags in a file, by their names. Raises Fault, which names the flag."""
+@dataclass
+class FlagdFile:
+    """What a file says."""
+
+    flags: dict[str, Definition] = field(default_factory=dict)
+    left_out: list[str] = field(default_factory=list)
+    """Describes what has no place in the definitions."""
+
+
+def read_flagd(content: bytes) -> FlagdFile:
+    """Returns the flags in a file of JSON or YAML. Raises Fault, which names the line or the flag."""
+    document = _parse(content)
     flags = document.get("flags") if isinstance(document, dict) else None
-    if isinstance(flags, list):
-        flags = {each.get("key"): each for each in flags if isinstance(each, dict)}
-    if not isinstance(flags, dict):
+    if not isinstance(flags, dict | list):
         raise Fault("there is no object 'flags', so this is no file of flagd")
-    shared, common = document.get("$evaluators", {}), document.get("metadata", {})
-    found = {}
-    for name, fields in flags.items():
+    found = FlagdFile()
+    found.left_out += [f"the field {shown(name)}" for name in document if name not in _FILE_FIELDS]
+    common = document.get("metadata") or {}
+    if not isinstance(common, dict):
+        raise Fault(f"metadata is {shown(common)}, not an object")
+    expansion = _Expansion(document.get("$evaluators"))
+    for name, fields in flags.items() if isinstance(flags, dict) else _named(flags):
         try:
-            found[name] = _read(name, fields, shared, common)
+            definition, unknown = _read(name, fields, expansion, common)
         except Fault as fault:
             raise Fault(f"flag {name}: {fault}") from None
+        if (earlier := found.flags.get(name, definition)) != definition:
+            flag_set = earlier.metadata.get("flagSetId")
+            origin = "" if flag_set is None else f" of the flag set {shown(flag_set)}"
+            found.left_out.append(f"flag {name}{origin}, as a later flag has the same name")
+        found.flags[name] = definition
+        found.left_out += [f"the field {shown(each)} of flag {name}" for each in unknown]
     return found
 
 
-def _read(name: str, fields: Any, shared: Any, common: Any) -> Definition:
-    if (fault := key_fault(name)) is not None:
-        raise Fault(f"the name {fault}")
+def _parse(content: bytes) -> Any:
+    try:
+        written = decode(content)
+        if written.lstrip().startswith(("{", "[")):
+            return read_json(written)
+        # Not every program that uses the client has PyYAML.
+        from coordinator_client.configuration.yaml_text import read_yaml_as_json
+
+        parts = [part for part in read_yaml_as_json(written) if part is not None]
+    except InvalidDocument as error:
+        raise Fault(str(error)) from None
+    except ModuleNotFoundError:
+        raise Fault("YAML needs PyYAML: install raft-coordinator-client[config]") from None
+    if len(parts) > 1:
+        raise Fault(f"--- divides the file into {len(parts)} documents: import one at a time")
+    return parts[0] if parts else None
+
+
+def _named(flags: list[Any]) -> Iterator[tuple[str, Document]]:
+    """Yields the flags of a list with their names."""
+    for number, fields in enumerate(flags):
+        if not isinstance(fields, dict) or not isinstance(fields.get("key"), str):
+            raise Fault(f"flags[{number}] is not an object with a text as its 'key'")
+        yield fields["key"], fields
+
+
+def _read(
+    name: str, fields: Any, expansion: _Expansion, common: Document
+) -> tuple[Definition, list[str]]:
+    """Returns a definition, and the fields that are not in it."""
     if not isinstance(fields, dict):
         raise Fault(f"{shown(fields)} is not an object")
-    known = {field: value for field, value in fields.items() if field in _FIELDS}
+    known = {each: value for each, value in fields.items() if each in _FIELDS}
+    unknown = {each: value for each, value in fields.items() if each not in _FIELDS}
+    if unknown.get("key") == name:
+        del unknown["key"]
     known.setdefault("variants", _BOOLEAN)
+    # YAML makes booleans and numbers of names without quotes.
     default = known.get("defaultVariant")
-    known["defaultVariant"] = text(default) if isinstance(default, bool) else default or None
-    known["targeting"] = _Expansion(shared).expand(known.get("targeting")) or None
-    if isinstance(common, dict) and isinstance(known.get("metadata", {}), dict):
-        known["metadata"] = common | known.get("metadata", {})
-    try:
-        definition = msgspec.convert(known, Definition)
-    except msgspec.ValidationError as error:
-        raise Fault(str(error)) from None
-    check(definition)
-    return Flag(name, definition).definition
+    known["defaultVariant"] = text(default) if isinstance(default, int | float) else default or None
+    known["targeting"] = expansion.of(known.get("targeting")) or None
+    if isinstance(own := known.get("metadata") or {}, dict):
+        description = unknown.get("description")
+        if isinstance(description, str) and own.get("description", description) == description:
+            own = own | {"description": unknown.pop("description")}
+        known["metadata"] = common | own
+    return read(new_definition(name, known)), list(unknown)
 
 
 class _Expansion:
-    """Replaces the references to shared rules in one flag."""
+    """Replaces the references to shared rules in one file."""
 
     def __init__(self, shared: Any) -> None:
         self._shared = shared if isinstance(shared, dict) else {}
         self._count = 0
+        self._values = 0
 
-    def expand(self, rule: Any, depth: int = 0) -> Any:
-        """Returns a rule without references. Raises Fault."""
+    def of(self, rule: Any) -> Any:
+        """Returns the rule of a flag without references. Raises Fault."""
+        self._count = 0
+        return self._expand(rule, 0)
+
+    def _expand(self, rule: Any, depth: int) -> Any:
+        self._values += 1
+        if self._values > RULE_VALUES_MAX:
+            raise Fault(f"the rules of the file have more than {RULE_VALUES_MAX} values")
         rule = self._resolve(rule)
         # Each operation takes two levels, an object and a list.
         if depth > 2 * DEPTH_MAX + 1:
@@ -78,9 +139,9 @@ class _Expansion:
                 f"there are more than {DEPTH_MAX} operations within each other, or references lead in a circle"
             )
         if isinstance(rule, list):
-            return [self.expand(item, depth + 1) for item in rule]
+            return [self._expand(item, depth + 1) for item in rule]
         if isinstance(rule, dict):
-            return {operator: self.expand(given, depth + 1) for operator, given in rule.items()}
+            return {operator: self._expand(given, depth + 1) for operator, given in rule.items()}
         return rule
 
     def _resolve(self, rule: Any) -> Any:
@@ -103,6 +164,13 @@ def write_flagd(definitions: Mapping[str, Definition]) -> Document:
     return {"flags": {name: _write(definition) for name, definition in definitions.items()}}
 
 
+def not_exported(definitions: Mapping[str, Definition]) -> Iterator[str]:
+    """Describes what `write_flagd` leaves out."""
+    for name, definition in definitions.items():
+        if definition.rollout and (definition.rollout.steps or definition.rollout.gates):
+            yield f"the steps and gates of flag {name}"
+
+
 def _write(definition: Definition) -> Document:
     fields: Document = msgspec.to_builtins(definition)
     rollout = fields.pop("rollout", None)
@@ -114,7 +182,7 @@ def _write(definition: Definition) -> Document:
         return fields | {"defaultVariant": definition.rollout.variant}
     fraction = _fraction(definition.rollout, definition.default_variant)
     rule = definition.targeting
-    if rule is None:
+    if not rule:
         return fields | {"targeting": fraction}
     if _returns_names(rule):
         return fields | {"targeting": {"or": [rule, fraction]}}

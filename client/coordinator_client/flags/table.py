@@ -19,6 +19,7 @@ from coordinator_client.flags.evaluation import (
     read_flag,
 )
 from coordinator_client.flags.faults import Fault
+from coordinator_client.flags.values import user_id
 
 PREFIX = ROOT.encode()
 
@@ -99,11 +100,13 @@ class FlagTable(Generic[RecordT]):
             self.records[name] = record
             return
 
-    def evaluate(self, key: str, user: str | None, attributes: Mapping[str, Any]) -> Evaluation:
-        """Returns the value of a flag for a user."""
+    def evaluate(self, key: str, user: Any, attributes: Mapping[str, Any]) -> Evaluation:
+        """Returns the value of a flag for a user, whose id may also be a number or a UUID."""
         flag = self.flags.get(key)
         if flag is not None:
             self.evaluated.add(key)
+            if user.__class__ is not str:
+                user = user_id(user)
             return flag.evaluate(user, attributes)
         if key in self.faults:
             return no_definition(key, self.faults[key])

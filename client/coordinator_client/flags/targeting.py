@@ -43,6 +43,8 @@ Logic = Callable[[str | None, Any], Any]
 """Returns a value for a user and its attributes."""
 
 _PLAIN = frozenset({str, int, float, bool, type(None), list, dict})
+_OF_IDS = frozenset({"in", "==", "!=", "===", "!=="})
+"""The operators for which a whole number beside the id of the user is an id, too."""
 
 
 def build(rule: Any, key: str, variants: Sequence[str]) -> Logic:
@@ -120,6 +122,8 @@ class _Builder:
         if operator == "sem_ver" and arguments[1] not in list(versions.COMPARISONS):
             known = ", ".join(versions.COMPARISONS)
             raise Fault(f"'sem_ver' compares with {known}, not with {shown(arguments[1])}")
+        if operator in _OF_IDS and not self._inner and any(map(_is_user, arguments)):
+            arguments = [_as_ids(argument) for argument in arguments]
         return make([self.logic(argument, depth + 1) for argument in arguments])
 
     # --- attributes -------------------------------------------------------------------------------
@@ -222,6 +226,19 @@ class _Builder:
             return result(found if isinstance(found, list) else [], partial(rule, None))
 
         return apply
+
+
+def _is_user(rule: Any) -> bool:
+    """Returns whether a rule is the id of the user."""
+    name = rule.get("var") if isinstance(rule, Mapping) else None
+    return bool((name[0] if isinstance(name, list) and name else name) == USER)
+
+
+def _as_ids(given: Any) -> Any:
+    """Returns a constant, or a list of them, with text in place of whole numbers."""
+    if isinstance(given, list):
+        return [str(item) if item.__class__ is int else item for item in given]
+    return str(given) if given.__class__ is int else given
 
 
 def _limits(parts: Sequence[tuple[Logic, int]]) -> list[tuple[int, Logic]]:

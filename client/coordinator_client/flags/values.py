@@ -68,6 +68,11 @@ def text(value: Any) -> str:
     return "[object Object]" if isinstance(value, Mapping) else str(value)
 
 
+def user_id(user: Any) -> str | None:
+    """Returns the id of a user as text, which is what rules and rollouts see: 42 and "42" are the same user."""
+    return None if user is None else text(user)
+
+
 def truth(value: Any) -> bool:
     """Returns whether a value counts as true. Unlike in Python, an empty object does."""
     if value is False or value is None:

@@ -5,6 +5,7 @@ They check definitions before they are written. The keys can also be written dir
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
 import time
 from collections.abc import Iterable, Mapping
@@ -123,6 +124,15 @@ class MetricsReply(Struct, kw_only=True):
     stopped: Annotated[str, Meta(description="Why this ended the rollout.")] | UnsetType = UNSET
 
 
+class ImportedFlags(Imported, kw_only=True):
+    """The result of an import of flags."""
+
+    left_out: (
+        Annotated[list[str], Meta(description="What the file says, and the flags don't.")]
+        | UnsetType
+    ) = UNSET
+
+
 class Flags(Struct, kw_only=True):
     """Flags in ascending order of their keys."""
 
@@ -152,7 +162,12 @@ class FlagApi:
             Endpoint("DELETE", "/flags/{key}", self.delete_flag, headers=_CONDITIONS),
             Endpoint("POST", "/flags/{key}/metrics", self.post_metrics),
             Endpoint("GET", "/flagd", self.export_flagd),
-            Endpoint("POST", "/flagd", self.import_flagd),
+            Endpoint(
+                "POST",
+                "/flagd",
+                self.import_flagd,
+                media_types=("application/json", "application/yaml"),
+            ),
         )
 
     async def list_flags(self, call: HttpCall, query: FlagsQuery) -> Flags:
@@ -198,7 +213,7 @@ class FlagApi:
     ) -> Reply[Written]:
         """Changes some fields of a definition, as a JSON Merge Patch (RFC 7396): null removes a field.
 
-        `{"state": "DISABLED"}` turns the flag off everywhere.
+        `{"state": "DISABLED"}` makes every program use the default in its own code.
         """
         conditions = Conditions.of(call.request)
         await call.read()
@@ -285,11 +300,17 @@ class FlagApi:
         found = [each for each in self._reader.all(call.node.state) if each.flag is not None]
         return write_flagd({each.name: each.flag.definition for each in found if each.flag})
 
-    async def import_flagd(self, call: HttpCall, body: dict[str, Any]) -> Imported:
-        """Writes the feature flags in a file of flagd, in one transaction. Those with the same keys are replaced."""
+    async def import_flagd(self, call: HttpCall, body: bytes) -> ImportedFlags:
+        """Writes the feature flags in a file of flagd, JSON or YAML, in one transaction.
+
+        Those with the same keys are replaced.
+        """
+        call.node.require_user()
         try:
-            found = read_flagd(body)
-            puts = [Put(key_of(name), definitions.write(each)) for name, each in found.items()]
+            found = await asyncio.to_thread(read_flagd, body)
+            puts = [
+                Put(key_of(name), definitions.write(each)) for name, each in found.flags.items()
+            ]
         except Fault as error:
             raise RequestError(
                 Status.INVALID_ARGUMENT, "INVALID_FLAG", str(error), {"applied": "no"}
@@ -297,7 +318,9 @@ class FlagApi:
         self._check_count(call, (put.key for put in puts))
         revision = await run_all(call, (), puts)
         assert revision is not None
-        return Imported(revision=revision, written=len(puts), deleted=0)
+        return ImportedFlags(
+            revision=revision, written=len(puts), deleted=0, left_out=found.left_out or UNSET
+        )
 
     def _check_count(self, call: HttpCall, keys: Iterable[bytes]) -> None:
         """Raises RequestError if there would be too many flags with these."""

@@ -3,6 +3,7 @@
 https://github.com/open-feature/protocol has its description. What its published clients need beyond that:
 
 - Python's needs `variant` and `reason` in every success, and `errorDetails` in every failure.
+- Python's and Java's refuse `1` where the program asks for a float, so it is sent as `1.0`.
 - JavaScript's ends for good on status 401 or 403 when it starts, and sends a tag back although attributes have changed.
   So the tag is made of the whole answer.
 """
@@ -50,7 +51,7 @@ from coordinator_client.flags.evaluation import (
 )
 from coordinator_client.flags.table import no_definition
 from coordinator_client.flags.targeting import USER
-from coordinator_client.flags.values import text
+from coordinator_client.flags.values import user_id
 
 ROOT = "/ofrep/v1"
 EVENTS = f"{ROOT}/events"
@@ -242,7 +243,7 @@ class OfrepGateway:
                 INVALID_CONTEXT,
                 "the targetingKey is neither text nor a number",
             )
-        return None if user is None else text(user), context
+        return user_id(user), context
 
     async def _catch_up(self, call: HttpCall, seen: str = "") -> None:
         """Waits until this node knows what others have committed, so that a user who changes nodes sees no old value.
@@ -275,6 +276,9 @@ class OfrepGateway:
         else:
             self._use.evaluated.add(name)
             found = stored.flag.evaluate(user, attributes)
+            if stored.flag.fractions and isinstance(found.value, int):
+                with contextlib.suppress(OverflowError):
+                    found = msgspec.structs.replace(found, value=float(found.value))
         return _describe(name, found)
 
     # --- events -----------------------------------------------------------------------------------

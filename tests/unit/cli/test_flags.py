@@ -6,6 +6,7 @@ import json
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
+from uuid import UUID
 
 import pytest
 from click.testing import CliRunner, Result
@@ -133,3 +134,46 @@ def test_files_of_flagd(coordctl: Coordctl, tmp_path: Path) -> None:
     file.write_text('{"flags": {"c": {"targeting": {"$ref": "x"}}}}')
     assert "flag c: there is no shared rule 'x'" in coordctl.run("import", str(file), code=2).output
     assert "no object 'flags'" in coordctl.run("import", "-", code=2, stdin="[]").output
+
+
+@pytest.mark.parametrize("size", [1, 10_000])
+def test_an_import_of_many_flags_is_exported_and_imported_again(coordctl, tmp_path, size):
+    flags = {f"f{n:03}": {"state": "ENABLED", "variants": {"a": "é" * size}} for n in range(130)}
+    coordctl.run("import", "-", stdin=json.dumps({"flags": flags}))
+    revisions = {kv.mod_revision for kv in coordctl.client.range_all("/flags/", prefix=True)}
+    assert (len(revisions) == 1) == (size == 1)
+    file = tmp_path / "flags.json"
+    file.write_text("readable by all")
+    coordctl.run("export", str(file))
+    assert file.stat().st_mode & 0o777 == 0o600
+    assert json.loads(file.read_bytes()) == {"flags": flags}
+    assert coordctl.json("import", str(file)) == {"written": 130}
+
+
+def test_commands_say_what_is_left_out_and_what_disabled_means(coordctl):
+    text = "flags:\n  a:\n    owner: ann\n    rollout: {variant: 'true', steps: [{percent: 5, after_s: 999}]}"
+    assert "left out: the field 'owner' of flag a" in coordctl.run("import", "-", stdin=text).stderr
+    assert "left out: the steps and gates of flag a" in coordctl.run("export").stderr
+    assert "the default in its own code" in coordctl.run("disable", "a").stdout
+
+
+@pytest.mark.parametrize("listed", [["42", "0", str(UUID(int=7))], [42, 0, str(UUID(int=7))]])
+def test_ids_match_as_their_text(coordctl, listed):
+    rule = {"if": [{"in": [{"var": "targetingKey"}, listed]}, "on"]}
+    variants = {"variants": {"on": True, "off": False}, "defaultVariant": "off"}
+    coordctl.client.put_flag("rule", variants | {"targeting": rule})
+    coordctl.client.put_flag("share", variants | {"rollout": {"variant": "on", "percent": 50}})
+    with coordctl.client.flags() as flags:
+        for user in (42, 0, UUID(int=7)):
+            assert flags.get("rule", False, user) and flags.get("rule", False, str(user))
+            assert flags.evaluate("share", False, user) == flags.evaluate("share", False, str(user))
+        assert not flags.get("rule", True, 43)
+
+
+def test_a_definition_may_be_saved_in_any_way(coordctl):
+    for encoding in ("utf-8-sig", "utf-16"):
+        content = '{"variants": {"a": "é"},\r\n"defaultVariant": "a"}'.encode(encoding)
+        coordctl.run("put", encoding, "-", stdin=content)
+        coordctl.client.put(f"/flags/plain-{encoding}", content)
+        for name in (encoding, f"plain-{encoding}"):
+            assert coordctl.json("evaluate", name)["value"] == "é"

@@ -1,7 +1,6 @@
 from __future__ import annotations
 
 import json
-import uuid
 from collections import Counter
 from typing import Any
 
@@ -107,13 +106,6 @@ def test_an_evaluation_never_raises() -> None:
     assert odd.evaluate("u", {"x": 10**400}).error == "GENERAL"
     split = flag(rollout={"variant": "on", "percent": 50})
     assert split.evaluate("\ud800", {}).error == "GENERAL"
-
-
-def test_users_may_be_numbers_or_uuids() -> None:
-    split = flag(rollout={"variant": "on", "percent": 50})
-    for user in (7, uuid.UUID(int=7)):
-        found = split.evaluate(user, {})  # type: ignore[arg-type]  # as programs have them
-        assert found == split.evaluate(str(user), {}) and found.reason == "SPLIT"
 
 
 def test_objects_are_copies() -> None:

@@ -217,3 +217,18 @@ async def test_a_large_number_of_flags(tmp_path: Path) -> None:
         for number in range(ofrep.SLICE_FLAGS + 1):
             await stage.put(f"/flags/{number}", definition)
         assert len((await stage.evaluate()).json["flags"]) == ofrep.SLICE_FLAGS + 1
+
+
+async def test_all_variants_are_floats_if_one_is(stage):
+    await stage.write("a", variants={"on": 0.25, "off": 1})
+    await stage.write("b", variants={"on": 2, "off": 1})
+    assert [repr((await stage.evaluate(name)).json["value"]) for name in "ab"] == ["1.0", "1"]
+    everything = await stage.ask("POST", "/ofrep/v1/evaluate/flags", {})
+    assert [repr(each["value"]) for each in everything.json["flags"]] == ["1.0", "1"]
+
+
+async def test_ids_match_as_their_text(stage):
+    large = 2**60 + 1
+    await stage.write("a", targeting={"if": [{"==": [{"var": "targetingKey"}, large]}, "on"]})
+    for user, matches in ((large, True), (str(large), True), (large - 1, False)):
+        assert (await stage.evaluate("a", context={"targetingKey": user})).json["value"] is matches
