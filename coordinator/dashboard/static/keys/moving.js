@@ -99,10 +99,10 @@ export async function importKeys(prefix) {
       h(
         "label",
         null,
-        "File with JSON lines",
+        "File with JSON lines or CSV",
         h("input", {
           type: "file",
-          accept: ".jsonl,.json,.ndjson",
+          accept: ".jsonl,.json,.ndjson,.csv",
           required: true,
           onchange: (event) => (file = event.target.files[0]),
         }),
