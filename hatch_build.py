@@ -23,6 +23,7 @@ MODULES = (
     "node/barriers",
     "node/numbered_writes",
     "node/proposals",
+    "node/requests",
     "node/selector_index",
     "node/space",
     "node/watches",

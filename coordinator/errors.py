@@ -124,3 +124,20 @@ def unknown_command() -> RequestError:
         "this node has no rule for the command, and refuses it: please report this as a bug",
         {"applied": "no"},
     )
+
+
+def invalid(field: str, message: str) -> RequestError:
+    """Returns the error for a request with an invalid field."""
+    return RequestError(
+        Status.INVALID_ARGUMENT, "INVALID_ARGUMENT", f"{field}: {message}", {"field": field}
+    )
+
+
+def too_large(what: str, size: int, size_max: int) -> RequestError:
+    """Returns the error for a request that exceeds a limit."""
+    return RequestError(
+        Status.RESOURCE_EXHAUSTED,
+        "LIMIT_EXCEEDED",
+        f"{what} is {size}, the limit is {size_max}",
+        {"limit": str(size_max), "applied": "no"},
+    )

@@ -15,6 +15,8 @@ from dataclasses import dataclass
 from typing import Any, Protocol, TypeVar
 
 from coordinator.errors import RequestError, Status
+from coordinator.errors import invalid as invalid
+from coordinator.errors import too_large as too_large
 
 RequestT = TypeVar("RequestT", covariant=True)
 ResponseT = TypeVar("ResponseT", contravariant=True)
@@ -242,21 +244,4 @@ def stopping() -> RequestError:
     """Returns the error for calls that arrive while the member stops."""
     return RequestError(
         Status.UNAVAILABLE, "STOPPING", "this member is stopping", {"applied": "no"}
-    )
-
-
-def invalid(field: str, message: str) -> RequestError:
-    """Returns the error for a request with an invalid field."""
-    return RequestError(
-        Status.INVALID_ARGUMENT, "INVALID_ARGUMENT", f"{field}: {message}", {"field": field}
-    )
-
-
-def too_large(what: str, size: int, size_max: int) -> RequestError:
-    """Returns the error for a request that exceeds a limit."""
-    return RequestError(
-        Status.RESOURCE_EXHAUSTED,
-        "LIMIT_EXCEEDED",
-        f"{what} is {size}, the limit is {size_max}",
-        {"limit": str(size_max), "applied": "no"},
     )

@@ -25,7 +25,7 @@ def allow(own: str, third_party: str, banned_stdlib: str = "") -> Allowed:
 
 NODE = (
     "node.interface node.snapshot_downloads node.watches node.channels consensus.interface "
-    "node.failures node.feed node.numbered_writes "
+    "node.client_sessions node.progress node.requests node.failures node.feed node.numbered_writes "
     "state.commands state.model state.results"
 )
 """The interface of a node, and the modules whose types it uses."""
@@ -58,7 +58,7 @@ PACKAGES = {
         "argon2 msgspec",
     ),
     "catalog": allow(
-        f"errors config node.expiry state.machine {NODE}",
+        f"errors config checks.definitions node.expiry state.machine state.view {NODE}",
         "msgspec structlog coordinator_client.service_rules coordinator_client.validation",
     ),
     "checks": allow(

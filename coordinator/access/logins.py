@@ -14,7 +14,7 @@ from coordinator.access import tokens
 from coordinator.audit.entries import LOGIN, OK, Event, host_of, short
 from coordinator.audit.log import Record
 from coordinator.config import Limits, Timing
-from coordinator.errors import RequestError, Status
+from coordinator.errors import RequestError, Status, too_large
 from coordinator.node.interface import Node
 from coordinator.rpc import CLIENT
 from coordinator.state.accounts import Accounts
@@ -83,6 +83,18 @@ class Logins:
     async def hash(self, password: str) -> str:
         """Returns the hash of a new password. Raises RequestError if too many wait."""
         return await self._run(_hash, password)
+
+    def check_size(self, password: str) -> None:
+        """Raises RequestError if a password is too long."""
+        size, size_max = len(password.encode()), self._limits.password_size_bytes_max
+        if size > size_max:
+            raise too_large("the size of the password in bytes", size, size_max)
+
+    async def login_after_read(self, name: str, password: str, deadline: float) -> str:
+        """Like `login`, after a linearizable read: this member may not know yet of the user or a new password."""
+        self.check_size(password)
+        await self._node.read(local=False, min_revision=0, deadline=deadline)
+        return await self.login(name, password)
 
     async def login(self, name: str, password: str) -> str:
         """Returns a token. Raises RequestError."""

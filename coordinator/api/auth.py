@@ -89,10 +89,9 @@ class AuthService:
 
     async def login(self, call: Call, request: pb.LoginRequest) -> pb.LoginResponse:
         """Returns a token for a user name and a password."""
-        self._check_password(request.password)
-        # This member may not know yet that authentication is on, or of a new password.
-        await self._read(call)
-        token = await self._logins.login(request.user, request.password)
+        token = await self._logins.login_after_read(
+            request.user, request.password, self._deadline(call)
+        )
         ttl_ms = self._node.timing.token_ttl_ms
         return pb.LoginResponse(header=render.header(self._node), token=token, ttl_ms=ttl_ms)
 
@@ -156,13 +155,8 @@ class AuthService:
     async def _hash(self, password: str) -> str:
         if not password:
             raise invalid("password", "is empty")
-        self._check_password(password)
+        self._logins.check_size(password)
         return await self._logins.hash(password)
-
-    def _check_password(self, password: str) -> None:
-        size, size_max = len(password.encode()), self._node.limits.password_size_bytes_max
-        if size > size_max:
-            raise too_large("the size of the password in bytes", size, size_max)
 
     def _check_name(self, name: str) -> None:
         size, size_max = len(name.encode()), self._node.limits.account_name_size_bytes_max

@@ -3,23 +3,17 @@
 from __future__ import annotations
 
 import asyncio
-from collections import Counter, defaultdict
 from collections.abc import Awaitable
 
 from coordinator.api import render
-from coordinator.node.channels.subscriber import Delivery, Subscriber
+from coordinator.node.channels.listing import list_channels
+from coordinator.node.channels.subscriber import STREAM_COST, Delivery, Subscriber
 from coordinator.node.interface import Node
-from coordinator.node.messages import ChannelQuestion
 from coordinator.protobuf import PartlyEncoded, field
 from coordinator.rpc import Bidi, Call, Message, Service, SplitMethod, Stream, Unary
 from coordinator_client.pb import channel_pb2
 
 SubscribeStream = Stream[channel_pb2.SubscribeRequest, Message]
-
-STREAM_COST = 3
-"""How many steps of work a message for one stream takes; see `node.channels.hub.STEPS_PER_TURN`."""
-REPORT_TIMEOUT_S = 0.25
-"""How long a list waits for members that do not report."""
 
 _MESSAGES = channel_pb2.SubscribeResponse.DESCRIPTOR.fields_by_name["messages"].number
 _FIELD = {f.name: f.number for f in channel_pb2.ChannelMessages.DESCRIPTOR.fields}
@@ -80,40 +74,29 @@ class ChannelService:
     ) -> channel_pb2.ChannelListResponse:
         """Returns the channels of all members."""
         pattern = request.pattern if request.HasField("pattern") else None
-        question = ChannelQuestion(pattern=pattern)
-        reports = await self._node.channels(question, REPORT_TIMEOUT_S)
-        subscribers: Counter[bytes] = Counter()
-        rates: defaultdict[bytes, float] = defaultdict(float)
-        patterns: Counter[bytes] = Counter()
-        for report in reports.values():
-            for channel in report.channels:
-                subscribers[channel.name] += channel.subscribers
-                rates[channel.name] += channel.rate
-            patterns.update(dict(report.patterns))
+        found = await list_channels(self._node, pattern)
         return channel_pb2.ChannelListResponse(
             header=render.header(self._node),
             channels=[
-                channel_pb2.ChannelInfo(name=name, subscribers=count, rate=rates[name])
-                for name, count in sorted(subscribers.items())
+                channel_pb2.ChannelInfo(name=name, subscribers=count, rate=rate)
+                for name, count, rate in found.channels
             ],
             patterns=[
                 channel_pb2.PatternInfo(pattern=text, subscribers=count)
-                for text, count in sorted(patterns.items())
+                for text, count in found.patterns
             ],
             members=[
                 channel_pb2.ChannelMember(
-                    name=member.peer.name,
+                    name=name,
                     subscribers=report.subscribers,
                     published=report.published,
                     delivered=report.delivered,
                     dropped=report.dropped,
                     cut_off=report.cut_off,
                 )
-                for member in self._node.members()
-                for report in (reports.get(member.peer.id),)
-                if report is not None
+                for name, report in found.members
             ],
-            more=any(report.more for report in reports.values()),
+            more=found.more,
         )
 
 

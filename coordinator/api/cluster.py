@@ -7,11 +7,9 @@ from coordinator.api import render
 from coordinator.api.membership import MembershipMethods, member_message
 from coordinator.consensus.interface import ConsensusStatus, Role
 from coordinator.node.interface import AlarmKind, Node
+from coordinator.node.progress import member_lags
 from coordinator.rpc import Bidi, Call, Service, Stream, Unary, deadline_of, send_in_time
 from coordinator_client.pb import cluster_pb2
-
-PROGRESS_TIMEOUT_S = 0.25
-"""How long a list of members waits for members that do not report their progress."""
 
 CHUNK_SIZE_BYTES = 256 * 1024
 SaveStream = Stream[cluster_pb2.SnapshotSaveRequest, cluster_pb2.SnapshotSaveResponse]
@@ -109,11 +107,7 @@ class ClusterService:
         if request.linearizable:
             deadline = deadline_of(call, node.timing.request_timeout_ms_default / 1000)
             await node.read(local=False, min_revision=0, deadline=deadline)
-        lags: dict[int, int] = {}
-        if request.lag:
-            progress = await node.progress(PROGRESS_TIMEOUT_S)
-            commit_index = node.consensus_status.commit_index
-            lags = {member: max(0, commit_index - index) for member, index in progress.items()}
+        lags = await member_lags(node) if request.lag else {}
         return cluster_pb2.MemberListResponse(
             header=render.header(node, local=not request.linearizable),
             members=[member_message(m, lags.get(m.peer.id)) for m in node.members()],

@@ -4,6 +4,12 @@ from __future__ import annotations
 
 from coordinator.config import Limits
 from coordinator.errors import RequestError
+from coordinator.node.requests import (
+    check_key,
+    check_key_size,
+    check_operation_count,
+    check_request_size,
+)
 from coordinator.rpc import Message, invalid, too_large
 from coordinator.state.commands import (
     DEPTH_MAX,
@@ -42,26 +48,14 @@ class Converter:
 
     def check_size(self, request: Message) -> None:
         """Raises RequestError if the whole request is too large."""
-        size = request.ByteSize()
-        if size > self._limits.request_size_bytes_max:
-            raise too_large(
-                "the request's size in bytes", size, self._limits.request_size_bytes_max
-            )
-
-    def _check_key(self, field: str, key: bytes, extra: int = 0) -> None:
-        if len(key) + extra > self._limits.key_size_bytes_max:
-            raise too_large(
-                f"{field}: the key's size in bytes",
-                len(key) + extra,
-                self._limits.key_size_bytes_max,
-            )
+        check_request_size(self._limits, request.ByteSize())
 
     def selector(self, field: str, selector: common_pb2.Selector) -> Selector:
         """Returns the range of keys that a selector selects."""
         key, end = selector.key, selector.range_end
         if len(key) + len(end) > self._limits.key_size_bytes_max:
-            self._check_key(f"{field}.key", key)
-            self._check_key(f"{field}.range_end", end)
+            check_key_size(self._limits, f"{field}.key", key)
+            check_key_size(self._limits, f"{field}.range_end", end)
         if selector.prefix:
             if end:
                 raise invalid(field, "prefix and range_end exclude each other")
@@ -79,8 +73,8 @@ class Converter:
                 raise invalid(field, "is negative")
         if request.delimiter and not request.selector.prefix:
             raise invalid("delimiter", "needs a prefix")
-        self._check_key("delimiter", request.delimiter)
-        self._check_key("start_after", request.start_after)
+        check_key_size(self._limits, "delimiter", request.delimiter)
+        check_key_size(self._limits, "start_after", request.start_after)
         return Range(
             selector=self.selector("selector", request.selector),
             revision=request.revision,
@@ -93,9 +87,7 @@ class Converter:
 
     def put(self, request: kv_pb2.PutRequest) -> Put:
         """Returns the operation for a put."""
-        if not request.key:
-            raise invalid("key", "is empty")
-        self._check_key("key", request.key, SEQUENCE_DIGITS if request.sequence else 0)
+        check_key(self._limits, "key", request.key, SEQUENCE_DIGITS if request.sequence else 0)
         if request.session < 0:
             raise invalid("session", "is negative")
         return Put(
@@ -133,10 +125,8 @@ class Converter:
             count = max(len(request.compares), count - len(request.compares))
             if count > self._limits.import_keys_max:
                 raise too_large("the number of keys", count, self._limits.import_keys_max)
-        elif count > self._limits.txn_ops_max:
-            raise too_large(
-                "the number of compares and operations", count, self._limits.txn_ops_max
-            )
+        else:
+            check_operation_count(self._limits, count)
         return self._txn(request)
 
     @property
@@ -189,14 +179,6 @@ class Converter:
         return Compare(
             selector, operator, _TARGETS[kind], operand if kind == "value" else int(operand)
         )
-
-
-def writes(txn: Txn) -> bool:
-    """Returns whether a transaction contains a write."""
-    return any(
-        writes(op) if isinstance(op, Txn) else not isinstance(op, Range)
-        for op in (*txn.success, *txn.failure)
-    )
 
 
 def _refuse_request_id(field: str, present: bool) -> None:

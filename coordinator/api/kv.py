@@ -8,12 +8,12 @@ from functools import partial
 from typing import Any, Generic, NamedTuple, TypeVar
 
 from coordinator.api import render
-from coordinator.api.convert import Converter, writes
+from coordinator.api.convert import Converter
 from coordinator.api.encoded_keys import EncodedKeyCache
-from coordinator.errors import RequestError, Status
 from coordinator.node.failures import error_of
 from coordinator.node.interface import Node
 from coordinator.node.numbered_writes import check_window
+from coordinator.node.requests import check_reply, writes
 from coordinator.protobuf import PartlyEncoded
 from coordinator.rpc import (
     Call,
@@ -171,7 +171,7 @@ class KVService:
     def _finish_delete(self, outcome: Outcome) -> kv_pb2.DeleteRangeResponse:
         result = _result_of(outcome)
         assert isinstance(result, DeleteResult)
-        self._check_reply(result)
+        check_reply(self._node.limits, result)
         return render.delete_response(result, render.header(self._node, outcome.revision))
 
     def _begin_txn(
@@ -195,14 +195,14 @@ class KVService:
         if isinstance(finished, Outcome):
             result = _result_of(finished)
             assert isinstance(result, TxnResult)
-            self._check_reply(result)
+            check_reply(self._node.limits, result)
             return render.encoded_txn_response(
                 result, render.encoded_header(node, finished.revision)
             )
         result = node.state.evaluate(finished.query)
         if isinstance(result, Failure):
             raise error_of(result)
-        self._check_reply(result)
+        check_reply(self._node.limits, result)
         return render.txn_response(result, render.header(node, local=finished.request.local))
 
     async def compact(self, call: Call, request: kv_pb2.CompactRequest) -> kv_pb2.CompactResponse:
@@ -253,20 +253,6 @@ class KVService:
         ):
             raise too_large("the number of parents with sequence numbers", limit + 1, limit)
 
-    def _check_reply(self, result: TxnResult | DeleteResult) -> None:
-        """Raises an error in place of a reply that is too large.
-
-        Unlike that of a range, it can't end early with `more`.
-        """
-        size, size_max = _reply_size(result), self._node.limits.txn_reply_size_bytes_max
-        if size > size_max:
-            raise RequestError(
-                Status.RESOURCE_EXHAUSTED,
-                "REPLY_TOO_LARGE",
-                f"the request was carried out, but its reply is {size} bytes, the limit is {size_max}",
-                {"limit": str(size_max), "applied": "yes"},
-            )
-
 
 async def _encode_large(
     result: RangeResult,
@@ -302,13 +288,3 @@ def _sequence_keys(op: object) -> Iterator[bytes]:
             yield from _sequence_keys(inner)
     elif isinstance(op, Put) and op.sequence:
         yield op.key
-
-
-def _reply_size(result: TxnResult | RangeResult | PutResult | DeleteResult) -> int:
-    if isinstance(result, TxnResult):
-        return sum(_reply_size(r) for r in result.responses)
-    if isinstance(result, RangeResult):
-        return sum(len(kv.key) + len(kv.value) + 32 for kv in result.kvs)
-    if isinstance(result, DeleteResult):
-        return sum(len(kv.key) + len(kv.value) + 32 for kv in result.prevs)
-    return 0 if result.prev is None else len(result.prev.key) + len(result.prev.value) + 32

@@ -8,7 +8,14 @@ from functools import lru_cache
 from coordinator.node.interface import Node
 from coordinator.node.watches import MatchedBatch
 from coordinator.protobuf import PartlyEncoded, field, varint_field
-from coordinator.state.model import SYSTEM, Cause, Event, KeyValue, Session, Stamp, signed_id
+from coordinator.state.model import (
+    Cause,
+    Event,
+    KeyValue,
+    Session,
+    author_and_time,
+    signed_id,
+)
 from coordinator.state.results import (
     DeleteResult,
     PutResult,
@@ -16,9 +23,6 @@ from coordinator.state.results import (
     TxnResult,
 )
 from coordinator_client.pb import common_pb2, kv_pb2, session_pb2
-
-SYSTEM_NAME = "system"
-"""The author of what members write by themselves, as clients see it."""
 
 
 def header(
@@ -168,13 +172,6 @@ def event(event: Event, revision: int, prev_kv: bool) -> common_pb2.Event:
         prev_kv=prev,
         cause=common_pb2.Cause.Name(int(event.cause)),
     )
-
-
-def author_and_time(stamp: Stamp | None) -> tuple[str, int]:
-    """Returns who made a change and when, as in messages."""
-    if stamp is None:
-        return "", 0
-    return SYSTEM_NAME if stamp.author == SYSTEM else stamp.author, stamp.time_ms
 
 
 def event_batches(

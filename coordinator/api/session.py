@@ -3,17 +3,13 @@
 from __future__ import annotations
 
 import asyncio
-import secrets
-from collections.abc import Iterable
-from itertools import islice
 
 from coordinator.api import render
 from coordinator.api.convert import Converter
 from coordinator.errors import RequestError, Status
-from coordinator.node.expiry import SYSTEM_PREFIX
-from coordinator.node.failures import error_of
+from coordinator.node.client_sessions import close_session, list_sessions, open_session
 from coordinator.node.interface import Node
-from coordinator.node.numbered_writes import check_window
+from coordinator.node.requests import fit
 from coordinator.rpc import (
     Bidi,
     Call,
@@ -25,21 +21,11 @@ from coordinator.rpc import (
     invalid,
     too_large,
 )
-from coordinator.state.commands import SessionClose, SessionOpen
 from coordinator.state.model import session_id
-from coordinator.state.results import Code, Failure, SessionResult
 from coordinator_client.pb import session_pb2
-
-LIST_LENGTH_MAX = 10_000
-"""Sessions in one reply."""
-
-ID_ATTEMPTS = 3
 
 BROKEN_AFTER_S = 0.05
 """How long after the end of a stream the loss of its connection may be noticed."""
-
-ITEM_OVERHEAD_BYTES = 8
-"""What protobuf adds to an item of a reply, at most."""
 
 
 class SessionService:
@@ -78,53 +64,18 @@ class SessionService:
         self, call: Call, request: session_pb2.SessionOpenRequest
     ) -> session_pb2.SessionOpenResponse:
         """Opens a session with the client's id or a random one."""
-        self._check_open(request)
-        deadline = self._deadline(call)
-        for _ in range(ID_ATTEMPTS):
-            command = SessionOpen(
-                id=request.id or secrets.randbits(62) + 1,
-                ttl_ms=request.ttl_ms,
-                disconnect_grace_ms=request.disconnect_grace_ms
-                if request.HasField("disconnect_grace_ms")
-                else None,
-                metadata=tuple(sorted(request.metadata.items())),
-            )
-            outcome = await self._node.propose(command, deadline)
-            result = outcome.result
-            if isinstance(result, SessionResult):
-                return session_pb2.SessionOpenResponse(
-                    header=render.header(self._node, outcome.revision),
-                    id=result.session.id,
-                    ttl_ms=result.session.ttl_ms,
-                )
-            assert isinstance(result, Failure)
-            error = error_of(result)
-            if request.id or result.code is not Code.SESSION_EXISTS:
-                break
-        raise error
-
-    def _check_open(self, request: session_pb2.SessionOpenRequest) -> None:
-        limits = self._node.limits
-        if not limits.session_ttl_ms_min <= request.ttl_ms <= limits.session_ttl_ms_max:
-            raise invalid(
-                "ttl_ms",
-                f"must be from {limits.session_ttl_ms_min} to {limits.session_ttl_ms_max}",
-            )
-        if request.id < 0:
-            raise invalid("id", "is negative")
-        if request.HasField("disconnect_grace_ms") and not (
-            0 <= request.disconnect_grace_ms <= request.ttl_ms
-        ):
-            raise invalid("disconnect_grace_ms", "must be from 0 to ttl_ms")
-        if any(key.startswith(SYSTEM_PREFIX) for key in request.metadata):
-            raise invalid(
-                "metadata", f"has a key that begins with {SYSTEM_PREFIX!r}, which is reserved"
-            )
-        size = sum(len(k.encode()) + len(v.encode()) for k, v in request.metadata.items())
-        if size > limits.session_metadata_size_bytes_max:
-            raise too_large("metadata in bytes", size, limits.session_metadata_size_bytes_max)
-        if self._node.state.session_count >= limits.sessions_max:
-            raise too_large("the number of sessions", limits.sessions_max + 1, limits.sessions_max)
+        grace_ms = request.disconnect_grace_ms if request.HasField("disconnect_grace_ms") else None
+        revision, session, _ = await open_session(
+            self._node,
+            request.ttl_ms,
+            request.metadata,
+            self._deadline(call),
+            id=request.id,
+            disconnect_grace_ms=grace_ms,
+        )
+        return session_pb2.SessionOpenResponse(
+            header=render.header(self._node, revision), id=session.id, ttl_ms=session.ttl_ms
+        )
 
     async def keep_alive(
         self,
@@ -181,18 +132,10 @@ class SessionService:
         self, call: Call, request: session_pb2.SessionCloseRequest
     ) -> session_pb2.SessionCloseResponse:
         """Closes a session."""
-        id = session_id(request.id)
-        # Only leases that etcd's clients opened may have a negative id.
-        if request.id <= 0 and self._node.state.session(id) is None:
-            raise invalid("id", "must be positive")
-        command = SessionClose(id, self._convert.request_id(request, request.request))
-        check_window(self._node, command.request)
-        outcome = await self._node.propose(command, self._deadline(call))
-        if isinstance(outcome.result, Failure):
-            raise error_of(outcome.result)
-        assert isinstance(outcome.result, SessionResult)
+        request_id = self._convert.request_id(request, request.request)
+        closed = await close_session(self._node, request.id, self._deadline(call), request_id)
         return session_pb2.SessionCloseResponse(
-            header=render.header(self._node, outcome.revision), deleted=outcome.result.deleted
+            header=render.header(self._node, closed.revision), deleted=closed.deleted
         )
 
     async def _begin_get(
@@ -230,26 +173,9 @@ class SessionService:
             raise invalid("limit", "is negative")
         node = self._node
         await node.read(local=request.local, min_revision=0, deadline=self._deadline(call))
-        limit = min(request.limit or LIST_LENGTH_MAX, LIST_LENGTH_MAX)
-        records = [
-            render.session(record, node.state.session_key_count(record.id))
-            for record in islice(node.state.sessions(session_id(request.start_after)), limit + 1)
-        ]
-        sizes = (record.ByteSize() for record in records[:limit])
-        fitting = fit(sizes, node.limits.range_reply_size_bytes_max)
+        found, more = list_sessions(node, request.start_after, request.limit)
         return session_pb2.SessionListResponse(
             header=render.header(node, local=request.local),
-            sessions=records[:fitting],
-            more=len(records) > fitting,
+            sessions=[render.session(s, node.state.session_key_count(s.id)) for s in found],
+            more=more,
         )
-
-
-def fit(sizes: Iterable[int], size_bytes_max: int) -> int:
-    """Returns how many items of these sizes fit into one reply, at least one."""
-    count = total = 0
-    for size in sizes:
-        total += size + ITEM_OVERHEAD_BYTES
-        if count and total > size_bytes_max:
-            break
-        count += 1
-    return count

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+import contextlib
+from collections.abc import Iterator, Mapping
 
 import msgspec
 
@@ -13,6 +14,7 @@ from coordinator.catalog.instances import (
     STATES,
     parse_state,
 )
+from coordinator.errors import invalid
 from coordinator_client import service_rules as rules
 
 
@@ -107,3 +109,19 @@ def _key(service: str, kind: str, id: str) -> bytes:
 
 def _encode(fields: Mapping[str, object]) -> bytes:
     return msgspec.json.encode(fields)
+
+
+@contextlib.contextmanager
+def field_errors(prefix: str = "") -> Iterator[None]:
+    """Converts a FieldError to the RequestError that names the field."""
+    try:
+        yield
+    except FieldError as error:
+        raise invalid(prefix + error.field, error.message) from None
+
+
+def check_service_field(service: str) -> None:
+    """Raises RequestError if the name of a service is invalid; it may be empty."""
+    if service:
+        with field_errors():
+            check_service(service)

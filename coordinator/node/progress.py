@@ -8,6 +8,7 @@ import secrets
 from collections.abc import Callable, Mapping
 
 from coordinator.consensus.interface import Consensus
+from coordinator.node.interface import Node
 from coordinator.node.messages import (
     MESSAGES_VERSION,
     Figures,
@@ -16,6 +17,16 @@ from coordinator.node.messages import (
     encode_message,
 )
 from coordinator.state.model import VERSION
+
+PROGRESS_TIMEOUT_S = 0.25
+"""How long a list of members waits for members that do not report their progress."""
+
+
+async def member_lags(node: Node) -> dict[int, int]:
+    """Returns how many committed entries each member has not applied yet, by id, for those that reply in time."""
+    progress = await node.progress(PROGRESS_TIMEOUT_S)
+    commit_index = node.consensus_status.commit_index
+    return {member: max(0, commit_index - index) for member, index in progress.items()}
 
 
 class ProgressReports:

@@ -19,6 +19,8 @@ receive an entry that requires the version (`Consensus.propose`), and refuse fil
 
 SYSTEM = "\0system"
 """The author of what members write by themselves, such as results of health checks. No user can have this name."""
+SYSTEM_NAME = "system"
+"""The author of what members write by themselves, as clients see it."""
 
 
 class Cause(enum.IntEnum):
@@ -40,6 +42,13 @@ class Stamp(msgspec.Struct, frozen=True, gc=False, array_like=True):
     """The name of a user or of a client's certificate; empty: not known. `SYSTEM`: a member of the cluster."""
     time_ms: int
     """Since 1970, by the clock of the leader; never less than that of an earlier change."""
+
+
+def author_and_time(stamp: Stamp | None) -> tuple[str, int]:
+    """Returns who made a change and when, as clients see it."""
+    if stamp is None:
+        return "", 0
+    return SYSTEM_NAME if stamp.author == SYSTEM else stamp.author, stamp.time_ms
 
 
 class KeyValue(msgspec.Struct, frozen=True, gc=False, array_like=True):

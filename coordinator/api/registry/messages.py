@@ -2,23 +2,20 @@
 
 from __future__ import annotations
 
-import contextlib
-from collections.abc import Iterator, Mapping
-from typing import Any, Protocol
+from collections.abc import Mapping
+from typing import Any
 
 from google.protobuf.descriptor import FieldDescriptor
 from google.protobuf.message import Message
 
-from coordinator.catalog.encoding import FieldError, check_service, encode_definition
-from coordinator.catalog.health import TTL
-from coordinator.catalog.instances import Instance
+from coordinator.catalog.declared_checks import KINDS, kind_of
+from coordinator.catalog.encoding import FieldError
+from coordinator.catalog.instances import PROTOCOL, Instance
+from coordinator.catalog.listing import InstanceFilter
+from coordinator.catalog.registration import Port, Registration
 from coordinator.catalog.subscriptions import Change
-from coordinator.checks.definitions import InvalidCheck, parse_check
-from coordinator.config import Limits
-from coordinator.rpc import invalid
 from coordinator.state.model import signed_id
 from coordinator_client.pb import common_pb2, registry_pb2
-from coordinator_client.service_rules import is_label
 
 STATUSES: dict[registry_pb2.State, str] = {
     registry_pb2.STATE_STARTING: "starting",
@@ -33,52 +30,6 @@ STATUSES: dict[registry_pb2.State, str] = {
 
 STATES = {status: state for state, status in STATUSES.items()}
 
-_TCP = "tcp"
-
-
-class FilteredRequest(Protocol):
-    """A request with the fields that select instances."""
-
-    service: str
-    healthy: bool
-    tag: str
-    zone: str
-
-
-class InstanceFilter:
-    """Selects the instances that match a request. Filters with the same `identity` select the same instances."""
-
-    __slots__ = ("_healthy", "_tag", "_zone", "identity")
-
-    def __init__(self, request: FilteredRequest) -> None:
-        self._healthy, self._tag, self._zone = request.healthy, request.tag, request.zone
-        self.identity = (self._healthy, self._tag, self._zone)
-
-    def __call__(self, instance: Instance | None) -> bool:
-        """Returns whether the instance exists and matches."""
-        return (
-            instance is not None
-            and (not self._healthy or instance.healthy)
-            and (not self._tag or self._tag in instance.tags)
-            and (not self._zone or self._zone == instance.zone)
-        )
-
-
-@contextlib.contextmanager
-def field_errors(prefix: str = "") -> Iterator[None]:
-    """Converts a FieldError to the RequestError that names the field."""
-    try:
-        yield
-    except FieldError as error:
-        raise invalid(prefix + error.field, error.message) from None
-
-
-def check_service_field(service: str) -> None:
-    """Raises RequestError if the name of a service is invalid; it may be empty."""
-    if service:
-        with field_errors():
-            check_service(service)
-
 
 def status_of(state: registry_pb2.State, default: str = "") -> str:
     """Returns the word for a state, or the default if it is unspecified.
@@ -91,30 +42,30 @@ def status_of(state: registry_pb2.State, default: str = "") -> str:
     return status
 
 
-def definition_of(instance: registry_pb2.Instance) -> bytes:
-    """Returns the definition of an instance, as its key stores it. Raises FieldError."""
-    return encode_definition(
-        instance.service,
-        instance.id,
-        {
-            "address": instance.address,
-            "port": instance.port,
-            "metadata": dict(instance.metadata),
-            "ports": {name: _port(port) for name, port in instance.ports.items()} or None,
-            "tags": list(instance.tags) or None,
-            "weight": instance.weight if instance.HasField("weight") else None,
-            "zone": instance.zone or None,
-            "version": instance.version or None,
-            "checks": {name: check_fields(name, check) for name, check in instance.checks.items()}
-            or None,
-        },
+def filter_of(
+    request: registry_pb2.RegistryListRequest | registry_pb2.RegistryWatchRequest,
+) -> InstanceFilter:
+    """Returns the filter in a request."""
+    return InstanceFilter(request.healthy, request.tag, request.zone)
+
+
+def registration_of(instance: registry_pb2.Instance) -> Registration:
+    """Returns the instance in a request. Raises FieldError."""
+    return Registration(
+        service=instance.service,
+        id=instance.id,
+        address=instance.address,
+        port=instance.port,
+        ports={name: Port(port.port, port.protocol) for name, port in instance.ports.items()},
+        metadata=instance.metadata,
+        tags=instance.tags,
+        weight=instance.weight if instance.HasField("weight") else None,
+        zone=instance.zone,
+        version=instance.version,
+        checks={name: check_fields(name, check) for name, check in instance.checks.items()},
+        status=status_of(instance.state, "passing"),
+        note=instance.note,
     )
-
-
-def _port(port: registry_pb2.Port) -> object:
-    if port.protocol in ("", _TCP):
-        return port.port
-    return {"port": port.port, "protocol": port.protocol}
 
 
 def instance_message(instance: Instance) -> registry_pb2.Instance:
@@ -126,7 +77,7 @@ def instance_message(instance: Instance) -> registry_pb2.Instance:
         address=instance.address,
         port=instance.port,
         ports={
-            name: registry_pb2.Port(port=port, protocol=protocols.get(name, _TCP))
+            name: registry_pb2.Port(port=port, protocol=protocols.get(name, PROTOCOL))
             for name, port in instance.ports.items()
         },
         metadata=instance.metadata,
@@ -171,35 +122,14 @@ def change_message(change: Change, matches: InstanceFilter) -> registry_pb2.Chan
 #
 # The fields of the messages are named as in a definition (docs/guides/health.md). Fields that are not set are left out.
 
-_TTL_FIELDS = frozenset({"kind", "ttl_ms", "deregister_critical_after_ms"})
-_KINDS = {
-    field.name: frozenset(
-        f.name for f in getattr(registry_pb2.Check(), field.name).DESCRIPTOR.fields
-    )
-    for field in registry_pb2.Check.DESCRIPTOR.oneofs_by_name["kind"].fields
-}
-"""The fields that only one kind of check has, by kind."""
-
-
-def _path(name: str, field: str = "") -> str:
-    """Returns the path of a check or its field within the instance, for errors."""
-    return f"checks[{name}].{field}" if field else f"checks[{name}]"
-
 
 def check_fields(name: str, check: registry_pb2.Check) -> dict[str, Any]:
     """Returns a check as a definition stores it. Raises FieldError for an invalid name or a missing kind."""
-    if not is_label(name):
-        # The name becomes part of every other error about the check, so it is checked first, and shortened here.
-        raise FieldError(
-            "checks", f"the name {name[:140]!r} is not 1 to 128 of A-Z, a-z, 0-9, '.', '_' and '-'"
-        )
-    kind = check.WhichOneof("kind")
-    if kind is None:
-        raise FieldError(_path(name), f"has no kind, which is one of {', '.join(_KINDS)}")
+    kind = kind_of(name, check.WhichOneof("kind"))
     fields: dict[str, Any] = {"kind": kind}
     for message in (getattr(check, kind), check):
         for field, value in message.ListFields():
-            if field.name not in _KINDS:
+            if field.name not in KINDS:
                 fields[field.name] = _plain(field, value)
     return fields
 
@@ -211,24 +141,6 @@ def _plain(field: FieldDescriptor, value: Any) -> Any:
     return dict(value) if field.message_type is not None else value
 
 
-def validate_checks(
-    checks: Mapping[str, registry_pb2.Check], address: str, port: int, limits: Limits
-) -> None:
-    """Raises FieldError if a check is invalid. `address` and `port`: those of the instance."""
-    for name, check in checks.items():
-        fields = check_fields(name, check)
-        if fields["kind"] == TTL and (other := min(fields.keys() - _TTL_FIELDS, default="")):
-            raise FieldError(_path(name, other), "is not for checks of the kind ttl")
-        try:
-            parse_check(fields, address, port, limits)
-        except InvalidCheck as error:
-            # The message begins with the name of the field.
-            field, _, message = str(error).partition(" ")
-            field = field.rstrip(":")
-            path = f"{fields['kind']}.{field}" if field in _KINDS[fields["kind"]] else field
-            raise FieldError(_path(name, path), message) from None
-
-
 def check_message(fields: Mapping[str, Any]) -> registry_pb2.Check:
     """Returns the message of a check in a definition.
 
@@ -236,7 +148,7 @@ def check_message(fields: Mapping[str, Any]) -> registry_pb2.Check:
     """
     message = registry_pb2.Check()
     kind = fields.get("kind")
-    if isinstance(kind, str) and kind in _KINDS:
+    if isinstance(kind, str) and kind in KINDS:
         target = getattr(message, kind)
         target.SetInParent()
         _fill(target, fields)
@@ -247,7 +159,7 @@ def check_message(fields: Mapping[str, Any]) -> registry_pb2.Check:
 def _fill(message: Message, fields: Mapping[str, Any]) -> None:
     for field in message.DESCRIPTOR.fields:
         value = fields.get(field.name)
-        if value is None or field.name in _KINDS:
+        if value is None or field.name in KINDS:
             continue
         if field.enum_type is not None:
             if isinstance(value, str) and value in STATES:

@@ -3,30 +3,25 @@
 from __future__ import annotations
 
 import asyncio
-from bisect import bisect_right
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator
 from itertools import chain
 
 from coordinator.api import render
 from coordinator.api.registry.messages import (
-    InstanceFilter,
     change_message,
-    check_service_field,
+    filter_of,
     instance_message,
 )
-from coordinator.api.session import ITEM_OVERHEAD_BYTES, fit
+from coordinator.catalog import listing
+from coordinator.catalog.encoding import check_service_field
 from coordinator.catalog.instances import Instance
 from coordinator.catalog.interface import Services
+from coordinator.catalog.listing import SLICE_INSTANCES, InstanceFilter
 from coordinator.catalog.subscriptions import Step, Subscription
 from coordinator.node.interface import Node
+from coordinator.node.requests import ITEM_OVERHEAD_BYTES
 from coordinator.rpc import Call, Stream, deadline_of, invalid
 from coordinator_client.pb import registry_pb2
-
-PAGE_LENGTH_MAX = 1_000
-"""Services or instances in one reply."""
-
-SLICE_INSTANCES = 256
-"""Instances that are processed before other tasks of the event loop get their turn: about a millisecond."""
 
 ListRequest = registry_pb2.RegistryListRequest
 ListResponse = registry_pb2.RegistryListResponse
@@ -41,14 +36,12 @@ class RegistryQueries:
         self._catalog = catalog
 
     async def _catch_up(self, call: Call, *, local: bool, min_revision: int) -> None:
-        """Waits until the catalog shows all that a read at this moment must see."""
-        node = self._node
         if min_revision < 0:
             raise invalid("min_revision", "is negative")
-        deadline = deadline_of(call, node.timing.request_timeout_ms_default / 1000)
-        await node.read(local=local, min_revision=min_revision, deadline=deadline)
-        # For a local read, too: a client then sees what it wrote through this member.
-        await self._catalog.reach(node.state.revision, deadline)
+        deadline = deadline_of(call, self._node.timing.request_timeout_ms_default / 1000)
+        await listing.catch_up(
+            self._node, self._catalog, deadline, local=local, min_revision=min_revision
+        )
 
     # --- List ---------------------------------------------------------------------------------------
 
@@ -57,61 +50,37 @@ class RegistryQueries:
         check_service_field(request.service)
         if request.limit < 0:
             raise invalid("limit", "is negative")
-        limit = min(request.limit or PAGE_LENGTH_MAX, PAGE_LENGTH_MAX)
-        if request.service:
-            after = _parse_page_token(request.page_token)
-            await self._catch_up(call, local=request.local, min_revision=request.min_revision)
-            response = await self._instances(request, after, limit)
-        else:
-            for field in ("healthy", "tag", "zone"):
-                if getattr(request, field):
-                    raise invalid(field, "needs a service")
-            await self._catch_up(call, local=request.local, min_revision=request.min_revision)
-            response = await self._services(request.page_token, limit)
+        response = await (self._instances if request.service else self._services)(call, request)
         response.header.CopyFrom(render.header(self._node, local=request.local))
         return response
 
-    async def _services(self, after: str, limit: int) -> ListResponse:
-        catalog = self._catalog
-        names = catalog.services()
-        start = bisect_right(names, after) if after else 0
-        # Collected without giving way to other tasks, so that all is of one revision. Counting may take longer.
-        found = [(name, catalog.service(name)) for name in names[start : start + limit]]
-        response = ListResponse(revision=catalog.seen)
-        for name, instances in found:
-            healthy = 0
-            for part in _slices(instances):
-                healthy += sum(instance.healthy for instance in part)
-                await asyncio.sleep(0)
-            response.services.add(name=name, instances=len(instances), healthy=healthy)
-        sizes = (summary.ByteSize() for summary in response.services)
-        fitting = fit(sizes, self._node.limits.range_reply_size_bytes_max)
-        del response.services[fitting:]
-        if start + fitting < len(names):
-            response.next_page_token = response.services[-1].name
+    async def _services(self, call: Call, request: ListRequest) -> ListResponse:
+        for field in ("healthy", "tag", "zone"):
+            if getattr(request, field):
+                raise invalid(field, "needs a service")
+        await self._catch_up(call, local=request.local, min_revision=request.min_revision)
+        page = await listing.list_services(
+            self._catalog, self._node.limits, request.page_token, request.limit
+        )
+        response = ListResponse(revision=page.revision, next_page_token=page.next)
+        for name, instances, healthy in page.items:
+            response.services.add(name=name, instances=instances, healthy=healthy)
         return response
 
-    async def _instances(
-        self, request: ListRequest, after: tuple[int, str], limit: int
-    ) -> ListResponse:
-        instances = self._catalog.service(request.service)
-        response = ListResponse(revision=self._catalog.seen)
-        matches = InstanceFilter(request)
-        size, size_max = 0, self._node.limits.range_reply_size_bytes_max
-        last = ""
-        start = bisect_right(instances, after, key=lambda instance: instance.place)
-        for part in _slices(instances, start):
-            for instance in filter(matches, part):
-                message = instance_message(instance)
-                size += message.ByteSize() + ITEM_OVERHEAD_BYTES
-                count = len(response.instances)
-                if count == limit or (count and size > size_max):
-                    response.next_page_token = last
-                    return response
-                response.instances.append(message)
-                last = _page_token(instance)
-            await asyncio.sleep(0)
-        return response
+    async def _instances(self, call: Call, request: ListRequest) -> ListResponse:
+        after = listing.place_of(request.page_token)
+        await self._catch_up(call, local=request.local, min_revision=request.min_revision)
+        page = await listing.list_instances(
+            self._catalog,
+            self._node.limits,
+            request.service,
+            filter_of(request),
+            after,
+            request.limit,
+            convert=instance_message,
+            size_of=lambda message: message.ByteSize(),
+        )
+        return ListResponse(revision=page.revision, instances=page.items, next_page_token=page.next)
 
     # --- Watch --------------------------------------------------------------------------------------
 
@@ -124,7 +93,7 @@ class RegistryQueries:
         await self._catch_up(stream, local=request.local, min_revision=request.min_revision)
         subscription = self._catalog.subscribe(request.service)
         try:
-            await self._follow(stream, subscription, InstanceFilter(request), request.local)
+            await self._follow(stream, subscription, filter_of(request), request.local)
         finally:
             self._catalog.unsubscribe(subscription)
 
@@ -207,26 +176,7 @@ def _changes(step: Step, matches: InstanceFilter) -> Iterable[registry_pb2.Chang
     made = (change_message(change, matches) for change in step.changes)
     if len(step.changes) > SLICE_INSTANCES:
         return made
-    known = step.rendered.get(matches.identity)
+    known = step.rendered.get(matches)
     if known is None:
-        known = step.rendered[matches.identity] = tuple(made)
+        known = step.rendered[matches] = tuple(made)
     return known  # type: ignore[return-value]  # only this function puts something there
-
-
-def _slices(instances: Sequence[Instance], start: int = 0) -> Iterator[Sequence[Instance]]:
-    for position in range(start, len(instances), SLICE_INSTANCES):
-        yield instances[position : position + SLICE_INSTANCES]
-
-
-def _page_token(instance: Instance) -> str:
-    return f"{instance.create_revision}/{instance.id}"
-
-
-def _parse_page_token(token: str) -> tuple[int, str]:
-    """Returns the `Instance.place` after which the page begins."""
-    if not token:
-        return 0, ""
-    revision, slash, id = token.partition("/")
-    if not slash or not (revision.isascii() and revision.isdigit() and len(revision) < 20):
-        raise invalid("page_token", "is not one that an earlier page came with")
-    return int(revision), id

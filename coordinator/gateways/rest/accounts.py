@@ -11,7 +11,6 @@ from coordinator.gateways.rest.calls import HttpCall
 from coordinator.gateways.rest.endpoints import Endpoint
 from coordinator.gateways.rest.values import text_of
 from coordinator.state.model import Access
-from coordinator_client.pb import auth_pb2
 
 RANGES_MAX = 1000
 
@@ -59,18 +58,19 @@ class Me(Struct, kw_only=True):
 
 async def log_in(call: HttpCall, body: Credentials) -> Login:
     """Returns a token for a user name and a password."""
-    request = auth_pb2.LoginRequest(user=body.user, password=body.password)
-    reply = await call.invoke("Auth.Login", request)
-    return Login(token=reply.token, expires_in_s=reply.ttl_ms // 1000)
+    token = await call.api.logins.login_after_read(body.user, body.password, call.deadline_s())
+    return Login(token=token, expires_in_s=call.node.timing.token_ttl_ms // 1000)
 
 
 async def describe_caller(call: HttpCall) -> Me:
     """Returns who sent the request, and the token that pages in a browser need."""
-    reply = await call.invoke("Auth.Status", auth_pb2.AuthStatusRequest())
+    await call.read()
+    accounts = call.node.state.accounts
+    user = accounts.user(call.node.user)
     return Me(
-        user=reply.user or None,
-        roles=list(reply.roles),
-        users_enabled=reply.enabled,
+        user=call.node.user or None,
+        roles=[] if user is None else list(user.roles),
+        users_enabled=accounts.enabled,
         may_read=_ranges(call, Access.READ),
         may_write=_ranges(call, Access.WRITE),
         page_token=page_token(call.node),

@@ -18,7 +18,6 @@ from coordinator.api.services import services_of
 from coordinator.errors import RequestError
 from coordinator.gateways.rest.streams import Streams
 from coordinator.rpc import Unary, invalid
-from coordinator_client.pb import auth_pb2
 
 REMEMBERED_MAX = 1_000
 """Clients that send their password with each request, for which a token is kept."""
@@ -30,6 +29,7 @@ class UserApi:
     def __init__(self, gate: Gate, node: UserNode) -> None:
         self.node = node
         self.catalog = gate.catalog_of(node)
+        self.logins = gate.logins
         self._methods = {
             f"{service.name.rpartition('.')[2]}.{method.name}": method
             for service in services_of(gate, node)
@@ -134,8 +134,9 @@ class Callers:
                 given = BasicAuth.decode(header, encoding="utf-8")
             except ValueError:
                 raise invalid("Authorization", "has no user and password in base64") from None
-            login = auth_pb2.LoginRequest(user=given.login, password=given.password)
-            token = (await call.invoke("Auth.Login", login)).token
+            token = await call.api.logins.login_after_read(
+                given.login, given.password, call.deadline_s()
+            )
             if len(self._tokens) >= REMEMBERED_MAX:
                 self._tokens.clear()
             self._tokens[known] = token

@@ -9,7 +9,6 @@ from typing import Annotated
 from aiohttp import web
 from msgspec import UNSET, Meta, Struct, UnsetType
 
-from coordinator.api.channels import STREAM_COST
 from coordinator.gateways.rest.calls import HttpCall
 from coordinator.gateways.rest.endpoints import Endpoint
 from coordinator.gateways.rest.server_sent_events import (
@@ -20,9 +19,9 @@ from coordinator.gateways.rest.server_sent_events import (
     send_events,
 )
 from coordinator.gateways.rest.values import Base64Value, TextValue, text_of
-from coordinator.node.channels.subscriber import Delivery
+from coordinator.node.channels import listing
+from coordinator.node.channels.subscriber import STREAM_COST, Delivery
 from coordinator.rpc import invalid
-from coordinator_client.pb import channel_pb2
 
 PIECE_SIZE_BYTES = 64 * 1024
 """About how much is sent at once."""
@@ -112,9 +111,7 @@ class ChannelList(Struct, kw_only=True):
 
 async def publish(call: HttpCall, query: Channel, body: bytes) -> Receivers:
     """Sends the body to everyone who has subscribed to the channel now. Nothing is stored."""
-    request = channel_pb2.PublishRequest(channel=query.channel, message=body)
-    reply = await call.invoke("Channel.Publish", request)
-    return Receivers(receivers=reply.receivers)
+    return Receivers(receivers=await call.node.publish(query.channel, body))
 
 
 async def subscribe(call: HttpCall, query: Subscription) -> web.StreamResponse:
@@ -171,31 +168,30 @@ def _encode(delivery: Delivery) -> bytes:
 
 async def list_channels(call: HttpCall, query: Selection) -> ChannelList:
     """Returns the channels that have subscribers or had messages lately, and figures of each node."""
-    request = channel_pb2.ChannelListRequest(pattern=query.pattern)
-    reply = await call.invoke("Channel.List", request)
+    reply = await listing.list_channels(call.node, query.pattern)
     found = ChannelList(
         channels=[],
         patterns=[],
         members=[
             MemberEntry(
-                name=member.name,
+                name=name,
                 subscribers=member.subscribers,
                 published=member.published,
                 delivered=member.delivered,
                 dropped=member.dropped,
                 cut_off=member.cut_off,
             )
-            for member in reply.members
+            for name, member in reply.members
         ],
         more=reply.more,
     )
-    for each in reply.channels:
-        channel = ChannelEntry(subscribers=each.subscribers, rate=round(each.rate, 1))
-        channel.name, channel.name_base64 = text_of(each.name)
+    for text, subscribers, rate in reply.channels:
+        channel = ChannelEntry(subscribers=subscribers, rate=round(rate, 1))
+        channel.name, channel.name_base64 = text_of(text)
         found.channels.append(channel)
-    for each in reply.patterns:
-        pattern = PatternEntry(subscribers=each.subscribers)
-        pattern.pattern, pattern.pattern_base64 = text_of(each.pattern)
+    for text, subscribers in reply.patterns:
+        pattern = PatternEntry(subscribers=subscribers)
+        pattern.pattern, pattern.pattern_base64 = text_of(text)
         found.patterns.append(pattern)
     return found
 

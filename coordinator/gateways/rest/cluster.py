@@ -6,10 +6,11 @@ from typing import Annotated
 
 from msgspec import Meta, Struct
 
+from coordinator import __version__
 from coordinator.gateways.rest.calls import HttpCall
 from coordinator.gateways.rest.endpoints import Endpoint
 from coordinator.gateways.rest.values import Id
-from coordinator_client.pb import cluster_pb2
+from coordinator.node.progress import member_lags
 
 Role = Annotated[str, Meta(description="`leader`, `follower`, or `learner`, which does not vote.")]
 
@@ -74,46 +75,47 @@ class Node(Struct, kw_only=True):
 
 async def describe_cluster(call: HttpCall) -> Cluster:
     """Returns the members of the cluster and its problems."""
-    status = await call.invoke("Cluster.Status", cluster_pb2.StatusRequest())
-    listed = await call.invoke("Cluster.MemberList", cluster_pb2.MemberListRequest(lag=True))
-    names = {member.id: member.name for member in listed.members}
+    node = call.node
+    lags = await member_lags(node)
+    members, state = node.members(), node.state
+    names = {member.peer.id: member.peer.name for member in members}
     return Cluster(
-        id=str(status.header.cluster_id),
-        revision=status.revision,
-        term=status.term,
-        leader=status.leader_name,
+        id=str(state.cluster_id),
+        revision=state.revision,
+        term=node.term,
+        leader=next((member.peer.name for member in members if member.leader), ""),
         members=[
             Member(
-                id=str(member.id),
-                name=member.name,
-                role=role_of(leader=member.leader, voter=member.voter),
+                id=str(member.peer.id),
+                name=member.peer.name,
+                role=role_of(leader=member.leader, voter=member.peer.voter),
                 connected=member.connected,
                 address=member.client_address,
-                peer_address=member.peer_address,
-                lag=member.lag if member.HasField("lag") else None,
+                peer_address=member.peer.address,
+                lag=lags.get(member.peer.id),
             )
-            for member in listed.members
+            for member in members
         ],
         alarms=[
             Alarm(
-                kind=cluster_pb2.Alarm.Kind.Name(alarm.kind).lower(),
-                member=names.get(alarm.member_id, str(alarm.member_id or "")),
+                kind=alarm.kind.name.lower(),
+                member=names.get(alarm.member, str(alarm.member or "")),
                 message=alarm.message,
             )
-            for alarm in status.alarms
+            for alarm in node.alarms()
         ],
         node=Node(
-            name=status.name,
-            version=status.version,
-            uptime_s=round(status.uptime_s, 1),
-            keys=status.key_count,
-            sessions=status.session_count,
-            watches=status.watch_count,
-            compacted_revision=status.compacted_revision,
-            state_size_bytes=status.state_size_bytes,
-            state_size_bytes_max=status.state_size_bytes_max,
-            history_size_bytes=status.history_size_bytes,
-            disk_free_bytes=status.disk_free_bytes if status.HasField("disk_free_bytes") else None,
+            name=node.member.name,
+            version=__version__,
+            uptime_s=round(node.uptime_s, 1),
+            keys=state.key_count,
+            sessions=state.session_count,
+            watches=node.watch_count,
+            compacted_revision=state.compacted_revision,
+            state_size_bytes=state.size_bytes,
+            state_size_bytes_max=node.limits.state_size_bytes_max,
+            history_size_bytes=state.history_size_bytes,
+            disk_free_bytes=node.disk_free_bytes,
         ),
     )
 

@@ -9,25 +9,20 @@ from typing import Annotated, Any
 
 from msgspec import Meta, Struct
 
-from coordinator.api.registry.messages import (
-    STATES,
-    check_fields,
-    check_message,
-    definition_of,
-    field_errors,
-)
-from coordinator.catalog.encoding import definition_key
+from coordinator.catalog import instance_sessions, registration
+from coordinator.catalog.declared_checks import stored_check
+from coordinator.catalog.encoding import definition_key, field_errors
 from coordinator.errors import RequestError, Status
 from coordinator.gateways.rest.calls import HttpCall
 from coordinator.gateways.rest.endpoints import Endpoint, Reply
 from coordinator.gateways.rest.sessions import Alive, TtlSeconds, milliseconds, renew
 from coordinator.gateways.rest.values import Id, session_of
 from coordinator.rpc import invalid
-from coordinator.state.model import KeyValue, session_id, signed_id
-from coordinator_client.pb import registry_pb2, session_pb2
+from coordinator.state.model import KeyValue, signed_id
 
 UP = "up"
 """Another word for `passing`."""
+STATUSES = ("starting", "passing", "warning", "critical", "draining", "maintenance", "unknown")
 
 
 class Which(Struct, kw_only=True):
@@ -82,34 +77,39 @@ async def register(call: HttpCall, query: Which, body: Registration) -> Reply[Re
 
     A program may therefore just repeat this request, more often than its TTL.
     """
-    instance = _message(query, body)
     with field_errors():
+        instance = _instance(query, body)
         key = definition_key(query.service, query.instance)
-        definition = definition_of(instance)
+        definition = instance.definition()
     found = await _find(call, key)
-    session = 0 if found is None else await _renew(call, query, found, milliseconds(body.ttl_s))
-    revision = 0 if found is None else found.mod_revision
-    if not session or found is None or found.value != definition or body.state is not None:
-        request = registry_pb2.RegisterRequest(instance=instance, keep_state=body.state is None)
-        if session:
-            request.session = session
-        else:
-            request.ttl_ms = milliseconds(body.ttl_s)
-        reply = await call.invoke("Registry.Register", request)
-        session, revision = reply.session, reply.header.revision
+    node, ttl_ms, keep_state = call.node, milliseconds(body.ttl_s), body.state is None
+    revision = session = 0
+    if found is not None:
+        revision = found.mod_revision
+        session = await instance_sessions.renew(
+            node, instance.service, instance.id, found.session, ttl_ms, call.deadline_s()
+        )
+    if found is None or not session:
+        revision, session = await registration.register_with_ttl(
+            node, instance, ttl_ms, call.deadline_s(), keep_state=keep_state
+        )
+    elif found.value != definition or not keep_state:
+        revision, session = await registration.register(
+            node, instance, call.deadline_s(), session=session, keep_state=keep_state
+        )
     registered = Registered(revision=revision, session=str(session), ttl_s=body.ttl_s)
     return Reply(registered, 201 if found is None else 200)
 
 
-def _message(query: Which, body: Registration) -> registry_pb2.Instance:
-    """Returns the instance of a request. Raises RequestError."""
+def _instance(query: Which, body: Registration) -> registration.Registration:
+    """Returns the instance of a request. Raises RequestError or FieldError."""
     ports = {
-        name: registry_pb2.Port(port=_unsigned(f"ports[{name}]", port))
+        name: registration.Port(_unsigned(f"ports[{name}]", port))
         if isinstance(port, int)
-        else registry_pb2.Port(port=_unsigned(f"ports[{name}]", port.port), protocol=port.protocol)
+        else registration.Port(_unsigned(f"ports[{name}]", port.port), port.protocol)
         for name, port in body.ports.items()
     }
-    return registry_pb2.Instance(
+    return registration.Registration(
         service=query.service,
         id=query.instance,
         address=body.address,
@@ -120,35 +120,23 @@ def _message(query: Which, body: Registration) -> registry_pb2.Instance:
         weight=None if body.weight is None else _unsigned("weight", body.weight),
         zone=body.zone,
         version=body.version,
-        state=None if body.state is None else _state(body.state),
+        status=_status(UP if body.state is None else body.state),
         note=body.note,
-        checks={name: _check(name, fields) for name, fields in body.checks.items()},
+        checks={name: stored_check(name, fields) for name, fields in body.checks.items()},
     )
 
 
 def _unsigned(field: str, number: int) -> int:
-    """Returns a number that its message can hold; the catalog checks it further."""
+    """Returns a number that the native API could carry, too; the catalog checks it further."""
     if not 0 <= number < 1 << 32:
         raise invalid(field, f"{number} is out of range")
     return number
 
 
-def _check(name: str, fields: dict[str, Any]) -> registry_pb2.Check:
-    """Returns a health check, as definitions have it. Raises RequestError for fields that it can't have."""
-    check = check_message(fields)
-    with field_errors():
-        understood = check_fields(name, check)
-    for field, value in fields.items():
-        if value and understood.get(field) != value:
-            raise invalid(f"checks[{name}].{field}", "is unknown, or has the wrong type")
-    return check
-
-
-def _state(word: str) -> registry_pb2.State:
-    state = STATES.get("passing" if word == UP else word)
-    if state is None:
-        raise invalid("state", f"is none of {UP}, {', '.join(STATES)}")
-    return state
+def _status(word: str) -> str:
+    if word != UP and word not in STATUSES:
+        raise invalid("state", f"is none of {UP}, {', '.join(STATUSES)}")
+    return "passing" if word == UP else word
 
 
 async def _find(call: HttpCall, key: bytes) -> KeyValue | None:
@@ -158,21 +146,6 @@ async def _find(call: HttpCall, key: bytes) -> KeyValue | None:
         await call.read()
         found = call.node.state.get(key)
     return found
-
-
-async def _renew(call: HttpCall, query: Which, found: KeyValue, ttl_ms: int) -> int:
-    """Keeps the session of an instance alive; returns 0 if it needs another one."""
-    session = call.node.state.session(found.session)
-    own = {"service": query.service, "instance": query.instance}
-    if session is None or dict(session.metadata) != own or session.ttl_ms != ttl_ms:
-        return 0
-    try:
-        await renew(call, signed_id(found.session))
-    except RequestError as error:
-        if error.status is not Status.NOT_FOUND:
-            raise
-        return 0
-    return signed_id(found.session)
 
 
 async def keep_alive(call: HttpCall, query: Which) -> Alive:
@@ -206,11 +179,15 @@ class Changed(Struct, kw_only=True):
 
 async def set_state(call: HttpCall, query: Which, body: StateChange) -> Changed:
     """Sets the state of an instance, for example to take it out of service."""
-    request = registry_pb2.SetStateRequest(
-        service=query.service, id=query.instance, state=_state(body.state), note=body.reason
+    revision = await registration.set_state(
+        call.node,
+        query.service,
+        query.instance,
+        _status(body.state),
+        body.reason,
+        call.deadline_s(),
     )
-    reply = await call.invoke("Registry.SetState", request)
-    return Changed(revision=reply.header.revision)
+    return Changed(revision=revision)
 
 
 class Deregistration(Struct, kw_only=True):
@@ -232,16 +209,10 @@ class Deregistration(Struct, kw_only=True):
 async def deregister(call: HttpCall, query: Deregistration) -> Changed:
     """Removes an instance."""
     session = 0 if query.session is None else session_of(query.session)
-    request = registry_pb2.DeregisterRequest(
-        service=query.service, id=query.instance, session=session
-    )
-    reply = await call.invoke("Registry.Deregister", request)
-    own = (("instance", query.instance), ("service", query.service))
-    found = call.node.state.session(session_id(reply.session))
-    if found is not None and found.metadata == own and not call.node.state.session_keys(found.id):
-        # It was opened for this instance alone.
-        await call.invoke("Session.Close", session_pb2.SessionCloseRequest(id=reply.session))
-    return Changed(revision=reply.header.revision)
+    node, service, id = call.node, query.service, query.instance
+    removed = await registration.deregister(node, service, id, call.deadline_s(), session=session)
+    await instance_sessions.close_if_unused(node, service, id, removed.session, call.deadline_s())
+    return Changed(revision=removed.revision)
 
 
 ENDPOINTS = (

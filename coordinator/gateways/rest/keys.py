@@ -9,7 +9,6 @@ import msgspec
 from aiohttp import web
 from msgspec import Meta, Struct
 
-from coordinator.api.convert import Converter
 from coordinator.errors import RequestError, Status
 from coordinator.gateways.kit.long_polls import wait_for_change
 from coordinator.gateways.rest.calls import HttpCall
@@ -19,6 +18,7 @@ from coordinator.gateways.rest.failures import key_not_found, revision_mismatch
 from coordinator.gateways.rest.selection import AtRevision, Local, Wait, one_key
 from coordinator.gateways.rest.values import Id, session_of, signature
 from coordinator.node.failures import error_of
+from coordinator.node.requests import check_request_size, size_of_put
 from coordinator.rpc import invalid
 from coordinator.state.commands import (
     Compare,
@@ -40,7 +40,6 @@ from coordinator.state.results import (
     Result,
     TxnResult,
 )
-from coordinator_client.pb import kv_pb2
 
 ATTEMPTS_MAX = 10
 """Attempts of a conditional write, if others change the key meanwhile."""
@@ -147,12 +146,9 @@ def _describe(kv: KeyValue) -> dict[str, str]:
 
 async def write_key(call: HttpCall, query: Replace, body: bytes) -> Reply[Written]:
     """Writes the value of a key; with If-Match or If-None-Match, only if the key is at such a revision."""
-    convert = Converter(call.node.limits)
     key = one_key(call.node.limits, query.name)
-    request = kv_pb2.PutRequest(key=key, value=body)
-    convert.check_size(request)
-    session = 0 if query.session is None else session_of(query.session)
-    put = msgspec.structs.replace(convert.put(request), session=session)
+    put = Put(key, body, 0 if query.session is None else session_of(query.session))
+    check_request_size(call.node.limits, size_of_put(put))
     conditions = Conditions.of(call.request)
     if conditions:
         revision, before = await _write_if(call, key, put, conditions)

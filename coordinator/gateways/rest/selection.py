@@ -7,14 +7,13 @@ from typing import Annotated
 from msgspec import Meta
 
 from coordinator.access.user_catalog import keys_of
-from coordinator.api.convert import Converter
-from coordinator.api.registry.messages import check_service_field
+from coordinator.catalog.encoding import check_service_field
 from coordinator.config import Limits
 from coordinator.gateways.rest.values import Revision
+from coordinator.node.requests import check_key
 from coordinator.rpc import invalid
 from coordinator.state.commands import Selector
 from coordinator.state.view import with_prefix
-from coordinator_client.pb import kv_pb2
 
 WAIT_S_MAX = 300
 
@@ -35,7 +34,8 @@ ValueLimit = Annotated[
 
 def one_key(limits: Limits, name: bytes) -> bytes:
     """Returns a key that a request names. Raises RequestError."""
-    return Converter(limits).put(kv_pb2.PutRequest(key=name)).key
+    check_key(limits, "key", name)
+    return name
 
 
 def select(

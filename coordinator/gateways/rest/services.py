@@ -2,14 +2,21 @@
 
 from __future__ import annotations
 
+from functools import partial
 from typing import Annotated
 
+import msgspec
 from aiohttp import web
 from msgspec import UNSET, Meta, Struct, UnsetType
 
 from coordinator.access.user_catalog import keys_of
-from coordinator.api.registry.messages import STATUSES, check_service_field
-from coordinator.catalog.encoding import definition_key, definitions_prefix, state_key
+from coordinator.catalog import instances, listing
+from coordinator.catalog.encoding import (
+    check_service_field,
+    definition_key,
+    definitions_prefix,
+    state_key,
+)
 from coordinator.gateways.kit.long_polls import wait_for_change
 from coordinator.gateways.rest.calls import HttpCall
 from coordinator.gateways.rest.conditions import Conditions
@@ -17,9 +24,8 @@ from coordinator.gateways.rest.endpoints import Endpoint, Reply
 from coordinator.gateways.rest.ranges import HasNext, Limit, Next, position_of, token_of
 from coordinator.gateways.rest.selection import Local, Wait
 from coordinator.gateways.rest.values import Id, signature
-from coordinator.state.model import KeyValue
+from coordinator.state.model import KeyValue, signed_id
 from coordinator.state.view import with_prefix
-from coordinator_client.pb import registry_pb2
 
 REMOVALS_SHOWN = 10
 
@@ -52,17 +58,16 @@ class Services(Struct, kw_only=True):
 
 async def list_services(call: HttpCall, query: ServicesQuery) -> Services:
     """Returns all services, a page at a time."""
-    request = registry_pb2.RegistryListRequest(
-        limit=query.limit, page_token=_page_token(query.next), local=query.local
-    )
-    reply = await call.invoke("Registry.List", request)
+    catalog, token = call.api.catalog, _page_token(query.next)
+    await listing.catch_up(call.node, catalog, call.deadline_s(), local=query.local)
+    page = await listing.list_services(catalog, call.node.limits, token, query.limit)
     return Services(
-        revision=reply.revision,
+        revision=page.revision,
         services=[
             Summary(name=each.name, instances=each.instances, healthy=each.healthy)
-            for each in reply.services
+            for each in page.items
         ],
-        next=_next(reply.next_page_token),
+        next=_next(page.next),
     )
 
 
@@ -158,31 +163,30 @@ async def read_service(call: HttpCall, query: ServiceQuery) -> Reply[Service] | 
     """
     check_service_field(query.service)
     conditions = Conditions.of(call.request)
-    request = registry_pb2.RegistryListRequest(
-        service=query.service,
-        healthy=query.healthy,
-        tag=query.tag,
-        zone=query.zone,
-        limit=query.limit,
-        page_token=_page_token(query.next),
-        local=query.local,
-    )
-    reply = await call.invoke("Registry.List", request)
-    catalog = call.api.catalog
-    revision = catalog.revision_of(query.service)
-    if conditions.known(revision) and query.wait:
+    catalog, after = call.api.catalog, listing.place_of(_page_token(query.next))
+    await listing.catch_up(call.node, catalog, call.deadline_s(), local=query.local)
+    if query.wait and conditions.known(catalog.revision_of(query.service)):
         await _wait(call, query, conditions)
-        request.local = True
-        reply = await call.invoke("Registry.List", request)
-        revision = catalog.revision_of(query.service)
+        await listing.catch_up(call.node, catalog, call.deadline_s(), local=True)
+    revision = catalog.revision_of(query.service)
     headers = {"ETag": f'"{revision}"'}
     if conditions.known(revision):
         return web.Response(status=304, headers=headers)
+    page = await listing.list_instances(
+        catalog,
+        call.node.limits,
+        query.service,
+        listing.InstanceFilter(query.healthy, query.tag, query.zone),
+        after,
+        query.limit,
+        convert=partial(_instance, call),
+        size_of=lambda instance: len(msgspec.json.encode(instance)),
+    )
     service = Service(
-        revision=reply.revision,
-        instances=[_instance(call, each) for each in reply.instances],
+        revision=page.revision,
+        instances=page.items,
         removed=_removals(call, query.service),
-        next=_next(reply.next_page_token),
+        next=_next(page.next),
     )
     return Reply(service, headers=headers)
 
@@ -199,7 +203,7 @@ async def _wait(call: HttpCall, query: ServiceQuery, conditions: Conditions) -> 
     await wait_for_change(call.node, keys, start, query.wait, waiting=waiting, is_news=is_news)
 
 
-def _instance(call: HttpCall, found: registry_pb2.Instance) -> Instance:
+def _instance(call: HttpCall, found: instances.Instance) -> Instance:
     state = call.node.state
     definition = state.get(definition_key(found.service, found.id))
     author, time = _signature(state.get(state_key(found.service, found.id)))
@@ -207,23 +211,24 @@ def _instance(call: HttpCall, found: registry_pb2.Instance) -> Instance:
         id=found.id,
         address=found.address,
         port=found.port,
-        state=STATUSES[found.state],
-        note=found.note,
+        state=found.state.status,
+        note=found.state.note,
         healthy=found.healthy,
-        guarded=found.guarded,
+        guarded=found.state.guarded,
         zone=found.zone or None,
-        weight=found.weight if found.HasField("weight") else None,
+        weight=found.weight,
         version=found.version or None,
         tags=list(found.tags),
         metadata=dict(found.metadata),
         ports={
-            name: Port(port=port.port, protocol=port.protocol) for name, port in found.ports.items()
+            name: Port(port=port, protocol=found.protocols.get(name, instances.PROTOCOL))
+            for name, port in found.ports.items()
         },
         checks={
-            name: CheckResult(state=STATUSES[result.state], note=result.note)
-            for name, result in found.check_results.items()
+            name: CheckResult(state=result.status, note=result.note)
+            for name, result in found.checks.items()
         },
-        session=str(found.session) if found.session else None,
+        session=str(signed_id(found.session)) if found.session else None,
         revision=found.mod_revision,
         registered=_signature(definition)[1],
         state_set=time,

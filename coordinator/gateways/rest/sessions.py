@@ -12,9 +12,10 @@ from coordinator.gateways.rest.endpoints import Endpoint, Reply
 from coordinator.gateways.rest.ranges import HasNext, Limit, Next
 from coordinator.gateways.rest.selection import Local
 from coordinator.gateways.rest.values import Id, session_of
+from coordinator.node import client_sessions
 from coordinator.rpc import invalid
-from coordinator.state.model import session_id
-from coordinator_client.pb import session_pb2
+from coordinator.state import model
+from coordinator.state.model import session_id, signed_id
 
 TtlSeconds = Annotated[float, Meta(gt=0, le=1e9)]
 
@@ -75,12 +76,10 @@ class Closed(Struct, kw_only=True):
 async def list_sessions(call: HttpCall, query: SessionsQuery) -> Sessions:
     """Returns the open sessions, a page at a time."""
     after = 0 if query.next is None else _position(query.next)
-    request = session_pb2.SessionListRequest(
-        limit=query.limit, start_after=after, local=query.local
-    )
-    reply = await call.invoke("Session.List", request)
-    found = list(map(_session, reply.sessions))
-    return Sessions(sessions=found, next=found[-1].id if reply.more and found else UNSET)
+    await call.read(local=query.local)
+    sessions, more = client_sessions.list_sessions(call.node, after, query.limit)
+    found = [_session(each, call.node.state.session_key_count(each.id)) for each in sessions]
+    return Sessions(sessions=found, next=found[-1].id if more and found else UNSET)
 
 
 def _position(next: str) -> int:
@@ -90,22 +89,20 @@ def _position(next: str) -> int:
         raise invalid("next", "is not one that an earlier page came with") from None
 
 
-def _session(record: session_pb2.SessionRecord) -> Session:
+def _session(record: model.Session, key_count: int) -> Session:
     return Session(
-        id=str(record.id),
+        id=str(signed_id(record.id)),
         ttl_s=record.ttl_ms / 1000,
         metadata=dict(record.metadata),
-        keys=record.key_count,
+        keys=key_count,
     )
 
 
 async def open_session(call: HttpCall, body: Opening) -> Reply[Alive]:
     """Opens a session. Keys that are written with `?session=` are deleted when it ends."""
-    request = session_pb2.SessionOpenRequest(
-        ttl_ms=milliseconds(body.ttl_s), metadata=body.metadata
-    )
-    reply = await call.invoke("Session.Open", request)
-    return Reply(Alive(session=str(reply.id), ttl_s=reply.ttl_ms / 1000), 201)
+    ttl_ms = milliseconds(body.ttl_s)
+    opened = await client_sessions.open_session(call.node, ttl_ms, body.metadata, call.deadline_s())
+    return Reply(Alive(session=str(opened.session.id), ttl_s=ttl_ms / 1000), 201)
 
 
 async def keep_session_alive(call: HttpCall, query: WhichSession) -> Alive:
@@ -115,9 +112,8 @@ async def keep_session_alive(call: HttpCall, query: WhichSession) -> Alive:
 
 async def close_session(call: HttpCall, query: WhichSession) -> Closed:
     """Ends a session, and deletes its keys."""
-    request = session_pb2.SessionCloseRequest(id=session_of(query.id))
-    reply = await call.invoke("Session.Close", request)
-    return Closed(revision=reply.header.revision, deleted=reply.deleted)
+    closed = await client_sessions.close_session(call.node, session_of(query.id), call.deadline_s())
+    return Closed(revision=closed.revision, deleted=closed.deleted)
 
 
 async def renew(call: HttpCall, session: int) -> Alive:
@@ -134,7 +130,7 @@ async def renew(call: HttpCall, session: int) -> Alive:
 
 
 def milliseconds(seconds: float) -> int:
-    """Returns a TTL as the native API takes it."""
+    """Returns a TTL in whole milliseconds."""
     return round(seconds * 1000)
 
 

@@ -2,13 +2,15 @@
 
 from __future__ import annotations
 
-from typing import Annotated, Any, Literal
+from typing import Annotated, Literal
 
 import msgspec
 from msgspec import UNSET, Meta, Struct, UnsetType
 
+from coordinator.config import Limits
 from coordinator.gateways.rest.calls import HttpCall
 from coordinator.gateways.rest.endpoints import Endpoint
+from coordinator.gateways.rest.selection import one_key
 from coordinator.gateways.rest.values import (
     Base64Key,
     Base64Value,
@@ -21,16 +23,38 @@ from coordinator.gateways.rest.values import (
     entry,
     session_of,
 )
+from coordinator.node.failures import error_of
+from coordinator.node.requests import (
+    check_key_size,
+    check_operation_count,
+    check_reply,
+    check_request_size,
+    size_of_put,
+    writes,
+)
 from coordinator.rpc import invalid
-from coordinator_client.pb import common_pb2, kv_pb2
+from coordinator.state import commands, results
+from coordinator.state.commands import (
+    DeleteRange,
+    Op,
+    Operator,
+    Put,
+    Range,
+    Selector,
+    Target,
+    Txn,
+    Write,
+)
+from coordinator.state.model import session_id
+from coordinator.state.view import with_prefix
 
 OPERATORS = {
-    "=": kv_pb2.Compare.EQUAL,
-    "!=": kv_pb2.Compare.NOT_EQUAL,
-    "<": kv_pb2.Compare.LESS,
-    "<=": kv_pb2.Compare.LESS_OR_EQUAL,
-    ">": kv_pb2.Compare.GREATER,
-    ">=": kv_pb2.Compare.GREATER_OR_EQUAL,
+    "=": Operator.EQUAL,
+    "!=": Operator.NOT_EQUAL,
+    "<": Operator.LESS,
+    "<=": Operator.LESS_OR_EQUAL,
+    ">": Operator.GREATER,
+    ">=": Operator.GREATER_OR_EQUAL,
 }
 
 
@@ -114,76 +138,103 @@ class Outcome(Struct, kw_only=True):
 
 async def run_transaction(call: HttpCall, body: Transaction) -> Outcome:
     """Checks conditions, and then runs one of two lists of operations, all or none."""
-    reply = await call.invoke(
-        "KV.Txn",
-        kv_pb2.TxnRequest(
-            compares=map(_compare, body.compare),
-            success=map(_operation, body.success),
-            failure=map(_operation, body.failure),
-        ),
+    node, limits = call.node, call.node.limits
+    check_operation_count(limits, len(body.compare) + len(body.success) + len(body.failure))
+    txn = Txn(
+        tuple(_compare(limits, compare) for compare in body.compare),
+        tuple(_operation(limits, operation) for operation in body.success),
+        tuple(_operation(limits, operation) for operation in body.failure),
     )
+    check_request_size(limits, _size_of(txn))
+    result: results.Result
+    if writes(txn):
+        outcome = await node.propose(Write(txn), call.deadline_s())
+        revision, result = outcome.revision, outcome.result
+    else:
+        await call.read()
+        revision, result = node.state.revision, node.state.evaluate(txn)
+    if isinstance(result, results.Failure):
+        raise error_of(result)
+    assert isinstance(result, results.TxnResult)
+    check_reply(limits, result)
     return Outcome(
-        succeeded=reply.succeeded,
-        revision=reply.header.revision,
-        results=list(map(_result, reply.responses)),
+        succeeded=result.succeeded, revision=revision, results=list(map(_result, result.responses))
     )
 
 
-def _selector(keys: Keys) -> common_pb2.Selector:
+def _selector(limits: Limits, field: str, keys: Keys) -> Selector:
+    """`field`: where the native API has the selector, by which errors name it."""
     if keys.prefix is UNSET and keys.prefix_base64 is UNSET:
-        return common_pb2.Selector(key=bytes_of("key", keys.key, keys.key_base64))
-    if not (keys.key is UNSET and keys.key_base64 is UNSET):
+        key = bytes_of("key", keys.key, keys.key_base64)
+        if not key:
+            raise invalid(f"{field}.key", "is empty; set prefix to name all keys")
+        selector = Selector(key)
+    elif keys.key is UNSET and keys.key_base64 is UNSET:
+        selector = with_prefix(bytes_of("prefix", keys.prefix, keys.prefix_base64))
+    else:
         raise invalid("prefix", "excludes key")
-    prefix = bytes_of("prefix", keys.prefix, keys.prefix_base64)
-    return common_pb2.Selector(key=prefix, prefix=True)
+    check_key_size(limits, f"{field}.key", selector.key)
+    return selector
 
 
-def _compare(compare: Compare) -> kv_pb2.Compare:
-    targets: dict[str, Any] = {
-        "mod_revision": compare.revision,
-        "create_revision": compare.created,
-        "version": compare.version,
-        "session": session_of(compare.session) if compare.session else compare.session,
-        "exists": compare.exists,
+def _compare(limits: Limits, compare: Compare) -> commands.Compare:
+    targets: dict[Target, int | bytes | UnsetType] = {
+        Target.MOD_REVISION: compare.revision,
+        Target.CREATE_REVISION: compare.created,
+        Target.VERSION: compare.version,
+        Target.SESSION: UNSET if compare.session is UNSET else session_of(compare.session),
+        Target.EXISTS: UNSET if compare.exists is UNSET else int(compare.exists),
     }
     if not (compare.value is UNSET and compare.value_base64 is UNSET):
-        targets["value"] = bytes_of("value", compare.value, compare.value_base64)
-    given = {name: operand for name, operand in targets.items() if operand is not UNSET}
+        targets[Target.VALUE] = bytes_of("value", compare.value, compare.value_base64)
+    given = [(target, operand) for target, operand in targets.items() if operand is not UNSET]
     if len(given) != 1:
         raise invalid(
             "compare",
             "needs one of revision, created, version, session, exists and value for each condition",
         )
-    return kv_pb2.Compare(
-        selector=_selector(compare), operator=OPERATORS[compare.operator], **given
-    )
+    ((target, operand),) = given
+    equality = compare.operator in ("=", "!=")
+    if target is Target.EXISTS and not equality:
+        raise invalid("compares", "exists takes only EQUAL and NOT_EQUAL")
+    if target is Target.SESSION and equality:
+        operand = session_id(int(operand))
+    selector = _selector(limits, "compares.selector", compare)
+    return commands.Compare(selector, OPERATORS[compare.operator], target, operand)
 
 
-def _operation(operation: Operation) -> kv_pb2.RequestOp:
+def _operation(limits: Limits, operation: Operation) -> Op:
     put, delete, range = operation.put, operation.delete, operation.range
     if [put, delete, range].count(UNSET) != 2:
         raise invalid("then", "and else need one of put, delete and range for each operation")
     if put:
-        return kv_pb2.RequestOp(
-            put=kv_pb2.PutRequest(
-                key=bytes_of("key", put.key, put.key_base64),
-                value=bytes_of("value", put.value, put.value_base64),
-                session=session_of(put.session) if put.session else 0,
-            )
-        )
+        key = one_key(limits, bytes_of("key", put.key, put.key_base64))
+        session = session_of(put.session) if put.session else 0
+        if session < 0:
+            raise invalid("session", "is negative")
+        return Put(key, bytes_of("value", put.value, put.value_base64), session)
     if delete:
-        return kv_pb2.RequestOp(delete_range=kv_pb2.DeleteRangeRequest(selector=_selector(delete)))
+        return DeleteRange(_selector(limits, "selector", delete))
     assert range
-    return kv_pb2.RequestOp(range=kv_pb2.RangeRequest(selector=_selector(range), limit=range.limit))
+    return Range(_selector(limits, "selector", range), limit=range.limit)
 
 
-def _result(response: kv_pb2.ResponseOp) -> Result:
-    kind = response.WhichOneof("response")
-    if kind == "delete_range":
-        return Result(deleted=response.delete_range.deleted)
-    if kind == "range":
-        found = response.range
-        return Result(entries=list(map(entry, found.kvs)), count=found.count)
+def _size_of(txn: Txn) -> int:
+    """Returns about the size of the keys and values in a transaction."""
+    size = 0
+    for part in (*txn.compares, *txn.success, *txn.failure):
+        if isinstance(part, Put):
+            size += size_of_put(part)
+        elif isinstance(part, (commands.Compare, DeleteRange, Range)):
+            size += len(part.selector.key)
+    return size + sum(len(c.operand) for c in txn.compares if isinstance(c.operand, bytes))
+
+
+def _result(response: results.Result) -> Result:
+    if isinstance(response, results.DeleteResult):
+        return Result(deleted=response.deleted)
+    if isinstance(response, results.RangeResult):
+        return Result(entries=list(map(entry, response.kvs)), count=response.count)
     return Result()
 
 

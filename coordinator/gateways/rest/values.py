@@ -4,14 +4,13 @@ from __future__ import annotations
 
 import base64
 import binascii
-from typing import Annotated, Protocol, TypeVar
+from typing import Annotated, TypeVar
 
 from msgspec import UNSET, Meta, Struct, UnsetType
 
-from coordinator.api.render import author_and_time
 from coordinator.audit.entries import format_time
 from coordinator.rpc import invalid
-from coordinator.state.model import Stamp, signed_id
+from coordinator.state.model import KeyValue, Stamp, author_and_time, signed_id
 
 REVISION_MAX = (1 << 63) - 1
 SIZE_OVERHEAD_BYTES = 150
@@ -67,30 +66,8 @@ def shorten(value: bytes, size_max: int | None) -> bytes:
     return value[:size_max]
 
 
-class Record(Protocol):
-    """A key in the state, or in a message of the native API."""
-
-    @property
-    def key(self) -> bytes: ...
-
-    @property
-    def value(self) -> bytes: ...
-
-    @property
-    def create_revision(self) -> int: ...
-
-    @property
-    def mod_revision(self) -> int: ...
-
-    @property
-    def version(self) -> int: ...
-
-    @property
-    def session(self) -> int: ...
-
-
 def entry(
-    kv: Record,
+    kv: KeyValue,
     *,
     keys_only: bool = False,
     value_size_max: int | None = None,

@@ -10,6 +10,8 @@ from coordinator.errors import RequestError, Status
 
 MESSAGE_OVERHEAD_BYTES = 64
 """What a waiting message counts besides its content, so that many small ones are limited, too."""
+STREAM_COST = 3
+"""How many steps of work a message for one stream takes; see `node.channels.hub.STEPS_PER_TURN`."""
 
 
 class Run:

@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import pytest
 
-from coordinator.api.convert import Converter, writes
+from coordinator.api.convert import Converter
 from coordinator.config import Limits
 from coordinator.errors import RequestError
+from coordinator.node.requests import writes
 from coordinator.state.commands import Put, Range, Selector, Txn
 from coordinator_client.pb.common_pb2 import Selector as PbSelector
 

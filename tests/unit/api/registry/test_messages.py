@@ -11,17 +11,17 @@ from hypothesis import strategies as st
 from coordinator.api.registry.messages import (
     STATES,
     STATUSES,
-    InstanceFilter,
     change_message,
     check_fields,
     check_message,
-    definition_of,
-    field_errors,
+    filter_of,
     instance_message,
+    registration_of,
     status_of,
-    validate_checks,
 )
-from coordinator.catalog.encoding import FieldError
+from coordinator.catalog import declared_checks
+from coordinator.catalog.declared_checks import stored_check, validate_checks
+from coordinator.catalog.encoding import FieldError, field_errors
 from coordinator.catalog.instances import CHECK_FIELDS, Instance, InstanceState, parse_instance
 from coordinator.catalog.instances import STATUSES as WORDS
 from coordinator.catalog.subscriptions import Change
@@ -36,6 +36,10 @@ def test_every_state_has_a_name() -> None:
     assert set(STATUSES.values()) == set(WORDS)
     assert len(pb.State.items()) == len(WORDS) + 1
     assert {STATES[word]: word for word in WORDS} == dict(STATUSES)
+
+
+def definition_of(message: pb.Instance) -> bytes:
+    return registration_of(message).definition()
 
 
 def read(message: pb.Instance, status: str = "passing") -> Instance:
@@ -79,15 +83,15 @@ def test_the_protocol_of_a_port_is_kept() -> None:
 )
 def test_filters(asked: dict[str, object], suits: bool) -> None:
     request = pb.RegistryListRequest(service="pay", **asked)  # type: ignore[arg-type]  # fields of the message
-    assert InstanceFilter(request)(read(MESSAGE, "draining")) is suits
-    assert not InstanceFilter(request)(None)
+    assert filter_of(request)(read(MESSAGE, "draining")) is suits
+    assert not filter_of(request)(None)
 
 
 def test_a_change_is_seen_through_the_filter_of_the_client() -> None:
     well, ill = read(MESSAGE), read(MESSAGE, "critical")
     every, healthy = (
-        InstanceFilter(pb.RegistryListRequest()),
-        InstanceFilter(pb.RegistryListRequest(healthy=True)),
+        filter_of(pb.RegistryListRequest()),
+        filter_of(pb.RegistryListRequest(healthy=True)),
     )
     cases = [
         (None, well, pb.Change.ADDED, pb.Change.ADDED),
@@ -130,7 +134,7 @@ KINDS = ("http", "tcp", "grpc", "ttl")
 
 
 def judge(**fields: Any) -> None:
-    validate_checks({"web": pb.Check(**fields)}, "10.0.0.7", 80, Limits())
+    validate_checks({"web": check_fields("web", pb.Check(**fields))}, "10.0.0.7", 80, Limits())
 
 
 @pytest.mark.parametrize(
@@ -147,7 +151,8 @@ def test_checks_survive_the_round_trip(check: Any) -> None:
     fields = check.to_json()
     message = check_message(fields)
     assert check_fields("web", message) == fields
-    validate_checks({"web": message}, "10.0.0.7", 80, Limits())
+    assert list(stored_check("web", fields).items()) == list(check_fields("web", message).items())
+    validate_checks({"web": fields}, "10.0.0.7", 80, Limits())
 
 
 def test_unset_fields_are_left_out() -> None:
@@ -163,6 +168,9 @@ def test_messages_have_all_fields_of_definitions() -> None:
     parts = [message, *(getattr(message, kind) for kind in KINDS)]
     names = {field.name for part in parts for field in part.DESCRIPTOR.fields}
     assert names - set(KINDS) == CHECK_FIELDS - {"kind"}
+    for kind, fields in declared_checks.KINDS.items():
+        assert list(fields) == [field.name for field in getattr(message, kind).DESCRIPTOR.fields]
+    assert [*KINDS, *declared_checks.COMMON] == [field.name for field in message.DESCRIPTOR.fields]
 
 
 @pytest.mark.parametrize(

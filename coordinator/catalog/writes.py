@@ -1,4 +1,4 @@
-"""The transactions of `coordinator.v1.Registry`, some of them optimistic: repeated when their keys have changed."""
+"""The transactions that change instances, some of them optimistic: repeated when their keys have changed."""
 
 from __future__ import annotations
 
@@ -59,46 +59,41 @@ class Committed:
         return tuple(range.kvs[0] if range.kvs else None for range in ranges)
 
 
-class TransactionRunner:
-    """Runs the transactions of this service."""
+async def run(node: Node, txn: Txn, request_id: RequestId | None, deadline: float) -> Committed:
+    """Runs a transaction. Raises RequestError."""
+    check_window(node, request_id)
+    outcome = await node.propose(Write(txn, request_id), deadline)
+    if isinstance(outcome.result, Failure):
+        raise error_of(outcome.result)
+    assert isinstance(outcome.result, TxnResult)
+    return Committed(outcome.revision, outcome.result)
 
-    def __init__(self, node: Node) -> None:
-        self._node = node
 
-    async def run(self, txn: Txn, request_id: RequestId | None, deadline: float) -> Committed:
-        """Runs a transaction. Raises RequestError."""
-        check_window(self._node, request_id)
-        outcome = await self._node.propose(Write(txn, request_id), deadline)
-        if isinstance(outcome.result, Failure):
-            raise error_of(outcome.result)
-        assert isinstance(outcome.result, TxnResult)
-        return Committed(outcome.revision, outcome.result)
+async def run_optimistic(
+    node: Node, write: OptimisticWrite, request_id: RequestId | None, deadline: float
+) -> Committed | None:
+    """Runs a write, again if its keys have changed meanwhile. Returns None if the needed key does not exist.
 
-    async def run_optimistic(
-        self, write: OptimisticWrite, request_id: RequestId | None, deadline: float
-    ) -> Committed | None:
-        """Runs a write, again if its keys have changed meanwhile. Returns None if the needed key does not exist.
-
-        A numbered write is tried once, as a number has only one result.
-        """
-        # A stale read is good enough where another attempt can follow.
-        local = request_id is None and not write.exact
-        await self._node.read(local=local, min_revision=0, deadline=deadline)
-        found = tuple(map(self._node.state.get, write.keys))
-        for _ in range(1 if request_id else ATTEMPTS_MAX):
-            written = await self.run(write.make(found), request_id, deadline)
-            if written.result.succeeded:
-                return written
-            # Read by the transaction itself, so as new as it can be.
-            found = written.found
-            if write.needed and found[0] is None:
-                return None
-        raise RequestError(
-            Status.ABORTED,
-            "INSTANCE_CHANGED",
-            "others changed the instance meanwhile; try again, a numbered write under a new number",
-            {"applied": "no"},
-        )
+    A numbered write is tried once, as a number has only one result.
+    """
+    # A stale read is good enough where another attempt can follow.
+    local = request_id is None and not write.exact
+    await node.read(local=local, min_revision=0, deadline=deadline)
+    found = tuple(map(node.state.get, write.keys))
+    for _ in range(1 if request_id else ATTEMPTS_MAX):
+        written = await run(node, write.make(found), request_id, deadline)
+        if written.result.succeeded:
+            return written
+        # Read by the transaction itnode: Node, so as new as it can be.
+        found = written.found
+        if write.needed and found[0] is None:
+            return None
+    raise RequestError(
+        Status.ABORTED,
+        "INSTANCE_CHANGED",
+        "others changed the instance meanwhile; try again, a numbered write under a new number",
+        {"applied": "no"},
+    )
 
 
 def registration(definition: Put, state: Put) -> Txn:

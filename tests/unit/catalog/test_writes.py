@@ -6,7 +6,7 @@ import asyncio
 
 import pytest
 
-from coordinator.api.registry.transactions import TransactionRunner, change_of_state
+from coordinator.catalog.writes import change_of_state, run, run_optimistic
 from coordinator.errors import RequestError
 from coordinator.state.commands import Put, RequestId, SessionOpen, Txn, Write
 from coordinator.state.results import RangeResult
@@ -34,9 +34,7 @@ async def test_a_lagging_member_writes_under_the_present_session() -> None:
         await owned_by(bus, 1)
         bus.behind.add(2)
         await owned_by(bus, 2)
-        writing = asyncio.create_task(
-            TransactionRunner(bus.nodes[1]).run_optimistic(WRITE, None, deadline())
-        )
+        writing = asyncio.create_task(run_optimistic(bus.nodes[1], WRITE, None, deadline()))
         await bus.settle()
         bus.behind.clear()
         bus.apply(bus.members[1])
@@ -51,32 +49,32 @@ async def test_a_numbered_write_with_a_conflict_fails_at_each_attempt() -> None:
         await owned_by(bus, 1)
         bus.behind.add(2)
         await owned_by(bus, 2)
-        writes, number = TransactionRunner(bus.nodes[1]), RequestId(1, 1)
+        node, number = bus.nodes[1], RequestId(1, 1)
 
         # The member reads the instance, which then changes before the write is in the log.
         async def overtaken() -> None:
             bus.before_barrier = None
 
         bus.before_barrier = overtaken
-        writing = asyncio.create_task(writes.run_optimistic(WRITE, number, deadline()))
+        writing = asyncio.create_task(run_optimistic(node, WRITE, number, deadline()))
         await bus.settle()
         bus.behind.clear()
         bus.apply(bus.members[1])
-        for attempt in (writing, writes.run_optimistic(WRITE, number, deadline())):
+        for attempt in (writing, run_optimistic(node, WRITE, number, deadline())):
             with pytest.raises(RequestError) as caught:
                 await attempt
             assert (caught.value.reason, caught.value.details) == (
                 "INSTANCE_CHANGED",
                 {"applied": "no"},
             )
-        assert await writes.run_optimistic(WRITE, RequestId(1, 2), deadline()) is not None
+        assert await run_optimistic(node, WRITE, RequestId(1, 2), deadline()) is not None
 
 
 async def test_the_instance_must_exist() -> None:
     async with Bus() as bus:
-        writes = TransactionRunner(bus.nodes[1])
-        assert await writes.run_optimistic(WRITE, None, deadline()) is None
+        node = bus.nodes[1]
+        assert await run_optimistic(node, WRITE, None, deadline()) is None
         assert bus.nodes[1].state.key_count == 0
-        written = await writes.run(WRITE.make((None, None)), None, deadline())
+        written = await run(node, WRITE.make((None, None)), None, deadline())
         assert not written.result.succeeded and written.found == (None, None)
         assert all(isinstance(look, RangeResult) for look in written.result.responses)

@@ -6,29 +6,20 @@ import asyncio
 
 import pytest
 
-from coordinator.api.registry import sessions as registry_sessions
-from coordinator.api.registry.sessions import InstanceSessions
+from coordinator.catalog import instance_sessions
 from coordinator.config import Limits, Timing
 from coordinator.errors import RequestError
-from coordinator_client.pb import registry_pb2 as pb
 from tests.bus import Bus
 
 
-class Asking:
-    """A call without a deadline."""
-
-    peer = "test"
-    metadata: dict[str, str] = {}  # noqa: RUF012  # never changed
-    deadline = None
-    peer_certificate = None
+def opened(bus: Bus):
+    deadline = asyncio.get_running_loop().time() + 5
+    return instance_sessions.session_for(bus.nodes[0], "pay", "a", 3_600_000, deadline)
 
 
-REQUEST = pb.RegisterRequest(instance=pb.Instance(service="pay", id="a"), ttl_ms=3_600_000)
-
-
-async def fail(sessions: InstanceSessions, error: BaseException) -> None:
+async def fail(bus: Bus, error: BaseException) -> None:
     with pytest.raises(type(error)):
-        async with sessions.opened(Asking(), REQUEST):
+        async with opened(bus):
             raise error
 
 
@@ -40,7 +31,7 @@ async def closed(bus: Bus) -> None:
 
 async def test_the_session_stays_open_after_success() -> None:
     async with Bus("a") as bus:
-        async with InstanceSessions(bus.nodes[0]).opened(Asking(), REQUEST) as session:
+        async with opened(bus) as session:
             assert bus.nodes[0].state.session(session) is not None
         await bus.settle()
         assert bus.nodes[0].state.session(session) is not None
@@ -49,16 +40,15 @@ async def test_the_session_stays_open_after_success() -> None:
 @pytest.mark.parametrize("error", [ValueError(), asyncio.CancelledError()])
 async def test_the_session_is_closed_after_a_failure(error: BaseException) -> None:
     async with Bus("a") as bus:
-        await fail(InstanceSessions(bus.nodes[0]), error)
+        await fail(bus, error)
         await closed(bus)
 
 
 async def test_closing_the_session_is_retried(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(registry_sessions, "CLOSE_PAUSE_S", 0.02)
+    monkeypatch.setattr(instance_sessions, "CLOSE_PAUSE_S", 0.02)
     async with Bus("a", timing=Timing(request_timeout_ms_default=50)) as bus:
-        sessions = InstanceSessions(bus.nodes[0])
         with pytest.raises(ValueError, match="none"):
-            async with sessions.opened(Asking(), REQUEST):
+            async with opened(bus):
                 bus.elect(None)
                 raise ValueError("none")
         # Long enough for one failed attempt.
@@ -70,12 +60,11 @@ async def test_closing_the_session_is_retried(monkeypatch: pytest.MonkeyPatch) -
 
 async def test_a_session_that_was_refused_is_not_closed() -> None:
     async with Bus("a", Limits(sessions_max=1)) as bus:
-        sessions = InstanceSessions(bus.nodes[0])
-        async with sessions.opened(Asking(), REQUEST):
+        async with opened(bus):
             pass
         before = len(bus.log)
         with pytest.raises(RequestError, match="number of sessions"):
-            async with sessions.opened(Asking(), REQUEST):
+            async with opened(bus):
                 raise AssertionError
         await bus.settle()
         assert len(bus.log) == before

@@ -1,0 +1,115 @@
+"""Validates the health checks that a registration declares, and gives them the form in which they are stored."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from typing import Any
+
+from coordinator.catalog.encoding import FieldError
+from coordinator.catalog.health import TTL
+from coordinator.checks.definitions import InvalidCheck, parse_check
+from coordinator.config import Limits
+from coordinator_client import service_rules as rules
+
+Fits = Callable[[object], bool]
+
+
+def _text(value: object) -> bool:
+    return isinstance(value, str)
+
+
+def _texts(value: object) -> bool:
+    return isinstance(value, dict) and all(map(_text, value.values()))
+
+
+def _flag(value: object) -> bool:
+    return isinstance(value, bool)
+
+
+def _status(value: object) -> bool:
+    return isinstance(value, str) and value in rules.STATUSES
+
+
+def _below(bits: int) -> Fits:
+    return lambda value: type(value) is int and 0 <= value < 1 << bits
+
+
+KINDS: Mapping[str, Mapping[str, Fits]] = {
+    "http": {
+        "url": _text,
+        "method": _text,
+        "headers": _texts,
+        "status": _text,
+        "body_contains": _text,
+        "tls_verify": _flag,
+    },
+    "tcp": {"host": _text, "port": _below(32)},
+    "grpc": {"host": _text, "port": _below(32), "service": _text, "tls": _flag},
+    TTL: {"ttl_ms": _below(63)},
+}
+"""The fields that only one kind of check has, with their types."""
+
+COMMON: Mapping[str, Fits] = {
+    "interval_ms": _below(63),
+    "timeout_ms": _below(63),
+    "failures_before_critical": _below(32),
+    "successes_before_passing": _below(32),
+    "initial": _status,
+    "deregister_critical_after_ms": _below(63),
+}
+
+_TTL_FIELDS = frozenset({"kind", "ttl_ms", "deregister_critical_after_ms"})
+
+
+def _path(name: str, field: str = "") -> str:
+    """Returns the path of a check or its field within the instance, for errors."""
+    return f"checks[{name}].{field}" if field else f"checks[{name}]"
+
+
+def kind_of(name: str, kind: object) -> str:
+    """Returns the kind of a check. Raises FieldError for an invalid name or a missing kind."""
+    if not rules.is_label(name):
+        # The name becomes part of every other error about the check, so it is checked first, and shortened here.
+        raise FieldError(
+            "checks", f"the name {name[:140]!r} is not 1 to 128 of A-Z, a-z, 0-9, '.', '_' and '-'"
+        )
+    if not isinstance(kind, str) or kind not in KINDS:
+        raise FieldError(_path(name), f"has no kind, which is one of {', '.join(KINDS)}")
+    return kind
+
+
+def stored_check(name: str, fields: Mapping[str, Any]) -> dict[str, Any]:
+    """Returns a check from JSON as a definition stores it: fields in a fixed order, without the empty ones.
+
+    Raises FieldError for a field that the check can't have.
+    """
+    kind = kind_of(name, fields.get("kind"))
+    known = {**KINDS[kind], **COMMON}
+    for field, value in fields.items():
+        if value and field != "kind" and not (field in known and known[field](value)):
+            raise FieldError(_path(name, field), "is unknown, or has the wrong type")
+    stored: dict[str, Any] = {"kind": kind}
+    for field in known:
+        value = fields.get(field)
+        # It is the one field whose default is not empty.
+        if value or (field == "tls_verify" and value is False):
+            stored[field] = value
+    return stored
+
+
+def validate_checks(
+    checks: Mapping[str, Mapping[str, Any]], address: str, port: int, limits: Limits
+) -> None:
+    """Raises FieldError if a check is invalid. `address` and `port`: those of the instance."""
+    for name, fields in checks.items():
+        kind = kind_of(name, fields.get("kind"))
+        if kind == TTL and (other := min(fields.keys() - _TTL_FIELDS, default="")):
+            raise FieldError(_path(name, other), "is not for checks of the kind ttl")
+        try:
+            parse_check(fields, address, port, limits)
+        except InvalidCheck as error:
+            # The message begins with the name of the field.
+            field, _, message = str(error).partition(" ")
+            field = field.rstrip(":")
+            path = f"{kind}.{field}" if field in KINDS[kind] else field
+            raise FieldError(_path(name, path), message) from None

@@ -1,0 +1,99 @@
+"""Sessions that exist for one instance: opened when it registers without one, and closed when it is gone."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from collections.abc import AsyncIterator
+
+from coordinator.errors import OutcomeUnknown, RequestError
+from coordinator.node.client_sessions import close_session, new_session_id, open_session
+from coordinator.node.interface import Node
+from coordinator.state.commands import SessionClose
+from coordinator.state.model import Session, session_id, signed_id
+
+DISCONNECT_GRACE_MS = 1_000
+"""The default, if the request sets none."""
+
+CLOSINGS_MAX = 1_000
+"""Sessions that are closed in parallel; further ones end by their TTL."""
+
+CLOSE_PAUSE_S = 1.0
+"""Between two attempts to close a session."""
+
+_closings: set[asyncio.Task[None]] = set()
+
+
+@contextlib.asynccontextmanager
+async def session_for(
+    node: Node, service: str, id: str, ttl_ms: int, deadline: float, grace_ms: int | None = None
+) -> AsyncIterator[int]:
+    """Opens a session for an instance, and yields its id. The session is closed if the block raises or is cancelled."""
+    # Chosen here, so that the session can be closed even if the reply to opening it is lost.
+    session = new_session_id()
+    if grace_ms is None:
+        grace_ms = min(DISCONNECT_GRACE_MS, ttl_ms)
+    opened = False
+    try:
+        await open_session(
+            node, ttl_ms, _metadata(service, id), deadline, id=session, disconnect_grace_ms=grace_ms
+        )
+        opened = True
+        yield session
+    except BaseException as error:
+        refused = isinstance(error, RequestError) and not isinstance(error, OutcomeUnknown)
+        if opened or not refused:
+            _close_soon(node, session, ttl_ms)
+        raise
+
+
+async def renew(
+    node: Node, service: str, id: str, session: int, ttl_ms: int, deadline: float
+) -> int:
+    """Keeps a session alive if it was opened for this instance and TTL. Returns its id, or else 0.
+
+    Raises RequestError.
+    """
+    found = _own_session(node, service, id, session)
+    if found is None or found.ttl_ms != ttl_ms:
+        return 0
+    (renewal,) = await node.keep_alive([found.id], deadline)
+    return signed_id(found.id) if renewal.ttl_ms else 0
+
+
+async def close_if_unused(node: Node, service: str, id: str, session: int, deadline: float) -> None:
+    """Closes the session of a removed instance, if it was opened for that and has no keys. Raises RequestError."""
+    found = _own_session(node, service, id, session)
+    if found is not None and not node.state.session_keys(found.id):
+        await close_session(node, signed_id(found.id), deadline)
+
+
+def _own_session(node: Node, service: str, id: str, session: int) -> Session | None:
+    found = node.state.session(session_id(session))
+    return found if found is not None and dict(found.metadata) == _metadata(service, id) else None
+
+
+def _metadata(service: str, id: str) -> dict[str, str]:
+    return {"service": service, "instance": id}
+
+
+def _close_soon(node: Node, session: int, ttl_ms: int) -> None:
+    """Closes the session in the background: no client keeps it alive, and its TTL may be a day."""
+    if len(_closings) < CLOSINGS_MAX:
+        task = asyncio.create_task(_close(node, session, ttl_ms))
+        _closings.add(task)
+        task.add_done_callback(_closings.discard)
+
+
+async def _close(node: Node, session: int, ttl_ms: int) -> None:
+    loop = asyncio.get_running_loop()
+    ends_at = loop.time() + ttl_ms / 1000
+    while (now := loop.time()) < ends_at:
+        deadline = now + node.timing.request_timeout_ms_default / 1000
+        try:
+            await node.propose(SessionClose(session), deadline)
+            return
+        except RequestError as error:
+            if error.reason == "STOPPING":
+                return
+            await asyncio.sleep(CLOSE_PAUSE_S)

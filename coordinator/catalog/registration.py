@@ -1,0 +1,228 @@
+"""Registers instances, changes their states and removes them, for every interface.
+
+The functions take the node of the caller, which checks its rights. They raise RequestError. `request` numbers a write,
+so that it is applied only once.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from typing import Any, NamedTuple
+
+import msgspec
+
+from coordinator.catalog import writes
+from coordinator.catalog.declared_checks import validate_checks
+from coordinator.catalog.encoding import (
+    checks_prefix,
+    definition_key,
+    encode_definition,
+    encode_state,
+    field_errors,
+    state_key,
+)
+from coordinator.catalog.instance_sessions import session_for
+from coordinator.catalog.instances import PROTOCOL
+from coordinator.errors import RequestError, Status, invalid
+from coordinator.node.interface import Node
+from coordinator.node.requests import check_key, check_request_size, size_of_put
+from coordinator.state.commands import Put, RequestId, Selector
+from coordinator.state.model import signed_id
+from coordinator.state.results import DeleteResult
+from coordinator.state.view import with_prefix
+
+
+class Port(NamedTuple):
+    """A further port of an instance."""
+
+    number: int
+    protocol: str = ""
+    """Empty: TCP."""
+
+
+class Registration(msgspec.Struct, frozen=True, kw_only=True):
+    """An instance, as it is to be registered. docs/reference/keys.md explains the fields."""
+
+    service: str
+    id: str
+    address: str
+    port: int
+    ports: Mapping[str, Port] = {}
+    metadata: Mapping[str, str] = {}
+    tags: Sequence[str] = ()
+    weight: int | None = None
+    zone: str = ""
+    version: str = ""
+    checks: Mapping[str, Mapping[str, Any]] = {}
+    """By name; see `declared_checks.stored_check`."""
+    status: str = "passing"
+    note: str = ""
+
+    def definition(self) -> bytes:
+        """Returns the value of the instance's key: the same for equal registrations. Raises FieldError."""
+        ports = {
+            name: number if protocol in ("", PROTOCOL) else {"port": number, "protocol": protocol}
+            for name, (number, protocol) in sorted(self.ports.items())
+        }
+        checks = {
+            name: {f: _sorted(v) if isinstance(v, dict) else v for f, v in fields.items()}
+            for name, fields in self.checks.items()
+        }
+        fields = {
+            "address": self.address,
+            "port": self.port,
+            "metadata": _sorted(self.metadata),
+            "ports": ports or None,
+            "tags": list(self.tags) or None,
+            "weight": self.weight,
+            "zone": self.zone or None,
+            "version": self.version or None,
+            "checks": _sorted(checks) or None,
+        }
+        return encode_definition(self.service, self.id, fields)
+
+
+def _sorted(mapping: Mapping[str, Any]) -> dict[str, Any]:
+    return {name: mapping[name] for name in sorted(mapping)}
+
+
+class Written(NamedTuple):
+    """The result of a registration or a removal."""
+
+    revision: int
+    session: int
+    """The one that owns the instance, or owned it; 0: none."""
+
+
+async def register(
+    node: Node,
+    instance: Registration,
+    deadline: float,
+    *,
+    session: int = 0,
+    keep_state: bool = False,
+    request: RequestId | None = None,
+) -> Written:
+    """Writes the definition and the state of an instance.
+
+    `session`: the one that will own it; 0: it stays until it is removed. `keep_state`: see `encoding.state_kept`.
+    """
+    _check_session(session)
+    return await _write(node, _puts(node, instance), session, keep_state, request, deadline)
+
+
+async def register_with_ttl(
+    node: Node,
+    instance: Registration,
+    ttl_ms: int,
+    deadline: float,
+    *,
+    disconnect_grace_ms: int | None = None,
+    keep_state: bool = False,
+) -> Written:
+    """Like `register`, under a new session, which the caller has to keep alive."""
+    puts = _puts(node, instance)
+    opening = session_for(
+        node, instance.service, instance.id, ttl_ms, deadline, disconnect_grace_ms
+    )
+    async with opening as session:
+        return await _write(node, puts, session, keep_state, None, deadline)
+
+
+def _puts(node: Node, instance: Registration) -> tuple[Put, Put]:
+    """Returns the writes of the definition and the state of a valid instance."""
+    service, id = instance.service, instance.id
+    with field_errors("instance."):
+        definition = Put(definition_key(service, id), instance.definition())
+        validate_checks(instance.checks, instance.address, instance.port, node.limits)
+        state = Put(state_key(service, id), encode_state(instance.status, instance.note))
+    check_key(node.limits, "key", definition.key)
+    check_request_size(node.limits, size_of_put(definition) + size_of_put(state))
+    return definition, state
+
+
+async def _write(
+    node: Node,
+    puts: tuple[Put, Put],
+    session: int,
+    keep_state: bool,
+    request: RequestId | None,
+    deadline: float,
+) -> Written:
+    definition, state = (Put(put.key, put.value, session) for put in puts)
+    if keep_state:
+        write = writes.registration_keeping_state(definition, state)
+        written = await writes.run_optimistic(node, write, request, deadline)
+        assert written is not None
+    else:
+        written = await writes.run(node, writes.registration(definition, state), request, deadline)
+    return Written(written.revision, session)
+
+
+async def deregister(
+    node: Node,
+    service: str,
+    id: str,
+    deadline: float,
+    *,
+    session: int = 0,
+    request: RequestId | None = None,
+) -> Written:
+    """Deletes an instance: its definition, its state and the results of its checks.
+
+    `session`: the one that must own the instance; 0: any.
+    """
+    _check_session(session)
+    with field_errors():
+        others = Selector(state_key(service, id)), with_prefix(checks_prefix(service, id))
+        txn = writes.removal(definition_key(service, id), others, session)
+    written = await writes.run(node, txn, request, deadline)
+    if not written.result.succeeded:
+        (found,) = written.found
+        if found is None:
+            raise _not_found(service, id)
+        raise writes.session_mismatch(found.session, session)
+    removed = written.result.responses[0]
+    assert isinstance(removed, DeleteResult)
+    return Written(written.revision, signed_id(removed.prevs[0].session))
+
+
+async def set_state(
+    node: Node,
+    service: str,
+    id: str,
+    status: str,
+    note: str,
+    deadline: float,
+    *,
+    session: int = 0,
+    request: RequestId | None = None,
+) -> int:
+    """Writes the state of an instance, under the session that owns its definition; returns the revision.
+
+    `session`: as for `deregister`.
+    """
+    _check_session(session)
+    with field_errors():
+        definition, state = definition_key(service, id), state_key(service, id)
+        encode_state(status, note)
+    check_key(node.limits, "key", state)
+    write = writes.change_of_state(definition, state, status, note, session)
+    written = await writes.run_optimistic(node, write, request, deadline)
+    if written is None:
+        raise _not_found(service, id)
+    return written.revision
+
+
+def _check_session(session: int) -> None:
+    if session < 0:
+        raise invalid("session", "is negative")
+
+
+def _not_found(service: str, id: str) -> RequestError:
+    return RequestError(
+        Status.NOT_FOUND,
+        "INSTANCE_NOT_FOUND",
+        f"service {service} has no instance {id}",
+        {"service": service, "id": id, "applied": "no"},
+    )

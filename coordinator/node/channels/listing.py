@@ -1,0 +1,43 @@
+"""The channels of the whole cluster, added up from the reports of its members."""
+
+from __future__ import annotations
+
+from collections import Counter, defaultdict
+from typing import NamedTuple
+
+from coordinator.node.interface import Node
+from coordinator.node.messages import ChannelQuestion, ChannelReport
+
+REPORT_TIMEOUT_S = 0.25
+"""How long a list waits for members that do not report."""
+
+
+class ChannelListing(NamedTuple):
+    """Channels and patterns in ascending order."""
+
+    channels: list[tuple[bytes, int, float]]
+    """Each with the number of its subscribers, and its messages per second."""
+    patterns: list[tuple[bytes, int]]
+    """Each with the number of its subscribers."""
+    members: list[tuple[str, ChannelReport]]
+    """The names of those that replied in time, with their own figures."""
+    more: bool
+
+
+async def list_channels(node: Node, pattern: bytes | None) -> ChannelListing:
+    """Returns the channels that match a pattern; None: all. Raises RequestError."""
+    reports = await node.channels(ChannelQuestion(pattern=pattern), REPORT_TIMEOUT_S)
+    subscribers: Counter[bytes] = Counter()
+    rates: defaultdict[bytes, float] = defaultdict(float)
+    patterns: Counter[bytes] = Counter()
+    for report in reports.values():
+        for channel in report.channels:
+            subscribers[channel.name] += channel.subscribers
+            rates[channel.name] += channel.rate
+        patterns.update(dict(report.patterns))
+    return ChannelListing(
+        [(name, count, rates[name]) for name, count in sorted(subscribers.items())],
+        sorted(patterns.items()),
+        [(m.peer.name, reports[m.peer.id]) for m in node.members() if m.peer.id in reports],
+        any(report.more for report in reports.values()),
+    )

@@ -1,0 +1,89 @@
+"""Checks requests and their replies against the limits of a member, whichever interface they came through."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from coordinator.config import Limits
+from coordinator.errors import RequestError, Status, invalid, too_large
+from coordinator.state.commands import Put, Range, Txn
+from coordinator.state.results import DeleteResult, PutResult, RangeResult, TxnResult
+
+ITEM_OVERHEAD_BYTES = 8
+"""What protobuf adds to an item of a reply, at most."""
+
+
+def check_request_size(limits: Limits, size: int) -> None:
+    """Raises RequestError if a request of this many bytes is too large."""
+    if size > limits.request_size_bytes_max:
+        raise too_large("the request's size in bytes", size, limits.request_size_bytes_max)
+
+
+def size_of_put(put: Put) -> int:
+    """Returns the size of a key and its value in a request of the native API, by which all interfaces measure it."""
+    sizes = len(put.key), len(put.value)
+    return sum(1 + (size.bit_length() + 6) // 7 + size for size in sizes if size)
+
+
+def check_key_size(limits: Limits, field: str, key: bytes, extra: int = 0) -> None:
+    """Raises RequestError if a key is too long. `extra`: bytes that will be appended."""
+    if len(key) + extra > limits.key_size_bytes_max:
+        what = f"{field}: the key's size in bytes"
+        raise too_large(what, len(key) + extra, limits.key_size_bytes_max)
+
+
+def check_key(limits: Limits, field: str, key: bytes, extra: int = 0) -> None:
+    """Like `check_key_size`, for a key that must not be empty."""
+    if not key:
+        raise invalid(field, "is empty")
+    check_key_size(limits, field, key, extra)
+
+
+def check_operation_count(limits: Limits, count: int) -> None:
+    """Raises RequestError if a transaction with this many compares and operations is too large."""
+    if count > limits.txn_ops_max:
+        raise too_large("the number of compares and operations", count, limits.txn_ops_max)
+
+
+def check_reply(limits: Limits, result: TxnResult | DeleteResult) -> None:
+    """Raises an error in place of a reply that is too large.
+
+    Unlike that of a range, it can't end early with `more`.
+    """
+    size, size_max = _reply_size(result), limits.txn_reply_size_bytes_max
+    if size > size_max:
+        raise RequestError(
+            Status.RESOURCE_EXHAUSTED,
+            "REPLY_TOO_LARGE",
+            f"the request was carried out, but its reply is {size} bytes, the limit is {size_max}",
+            {"limit": str(size_max), "applied": "yes"},
+        )
+
+
+def _reply_size(result: TxnResult | RangeResult | PutResult | DeleteResult) -> int:
+    if isinstance(result, TxnResult):
+        return sum(_reply_size(r) for r in result.responses)
+    if isinstance(result, RangeResult):
+        return sum(len(kv.key) + len(kv.value) + 32 for kv in result.kvs)
+    if isinstance(result, DeleteResult):
+        return sum(len(kv.key) + len(kv.value) + 32 for kv in result.prevs)
+    return 0 if result.prev is None else len(result.prev.key) + len(result.prev.value) + 32
+
+
+def writes(txn: Txn) -> bool:
+    """Returns whether a transaction contains a write."""
+    return any(
+        writes(op) if isinstance(op, Txn) else not isinstance(op, Range)
+        for op in (*txn.success, *txn.failure)
+    )
+
+
+def fit(sizes: Iterable[int], size_bytes_max: int) -> int:
+    """Returns how many items of these sizes fit into one reply, at least one."""
+    count = total = 0
+    for size in sizes:
+        total += size + ITEM_OVERHEAD_BYTES
+        if count and total > size_bytes_max:
+            break
+        count += 1
+    return count
