@@ -123,7 +123,7 @@ class Core(SyncObj):  # type: ignore[misc]  # pysyncobj has no types
                 self._node(self.this),
                 others,
                 conf=_syncobj_conf(config),
-                nodeClass=MemberNode,
+                nodeClass=SyncObjMember,
                 transport=TransportAdapter(callbacks),
             )
         finally:
@@ -134,7 +134,7 @@ class Core(SyncObj):  # type: ignore[misc]  # pysyncobj has no types
         """Returns the object that represents a member inside `SyncObj`."""
         node = self._nodes.get(member)
         if node is None:
-            node = self._nodes[member] = MemberNode(member)
+            node = self._nodes[member] = SyncObjMember(member)
         return node
 
     def set_voters(self, voters: Collection[int], *, may_lead: bool) -> None:
@@ -526,7 +526,7 @@ class TransportAdapter(SyncObjTransport):  # type: ignore[misc]  # pysyncobj has
         return True
 
 
-class MemberNode(int, Node):  # type: ignore[misc]  # pysyncobj has no types
+class SyncObjMember(int, Node):  # type: ignore[misc]  # pysyncobj has no types
     """Represents a member inside `SyncObj`. An integer, because it is hashed and compared many times in each pass."""
 
     id = property(int.__int__)

@@ -12,8 +12,8 @@ from coordinator.consensus.codec import Message, RequestVote, Vote
 from coordinator.consensus.engine.core import (
     Core,
     JournalAdapter,
-    MemberNode,
     NoPoller,
+    SyncObjMember,
     TransportAdapter,
 )
 from coordinator.consensus.interface import Role
@@ -273,10 +273,10 @@ def test_a_follower_without_contact_forgets_its_leader(tmp_path: Path) -> None:
 
 
 def test_a_member_node_equals_its_id() -> None:
-    one, same, other = MemberNode(2**40), MemberNode(2**40), MemberNode(3)
+    one, same, other = SyncObjMember(2**40), SyncObjMember(2**40), SyncObjMember(3)
     assert isinstance(one, Node) and one.id == 2**40 and type(one.id) is int
     assert one == same and hash(one) == hash(2**40) and one != other
-    assert list({other, one}) == list({MemberNode(3), MemberNode(2**40)}), (
+    assert list({other, one}) == list({SyncObjMember(3), SyncObjMember(2**40)}), (
         "order is always the same"
     )
 
@@ -287,15 +287,15 @@ def test_only_votes_and_vote_requests_of_syncobj_are_sent() -> None:
     transport = TransportAdapter(callbacks)
     for term in (6, 7):
         request = {"type": "request_vote", "term": term, "last_log_index": 4, "last_log_term": 3}
-        assert transport.send(MemberNode(2), request)
-    assert transport.send(MemberNode(3), {"type": "response_vote", "term": 6})
+        assert transport.send(SyncObjMember(2), request)
+    assert transport.send(SyncObjMember(3), {"type": "response_vote", "term": 6})
     assert callbacks.held == [
         (2, RequestVote(6, 4, 3, False)),
         (2, RequestVote(7, 4, 3, True)),
         (3, Vote(6)),
     ]
     with pytest.raises(FatalError, match="append_entries"):
-        transport.send(MemberNode(2), {"type": "append_entries"})
+        transport.send(SyncObjMember(2), {"type": "append_entries"})
 
 
 def test_polling_does_nothing() -> None:
