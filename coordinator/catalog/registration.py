@@ -205,7 +205,7 @@ async def set_state(
     _check_session(session)
     with field_errors():
         definition, state = definition_key(service, id), state_key(service, id)
-        encode_state(status, note)
+        encode_state(status, note)  # Only to validate them: the value depends on the present one.
     check_key(node.limits, "key", state)
     write = writes.change_of_state(definition, state, status, note, session)
     written = await writes.run_optimistic(node, write, request, deadline)
