@@ -68,13 +68,7 @@ class InstanceState:
     @classmethod
     def from_json(cls, value: bytes) -> InstanceState:
         """Returns the state in the value of a state key; `unknown` if it can't be read."""
-        fields = validation.json_object(value) or {}
-        status, note = fields.get("state"), fields.get("note", "")
-        return cls(
-            status if isinstance(status, str) and status in STATUSES else "unknown",
-            note[:NOTE_SIZE_MAX] if isinstance(note, str) else "",
-            fields.get("guarded") is True,
-        )
+        return cls(*rules.read_state(validation.json_object(value)))
 
 
 @dataclass(frozen=True)
@@ -277,28 +271,17 @@ def check_key(service: str, id: str, check: str) -> str:
 
 def split_check_key(service: str, key: bytes) -> tuple[str, str] | None:
     """Returns (id, check) for the key of a check's result; None for any other key."""
-    prefix = f"{service_prefix(service)}checks/".encode()
-    try:
-        id, slash, check = key.removeprefix(prefix).decode("ascii").partition("/")
-    except UnicodeDecodeError:
-        return None
-    if not key.startswith(prefix) or not slash or not rules.is_label(check):
-        return None
-    return (id, check) if rules.is_id(id) else None
+    return _within(service, rules.split_check_key(key))
 
 
 def split_key(service: str, key: bytes) -> tuple[str, str] | None:
     """Returns ("instances" or "state", id) or ("settings", "") for a key of the service; None for any other key."""
-    prefix = service_prefix(service).encode()
-    if key == prefix + b"settings":
-        return "settings", ""
-    try:
-        kind, slash, id = key.removeprefix(prefix).decode("ascii").partition("/")
-    except UnicodeDecodeError:
-        return None
-    if not key.startswith(prefix) or kind not in ("instances", "state") or not slash:
-        return None
-    return (kind, id) if rules.is_id(id) else None
+    return _within(service, rules.split_key(key))
+
+
+def _within(service: str, parts: tuple[str, str, str] | None) -> tuple[str, str] | None:
+    validate_service(service)
+    return parts[1:] if parts is not None and parts[0] == service else None
 
 
 def split_ports(written: Mapping[str, object]) -> tuple[dict[str, int], dict[str, str]]:

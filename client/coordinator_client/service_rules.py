@@ -22,11 +22,39 @@ STATES = "state"
 CHECKS = "checks"
 SETTINGS = "settings"
 
+_ROOT = ROOT.encode()
+
 SERVICE_PATTERN = re.compile(r"[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?")
 ID_PATTERN = re.compile(r"[A-Za-z0-9_][A-Za-z0-9._-]{0,127}")
 ID_SIZE_MAX = 128
 LABEL_PATTERN = re.compile(r"[A-Za-z0-9._-]{1,128}")
 """For tags, zones, versions, protocols, and names of ports and checks."""
+
+
+def split_key(key: bytes) -> tuple[str, str, str] | None:
+    """Returns (service, DEFINITIONS or STATES, id), or (service, SETTINGS, ""); None for any other key."""
+    if not key.startswith(_ROOT) or not key.isascii():
+        return None
+    parts = key[len(_ROOT) :].decode("ascii").split("/")
+    if len(parts) == 2 and parts[1] == SETTINGS and SERVICE_PATTERN.fullmatch(parts[0]):
+        return parts[0], SETTINGS, ""
+    if len(parts) != 3 or parts[1] not in (DEFINITIONS, STATES):
+        return None
+    if not SERVICE_PATTERN.fullmatch(parts[0]) or not is_id(parts[2]):
+        return None
+    return parts[0], parts[1], parts[2]
+
+
+def split_check_key(key: bytes) -> tuple[str, str, str] | None:
+    """Returns (service, id, check) for the key of a check's result; None for any other key."""
+    if not key.startswith(_ROOT) or not key.isascii():
+        return None
+    parts = key[len(_ROOT) :].decode("ascii").split("/")
+    if len(parts) != 4 or parts[1] != CHECKS or not SERVICE_PATTERN.fullmatch(parts[0]):
+        return None
+    if not is_id(parts[2]) or not is_label(parts[3]):
+        return None
+    return parts[0], parts[2], parts[3]
 
 
 def service_fault(value: object) -> str | None:
@@ -233,6 +261,17 @@ RESULTS = ("passing", "warning", "critical")
 RANKS = {"passing": 0, "warning": 1, "starting": 2, "critical": 3}
 """The states that can result from checks, from good to bad."""
 NOTE_SIZE_MAX = 4096
+
+
+def read_state(fields: Mapping[str, object] | None) -> tuple[str, str, bool]:
+    """Returns status, note and `guarded` from the JSON object in a state key; None: it has no object."""
+    fields = fields or {}
+    status, note = fields.get("state"), fields.get("note")
+    return (
+        status if isinstance(status, str) and status in STATUSES else "unknown",
+        note[:NOTE_SIZE_MAX] if isinstance(note, str) else "",
+        fields.get("guarded") is True,
+    )
 
 
 class Result(Protocol):

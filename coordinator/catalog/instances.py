@@ -28,6 +28,8 @@ from coordinator_client.service_rules import PROTOCOL as PROTOCOL
 from coordinator_client.service_rules import SETTINGS as SETTINGS
 from coordinator_client.service_rules import STATES as STATES
 from coordinator_client.service_rules import STATUSES as STATUSES
+from coordinator_client.service_rules import split_check_key as split_check_key
+from coordinator_client.service_rules import split_key as split_key
 from coordinator_client.validation import json_object
 
 ROOT = rules.ROOT.encode()
@@ -131,32 +133,6 @@ class Instance(msgspec.Struct, frozen=True, gc=False):
         return self.create_revision, self.id
 
 
-def split_key(key: bytes) -> tuple[str, str, str] | None:
-    """Returns (service, DEFINITIONS or STATES, id), or (service, SETTINGS, ""); None for any other key."""
-    if not key.startswith(ROOT) or not key.isascii():
-        return None
-    parts = key[len(ROOT) :].decode("ascii").split("/")
-    if len(parts) == 2 and parts[1] == SETTINGS and rules.SERVICE_PATTERN.fullmatch(parts[0]):
-        return parts[0], SETTINGS, ""
-    if len(parts) != 3 or parts[1] not in (DEFINITIONS, STATES):
-        return None
-    if not rules.SERVICE_PATTERN.fullmatch(parts[0]) or not rules.is_id(parts[2]):
-        return None
-    return parts[0], parts[1], parts[2]
-
-
-def split_check_key(key: bytes) -> tuple[str, str, str] | None:
-    """Returns (service, id, check) for the key of a check's result; None for any other key."""
-    if not key.startswith(ROOT) or not key.isascii():
-        return None
-    parts = key[len(ROOT) :].decode("ascii").split("/")
-    if len(parts) != 4 or parts[1] != CHECKS or not rules.SERVICE_PATTERN.fullmatch(parts[0]):
-        return None
-    if not rules.is_id(parts[2]) or not rules.is_label(parts[3]):
-        return None
-    return parts[0], parts[2], parts[3]
-
-
 def parse_instance(service: str, id: str, kv: KeyValue, state: InstanceState) -> Instance | None:
     """Returns the instance that a key defines; `service` and `id`: those in the key. None: the value is invalid."""
     fields = parse_object(kv.value)
@@ -200,13 +176,7 @@ def parse_fields(
 
 def parse_state(value: bytes) -> InstanceState:
     """Returns the state in the value of a state key; `unknown` if it is invalid."""
-    fields = parse_object(value) or {}
-    status, note = fields.get("state"), fields.get("note")
-    return InstanceState(
-        status if isinstance(status, str) and status in STATUSES else "unknown",
-        note[: rules.NOTE_SIZE_MAX] if isinstance(note, str) else "",
-        fields.get("guarded") is True,
-    )
+    return InstanceState(*rules.read_state(parse_object(value)))
 
 
 def pack_address(address: str) -> bytes:
