@@ -48,8 +48,9 @@ test: $(INSTALLED) ## Run all tests except the slow ones, in about three minutes
 
 # Without ARGS, the tests that depend on the gRPC server or the client's transport run a second time, with grpcio for both.
 # The timed tests mostly wait, so simulations use the idle processor time meanwhile. Status 5 means that no test was selected.
-test-all: $(INSTALLED) $(FUZZ_INSTALLED) browser ## Run all tests (ARGS: for pytest; SEEDS=2000: number of simulations)
+test-all: $(INSTALLED) $(FUZZ_INSTALLED) ## Run all tests (ARGS: for pytest; SEEDS=2000: number of simulations)
 	@$(MAKE) --no-print-directory etcd || echo "The tests that need etcd are skipped."
+	@$(MAKE) --no-print-directory browser || echo "The tests that need a browser are skipped."
 	@export THOROUGH=1; run() { $(BIN)/python -m pytest "$$@" $(ARGS); note $$?; }; \
 	    note() { case $$1 in 0) passed=1;; 5) ;; *) failed=1;; esac; }; \
 	    run -m 'not timed and not background' -n 6 --dist loadgroup; \
@@ -69,12 +70,12 @@ etcd:
 	    { apt-get update -qq && RUNLEVEL=1 DEBIAN_FRONTEND=noninteractive apt-get install -qq -y etcd-server etcd-client; } \
 	        >/dev/null 2>&1 || { echo "etcd is not installed. On Debian and Ubuntu: apt install etcd-server etcd-client" >&2; exit 1; }; }
 
-# Without a browser, its tests are skipped.
+# Installs Debian's package if there is no browser. This needs root.
 browser: $(BROWSER_INSTALLED) ## Install Debian's Chromium, for the tests of the dashboard
 	@command -v chromium >/dev/null || command -v chromium-browser >/dev/null || command -v google-chrome >/dev/null || { \
 	    echo "Installing Debian's chromium ..."; \
 	    { apt-get update -qq && DEBIAN_FRONTEND=noninteractive apt-get install -qq -y chromium; } >/dev/null 2>&1 \
-	        || echo "There is no browser. On Debian and Ubuntu: apt install chromium" >&2; }
+	        || { echo "There is no browser. On Debian and Ubuntu: apt install chromium" >&2; exit 1; }; }
 
 gen: $(INSTALLED) $(GEN_INSTALLED) ## Generate the protobuf code, the blocking client and the reference pages
 	@$(GEN_VENV)/bin/python scripts/gen $(ARGS)

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import importlib.util
+import os
 import shutil
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -43,10 +45,11 @@ def find_browser() -> str | None:
 @pytest.fixture(scope="module")
 def browser() -> Iterator[object]:
     """The browser, for the tests of a file: while it runs, this thread can have no other event loop."""
-    api = pytest.importorskip("playwright.sync_api", reason="run `make browser` to test the page")
     path = find_browser()
-    if path is None:
-        pytest.skip("no browser is installed: run `make browser` to install one")
+    if path is None or importlib.util.find_spec("playwright") is None:
+        give_up = pytest.fail if os.environ.get("BROWSER_REQUIRED") else pytest.skip
+        give_up("a browser or Playwright is missing: run `make browser` to install them")
+    api = importlib.import_module("playwright.sync_api")
     api.expect.set_options(timeout=TIMEOUT_MS)
     with api.sync_playwright() as playwright:
         browser = playwright.chromium.launch(executable_path=path, args=ARGUMENTS)
