@@ -76,7 +76,7 @@ Scenario = Callable[[Bench], Awaitable[None]]
 def scenario(body: Scenario) -> Any:
     """Makes tests of a scenario: it must pass with our engine, and raise PropertyViolated with PySyncObj."""
 
-    @pytest.mark.parametrize("engine", ["hardened", pytest.param("stock", marks=pytest.mark.ci)])
+    @pytest.mark.parametrize("engine", ["hardened", pytest.param("stock", marks=pytest.mark.full)])
     async def test(engine: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
         random.seed(1)
         bench = Bench(engine, tmp_path, monkeypatch)
