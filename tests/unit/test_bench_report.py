@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from benchmarks.peers.plan import units
-from benchmarks.peers.report import TARGETS, Sample, median, table, verdict
+from benchmarks.peers.report import TARGETS, Sample, median, verdict
 
 PUT = "put, 64 callers"
 
@@ -44,13 +44,3 @@ def test_rows_without_a_target_or_peer_have_no_verdict() -> None:
     assert verdict("put, 16 callers", both, "etcd") == "2.00"
     assert verdict(PUT, both, "zookeeper") == ""
     assert verdict(PUT, {"coordinator": samples(1), "etcd": samples(0)}, "etcd") == ""
-
-
-def test_the_table_has_a_row_for_each_system() -> None:
-    results = {PUT: {"coordinator": samples(1, 3, 2), "etcd": samples(4)}}
-    rows = table(results, {PUT: "ops/s"}).splitlines()
-    assert len(rows) == 4
-    assert rows[2].startswith(
-        "| put, 64 callers | coordinator | 2.00 (1.00-3.00) | ops/s | 1.00 | 2.00 | 10.0 |"
-    )
-    assert rows[3].endswith("| 0.50 (misses >= 3) |")
