@@ -239,6 +239,42 @@ def test_type_ignores_name_a_code_and_a_reason() -> None:
     )
 
 
+def test_unit_tests_do_not_sleep() -> None:
+    remedy = "use tests/waiting.py, or `pytestmark = pytest.mark.virtual_clock`"
+    report(
+        [
+            f"{source.name}:{line}: sleeps in real time: {remedy}"
+            for source in sources()
+            if source.path.is_relative_to(ROOT / "tests" / "unit") and "sleep" in source.text
+            for line in real_sleeps(source.text)
+        ]
+    )
+
+
+def real_sleeps(text: str) -> Iterator[int]:
+    """Yields the lines that sleep. `asyncio.sleep(0)` does not, and neither does any on the virtual clock."""
+    virtual = re.search(r"^pytestmark = .*\bvirtual_clock\b", text, re.MULTILINE)
+    for node in ast.walk(ast.parse(text)):
+        if isinstance(node, ast.Call):
+            called = ast.unparse(node.func)
+            turn = node.args and ast.unparse(node.args[0]) == "0"
+            if called in ("time.sleep", "sleep") or (
+                called == "asyncio.sleep" and not (virtual or turn)
+            ):
+                yield node.lineno
+
+
+@pytest.mark.parametrize(
+    ("text", "lines"),
+    [
+        ("asyncio.sleep(0)\nasyncio.sleep(0.1)\nsleep(1)", [2, 3]),
+        ("pytestmark = pytest.mark.virtual_clock\nasyncio.sleep(9)\ntime.sleep(1)", [3]),
+    ],
+)
+def test_sleep_rule(text: str, lines: list[int]) -> None:
+    assert list(real_sleeps(text)) == lines
+
+
 def test_the_distributions_fit_together() -> None:
     """The distribution of the server contains the client library, so it must require what that needs."""
     server, client = (

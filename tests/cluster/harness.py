@@ -3,8 +3,6 @@
 from __future__ import annotations
 
 import threading
-import time
-from collections.abc import Callable
 from pathlib import Path
 
 from coordinator.localcluster.cluster import LocalCluster, Spawn
@@ -14,8 +12,7 @@ from coordinator_client import connect
 from coordinator_client.pb import cluster_pb2
 from tests.cluster import nursery
 from tests.ports import find_base_port
-
-POLL_S = 0.05
+from tests.waiting import wait_until
 
 
 class Cluster:
@@ -198,13 +195,3 @@ class Cluster:
 
     def _number(self, name: str) -> int:
         return [node.name for node in self.nodes].index(name) + 1
-
-
-def wait_until(
-    condition: Callable[[], bool], timeout_s: float, otherwise: Callable[[], str]
-) -> None:
-    """Polls until a condition holds; fails with `otherwise()` after the timeout."""
-    deadline = time.monotonic() + timeout_s
-    while not condition():
-        assert time.monotonic() < deadline, f"{otherwise()} (after {timeout_s} s)"
-        time.sleep(POLL_S)

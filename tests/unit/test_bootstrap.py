@@ -24,6 +24,7 @@ from coordinator.consensus.interface import AddLearner
 from coordinator.errors import ConfigError, DamageError
 from tests.ports import find_free_ports
 from tests.unit.client.stage import Stage
+from tests.waiting import idle
 
 QUICK = Timing(join_ms=1)
 
@@ -168,7 +169,7 @@ async def test_joining_times_out(stage: Stage, tmp_path: Path) -> None:
     waiting = asyncio.create_task(
         join(config(tmp_path, join=tuple(stage.endpoints[:1]), timing=Timing(join_ms=30_000)))
     )
-    await asyncio.sleep(0.2)
+    await idle(0.2)
     assert not waiting.done()
     stage.bus.quorum = True
     with pytest.raises(ConfigError, match="coordctl member add"):

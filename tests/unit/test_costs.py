@@ -22,6 +22,7 @@ from coordinator_client import aio
 from coordinator_client.pipelining import CALLS_TOGETHER
 from tests import hosts
 from tests.unit.client.stage import Stage
+from tests.waiting import idle
 
 WAIT_S = 20
 
@@ -84,7 +85,7 @@ async def test_an_event_is_encoded_once_and_sent_once_to_a_client() -> None:
                     for watch in watches:
                         assert len((await watch.next()).events) == 1
         assert encoded == 20 and sent <= 20 * 3 + 3, (encoded, sent)
-        await asyncio.sleep(0.1)
+        await idle(0.1)
         waits = 0
         wait = WatchStream.wait
 
@@ -94,7 +95,7 @@ async def test_an_event_is_encoded_once_and_sent_once_to_a_client() -> None:
             await wait(self)
 
         with mock.patch.object(WatchStream, "wait", count_wait):
-            await asyncio.sleep(0.2)
+            await idle(0.2)
         assert waits < 10, "an idle watch costs nothing"
         for client in clients:
             await client.close()

@@ -33,6 +33,7 @@ from coordinator_client.pb import kv_pb2
 from tests.hosts import HOST
 from tests.ports import find_free_ports
 from tests.unit.state.workload import bundle
+from tests.waiting import idle, until
 
 
 def free_port() -> int:
@@ -141,9 +142,7 @@ async def test_three_nodes_elect_replicate_and_agree(tmp_path: Path) -> None:
             await server.start()
         for server in servers:
             await put(server.config.client_address, server.config.name.encode())
-        async with asyncio.timeout(5):
-            while len({s.node.consensus_status.applied_index for s in servers}) > 1:
-                await asyncio.sleep(0.02)
+        await until(lambda: len({s.node.consensus_status.applied_index for s in servers}) <= 1, 5)
         assert len({s.node.state.digest() for s in servers}) == 1
         assert {s.node.state.revision for s in servers} == {4}
         members = servers[0].node.members()
@@ -240,7 +239,7 @@ async def test_a_node_answers_dns_if_configured(tmp_path: Path) -> None:
         # Acknowledged writes are applied here, and subscribers are informed in the same turn.
         async with asyncio.timeout(5):
             while not (answer := await dns.asyncquery.udp(asked, "127.0.0.1", 5, port)).answer:
-                await asyncio.sleep(0.01)
+                await idle(0.01)
         assert answer.answer[0].to_text() == "pay.service.coordinator. 0 IN A 10.0.0.7"
         assert (await dns.asyncquery.tcp(asked, "127.0.0.1", 5, port)).answer == answer.answer
     finally:
@@ -351,13 +350,14 @@ async def test_a_diverged_node_stops_and_the_others_continue(tmp_path: Path, lea
         others = [server for server in servers if server is not odd]
         revisions = [await put(other.config.client_address, b"/b") for other in others]
         assert revisions == [3, 4]
-        async with asyncio.timeout(20):
-            while not all(
+        await until(
+            lambda: all(
                 [(a.kind, a.member) for a in other.node.alarms()]
                 == [(AlarmKind.DIVERGED, odd.node.member.id)]
                 for other in others
-            ):
-                await asyncio.sleep(0.01)
+            ),
+            20,
+        )
     finally:
         for server in servers:
             await server.stop()

@@ -10,6 +10,7 @@ import pytest
 
 from coordinator_client.pb import channel_pb2 as pb
 from tests.unit.api.conftest import Api, error_of
+from tests.waiting import idle
 
 
 async def publish(api: Api, channel: bytes, message: bytes) -> int:
@@ -74,7 +75,7 @@ async def test_the_end_of_a_stream(api: Api) -> None:
     client.call.cancel()
     async with asyncio.timeout(5):
         while await publish(api, b"a", b"1"):
-            await asyncio.sleep(0.01)
+            await idle(0.01)
     empty = Client(api)
     await empty.call.done_writing()
     async with asyncio.timeout(5):

@@ -10,6 +10,7 @@ from coordinator.protobuf import EncodedMessage, field
 from coordinator_client.calls import range_result
 from coordinator_client.pb import common_pb2, kv_pb2
 from tests.unit.api.conftest import Api, error_of
+from tests.waiting import idle
 
 
 def key(name: str) -> common_pb2.Selector:
@@ -135,7 +136,7 @@ async def test_a_read_waits_for_its_revision(api: Api) -> None:
     import asyncio
 
     waiting = asyncio.create_task(range_(api, selector=key("/a"), local=True, min_revision=2))
-    await asyncio.sleep(0.05)
+    await idle(0.05)
     assert not waiting.done()
     await put(api, "/a")
     assert (await waiting).kvs

@@ -9,6 +9,7 @@ import pytest
 
 from coordinator_client.pb import common_pb2, kv_pb2, session_pb2
 from tests.unit.api.conftest import Api, error_of
+from tests.waiting import until
 
 RESULTS_MAX = 1024
 
@@ -77,12 +78,10 @@ async def test_the_log_decides_about_a_session_that_the_member_does_not_know(api
     open_here = session_pb2.SessionOpenRequest(ttl_ms=60_000, id=5)
     opening = api.call("Session/Open", open_here, session_pb2.SessionOpenResponse)
     opened = asyncio.create_task(opening)
-    while bus.nodes[0].state.session(5) is None:
-        await asyncio.sleep(0.001)
+    await until(lambda: bus.nodes[0].state.session(5) is not None)
     assert api.node.state.session(5) is None
     writing = asyncio.create_task(put(api, number(1)))
-    while bus.nodes[0].state.key_count == 0:
-        await asyncio.sleep(0.001)
+    await until(lambda: bus.nodes[0].state.key_count != 0)
     bus.behind.discard(member)
     bus.apply(bus.members[member - 1])
     await opened

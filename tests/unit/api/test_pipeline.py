@@ -18,6 +18,7 @@ from coordinator_client.pb import channel_pb2, common_pb2, kv_pb2, session_pb2
 from coordinator_client.pb import pipeline_pb2 as pb
 from tests.unit.api.conftest import SMALL, Api, error_of, serving
 from tests.unit.api.test_kv import key, prefix, range_
+from tests.waiting import idle, until
 
 
 def put(name: str, value: bytes = b"v", **more: Any) -> kv_pb2.PutRequest:
@@ -147,8 +148,7 @@ async def test_calls_of_a_disconnected_client_are_cancelled(api: Api) -> None:
     await answers(stream, 1)
     before = len(asyncio.all_tasks())
     stream.cancel()
-    while len(asyncio.all_tasks()) >= before:
-        await asyncio.sleep(0.01)
+    await until(lambda: len(asyncio.all_tasks()) < before)
 
 
 async def limited(limits: Limits) -> AsyncIterator[Api]:
@@ -194,7 +194,7 @@ async def test_few_replies_are_made_for_a_client_that_does_not_read(
         seen = -1
         while seen != made or not made:
             seen = made
-            await asyncio.sleep(0.1)
+            await idle(0.1)
         # gRPC and the operating system buffer some replies, in addition to those that wait to be sent.
         assert made < 300
         assert (await range_(api, selector=key("/a"))).count == 1, "others are served"

@@ -14,6 +14,7 @@ from coordinator_client.pb import common_pb2, kv_pb2
 from coordinator_client.pb import session_pb2 as pb
 from tests.unit.api.conftest import Api, error_of
 from tests.unit.api.test_kv import key, put, range_, refused
+from tests.waiting import idle, until
 
 
 async def opened(api: Api, **fields: Any) -> pb.SessionOpenResponse:
@@ -107,7 +108,7 @@ async def test_keep_alives_are_answered_in_order(api: Api) -> None:
             (9, False, 0),
             (1, True, 10_000),
         ]
-        await asyncio.sleep(0.3)
+        await idle(0.3)
     await stream.write(pb.SessionKeepAliveRequest())
     assert not (await stream.read()).results
     await stream.done_writing()
@@ -181,10 +182,8 @@ async def test_only_a_broken_stream_starts_the_disconnect_grace(api: Api) -> Non
     streams[0].cancel()
     await streams[1].done_writing()
     assert await streams[1].read() is grpc.aio.EOF
-    async with asyncio.timeout(5):
-        while api.node.state.session(1) is not None:
-            await asyncio.sleep(0.01)
-    await asyncio.sleep(0.4)
+    await until(lambda: api.node.state.session(1) is None, 5)
+    await idle(0.4)
     assert api.node.state.session(2) is not None
 
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 from typing import Any
 
 import grpc
@@ -11,6 +10,7 @@ import pytest
 from coordinator.api.cluster import CHUNK_SIZE_BYTES
 from coordinator_client.pb import cluster_pb2, kv_pb2
 from tests.unit.api.conftest import Api, error_of
+from tests.waiting import until
 
 REQUEST = cluster_pb2.SnapshotSaveRequest()
 
@@ -54,9 +54,7 @@ async def test_a_slow_client_delays_only_its_own_download(api: Api) -> None:
     assert error_of(raised.value)[:2] == (grpc.StatusCode.RESOURCE_EXHAUSTED, "LIMIT_EXCEEDED")
     slow.cancel()
     second.cancel()
-    async with asyncio.timeout(10):
-        while not all(one.closed for one in consensus.snapshots):
-            await asyncio.sleep(0.01)
+    await until(lambda: all(one.closed for one in consensus.snapshots))
 
 
 async def test_a_stalled_client_is_disconnected(api: Api) -> None:
@@ -66,9 +64,7 @@ async def test_a_stalled_client_is_disconnected(api: Api) -> None:
     stream = begin(api)
     await stream.write(REQUEST)
     await stream.read()
-    async with asyncio.timeout(10):
-        while not consensus.snapshots[0].closed:
-            await asyncio.sleep(0.01)
+    await until(lambda: consensus.snapshots[0].closed)
     with pytest.raises(grpc.aio.AioRpcError) as raised:
         while True:
             await stream.read()

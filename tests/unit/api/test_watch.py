@@ -12,6 +12,7 @@ import pytest
 from coordinator_client.pb import common_pb2, kv_pb2, watch_pb2
 from tests.unit.api.conftest import Api, error_of
 from tests.unit.api.test_kv import key, prefix, put, put_op, txn
+from tests.waiting import idle, until
 
 
 class Client:
@@ -60,9 +61,7 @@ class Client:
 
 async def gone(api: Api) -> None:
     """Waits until the member holds no watch."""
-    async with asyncio.timeout(5):
-        while api.node.watch_count:
-            await asyncio.sleep(0.01)
+    await until(lambda: not api.node.watch_count, 5)
 
 
 async def test_one_stream_carries_many_watches(api: Api) -> None:
@@ -297,7 +296,7 @@ async def test_a_watch_waits_for_its_revision(api: Api) -> None:
     client = Client(api)
     await client.create(selector=prefix("/"), with_snapshot=True, local=True, min_revision=2)
     waiting = asyncio.create_task(client.next())
-    await asyncio.sleep(0.05)
+    await idle(0.05)
     assert not waiting.done()
     await put(api, "/a")
     assert (await waiting).created.start_revision == 3
@@ -368,9 +367,7 @@ async def test_too_many_watches_and_streams_on_a_member_are_refused(small_api: A
     fifth = Client(small_api)
     assert (await fifth.closed()).code() == grpc.StatusCode.RESOURCE_EXHAUSTED
     await clients[0].done()
-    async with asyncio.timeout(5):
-        while small_api.node.watch_count == 5:
-            await asyncio.sleep(0.01)
+    await until(lambda: small_api.node.watch_count != 5, 5)
     await clients[3].create(selector=key("/a"))
     assert (await clients[3].next()).WhichOneof("response") == "created"
     for client in clients[1:]:

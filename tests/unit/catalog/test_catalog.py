@@ -17,6 +17,8 @@ from coordinator.state.commands import Command, Compact, DeleteRange, Put, Selec
 from tests.bus import Bus
 from tests.waiting import soon
 
+pytestmark = pytest.mark.virtual_clock
+
 
 def definition(id: str, address: str = "10.0.0.1", service: str = "pay") -> Put:
     value = b'{"address": "%s", "port": 80}' % address.encode()

@@ -10,6 +10,9 @@ from coordinator.catalog import instance_sessions
 from coordinator.config import Limits, Timing
 from coordinator.errors import RequestError
 from tests.bus import Bus
+from tests.waiting import until
+
+pytestmark = pytest.mark.virtual_clock
 
 
 def opened(bus: Bus):
@@ -24,9 +27,7 @@ async def fail(bus: Bus, error: BaseException) -> None:
 
 
 async def closed(bus: Bus) -> None:
-    async with asyncio.timeout(10):
-        while bus.nodes[0].state.session_count:
-            await asyncio.sleep(0.01)
+    await until(lambda: not bus.nodes[0].state.session_count)
 
 
 async def test_the_session_stays_open_after_success() -> None:

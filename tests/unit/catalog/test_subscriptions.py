@@ -4,9 +4,13 @@ from __future__ import annotations
 
 import asyncio
 
+import pytest
+
 from coordinator.catalog.index import Index
 from coordinator.catalog.subscriptions import EVERY, Subscription, Subscriptions
 from coordinator.state.model import Cause, Event, KeyValue
+
+pytestmark = pytest.mark.virtual_clock
 
 VALUE = b'{"address": "10.0.0.1", "port": 1}'
 

@@ -21,6 +21,7 @@ from coordinator.state.commands import DeleteRange, Put, Range, Selector, Sessio
 from coordinator.state.results import Outcome, RangeResult
 from tests.bus import Bus
 from tests.ports import find_free_ports
+from tests.waiting import until
 
 LIMITS = Limits(check_interval_ms_min=10)
 FAST = {"interval_ms": 20, "timeout_ms": 5_000}
@@ -121,9 +122,7 @@ class Stage:
 
     async def wait(self, condition: Callable[[], bool]) -> None:
         """Waits until a condition holds."""
-        async with asyncio.timeout(WAIT_S):
-            while not condition():
-                await asyncio.sleep(0.005)
+        await until(condition, WAIT_S)
 
     async def wait_status(self, id: str, status: str | None) -> None:
         await self.wait(lambda: self.status(id) == status)

@@ -38,6 +38,8 @@ from coordinator.state.results import Failure, RangeResult
 from tests.bus import Bus
 from tests.waiting import until
 
+pytestmark = pytest.mark.virtual_clock
+
 TTL_MS = 300
 LONG_TTL_MS = 60_000
 """Longer than any test takes."""

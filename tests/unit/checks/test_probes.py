@@ -7,7 +7,6 @@ import contextlib
 import errno
 import socket
 import threading
-import time
 from collections.abc import AsyncIterator
 from typing import Any
 
@@ -18,6 +17,7 @@ from coordinator.checks.definitions import parse_check
 from coordinator.checks.probes import NOTE_SIZE_MAX, NotRun, Prober, one_line
 from coordinator.checks.resolver import Address, AllowedNetworks, Resolver
 from coordinator.config import Limits
+from tests.clocks import freeze
 from tests.unit.checks.stage import target
 
 
@@ -95,7 +95,7 @@ async def test_a_timeout_while_the_node_hung_is_no_failure() -> None:
         running = asyncio.create_task(probe(made, aim.port, kind="http", timeout_ms=50))
         while not aim.asked:
             await asyncio.sleep(0)
-        time.sleep(0.6)
+        freeze(0.6)
         with pytest.raises(NotRun, match="this node hung"):
             await running
 

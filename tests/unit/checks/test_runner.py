@@ -12,6 +12,7 @@ from coordinator.node.watches import Filter
 from coordinator.state.commands import DeleteRange, Put, Selector
 from coordinator.state.model import Cause, Event
 from tests.unit.checks.stage import FAST, SESSION, stage, target
+from tests.waiting import idle
 
 TCP = {"kind": "tcp", "failures_before_critical": 1} | FAST
 RESULT = b"/services/pay/checks/i/tcp"
@@ -117,7 +118,7 @@ async def test_a_node_that_lost_its_slot_writes_nothing() -> None:
         await on.bus.settle()
         assert on.owners()[slot_of("pay", "i")] == "x"
         for _ in range(20):
-            await asyncio.sleep(0.005)
+            await idle(0.005)
             assert on.status("i") == "passing"
 
 

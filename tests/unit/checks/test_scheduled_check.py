@@ -21,6 +21,8 @@ from coordinator.checks.scheduled_check import (
 from coordinator.config import Limits
 from coordinator.state.model import KeyValue
 
+pytestmark = pytest.mark.virtual_clock
+
 PASSING, CRITICAL = InstanceState("passing"), InstanceState("critical", "no")
 
 

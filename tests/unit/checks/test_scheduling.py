@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
+import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from coordinator.checks.scheduling import ConcurrencyLimit, Schedule
+
+pytestmark = pytest.mark.virtual_clock
 
 
 @settings(max_examples=40)

@@ -14,6 +14,8 @@ from coordinator.state.model import Cause, Event
 from coordinator.state.results import RangeResult, TxnResult
 from tests.unit.state.workload import bundle
 
+pytestmark = pytest.mark.virtual_clock
+
 DEFINITION = b"/services/pay/instances/i"
 STATE = b"/services/pay/state/i"
 RESULT = b"/services/pay/checks/i/web"

@@ -11,6 +11,7 @@ from coordinator.errors import Status
 from coordinator_client import calls
 from coordinator_client.pb import common_pb2, kv_pb2, session_pb2
 from tests.unit.client.scripted import Answer, Context, Scripted, fail
+from tests.waiting import forever
 
 WAIT_S = 10
 
@@ -30,7 +31,7 @@ crowded = failing(Status.RESOURCE_EXHAUSTED, "REQUEST_WINDOW", applied="no")
 
 
 async def silent(request: object, context: Context) -> None:
-    await asyncio.sleep(30)
+    await forever()
 
 
 async def written(request: kv_pb2.PutRequest, context: Context) -> kv_pb2.PutResponse:

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import queue
 import threading
-import time
 
 import pytest
 
@@ -23,6 +22,7 @@ from coordinator_client import (
     Unavailable,
 )
 from tests.unit.client.stage import StageThread
+from tests.waiting import wait_until
 
 WAIT_S = 10
 
@@ -112,9 +112,7 @@ def test_a_callback_can_end_a_watch(blocking: Client) -> None:
 def test_a_session_moves_to_another_node(stage_thread: StageThread, blocking: Client) -> None:
     with blocking.session(1) as session:
         session.put("/e")
-        deadline = time.monotonic() + WAIT_S
-        while session.endpoint is None and time.monotonic() < deadline:
-            time.sleep(0.01)
+        wait_until(lambda: session.endpoint is not None)
         lost = session.endpoint
         assert lost is not None
         stage_thread.stop_front(lost)
@@ -185,10 +183,7 @@ def test_closing_ends_all_threads(stage_thread: StageThread) -> None:
             view.wait_for(1, WAIT_S)
         with client.watch("/a"):
             client.put("/a")
-    deadline = time.monotonic() + 5
-    while threading.active_count() > before and time.monotonic() < deadline:
-        time.sleep(0.01)
-    assert threading.active_count() <= before
+    wait_until(lambda: threading.active_count() <= before)
 
 
 def test_without_a_node_calls_fail(stage_thread: StageThread) -> None:

@@ -18,6 +18,7 @@ from coordinator_client import (
     aio,
 )
 from tests.unit.client.stage import Stage
+from tests.waiting import idle, until
 
 WAIT_S = 10
 
@@ -27,9 +28,7 @@ def names(cache: aio.Cache) -> list[str]:
 
 
 async def until_stale(cache: aio.Cache, stale: bool) -> None:
-    async with asyncio.timeout(WAIT_S):
-        while cache.stale != stale:
-            await asyncio.sleep(0.01)
+    await until(lambda: cache.stale == stale, WAIT_S)
 
 
 async def test_a_cache_is_complete_at_the_start_and_kept_current(client: aio.Client) -> None:
@@ -95,7 +94,7 @@ async def test_waiting_for_a_revision_of_other_keys_does_not_poll(
             await cache.wait_for_revision(other.revision + 1, 0)
         await cache.wait_for_revision(other.revision, 0)
         waiting = asyncio.create_task(cache.wait_for_revision(other.revision + 1, WAIT_S))
-        await asyncio.sleep(0.02)
+        await idle(0.02)
         await client.put("/c/1")
         await waiting
 
@@ -214,7 +213,7 @@ async def test_closing_the_client_ends_the_cache(stage: Stage) -> None:
     client = await aio.connect(stage.addresses)
     cache = await client.cache("/c/").open()
     waiting = asyncio.create_task(cache.wait_for_revision(10**6))
-    await asyncio.sleep(0.02)
+    await idle(0.02)
     await client.close()
     with pytest.raises(Closed):
         await asyncio.wait_for(waiting, WAIT_S)

@@ -22,6 +22,7 @@ from coordinator_client import (
     aio,
 )
 from tests.unit.client.stage import Stage
+from tests.waiting import idle
 
 WAIT_S = 10
 
@@ -67,7 +68,7 @@ async def test_it_continues_on_another_node(stage: Stage, client: aio.Client) ->
         receiving = asyncio.create_task(messages.next(WAIT_S))
         async with asyncio.timeout(WAIT_S):
             while not await client.publish("news", "again"):
-                await asyncio.sleep(0.01)
+                await idle(0.01)
         assert (await receiving).text == "again"
         assert messages.interruptions == 1
 
@@ -89,7 +90,7 @@ async def test_a_slow_reader_loses_messages_and_continues() -> None:
         reading = asyncio.create_task(read())
         async with asyncio.timeout(WAIT_S):
             while not await client.publish("news", "again"):
-                await asyncio.sleep(0.01)
+                await idle(0.01)
         await reading
         assert messages.interruptions == 1
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import threading
 
 import pytest
@@ -18,6 +17,7 @@ from coordinator_client import (
     aio,
 )
 from tests.unit.client.stage import Stage
+from tests.waiting import idle, until
 
 KEY = "/services/pay/checks/i-1/loop"
 CHECKS = {"loop": TtlCheck(10), "tcp": TcpCheck()}
@@ -55,7 +55,7 @@ async def test_reports_keep_a_result_for_longer_than_its_ttl(client: aio.Client)
         await mine.report("loop")
         before = await client.get(KEY)
         for _ in range(8):
-            await asyncio.sleep(0.3)
+            await idle(0.3)
             await mine.report("loop")
         assert before is not None and await client.get(KEY) == before
 
@@ -87,8 +87,7 @@ async def test_a_replaced_registration_does_not_report_for_its_successor(
         await old.report("loop")
         async with client.register(*place, id="i-1", checks=CHECKS) as new:
             await new.report("loop", "warning")
-            while "replaced" not in repr(old):
-                await asyncio.sleep(0.01)
+            await until(lambda: "replaced" in repr(old))
             await old.report("loop", "critical")
             assert (await results(client))["loop"].status == "warning"
         assert await old.wait_registered(WAIT_S)
@@ -100,8 +99,7 @@ async def test_a_deregistered_instance_leaves_no_results(client: aio.Client) -> 
     async with client.register("pay", "127.0.0.1", 80, id="i-1", checks=CHECKS) as mine:
         await mine.report("loop")
         await client.deregister("pay", "i-1")
-        while "removed" not in repr(mine):
-            await asyncio.sleep(0.01)
+        await until(lambda: "removed" in repr(mine))
         await mine.report("loop", "warning")
         assert await client.services() == ()
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import time
 from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack
 
@@ -29,9 +28,11 @@ from coordinator_client import _io_async as io
 from coordinator_client._async.connection import LEADER_PAUSE_S, Connection
 from coordinator_client._sync import connection as blocking_connection
 from coordinator_client.pb import common_pb2, kv_pb2
+from tests.clocks import now
 from tests.ports import find_free_ports
 from tests.unit.client.scripted import Answer, Context, Scripted, fail, scripted
 from tests.unit.client.stage import Stage
+from tests.waiting import forever
 
 
 @pytest.fixture
@@ -65,7 +66,7 @@ async def written(request: kv_pb2.PutRequest, context: Context) -> kv_pb2.PutRes
 
 
 async def silent(request: object, context: Context) -> None:
-    await asyncio.sleep(30)
+    await forever()
 
 
 def unused_port() -> int:
@@ -145,7 +146,7 @@ async def test_a_broken_connection_leaves_the_outcome_of_a_write_unknown() -> No
 
     async def hold(request: object, context: Context) -> None:
         taken.set()
-        await asyncio.sleep(30)
+        await forever()
 
     async with AsyncExitStack() as serving:
         server = await serving.enter_async_context(scripted())
@@ -177,13 +178,13 @@ async def test_a_write_without_any_node_was_certainly_not_applied(
     async with aio.connect(endpoints, shuffle=False, numbered_writes=False) as client:
         assert (await client.put("/a")).key == b"/a"
         assert client.endpoint == pair[0].endpoint
-    started = time.monotonic()
+    started = now()
     async with aio.connect(nobody, timeout_s=0.5, numbered_writes=False) as client:
         with pytest.raises(Unavailable):
             await client.put("/a")
         with pytest.raises(Unavailable):
             await client.get("/a")
-    assert 0.3 < time.monotonic() - started < 3
+    assert 0.3 < now() - started < 3
 
 
 async def test_a_timeout_does_not_hide_the_reason_of_earlier_failures(pair):
@@ -299,7 +300,7 @@ async def test_closing_ends_pending_calls(pair: tuple[Scripted, Scripted]) -> No
 
     async def hold(request: object, context: Context) -> None:
         taken.release()
-        await asyncio.sleep(30)
+        await forever()
 
     pair[0].on_call(calls.RANGE, hold)
     pair[0].on_call(calls.PUT, hold)

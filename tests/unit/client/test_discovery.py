@@ -6,6 +6,7 @@ import pytest
 
 from coordinator_client import Cause, ChangeType, Closed, DeadlineExceeded, Unavailable, aio
 from tests.unit.client.stage import Stage
+from tests.waiting import until
 
 WAIT_S = 10
 
@@ -158,12 +159,8 @@ async def test_a_view_reports_that_it_is_stale(stage: Stage, client: aio.Client)
         assert not view.stale
         for node in range(3):
             await stage.stop_front(node)
-        async with asyncio.timeout(10):
-            while not view.stale:
-                await asyncio.sleep(0.01)
+        await until(lambda: view.stale)
         assert view.balancer().pick().instance.id == "i-1"
         for node in range(3):
             await stage.start_front(node)
-        async with asyncio.timeout(20):
-            while view.stale:
-                await asyncio.sleep(0.01)
+        await until(lambda: not view.stale, 20)

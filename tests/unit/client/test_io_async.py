@@ -2,7 +2,6 @@ from __future__ import annotations
 
 import asyncio
 import socket
-import time
 from typing import NoReturn
 
 import grpc
@@ -13,7 +12,9 @@ from coordinator_client import calls
 from coordinator_client._channel_async import STREAM_OUTGOING_MAX
 from coordinator_client.failures import CallFailed
 from coordinator_client.pb import common_pb2, watch_pb2
+from tests.clocks import now
 from tests.unit.client.scripted import Context, scripted
+from tests.waiting import forever, idle
 
 
 async def test_a_flag_can_be_waited_for() -> None:
@@ -38,15 +39,15 @@ async def test_a_worker_ends_by_itself_or_is_stopped() -> None:
 
     async def run(pause_s: float) -> None:
         try:
-            await asyncio.sleep(pause_s)
+            await idle(pause_s)
         finally:
             ended.append(pause_s)
 
     await io.Worker(lambda: run(0.01), "short").join(5)
-    started = time.monotonic()
+    started = now()
     await io.Worker(lambda: run(30), "long").join(0.05)
     assert ended == [0.01, 30]
-    assert time.monotonic() - started < 5
+    assert now() - started < 5
 
 
 async def test_a_worker_does_not_wait_for_itself() -> None:
@@ -110,7 +111,7 @@ async def test_canceling_a_stream_wakes_its_reader() -> None:
         channel = io.Channel(server.endpoint)
         stream = channel.open_stream(calls.WATCH)
         reader = asyncio.create_task(stream.next())
-        await asyncio.sleep(0.02)
+        await idle(0.02)
         stream.cancel()
         stream.cancel()
         with pytest.raises(CallFailed, match="canceled"):
@@ -164,12 +165,12 @@ class Flood:
             await context.write(watch_pb2.WatchResponse(created=created, grouped=[canceled]))
             self.sent += 1
 
-    def wait_until_it_stands(self) -> None:
+    async def wait_until_it_stands(self) -> None:
         """Waits until no more messages are sent, which must not take many."""
         before = -1
         while before != self.sent:
             before = self.sent
-            time.sleep(0.1)
+            await idle(0.1)
         assert before < 150
 
 
@@ -180,14 +181,14 @@ async def test_a_slow_reader_makes_the_node_wait() -> None:
         channel = io.Channel(server.endpoint)
         stream = channel.open_stream(calls.WATCH)
         await stream.next(5)
-        await asyncio.to_thread(flood.wait_until_it_stands)
+        await flood.wait_until_it_stands()
         for number in range(1, 200):
             assert (await stream.next(5)).created.start_revision == number
         await channel.close()
 
 
 async def never_reads(context: Context) -> None:
-    await asyncio.sleep(30)
+    await forever()
 
 
 async def test_a_pending_message_ends_with_its_stream() -> None:
@@ -198,7 +199,7 @@ async def test_a_pending_message_ends_with_its_stream() -> None:
         large = create(1)
         large.create.selector.key = bytes(10_000_000)
         stream.send(large)
-        await asyncio.sleep(0.1)
+        await idle(0.1)
         stream.cancel()
         with pytest.raises(CallFailed):
             await stream.next(5)

@@ -3,7 +3,6 @@ from __future__ import annotations
 import asyncio
 import socket
 import threading
-import time
 
 import grpc
 import pytest
@@ -16,6 +15,7 @@ from coordinator_client.pb import watch_pb2
 from tests.unit.client.scripted import scripted
 from tests.unit.client.stage import StageThread
 from tests.unit.client.test_io_async import Flood, create
+from tests.waiting import wait_until
 
 
 def test_a_flag_can_be_waited_for() -> None:
@@ -102,10 +102,7 @@ def test_canceling_a_stream_wakes_its_reader_and_ends_its_threads(
     timer.join()
     stream.cancel()
     channel.close()
-    deadline = time.monotonic() + 5
-    while threading.active_count() > before and time.monotonic() < deadline:
-        time.sleep(0.01)
-    assert threading.active_count() <= before
+    wait_until(lambda: threading.active_count() <= before)
 
 
 def test_a_closed_channel_makes_no_calls(stage_thread: StageThread) -> None:
@@ -125,7 +122,7 @@ def test_a_closed_channel_makes_no_calls(stage_thread: StageThread) -> None:
 
 
 async def test_a_slow_reader_makes_the_node_wait() -> None:
-    flood = Flood()
+    flood, loop = Flood(), asyncio.get_running_loop()
     async with scripted() as server:
         server.on_stream(calls.WATCH, flood.serve)
 
@@ -133,7 +130,7 @@ async def test_a_slow_reader_makes_the_node_wait() -> None:
             channel = io.Channel(server.endpoint)
             stream = channel.open_stream(calls.WATCH)
             stream.next(5)
-            flood.wait_until_it_stands()
+            asyncio.run_coroutine_threadsafe(flood.wait_until_it_stands(), loop).result()
             for number in range(1, 200):
                 assert stream.next(5).created.start_revision == number
             channel.close()

@@ -13,6 +13,7 @@ from coordinator_client._async import keepalive
 from coordinator_client.pb import session_pb2
 from tests.unit.client.scripted import Context, scripted
 from tests.unit.client.stage import Stage, StageThread
+from tests.waiting import idle, until
 
 WAIT_S = 10
 
@@ -54,8 +55,7 @@ async def test_sessions_share_a_stream_and_soon_a_message() -> None:
         await sessions[0].close()
         asked.clear()
         together.clear()
-        while not asked:
-            await asyncio.sleep(0.01)
+        await until(lambda: asked)
         assert all(1 not in ids for ids in asked) and not sessions[1].lost.is_set()
         for session in sessions[1:]:
             await session.close()
@@ -71,7 +71,7 @@ async def test_a_full_stream_is_followed_by_another(
     async with aio.connect(stage.addresses) as client:
         sessions = [await client.session(0.5).open() for _ in range(5)]
         assert len(client._connection._keep_alives) == 3
-        await asyncio.sleep(1)
+        await idle(1)
         assert all(session.remaining_s > 0 for session in sessions)
         await asyncio.gather(*(session.close() for session in sessions))
         await (await client.session(0.5).open()).close()
@@ -84,7 +84,7 @@ async def test_a_lost_session_does_not_affect_others(stage: Stage) -> None:
         await other.close_session(sessions[1].id)
         assert await sessions[1].lost.wait(WAIT_S)
         assert "closed by someone else" in sessions[1].lost_reason
-        await asyncio.sleep(1)
+        await idle(1)
         assert [session.lost.is_set() for session in sessions] == [False, True, False, False]
 
 
@@ -93,12 +93,10 @@ async def test_all_sessions_move_to_another_node(stage: Stage) -> None:
         sessions = [await client.session(2).open() for _ in range(3)]
         before = stage.endpoints[0]
         async with asyncio.timeout(WAIT_S):
-            while sessions[0].endpoint != before:
-                await asyncio.sleep(0.01)
+            await until(lambda: sessions[0].endpoint == before)
             await stage.stop_front(0)
-            while any(session.endpoint in (None, before) for session in sessions):
-                await asyncio.sleep(0.01)
-        await asyncio.sleep(2.5)
+            await until(lambda: not any(session.endpoint in (None, before) for session in sessions))
+        await idle(2.5)
         assert not any(session.lost.is_set() for session in sessions)
 
 
@@ -128,6 +126,6 @@ async def test_closing_the_client_ends_its_background_work(stage: Stage) -> None
     session = await client.session(30).open()
     await client.close()
     assert session.lost.is_set() and "closed" in session.lost_reason
-    async with asyncio.timeout(WAIT_S):
-        while any("keep-alive" in task.get_name() for task in asyncio.all_tasks()):
-            await asyncio.sleep(0.01)
+    await until(
+        lambda: not any("keep-alive" in task.get_name() for task in asyncio.all_tasks()), WAIT_S
+    )

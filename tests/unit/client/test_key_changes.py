@@ -8,6 +8,7 @@ from coordinator_client import Closed, EventBatch, InvalidArgument, aio
 from coordinator_client._async.deadline import Deadline
 from coordinator_client._async.key_changes import await_change
 from tests.unit.client.stage import Stage
+from tests.waiting import idle
 
 WAIT_S = 10
 
@@ -33,7 +34,7 @@ async def test_it_returns_at_a_matching_change_after_the_revision(client: aio.Cl
         )
     )
     await client.put("/a/3")
-    await asyncio.sleep(0.05)
+    await idle(0.05)
     assert not waiting.done()
     await client.put("/a/4")
     assert await waiting
@@ -60,7 +61,7 @@ async def test_it_waits_while_no_node_is_reachable(stage: Stage, client: aio.Cli
         await stage.stop_front(node)
     assert not await await_change(client, "/a", revision, Deadline(0.2), any_event)
     waiting = asyncio.create_task(await_change(client, "/a", revision, Deadline(WAIT_S), any_event))
-    await asyncio.sleep(0.1)
+    await idle(0.1)
     for node in range(3):
         await stage.start_front(node)
     await client.put("/a")
@@ -70,7 +71,7 @@ async def test_it_waits_while_no_node_is_reachable(stage: Stage, client: aio.Cli
 async def test_closing_the_client_ends_the_wait(stage: Stage) -> None:
     client = await aio.connect(stage.addresses)
     waiting = asyncio.create_task(await_change(client, "/a", 1, Deadline(None), any_event))
-    await asyncio.sleep(0.05)
+    await idle(0.05)
     await client.close()
     with pytest.raises(Closed):
         await asyncio.wait_for(waiting, WAIT_S)

@@ -8,6 +8,8 @@ import pytest
 from coordinator_client import Closed, DeadlineExceeded
 from coordinator_client._async.live_view import Reader
 
+pytestmark = pytest.mark.virtual_clock
+
 WAIT_S = 10
 
 

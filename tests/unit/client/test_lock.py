@@ -9,6 +9,7 @@ import coordinator_client
 from coordinator_client import DeadlineExceeded, RequestRefused, SessionLost, aio
 from tests.unit.client.stage import StageThread
 from tests.unit.client.turnstile import WAIT_S, keys_of, wait_count
+from tests.waiting import idle
 
 
 async def test_one_client_holds_the_lock_and_the_next_one_waits(client: aio.Client) -> None:
@@ -67,7 +68,7 @@ async def test_each_client_only_waits_for_its_predecessor(client: aio.Client) ->
     # A waiting client in the middle leaves the queue. The one behind it must keep waiting.
     waiting[1].cancel()
     await wait_count(client, "/locks/a/", 4)
-    await asyncio.sleep(0.1)
+    await idle(0.1)
     assert [task.done() for task in waiting] == [False, True, False, False]
     await holder.release()
     await asyncio.wait_for(waiting[0], WAIT_S)
@@ -141,7 +142,7 @@ async def test_readers_share_the_lock_and_writers_do_not(client: aio.Client) -> 
     reading = asyncio.create_task(readers[2].acquire())
     await wait_count(client, "/locks/a/", 4)
     await readers[1].release()
-    await asyncio.sleep(0.1)
+    await idle(0.1)
     assert not writing.done() and not reading.done()
     await readers[0].release()
     await asyncio.wait_for(writing, WAIT_S)

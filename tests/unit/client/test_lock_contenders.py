@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import time
 from collections.abc import Awaitable, Callable
 from typing import Any
 
@@ -19,8 +18,10 @@ from coordinator_client import (
     aio,
     calls,
 )
+from tests.clocks import now
 from tests.unit.client.stage import Stage
 from tests.unit.client.turnstile import WAIT_S, keys_of, replace_txn, wait_count
+from tests.waiting import idle
 
 
 async def test_a_waiting_client_does_not_poll(stage: Stage, client: aio.Client) -> None:
@@ -43,7 +44,7 @@ async def test_a_waiting_client_does_not_poll(stage: Stage, client: aio.Client) 
         await asyncio.wait_for(looked.wait(), WAIT_S)
         before = len(asked)
         # Longer than its TTL. Only keep-alives are sent, on their stream.
-        await asyncio.sleep(0.7)
+        await idle(0.7)
         assert len(asked) == before
         await holder.release()
         await asyncio.wait_for(waiting, WAIT_S)
@@ -167,7 +168,7 @@ async def test_it_reads_the_queue_again_after_compaction(stage: Stage, client: a
         lock = waiter.lock("a", ttl=30)
         waiting = asyncio.create_task(lock.acquire())
         await wait_count(other, "/locks/a/", 2)
-        await asyncio.sleep(0.1)
+        await idle(0.1)
         await stage.stop_front(lonely)
         assert await holder.release()
         await other.compact((await other.put("/mark")).revision)
@@ -210,10 +211,10 @@ async def test_without_a_node_the_wait_ends_with_the_ttl(stage: Stage) -> None:
         await wait_count(client, "/locks/a/", 2)
         for node in range(3):
             await stage.stop_front(node)
-        started = time.monotonic()
+        started = now()
         with pytest.raises(SessionLost, match="TTL"):
             await asyncio.wait_for(waiting, WAIT_S)
-        assert time.monotonic() - started < 3
+        assert now() - started < 3
         with pytest.raises((Unavailable, DeadlineExceeded)):
             await client.lock("b").acquire(0.2)
 

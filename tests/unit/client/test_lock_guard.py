@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import time
-
 import pytest
 
 from coordinator_client import (
@@ -14,6 +12,7 @@ from coordinator_client import (
     SessionLost,
     aio,
 )
+from tests.clocks import now
 from tests.unit.client.stage import Stage
 from tests.unit.client.turnstile import WAIT_S
 
@@ -62,9 +61,9 @@ async def test_a_loss_is_reported_at_once_and_only_once(stage: Stage, client: ai
     fence = lock.fence
     for node in range(3):
         await stage.stop_front(node)
-    started = time.monotonic()
+    started = now()
     assert await lock.lost.wait(WAIT_S)
-    assert time.monotonic() - started < 0.9
+    assert now() - started < 0.9
     assert reported == [lock] and "TTL" in lock.lost_reason
     assert not lock.held and lock.fence == fence
     assert repr(lock) == "<Lock /locks/a: lost>"

@@ -12,6 +12,7 @@ import pytest
 from coordinator.state.commands import SessionClose
 from coordinator_client import OutcomeUnknown, Unavailable, aio
 from tests.unit.client.stage import Stage
+from tests.waiting import idle
 
 CALLERS = 12
 FAULTS = 25
@@ -37,7 +38,7 @@ class Chaos:
             timeout_s = self._chance.choice([0.2, 1.0, 3.0])
             task = asyncio.create_task(self._client.put(key, timeout_s=timeout_s))
             if self._chance.random() < 0.1:
-                await asyncio.sleep(self._chance.uniform(0, 0.02))
+                await idle(self._chance.uniform(0, 0.02))
                 task.cancel()
             try:
                 async with asyncio.timeout(timeout_s + 3):
@@ -59,7 +60,7 @@ class Chaos:
             self._end_session,
         ]
         for _ in range(FAULTS):
-            await asyncio.sleep(self._chance.uniform(0, 0.1))
+            await idle(self._chance.uniform(0, 0.1))
             await self._chance.choice(faults)()
         for index in ALL - self._up:
             await self._stage.start_front(index)
@@ -76,14 +77,14 @@ class Chaos:
 
     async def _elect(self) -> None:
         await self._stage.elect(None)
-        await asyncio.sleep(self._chance.uniform(0, 0.2))
+        await idle(self._chance.uniform(0, 0.2))
         await self._stage.elect(self._chance.choice(sorted(ALL)))
 
     async def _hold(self) -> None:
         """For a while, appended entries are not committed."""
         bus = self._stage.bus
         bus.held = True
-        await asyncio.sleep(self._chance.uniform(0, 0.2))
+        await idle(self._chance.uniform(0, 0.2))
         bus.held = False
         bus.commit()
 

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import threading
-import time
 from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack
 
@@ -12,10 +11,12 @@ import pytest
 
 import coordinator_client
 from coordinator_client import Closed, LimitExceeded, OutcomeUnknown, Unavailable, aio
+from tests.clocks import now
 from tests.unit.client import ledger as say
 from tests.unit.client.ledger import WAIT_S, Ledger, arrive, held
 from tests.unit.client.scripted import scripted
 from tests.unit.client.stage import Stage, StageThread
+from tests.waiting import until, wait_until
 
 
 @pytest.fixture
@@ -144,9 +145,9 @@ async def test_closing_without_a_node_takes_no_longer_than_a_second() -> None:
         client = aio.connect(server.endpoint)
         await client.put("/a")
         await stack.aclose()
-        started = time.monotonic()
+        started = now()
         await client.close()
-        assert time.monotonic() - started < 2.5
+        assert now() - started < 2.5
 
 
 # --- against real nodes ---------------------------------------------------------------------------
@@ -159,9 +160,7 @@ async def test_a_write_with_a_lost_reply_is_not_applied_again(stage: Stage) -> N
         stage.bus.held = True
         entries = len(stage.bus.log)
         writing = asyncio.create_task(client.put("/k", "1", prev=True))
-        async with asyncio.timeout(WAIT_S):
-            while len(stage.bus.log) == entries:
-                await asyncio.sleep(0.001)
+        await until(lambda: len(stage.bus.log) != entries, WAIT_S)
         await stage.stop_front(0)
         stage.bus.held = False
         stage.bus.commit()
@@ -187,23 +186,25 @@ async def test_writes_wait_while_large_results_fill_the_window(stage: Stage) -> 
 def test_many_threads_share_a_window_while_nodes_fail_and_return(stage_thread: StageThread) -> None:
     endpoints = stage_thread.endpoints
     problems: list[Exception] = []
+    written: list[int] = []
     with coordinator_client.connect(endpoints, timeout_s=20, request_window=3) as client:
 
         def work(number: int) -> None:
             try:
                 for _ in range(25):
                     client.put(f"/m/{number}")
+                    written.append(number)
             except Exception as problem:
                 problems.append(problem)
 
         threads = [threading.Thread(target=work, args=(number,)) for number in range(8)]
         for thread in threads:
             thread.start()
-        for _ in range(4):
+        for count in range(20, 180, 40):
             lost = client.endpoint
-            time.sleep(0.05)
+            wait_until(lambda count=count: problems or len(written) >= count, poll_s=0.001)
             stage_thread.stop_front(lost)
-            time.sleep(0.05)
+            wait_until(lambda count=count: problems or len(written) >= count + 20, poll_s=0.001)
             stage_thread.start_front(lost)
         for thread in threads:
             thread.join(30)

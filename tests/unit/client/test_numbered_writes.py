@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import time
 from collections.abc import AsyncIterator
 from typing import Any
 
@@ -26,6 +25,7 @@ from coordinator_client import (
 )
 from coordinator_client._async.numbered_writes import METADATA, Numbers
 from coordinator_client.pb import kv_pb2
+from tests.clocks import freeze, now
 from tests.unit.client import ledger as say
 from tests.unit.client.ledger import WAIT_S, Ledger, arrive, failing, held
 from tests.unit.client.scripted import Answer, Context
@@ -148,10 +148,10 @@ async def test_the_outcome_at_the_deadline_depends_on_all_attempts(
 ) -> None:
     await client.put("/warm-up")
     ledger.answers += answers
-    started = time.monotonic()
+    started = now()
     with pytest.raises(error):
         await client.put("/a", timeout_s=0.6)
-    assert time.monotonic() - started < 2
+    assert now() - started < 2
     ledger.answers.clear()
     await client.put("/b")
     # The abandoned number is acknowledged, so the write has no effect even if it arrives later.
@@ -249,7 +249,7 @@ async def test_a_pause_longer_than_the_ttl_is_detected_before_sending(
     async with aio.connect(endpoints, request_ttl_s=0.5) as client:
         await client.put("/a")
         await asyncio.wait_for(ledger.kept.acquire(), WAIT_S)
-        time.sleep(0.7)  # The whole event loop is blocked, as under SIGSTOP.
+        freeze(0.7)
         await client.put("/b")
     assert [put[:3] for put in ledger.puts] == [("/a", 1, 1), ("/b", 2, 1)]
 

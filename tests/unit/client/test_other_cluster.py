@@ -23,6 +23,7 @@ from coordinator_client import (
 )
 from coordinator_client.failures import CallFailed, Failure
 from tests.unit.client.stage import Stage, StageThread
+from tests.waiting import idle, until
 
 WAIT_S = 10
 
@@ -93,7 +94,7 @@ async def test_a_lock_and_its_place_in_the_queue_are_lost(
     lock, other = client.lock("l"), client.lock("l")
     await lock.acquire()
     waiting = asyncio.create_task(other.acquire())
-    await asyncio.sleep(0.05)
+    await idle(0.05)
     await stage.make_anew(stage.backup() if restored else None)
     assert await lock.lost.wait(WAIT_S)
     assert "recreated or restored" in lock.lost_reason
@@ -111,7 +112,7 @@ async def test_a_waiting_consumer_gets_items_of_the_new_cluster(
         await queue.put("x")
         await queue.take(0)
     taking = asyncio.create_task(queue.take(WAIT_S))
-    await asyncio.sleep(0.05)
+    await idle(0.05)
     await stage.make_anew(stage.backup() if restored else None)
     async with aio.connect(stage.addresses) as other:
         await other.queue("jobs").put("job")
@@ -137,7 +138,7 @@ async def test_revisions_of_the_old_cluster_are_not_awaited(
     async with client.cache("/c/") as cache:
         written = await client.put("/c/1")
         waiting = asyncio.create_task(cache.wait_for_revision(written.revision + 100))
-        await asyncio.sleep(0.05)
+        await idle(0.05)
         await stage.make_anew()
         with pytest.raises(ClusterMismatch, match="belongs to the cluster before"):
             await asyncio.wait_for(waiting, WAIT_S)
@@ -297,10 +298,10 @@ async def test_states_and_reports_of_a_program_survive_a_restored_backup(
         await own.report("queue", "warning")
         await own.set_state("warning", "slow")
         await stage.make_anew(backup)
-        async with asyncio.timeout(WAIT_S):
-            for registration, before in zip((own, other), sessions, strict=True):
-                while registration.session is before or not registration.registered:
-                    await asyncio.sleep(0.01)
+        await until(
+            lambda: all(each.session not in sessions and each.registered for each in (own, other)),
+            WAIT_S,
+        )
         await own.report("queue", "warning")
         found = {i.id: i for i in await client.instances("pay")}
         assert (found["a"].state.status, found["a"].checks["queue"].status) == ("warning",) * 2

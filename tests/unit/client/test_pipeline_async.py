@@ -14,6 +14,7 @@ from coordinator_client.pb import kv_pb2
 from coordinator_client.pb import pipeline_pb2 as pb
 from tests.unit.client.scripted import Context, Scripted, scripted
 from tests.unit.client.stage import Stage
+from tests.waiting import idle
 
 RUN: calls.Method[pb.PipelineRequest, pb.PipelineResponse] = calls.Method(
     pipelining.PATH, pb.PipelineRequest, pb.PipelineResponse
@@ -176,7 +177,7 @@ async def test_closing_ends_pending_calls() -> None:
         serve(server, silent)
         channel = io.Channel(server.endpoint)
         waiting = asyncio.create_task(channel.call(calls.PUT, put("/a"), 5))
-        await asyncio.sleep(0.05)
+        await idle(0.05)
         await channel.close()
         with pytest.raises(CallFailed) as raised:
             await waiting
@@ -193,7 +194,7 @@ async def test_writes_of_many_tasks_are_applied_once_while_nodes_fail(
             await client.put(f"/w/{number}", str(step))
 
     writing = [asyncio.create_task(write(number)) for number in range(100)]
-    await asyncio.sleep(0.05)
+    await idle(0.05)
     await stage.stop_front(client.endpoint)
     await asyncio.gather(*writing)
     found = await client.range("/w/", prefix=True)

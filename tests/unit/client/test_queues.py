@@ -20,6 +20,7 @@ from coordinator_client import (
 from coordinator_client._async import queues
 from tests.unit.client.losing import Loss, Overtaken
 from tests.unit.client.stage import Stage
+from tests.waiting import idle
 
 WAIT_S = 10
 
@@ -97,7 +98,7 @@ async def test_arguments_are_checked_first() -> None:
 
 async def test_a_waiting_consumer_gets_new_items(client: aio.Client) -> None:
     taking = [asyncio.create_task(client.queue("q").take(WAIT_S)) for _ in range(3)]
-    await asyncio.sleep(0.05)
+    await idle(0.05)
     for text in "abc":
         await client.queue("q").put(text)
     assert sorted([(await task).text for task in taking]) == ["a", "b", "c"]
@@ -125,10 +126,10 @@ async def test_each_item_goes_to_one_consumer(clients: list[aio.Client]) -> None
 async def test_waiting_survives_lost_nodes_and_compaction(stage: Stage, client: aio.Client) -> None:
     async with aio.connect(stage.endpoints[0]) as other:
         taking = asyncio.create_task(client.queue("q").take(WAIT_S))
-        await asyncio.sleep(0.05)
+        await idle(0.05)
         for node in (1, 2, 0):
             await stage.stop_front(node)
-        await asyncio.sleep(0.05)
+        await idle(0.05)
         await stage.start_front(0)
         await other.queue("q").put("a")
         await other.compact((await other.put("/x")).revision)
@@ -159,7 +160,7 @@ async def test_more_items_than_are_read_at_once(
         assert first is not None and first.text == "5"
         assert await texts(queue) == ["5", "6"]
         taking = asyncio.create_task(client.queue("q").take(WAIT_S))
-        await asyncio.sleep(0.05)
+        await idle(0.05)
         await claims[1].release()
         assert (await taking).text == "1"
 
@@ -219,7 +220,7 @@ async def test_claims_of_a_lost_session_go_to_others(client: aio.Client) -> None
     async with client.session() as session, client.session() as other:
         claim = await queue.claim(session)
         claiming = asyncio.create_task(client.queue("q").claim(other, WAIT_S))
-        await asyncio.sleep(0.05)
+        await idle(0.05)
         assert not claiming.done()
         await client.close_session(session.id)
         second = await claiming

@@ -23,7 +23,7 @@ from coordinator_client import (
 )
 from coordinator_client._sync import registration
 from tests.unit.client.stage import Stage
-from tests.waiting import until
+from tests.waiting import idle, until, wait_until
 
 WAIT_S = 10
 DEFINITION, STATE = "/services/pay/instances/i-1", "/services/pay/state/i-1"
@@ -205,7 +205,7 @@ async def test_a_state_set_without_a_session_is_written_later(
         with pytest.raises(SessionLost):
             await mine.set_state("warning")
         # Long enough for the cluster to end the session, too.
-        await asyncio.sleep(0.7)
+        await idle(0.7)
         for node in range(3):
             await stage.start_front(node)
         assert await mine.wait_registered(WAIT_S)
@@ -240,7 +240,7 @@ async def test_a_drain_that_is_cancelled_deregisters_at_once(client: aio.Client)
     mine = await client.register("pay", "127.0.0.1", 80, id="i-1", drain=60).open()
     closing = asyncio.create_task(mine.close())
     while (await client.instances("pay"))[0].state.status != "draining":
-        await asyncio.sleep(0.01)
+        await idle(0.01)
     closing.cancel()
     with pytest.raises(asyncio.CancelledError):
         await closing
@@ -363,10 +363,7 @@ def test_a_late_report_of_a_loss_does_not_affect_a_new_registration(
         assert first is not None
         first._lose("as a keep-alive finds out")
         blocking.close_session(first.id)
-        deadline_s = time.monotonic() + WAIT_S
-        while mine.session is first or not mine.registered:
-            assert time.monotonic() < deadline_s
-            time.sleep(0.01)
+        wait_until(lambda: mine.session is not first and mine.registered)
         (tell,) = late
         tell()
         assert mine.registered

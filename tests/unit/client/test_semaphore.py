@@ -7,6 +7,7 @@ import pytest
 import coordinator_client
 from coordinator_client import DeadlineExceeded, FenceStale, InvalidArgument, aio
 from tests.unit.client.turnstile import WAIT_S, keys_of, wait_count
+from tests.waiting import idle
 
 
 async def test_the_number_of_holders_is_limited(client: aio.Client) -> None:
@@ -49,7 +50,7 @@ async def test_permits_are_given_in_order(client: aio.Client) -> None:
     # A waiting client that gives up frees no permit.
     waiting[1].cancel()
     await wait_count(client, "/semaphores/a/", 3)
-    await asyncio.sleep(0.1)
+    await idle(0.1)
     assert not waiting[2].done()
     assert holders[0].session is not None
     await client.close_session(holders[0].session.id)

@@ -1,7 +1,6 @@
 from __future__ import annotations
 
 import asyncio
-import time
 
 import pytest
 
@@ -16,9 +15,10 @@ from coordinator_client import (
     calls,
 )
 from coordinator_client.pb import session_pb2
+from tests.clocks import now
 from tests.unit.client.scripted import Context, scripted
 from tests.unit.client.stage import Stage
-from tests.waiting import until
+from tests.waiting import idle, until
 
 WAIT_S = 10
 
@@ -50,7 +50,7 @@ async def test_a_session_is_kept_alive_for_many_ttls(client: aio.Client) -> None
         await session.put("/e")
         lowest = session.remaining_s
         for _ in range(30):
-            await asyncio.sleep(0.05)
+            await idle(0.05)
             lowest = min(lowest, session.remaining_s)
         assert lowest > 0
         assert await client.get("/e") is not None
@@ -65,9 +65,9 @@ async def test_a_session_moves_to_another_node(stage: Stage, client: aio.Client)
             assert session.endpoint is not None
             used.add(session.endpoint)
             await stage.stop_front(session.endpoint)
-            await asyncio.sleep(0.6)
+            await idle(0.6)
         await until(lambda: session.endpoint not in (None, *used))
-        await asyncio.sleep(0.6)
+        await idle(0.6)
         assert not session.lost.is_set()
         assert len(used) == 2
     assert await client.get("/e") is None
@@ -76,9 +76,9 @@ async def test_a_session_moves_to_another_node(stage: Stage, client: aio.Client)
 async def test_a_session_survives_an_election(stage: Stage, client: aio.Client) -> None:
     async with client.session(2) as session:
         await stage.elect(None)
-        await asyncio.sleep(0.8)
+        await idle(0.8)
         await stage.elect(1)
-        await asyncio.sleep(1.0)
+        await idle(1.0)
         assert not session.lost.is_set()
         assert session.remaining_s > 0.8
 
@@ -111,12 +111,12 @@ async def test_without_a_node_a_session_is_lost_exactly_after_its_ttl(
     stage: Stage, client: aio.Client
 ) -> None:
     async with client.session(0.6) as session:
-        await asyncio.sleep(0.1)
+        await idle(0.1)
         for node in range(3):
             await stage.stop_front(node)
-        started, remaining_s = time.monotonic(), session.remaining_s
+        started, remaining_s = now(), session.remaining_s
         assert await session.lost.wait(WAIT_S)
-        assert time.monotonic() - started < remaining_s + 0.3
+        assert now() - started < remaining_s + 0.3
         assert "TTL" in session.lost_reason
 
 

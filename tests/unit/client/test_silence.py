@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import threading
-import time
 from typing import Any
 
 import grpc.aio
@@ -13,8 +12,10 @@ import pytest
 from coordinator_client import OutcomeUnknown, aio, calls, connect, pipelining
 from coordinator_client.pb import kv_pb2
 from coordinator_client.pb import pipeline_pb2 as pb
+from tests.clocks import now
 from tests.unit.client.scripted import Context, scripted
 from tests.unit.client.test_pipeline_async import serve
+from tests.waiting import idle
 
 WAIT_S = 10
 
@@ -71,14 +72,14 @@ async def test_pending_calls_are_repeated_on_the_new_leader() -> None:
             old.goes.clear()
             reading = [asyncio.create_task(value(client)) for _ in range(3)]
             writing = asyncio.create_task(client.put("/a", "x", timeout_s=1.5))
-            await asyncio.sleep(2 * pipelining.SILENCE_S)
+            await idle(2 * pipelining.SILENCE_S)
             assert not any(task.done() for task in reading)
             assert set(new.kinds) == {"txn"}, "it was asked for the leader"
-            began_s = time.monotonic()
+            began_s = now()
             new.leader = second.endpoint
             async with asyncio.timeout(WAIT_S):
                 assert await asyncio.gather(*reading) == ["new"] * 3
-            assert time.monotonic() - began_s < 1
+            assert now() - began_s < 1
             assert await value(client) == "new"
             # Calls that must not be repeated wait for their reply.
             with pytest.raises(OutcomeUnknown):
@@ -97,7 +98,7 @@ async def test_a_slow_leader_is_not_abandoned() -> None:
             assert await value(client) == "leader"
             leader.goes.clear()
             reading = asyncio.create_task(value(client))
-            await asyncio.sleep(3 * pipelining.SILENCE_S)
+            await idle(3 * pipelining.SILENCE_S)
             leader.goes.set()
             assert await asyncio.wait_for(reading, WAIT_S) == "leader"
 
@@ -122,11 +123,11 @@ async def test_the_blocking_client_leaves_it_too() -> None:
             old.goes.clear()
             new.leader = second.endpoint
             threads = [threading.Thread(target=read) for _ in range(4)]
-            began_s = time.monotonic()
+            began_s = now()
             for thread in threads:
                 thread.start()
             for thread in threads:
                 await asyncio.to_thread(thread.join, WAIT_S)
             # The first one was alone, and asks no other node before part of its time has passed.
-            assert found == ["new"] * 4 and time.monotonic() - began_s < 4
+            assert found == ["new"] * 4 and now() - began_s < 4
             old.goes.set()

@@ -2,13 +2,13 @@ from __future__ import annotations
 
 import asyncio
 import ssl
-import time
 
 import pytest
 
 from coordinator_client import Tls, Unavailable, aio, connect
 from coordinator_client.tls_probe import GREETING, find_tls_fault
 from tests.certificates import Authority, needs_openssl
+from tests.clocks import now
 
 
 @pytest.fixture(scope="module")
@@ -62,7 +62,7 @@ async def test_a_node_that_only_closes_connections_has_no_fault(authority):
 
 @needs_openssl
 async def test_a_node_without_tls_is_reported_at_once(stage, authority):
-    began_s = time.monotonic()
+    began_s = now()
     async with aio.connect(stage.addresses, tls=Tls(authority.file), timeout_s=60) as client:
         with pytest.raises(Unavailable, match="does not speak TLS"):
             await client.put("/a")
@@ -77,4 +77,4 @@ async def test_a_node_without_tls_is_reported_at_once(stage, authority):
 
     with pytest.raises(Unavailable, match="does not speak TLS"):
         await asyncio.to_thread(blocking)
-    assert time.monotonic() - began_s < 30
+    assert now() - began_s < 30

@@ -10,6 +10,7 @@ from coordinator.state.commands import Compact
 from coordinator_client import Client, DeadlineExceeded, InvalidArgument, aio
 from coordinator_client.topic_messages import first_kept
 from tests.unit.client.stage import Stage
+from tests.waiting import idle
 
 WAIT_S = 10
 
@@ -75,7 +76,7 @@ async def test_old_messages_are_deleted_by_their_age(client: aio.Client) -> None
         assert await texts(reader, 1) == ["b"]
     async with asyncio.timeout(WAIT_S):
         while (await client.range(topic.prefix, prefix=True)).kvs:
-            await asyncio.sleep(0.05)
+            await idle(0.05)
 
 
 def test_the_blocking_client(blocking: Client) -> None:

@@ -14,6 +14,7 @@ from coordinator_client._async import view_saver as module
 from coordinator_client._async.view_saver import ViewSaver
 from coordinator_client.stored_views import StoredView, load
 from tests.unit.client.stage import Stage, StageThread
+from tests.waiting import idle, until
 
 NOWHERE = "127.0.0.1:1"
 WAIT_S = 10
@@ -108,9 +109,7 @@ async def test_changes_are_written_together_and_the_last_ones_at_the_end(
     saver = ViewSaver(path, "pay")
     saver.start()
     saver.note(batch(1))
-    async with asyncio.timeout(WAIT_S):
-        while not path.exists():
-            await asyncio.sleep(0.01)
+    await until(path.exists, WAIT_S)
     for revision in range(2, 100):
         saver.note(batch(revision))
         await asyncio.sleep(0)
@@ -133,7 +132,7 @@ async def test_a_failing_disk_is_reported_once_and_does_no_harm(
     with caplog.at_level(logging.WARNING):
         for revision in range(1, 4):
             saver.note(batch(revision))
-            await asyncio.sleep(0.02)
+            await idle(0.02)
         await saver.close()
     assert [record.message.partition(":")[0] for record in caplog.records] == [
         f"the view of pay can't be kept in {folder / 'pay.view'}"
@@ -159,9 +158,7 @@ async def test_an_unchanged_view_is_not_written_again_at_the_end(tmp_path: Path)
     saver = ViewSaver(path, "pay")
     saver.start()
     saver.note(EventBatch(5, snapshot=True, kvs=(kv,)))
-    async with asyncio.timeout(WAIT_S):
-        while load(path, "pay") is None:
-            await asyncio.sleep(0.01)
+    await until(lambda: load(path, "pay") is not None, WAIT_S)
     written = path.stat().st_ino
     await saver.close()
     assert path.stat().st_ino == written

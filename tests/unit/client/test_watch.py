@@ -25,6 +25,7 @@ from coordinator_client import (
 from coordinator_client.pb import common_pb2, watch_pb2
 from tests.unit.client.scripted import Context, scripted
 from tests.unit.client.stage import Stage
+from tests.waiting import until
 
 WAIT_S = 10
 
@@ -262,9 +263,7 @@ async def test_a_watch_reports_whether_it_is_connected(stage: Stage, client: aio
         reading = asyncio.create_task(watch.next())
         for node in range(3):
             await stage.stop_front(node)
-        async with asyncio.timeout(WAIT_S):
-            while watch.served:
-                await asyncio.sleep(0.01)
+        await until(lambda: not watch.served, WAIT_S)
         # There is no node to request it from, which does no harm.
         await watch.request_progress()
         for node in range(3):

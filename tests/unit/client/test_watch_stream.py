@@ -15,14 +15,13 @@ from coordinator_client.failures import CallFailed, Failure
 from coordinator_client.pb import common_pb2, watch_pb2
 from tests.unit.client.scripted import Context, scripted
 from tests.unit.client.stage import Stage, StageThread
+from tests.waiting import idle, until
 
 WAIT_S = 10
 
 
 async def until_watches(stage: Stage, count: int) -> None:
-    async with asyncio.timeout(WAIT_S):
-        while sum(node.watch_count for node in stage.bus.nodes) != count:
-            await asyncio.sleep(0.005)
+    await until(lambda: sum(node.watch_count for node in stage.bus.nodes) == count, WAIT_S)
 
 
 async def test_watches_of_a_client_share_a_stream_that_ends_with_the_last() -> None:
@@ -217,7 +216,7 @@ async def test_watches_leave_a_silent_stream(
         server.on_stream(calls.WATCH, serve)
         # Another watch still uses the stream.
         first = asyncio.create_task(client.watch("/a").open())
-        await asyncio.sleep(0.2)
+        await idle(0.2)
         second = asyncio.create_task(client.watch("/b").open())
         for opening in (first, second):
             await (await opening).close()

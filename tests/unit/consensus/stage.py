@@ -25,6 +25,7 @@ from coordinator.consensus.transport import PeerListener
 from coordinator.errors import FatalError
 from tests.unit.consensus.faults import FaultDisk
 from tests.unit.consensus.toy import ToyApplication
+from tests.waiting import idle
 
 M = TypeVar("M")
 CLUSTER_KEY = 0xC0FFEE
@@ -158,7 +159,7 @@ class Stage:
             and not self.disk.holding
             and not self.engine.stopped
         ):
-            await asyncio.sleep(0.001)
+            await idle(0.001)
         for _ in range(20):
             await asyncio.sleep(0)
 
@@ -167,7 +168,7 @@ class Stage:
         async with asyncio.timeout(10):
             while not done():
                 self.engine.replica.scheduler.request_pass()
-                await asyncio.sleep(0.001)
+                await idle(0.001)
 
     def take(self, kind: type[M], member: int | None = None) -> list[M]:
         """Removes and returns the sent messages of one type, to one member or to all."""

@@ -10,6 +10,7 @@ from pathlib import Path
 import pytest
 
 from tests.unit.consensus.cluster import Cluster
+from tests.waiting import idle
 
 
 class Chaos:
@@ -42,7 +43,7 @@ class Chaos:
         while not self._over:
             leaders = self.cluster.leaders()
             if not leaders:
-                await asyncio.sleep(0.005)
+                await idle(0.005)
                 continue
             member = self.chance.choice(leaders)
             number += 1
@@ -52,7 +53,7 @@ class Chaos:
             for _ in range(200):
                 if index is None or (application.applied and application.applied[-1][0] >= index):
                     break
-                await asyncio.sleep(0.002)
+                await idle(0.002)
             if index is not None and any(
                 at == index and found == content for at, _, found in application.applied[-500:]
             ):
@@ -62,7 +63,7 @@ class Chaos:
         while not self._over:
             running = list(self.cluster.engines)
             if not running:
-                await asyncio.sleep(0.005)
+                await idle(0.005)
                 continue
             member = self.chance.choice(running)
             expected = len(self.acknowledged)
@@ -72,14 +73,14 @@ class Chaos:
                 missing = [c for c in self.acknowledged[:expected] if c not in seen]
                 assert not missing, f"member {member} read without {missing[:3]}"
                 self.reads += 1
-            await asyncio.sleep(0.01)
+            await idle(0.01)
 
     async def _watch_leaders(self) -> None:
         while not self._over:
             for member in self.cluster.leaders():
                 term = self.cluster.engines[member].status.term
                 assert self.terms.setdefault(term, member) == member, f"two leaders in term {term}"
-            await asyncio.sleep(0.001)
+            await idle(0.001)
 
     async def _break_things(self) -> None:
         loop = asyncio.get_running_loop()
@@ -91,7 +92,7 @@ class Chaos:
             self._compact,
         ]
         while loop.time() < end:
-            await asyncio.sleep(self.chance.uniform(0.05, 0.4))
+            await idle(self.chance.uniform(0.05, 0.4))
             action = self.chance.random()
             if action < 0.3:
                 await self._crash_some()

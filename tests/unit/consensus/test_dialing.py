@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 import asyncio
-import time
 
 import pytest
 import uvloop
 
 from coordinator.consensus.dialing import REDIAL_MS_MAX
+from tests.clocks import now
 from tests.unit.consensus.sockets import End, free_peers
+from tests.waiting import idle
 
 SOON_S = 0.4
 """Shorter than the usual pause between attempts, but long enough for a busy machine."""
@@ -27,10 +28,10 @@ async def test_the_end_of_a_member_is_detected(gone: int) -> None:
         async with End(peers, gone) as other:
             await paired(left, other)
             # Connections that lasted for a while are replaced at once when they break.
-            await asyncio.sleep(REDIAL_MS_MAX / 1_000 + 0.05)
-            began_s = time.monotonic()
+            await idle(REDIAL_MS_MAX / 1_000 + 0.05)
+            began_s = now()
         await left.listener.until(lambda: left.listener.refusals == [gone])
-        assert time.monotonic() - began_s < SOON_S
+        assert now() - began_s < SOON_S
         assert left.listener.losses == [gone]
 
 
@@ -39,13 +40,13 @@ async def test_a_broken_connection_is_replaced_at_once(side: int) -> None:
     peers = free_peers(2)
     async with End(peers, 1) as one, End(peers, 2) as two:
         await paired(one, two)
-        await asyncio.sleep(REDIAL_MS_MAX / 1_000 + 0.05)
-        began_s = time.monotonic()
+        await idle(REDIAL_MS_MAX / 1_000 + 0.05)
+        began_s = now()
         (one if side == 1 else two).transport._open[3 - side].abort()
         for end in (one, two):
             await times(end, "connections", 2)
-        assert time.monotonic() - began_s < SOON_S
-        await asyncio.sleep(0.1)
+        assert now() - began_s < SOON_S
+        await idle(0.1)
         assert not one.listener.refusals and not two.listener.refusals
         assert one.transport.connected(2) and two.transport.connected(1)
 
@@ -53,7 +54,7 @@ async def test_a_broken_connection_is_replaced_at_once(side: int) -> None:
 async def test_a_member_that_never_connected_is_not_reported_as_gone() -> None:
     peers = free_peers(3)
     async with End(peers, 2) as end:
-        await asyncio.sleep(0.3)
+        await idle(0.3)
         assert not end.listener.refusals and not end.listener.losses
 
 

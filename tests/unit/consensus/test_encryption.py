@@ -16,6 +16,7 @@ from coordinator.consensus.settings import split_address
 from coordinator.errors import ConfigError
 from tests.certificates import Authority, needs_openssl
 from tests.unit.consensus.sockets import End, Stranger, free_peers, hello
+from tests.waiting import until
 
 pytestmark = needs_openssl
 
@@ -67,9 +68,7 @@ async def both_connected(one, two):
 
 
 async def logged(caplog, text):
-    async with asyncio.timeout(10):
-        while text not in caplog.text:
-            await asyncio.sleep(0.005)
+    await until(lambda: text in caplog.text)
 
 
 @pytest.mark.parametrize("run", [asyncio.run, uvloop.run])
@@ -204,11 +203,9 @@ async def test_a_connection_lost_in_the_handshake_is_removed(authority):
         stranger = await Stranger.connect(peers[0])
         stranger.write(b"\x16\x03\x01\x02\x00\x01")
         async with asyncio.timeout(10):
-            while not one.transport._unidentified:
-                await asyncio.sleep(0.005)
+            await until(lambda: one.transport._unidentified)
             await stranger.close()
-            while one.transport._unidentified:
-                await asyncio.sleep(0.005)
+            await until(lambda: not one.transport._unidentified)
 
 
 async def test_no_more_than_the_window_is_buffered_for_a_member_that_does_not_read(authority):

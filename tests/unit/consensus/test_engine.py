@@ -20,6 +20,7 @@ from tests.unit.consensus.faults import FaultDisk
 from tests.unit.consensus.sockets import free_peers, make_config
 from tests.unit.consensus.stage import Stage
 from tests.unit.consensus.toy import ToyApplication
+from tests.waiting import idle, until
 
 
 async def test_entries_reach_all_members_in_one_order(tmp_path: Path) -> None:
@@ -172,7 +173,7 @@ async def test_a_slow_disk_of_the_leader_does_not_stop_the_others(tmp_path: Path
         assert index is not None
         other = next(member for member in (1, 2, 3) if member not in (leader, follower))
         await cluster.until(lambda: cluster.engines[other].status.last_index == index)
-        await asyncio.sleep(0.1)
+        await idle(0.1)
         assert cluster.engines[leader].status.commit_index == index - 1
         cluster.disks[leader].release_syncs()
         await cluster.until(lambda: cluster.engines[leader].status.commit_index == index)
@@ -340,12 +341,10 @@ async def test_three_members_over_tcp_with_files(tmp_path: Path) -> None:
         await engine.start()
     async with asyncio.timeout(20):
         while not (leading := [e for e in engines if e.status.role is Role.LEADER]):
-            await asyncio.sleep(0.005)
+            await idle(0.005)
         for number in range(50):
-            while leading[0].propose(b"%d" % number) is None:
-                await asyncio.sleep(0.005)
-        while any(len(application.applied) < 50 for application in applications):
-            await asyncio.sleep(0.005)
+            await until(lambda number=number: leading[0].propose(b"%d" % number) is not None)
+        await until(lambda: all(len(application.applied) >= 50 for application in applications))
     assert leading[0].client_address(2) == "client:2"
     for engine in engines:
         assert await engine.read_barrier(10)

@@ -6,6 +6,9 @@ from collections.abc import Callable
 import pytest
 
 from coordinator.consensus.engine.scheduler import Scheduler
+from tests.waiting import until
+
+pytestmark = pytest.mark.virtual_clock
 
 
 class Passes:
@@ -62,9 +65,7 @@ async def test_a_passed_deadline_and_a_long_pause_cause_passes(
 ) -> None:
     made = passes()
     made.scheduler.start()
-    async with asyncio.timeout(10):
-        while made.count < 5:
-            await asyncio.sleep(0.001)
+    await until(lambda: made.count >= 5)
     made.scheduler.stop()
 
 

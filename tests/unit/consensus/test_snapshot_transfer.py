@@ -6,7 +6,6 @@ import asyncio
 import os
 import sys
 import threading
-import time
 from collections.abc import Iterable
 from pathlib import Path
 
@@ -16,6 +15,7 @@ from coordinator.consensus.codec import Append, AppendAck, SnapshotAck, Snapshot
 from coordinator.consensus.configuration import configuration_of
 from coordinator.consensus.engine.snapshot_transfer import NICENESS, LowPriorityThread
 from coordinator.consensus.snapshots import Description, Snapshot, SnapshotStore
+from tests.clocks import now
 from tests.unit.consensus.faults import FaultDisk
 from tests.unit.consensus.stage import Stage, make_peers
 from tests.unit.consensus.toy import ToyApplication
@@ -296,14 +296,14 @@ async def test_a_follower_whose_next_entry_is_not_in_the_log_receives_the_snapsh
 
 async def test_a_snapshot_is_sent_no_faster_than_allowed(tmp_path: Path) -> None:
     async with Stage(tmp_path, snapshot_bytes_per_s_max=2_000) as stage:
-        began = time.monotonic()
+        began = now()
         term = await lead_with_snapshot(stage)
         taken = 0
         while taken < 400:
             taken += sum(len(chunk.content) for chunk in await sent(stage))
             stage.receive(3, SnapshotAck(term, 102, taken, False))
         # The first chunk is sent without a delay.
-        assert time.monotonic() - began >= (taken - 64) / 2_000 - 0.01
+        assert now() - began >= (taken - 64) / 2_000 - 0.01
 
 
 async def test_missing_chunks_are_sent_again(tmp_path: Path) -> None:

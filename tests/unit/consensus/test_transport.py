@@ -1,6 +1,5 @@
 from __future__ import annotations
 
-import asyncio
 import logging
 import socket
 
@@ -12,6 +11,7 @@ from coordinator.consensus.settings import split_address
 from coordinator.consensus.transport import UNIDENTIFIED_MAX
 from coordinator.errors import ConfigError
 from tests.unit.consensus.sockets import End, Stranger, free_peers, hello
+from tests.waiting import idle, until
 
 
 async def both_connected(one: End, two: End) -> None:
@@ -141,9 +141,7 @@ async def test_a_member_at_the_address_of_another_is_refused(
         peers[2],
     )
     async with End(peers, 1), End(swapped, 3) as three:
-        async with asyncio.timeout(10):
-            while "at the address of another member" not in caplog.text:
-                await asyncio.sleep(0.005)
+        await until(lambda: "at the address of another member" in caplog.text)
         assert not three.listener.connections
 
 
@@ -204,7 +202,7 @@ async def test_idle_members_stay_connected() -> None:
     peers = free_peers(2)
     async with End(peers, 2) as two, End(peers, 1) as one:
         await both_connected(one, two)
-        await asyncio.sleep(1.5 * one.config.silence_ms_max / 1_000)
+        await idle(1.5 * one.config.silence_ms_max / 1_000)
         assert not one.listener.losses
         assert not two.listener.losses
 
@@ -216,9 +214,7 @@ async def test_the_number_of_unidentified_connections_is_limited() -> None:
         assert await strangers[-1].rest() == b""
         for stranger in strangers[:-1]:
             await stranger.close()
-        async with asyncio.timeout(10):
-            while one.transport._unidentified:
-                await asyncio.sleep(0.005)
+        await until(lambda: not one.transport._unidentified)
         late = await Stranger.connect(peers[0])
         late.send(hello(2))
         await one.listener.until(lambda: one.transport.connected(2))

@@ -14,6 +14,7 @@ from aiohttp import web
 
 from coordinator.errors import ConfigError
 from coordinator.http.listener import HttpListener
+from tests.waiting import until
 
 
 async def echo(request: web.Request) -> web.Response:
@@ -133,9 +134,7 @@ async def test_a_closed_connection_leaves_no_memory() -> None:
             async with client.post("/echo", headers={"Connection": "close"}) as answer:
                 assert answer.status == 200
         # Long before an idle connection would be closed.
-        async with asyncio.timeout(5):
-            while held() > before:
-                await asyncio.sleep(0.01)
+        await until(lambda: held() <= before, 5)
 
 
 async def test_requests_may_finish_within_the_grace_period() -> None:

@@ -11,6 +11,7 @@ from coordinator.migration import store as module
 from coordinator.migration.mirror import bounds, put_of
 from coordinator.migration.store import Compacted, Replaced, Store, StoreError, group_by_revision
 from tests.unit.gateways.etcd.conftest import Etcd
+from tests.waiting import idle
 
 NOBODY = "127.0.0.1:1"
 ALL = bounds(b"")
@@ -78,7 +79,7 @@ async def test_a_store_that_was_created_again_is_refused(
     store = Store("the etcd", [etcd.address for etcd in stores])
     assert await store.count(*ALL) == (5, 6)
     following = asyncio.create_task(anext(store.follow(*ALL, 7)))
-    await asyncio.sleep(0.05)
+    await idle(0.05)
     await stores[0].server.stop(0)
     with pytest.raises(Replaced, match="the etcd is another cluster than before"):
         await asyncio.wait_for(following, 10)

@@ -25,6 +25,8 @@ from coordinator.state.commands import Put, Write
 from tests.bus import Bus
 from tests.waiting import soon
 
+pytestmark = pytest.mark.virtual_clock
+
 LEARNER = AddLearner(9, "n9", "n9:1")
 
 

@@ -14,6 +14,8 @@ from coordinator.node.barriers import Barriers
 from coordinator.state.commands import LeaderElected, encode_bundle, encode_proposal
 from coordinator.state.machine import StateMachine
 
+pytestmark = pytest.mark.virtual_clock
+
 Wait = Callable[[str, float], "asyncio.Future[str]"]
 
 

@@ -23,6 +23,8 @@ from coordinator.node.messages import (
 )
 from tests.bus import Bus
 
+pytestmark = pytest.mark.virtual_clock
+
 Received = tuple[bytes, bytes, bytes | None]
 """A channel, a message, and the pattern."""
 

@@ -13,6 +13,9 @@ from coordinator.state.machine import StateMachine
 from coordinator.state.results import Done, Outcome
 from tests.bus import Bus
 from tests.unit.state.workload import bundle
+from tests.waiting import until
+
+pytestmark = pytest.mark.virtual_clock
 
 HOUR = 3600.0
 NEVER = Timing(history_age_ms_max=0)
@@ -191,9 +194,7 @@ async def test_a_cluster_compacts_old_history(members: str) -> None:
         for i in range(20):
             deadline = asyncio.get_running_loop().time() + 5
             await bus.nodes[0].propose(Write(Put(b"/%d" % i, b"")), deadline)
-        async with asyncio.timeout(5):
-            while any(node.state.compacted_revision < 20 for node in bus.nodes):
-                await asyncio.sleep(0.005)
+        await until(lambda: all(node.state.compacted_revision >= 20 for node in bus.nodes), 5)
         assert all(node.state.history_size == 1 for node in bus.nodes)
 
 

@@ -15,7 +15,9 @@ from coordinator.state.machine import StateMachine
 from coordinator.state.model import Cause, KeyValue, Session
 from coordinator.state.results import Outcome, RangeResult
 from tests.bus import Bus
-from tests.waiting import soon
+from tests.waiting import soon, until
+
+pytestmark = pytest.mark.virtual_clock
 
 TTL_MS = 200
 HEIR = Heir(900, 600, (("coordinator.guard", "a"),))
@@ -54,9 +56,7 @@ def get(bus: Bus, key: bytes) -> KeyValue | None:
 
 
 async def ended(bus: Bus, session_id: int) -> None:
-    async with asyncio.timeout(5.0):
-        while bus.nodes[1].state.session(session_id) is not None:
-            await asyncio.sleep(0.005)
+    await until(lambda: bus.nodes[1].state.session(session_id) is None, 5.0)
 
 
 async def test_a_leader_asks_the_policy_before_it_ends_sessions(bus: Bus) -> None:

@@ -30,6 +30,8 @@ from coordinator.state.results import Outcome
 from tests.bus import Bus
 from tests.waiting import soon, until
 
+pytestmark = pytest.mark.virtual_clock
+
 OFTEN = Timing(digest_check_ms=1, session_check_ms=5)
 OURS = StateMachine().digest()
 

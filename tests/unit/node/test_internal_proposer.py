@@ -4,10 +4,14 @@ from __future__ import annotations
 
 import asyncio
 
+import pytest
+
 from coordinator.errors import RequestError, Status
 from coordinator.node.internal_proposer import InternalProposer
 from coordinator.state.commands import Command, Compact
 from coordinator.state.results import Done, Outcome
+
+pytestmark = pytest.mark.virtual_clock
 
 
 async def test_one_command_at_a_time_whatever_its_outcome() -> None:

@@ -21,6 +21,8 @@ from coordinator.state.commands import SessionClose
 from tests.bus import Bus
 from tests.unit.node.test_sessions import TTL_MS, bus, opened, soon, ttls
 
+pytestmark = pytest.mark.virtual_clock
+
 __all__ = ["bus"]
 
 

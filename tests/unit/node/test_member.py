@@ -15,7 +15,9 @@ from coordinator.state.commands import Compact, Put, Range, Selector, Txn, Write
 from coordinator.state.machine import StateMachine
 from coordinator.state.results import RangeResult
 from tests.bus import Bus
-from tests.waiting import soon
+from tests.waiting import soon, until
+
+pytestmark = pytest.mark.virtual_clock
 
 
 @pytest.fixture
@@ -77,9 +79,7 @@ async def test_the_leader_compacts_long_history() -> None:
         for i in range(120):
             await bus.nodes[1].propose(put(f"/{i % 7}"), soon())
         states = [node.state for node in bus.nodes]
-        async with asyncio.timeout(5):
-            while any(s.history_size > 55 for s in states):
-                await asyncio.sleep(0.01)
+        await until(lambda: all(s.history_size <= 55 for s in states), 5)
         await bus.settle(200)
         for state in states:
             assert 50 <= state.revision - state.compacted_revision <= 55
@@ -140,9 +140,7 @@ async def test_the_memory_of_a_replaced_state_is_returned_while_it_is_freed(
         member, "return_freed_memory", lambda: returns.append(node.state.frees_replaced)
     )
     node.restore(bus.committed, bus.term, node.prepare(StateMachine().capture().encode()))
-    async with asyncio.timeout(10):
-        while not returns or returns[-1]:
-            await asyncio.sleep(0.001)
+    await until(lambda: returns and not returns[-1])
     assert len(returns) > 3, "also after parts of the state"
 
 
@@ -180,9 +178,7 @@ async def test_compaction_survives_an_overload() -> None:
         bus.held = False
         bus.commit()
         await asyncio.gather(*tasks)
-        async with asyncio.timeout(5):
-            while node.state.history_size > 11:
-                await asyncio.sleep(0.01)
+        await until(lambda: node.state.history_size <= 11, 5)
 
 
 async def test_waiting_reads_fail_when_the_member_stops(bus: Bus) -> None:

@@ -3,11 +3,15 @@ from __future__ import annotations
 import asyncio
 import contextlib
 
+import pytest
+
 from coordinator import __version__
 from coordinator.node.messages import Progress, ProgressQuestion, decode_message, encode_message
 from coordinator.node.watches import Filter
 from coordinator.state.commands import Put, Selector, Write
 from tests.bus import Bus
+
+pytestmark = pytest.mark.virtual_clock
 
 
 async def test_every_member_reports_its_progress() -> None:

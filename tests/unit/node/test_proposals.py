@@ -24,7 +24,9 @@ from coordinator.state.commands import (
 )
 from coordinator.state.results import PutResult, RangeResult
 from tests.bus import Bus
-from tests.waiting import soon
+from tests.waiting import soon, until
+
+pytestmark = pytest.mark.virtual_clock
 
 
 @pytest.fixture
@@ -233,9 +235,7 @@ async def test_canceled_writes_are_dropped_while_there_is_no_leader() -> None:
             task = asyncio.create_task(node.propose(put("/k"), soon(60)))
             await bus.settle()
             task.cancel()
-        async with asyncio.timeout(5):
-            while node._proposals._pending:
-                await asyncio.sleep(0.01)
+        await until(lambda: not node._proposals._pending, 5)
 
 
 async def test_proposals_after_a_restart_are_not_mistaken_for_earlier_ones(bus: Bus) -> None:

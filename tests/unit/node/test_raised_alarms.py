@@ -23,6 +23,8 @@ from coordinator.state.commands import (
 from coordinator.state.model import RaisedAlarm
 from tests.bus import Bus
 
+pytestmark = pytest.mark.virtual_clock
+
 PUT = Write(Put(b"a", b"1"))
 OTHERS: list[Command] = [
     SessionOpen(1, 1000),

@@ -9,6 +9,8 @@ from coordinator.node.revision_waiters import RevisionWaiters
 from coordinator.state.commands import Put, Write
 from tests.bus import Bus
 
+pytestmark = pytest.mark.virtual_clock
+
 
 async def test_each_waiter_wakes_at_its_revision() -> None:
     async with Bus("a") as bus:

@@ -17,6 +17,8 @@ from tests.bus import Bus
 from tests.unit.state.workload import bundle
 from tests.waiting import until
 
+pytestmark = pytest.mark.virtual_clock
+
 OFTEN = Timing(scrub_pause_ms=1)
 
 

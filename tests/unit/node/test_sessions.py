@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import time
 from collections.abc import AsyncIterator, Sequence
 
 import pytest
@@ -22,21 +21,20 @@ from coordinator.state.commands import (
 from coordinator.state.model import Batch, Cause
 from coordinator.state.results import Failure, RangeResult, SessionResult
 from tests.bus import Bus
-from tests.waiting import soon
+from tests.clocks import freeze, now
+from tests.waiting import soon, until
+
+pytestmark = pytest.mark.virtual_clock
 
 TTL_MS = 400
-SLACK_S = 1.5
-"""How late events may be on a busy machine."""
+SLACK_S = 0.05
+"""How late a session may end."""
 
 
 @pytest.fixture
 async def bus() -> AsyncIterator[Bus]:
     async with Bus() as bus:
         yield bus
-
-
-def now() -> float:
-    return asyncio.get_running_loop().time()
 
 
 def ttls(renewals: Sequence[Renewal]) -> list[int]:
@@ -51,9 +49,7 @@ async def opened(bus: Bus, session_id: int, ttl_ms: int = TTL_MS, node: int = 1)
 
 async def wait_until_ended(bus: Bus, session_id: int, within_s: float) -> float:
     """Waits until the session has ended, and returns the time."""
-    async with asyncio.timeout(within_s):
-        while bus.nodes[0].state.session(session_id) is not None:
-            await asyncio.sleep(0.005)
+    await until(lambda: bus.nodes[0].state.session(session_id) is None, within_s)
     return now()
 
 
@@ -80,9 +76,8 @@ async def test_a_new_leader_gives_every_session_its_full_ttl_again(bus: Bus) -> 
 async def test_a_deposed_leader_ends_no_session(bus: Bus) -> None:
     await opened(bus, 7)
     bus.held = True
-    await asyncio.sleep(
-        TTL_MS / 1000 + 0.1
-    )  # the leader has proposed the expiry, which is not committed yet
+    # The leader proposes the expiry, which is not committed yet.
+    await asyncio.sleep(TTL_MS / 1000 + 0.1)
     assert bus.nodes[0].state.session(7) is not None
     bus.elect(2)  # it has that entry in its log, before the one that opens its term
     bus.held = False
@@ -129,9 +124,7 @@ async def test_a_keep_alive_on_the_leader_waits_for_an_expiry_in_progress(bus: B
     await opened(bus, 7)
     expirer = bus.nodes[0]._expirer
     bus.held = True
-    async with asyncio.timeout(5):
-        while not expirer._ending:
-            await asyncio.sleep(0.005)
+    await until(lambda: expirer._ending, 5)
     answer = asyncio.create_task(expirer.keep_alive([7], [-1], 5.0))
     await bus.settle()
     assert not answer.done()
@@ -146,8 +139,7 @@ async def test_no_keep_alive_is_confirmed_if_an_expiry_began_meanwhile(bus: Bus)
 
     async def expire() -> None:
         bus.held = True
-        while not expirer._ending:
-            await asyncio.sleep(0.005)
+        await until(lambda: expirer._ending, 5)
 
     bus.before_confirm = expire
     assert await expirer.keep_alive([7], [-1], 5.0) is None
@@ -192,7 +184,7 @@ async def test_a_paused_leader_first_handles_keep_alives_that_arrived_meanwhile(
     await opened(bus, 7, 600)
     await asyncio.sleep(0.1)
     answer = asyncio.create_task(bus.nodes[1].keep_alive([7], soon()))
-    time.sleep(0.8)  # blocks the whole process, as if it were paused
+    freeze(0.8)
     assert ttls(await answer) == [600]
     assert bus.nodes[0].state.session(7) is not None
 

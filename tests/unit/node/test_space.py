@@ -32,6 +32,8 @@ from coordinator.state.commands import (
 from tests.bus import Bus
 from tests.waiting import soon, until
 
+pytestmark = pytest.mark.virtual_clock
+
 QUOTA = 100_000
 MINIMUM = 1_000
 FREEING: list[Command] = [

@@ -12,6 +12,9 @@ from coordinator.node.messages import Progress
 from coordinator.state.commands import Put, Write
 from coordinator.state.model import VERSION
 from tests.bus import Bus
+from tests.waiting import until
+
+pytestmark = pytest.mark.virtual_clock
 
 
 @pytest.fixture(autouse=True)
@@ -25,8 +28,7 @@ async def put(node: MemberNode) -> None:
 
 async def test_the_version_is_raised_automatically() -> None:
     async with Bus(version=1) as bus, asyncio.timeout(10):
-        while any(node.state.version < VERSION for node in bus.nodes):
-            await asyncio.sleep(0.01)
+        await until(lambda: all(node.state.version >= VERSION for node in bus.nodes))
         await put(bus.nodes[1])
         kv = bus.nodes[1].state.get(b"a")
         assert kv is not None and kv.stamp is not None and kv.stamp.author == "ann"
@@ -53,10 +55,8 @@ async def test_the_version_is_not_raised_while_a_member_is_old(
             old._consensus.send(member, messages.encode_message(Progress(question.number, 1)))
 
         old._receivers[messages.ProgressQuestion] = answer
-        while heard < 5:
-            await asyncio.sleep(0.01)
+        await until(lambda: heard >= 5)
         await put(bus.nodes[0])
         assert {node.state.version for node in bus.nodes} == {1}
         old._receivers[messages.ProgressQuestion] = reply
-        while any(node.state.version < VERSION for node in bus.nodes):
-            await asyncio.sleep(0.01)
+        await until(lambda: all(node.state.version >= VERSION for node in bus.nodes))

@@ -5,6 +5,8 @@ from __future__ import annotations
 import asyncio
 import random
 
+import pytest
+
 from coordinator.config import Limits
 from coordinator.node.watches import Compacted, Filter, Snapshot, WatchHub, WatchStream
 from coordinator.state.commands import (
@@ -21,6 +23,8 @@ from coordinator.state.commands import (
     encode_proposal,
 )
 from coordinator.state.machine import StateMachine
+
+pytestmark = pytest.mark.virtual_clock
 
 ALL = Selector(b"", b"")
 

@@ -13,6 +13,8 @@ from coordinator.state.commands import Command, Compact, Put, Selector, Write
 from tests.bus import Bus
 from tests.waiting import soon
 
+pytestmark = pytest.mark.virtual_clock
+
 ALL = Selector(b"", b"")
 
 

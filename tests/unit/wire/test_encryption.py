@@ -20,7 +20,7 @@ from tests.certificates import Authority, needs_openssl
 from tests.hosts import SERVERS
 from tests.unit.wire.echoing import put, serving
 from tests.unit.wire.front.raw_client import connected, framed
-from tests.waiting import until
+from tests.waiting import idle, until
 
 ECHO = "/test.Service/Echo"
 
@@ -122,7 +122,7 @@ async def test_new_connections_use_a_renewed_certificate(authority: Authority, h
         authority.issue("localhost")
         async with asyncio.timeout(10):
             while await serial_of(port, authority) == first:
-                await asyncio.sleep(0.05)
+                await idle(0.05)
         assert await call(port, authority)
 
 
@@ -166,7 +166,7 @@ async def test_changed_authorities_apply_to_new_connections(
             accept(*authorities)
             async with asyncio.timeout(10):
                 while await outcomes(port) != expected:
-                    await asyncio.sleep(0.05)
+                    await idle(0.05)
         assert (await client.call(ECHO, framed(put(b"x")))).status == "0"
 
 

@@ -17,6 +17,7 @@ from tests.unit.api.conftest import SMALL, Api, serving
 from tests.unit.api.registry.test_service import deregister, instance, register, set_state
 from tests.unit.api.test_kv import put, put_op, refused, txn
 from tests.unit.api.test_session import closed, opened
+from tests.waiting import until
 
 ADDED, CHANGED, REMOVED = pb.Change.ADDED, pb.Change.CHANGED, pb.Change.REMOVED
 
@@ -259,9 +260,7 @@ async def test_a_watch_sends_a_snapshot_and_then_changes(api: Api) -> None:
     await deregister(api, "c")
     assert content(await stream.read()) == [(REMOVED, "c", common_pb2.CAUSE_DEREGISTERED)]
     stream.cancel()
-    async with asyncio.timeout(10):
-        while api.catalog.has_subscriptions:
-            await asyncio.sleep(0.01)
+    await until(lambda: not api.catalog.has_subscriptions)
 
 
 async def test_a_watch_of_an_unknown_service_begins_with_an_empty_snapshot(api: Api) -> None:

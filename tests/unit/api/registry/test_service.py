@@ -18,6 +18,7 @@ from coordinator_client.pb import registry_pb2 as pb
 from tests.unit.api.conftest import Api, serving
 from tests.unit.api.test_kv import key, prefix, put, range_, refused
 from tests.unit.api.test_session import closed, got, opened
+from tests.waiting import until
 
 DEFINITION = "/services/pay/instances/p-1"
 STATE = "/services/pay/state/p-1"
@@ -178,9 +179,7 @@ async def test_a_failed_registration_leaves_nothing() -> None:
     """There is enough space for the session, but not for the keys."""
     async for api in serving(Limits(state_size_bytes_max=1)):
         assert (await refused(register(api, ttl_ms=3_600_000)))[1] == "SPACE_QUOTA"
-        async with asyncio.timeout(10):
-            while api.node.state.session_count:
-                await asyncio.sleep(0.01)
+        await until(lambda api=api: not api.node.state.session_count)
         assert await keys_of_services(api) == []
 
 
@@ -188,15 +187,11 @@ async def test_a_cancelled_registration_leaves_nothing(api: Api) -> None:
     api.bus.held = True
     request = pb.RegisterRequest(instance=instance(), ttl_ms=3_600_000)
     task = asyncio.create_task(api.call("Registry/Register", request, pb.RegisterResponse))
-    async with asyncio.timeout(10):
-        while len(api.bus.log) == api.bus.committed:
-            await asyncio.sleep(0.01)
+    await until(lambda: len(api.bus.log) != api.bus.committed)
     task.cancel()
     with pytest.raises(asyncio.CancelledError):
         await task
-    async with asyncio.timeout(10):
-        while len(api.bus.log) < api.bus.committed + 2:
-            await asyncio.sleep(0.01)
+    await until(lambda: len(api.bus.log) >= api.bus.committed + 2)
     api.bus.held = False
     api.bus.commit()
     assert api.node.state.session_count == 0

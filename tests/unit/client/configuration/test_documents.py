@@ -68,10 +68,10 @@ def test_errors_name_the_line_and_the_mistake(format: str, content: bytes, messa
 def test_aliases_can_not_stand_for_billions_of_values() -> None:
     lines = ["a0: &a0 [x, x, x, x, x, x, x, x, x, x]"]
     lines += [f"a{i}: &a{i} [{', '.join([f'*a{i - 1}'] * 10)}]" for i in range(1, 12)]
-    began = time.perf_counter()
+    began = time.process_time()
     with pytest.raises(InvalidDocument, match="more than 100000 values"):
         read_document("yaml", "\n".join(lines).encode())
-    assert time.perf_counter() - began < 1
+    assert time.process_time() - began < 1
 
 
 def test_yaml_is_read_as_spring_reads_it() -> None:

@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import dataclasses
 import json
-import time
 from pathlib import Path
 from typing import Any
 
@@ -16,7 +15,7 @@ import pytest
 from coordinator_client import Client, InvalidArgument, InvalidConfig, Unavailable, aio
 from tests.unit.client.children import in_child
 from tests.unit.client.stage import Stage
-from tests.waiting import until
+from tests.waiting import idle, until, wait_until
 
 WAIT_S = 10
 
@@ -85,13 +84,13 @@ async def test_a_change_that_does_not_fit_is_kept_out(client: aio.Client, into: 
         reports = "/system/config/faults/orders/"
         async with asyncio.timeout(WAIT_S):
             while not (found := (await client.range(reports, prefix=True)).kvs):
-                await asyncio.sleep(0.01)
+                await idle(0.01)
             assert json.loads(found[0].value)["instance"] == "web-1"
             await client.put(key, "port: 2")
             await until(lambda: config.error is None)
             assert config.current.port == 2
             while (await client.range(reports, prefix=True)).kvs:
-                await asyncio.sleep(0.01)
+                await idle(0.01)
 
 
 async def test_a_program_starts_without_nodes(
@@ -144,15 +143,11 @@ def test_a_forked_child_follows_changes(blocking: Client) -> None:
 
         def follow() -> int:
             blocking.put("/config/orders/default.yaml", "port: 2")
-            while config.current.port == 1:
-                time.sleep(0.01)
+            wait_until(lambda: config.current.port != 1)
             return config.current.port
 
         assert in_child(follow) == 2
-        deadline = time.monotonic() + WAIT_S
-        while config.current.port == 1 and time.monotonic() < deadline:
-            time.sleep(0.01)
-        assert config.current.port == 2
+        wait_until(lambda: config.current.port == 2)
 
 
 @pytest.mark.parametrize("restored", [False, True])

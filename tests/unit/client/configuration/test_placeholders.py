@@ -37,13 +37,13 @@ def test_circles_are_refused() -> None:
 
 
 def test_work_is_limited() -> None:
-    began = time.perf_counter()
+    began = time.process_time()
     with pytest.raises(InvalidDocument, match="more than"):
         resolve({f"a{i}": f"${{a{i + 1}}}" * 10 for i in range(15)} | {"a15": "x" * 100})
     with pytest.raises(InvalidDocument, match="nest"):
         resolve({f"a{i}": f"${{a{i + 1}}}" for i in range(1000)})
     resolve({"a": "${" * 50_000, "b": "${" + "${c:d}" * 10_000 + "}"})
-    assert time.perf_counter() - began < 3
+    assert time.process_time() - began < 3
 
 
 def test_numbers_are_written_as_in_java() -> None:

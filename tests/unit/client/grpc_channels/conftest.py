@@ -22,8 +22,8 @@ from tests.unit.client.grpc_channels.echoes import (
     Open,
     View,
     instance,
-    wait_until,
 )
+from tests.waiting import wait_until
 
 
 @pytest.fixture

@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import queue
 import threading
-import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Sequence
 from concurrent import futures
 from dataclasses import replace
@@ -18,7 +17,7 @@ import pytest
 from coordinator_client import Instance, InstanceState
 from coordinator_client.balancing import Load
 from coordinator_client.grpc_channels.subchannels import Pick, Subchannel
-from tests.waiting import until
+from tests.waiting import until, wait_until
 
 SERVICE = "echo"
 WAIT_S = 10.0
@@ -136,9 +135,7 @@ class LateNews:
     async def aio_stop(self, server: AioEcho) -> None:
         self._held = []
         await server.stop()
-        async with asyncio.timeout(WAIT_S):
-            while not self._is_noticed():
-                await asyncio.sleep(0.01)
+        await until(self._is_noticed, WAIT_S)
 
     def _is_noticed(self) -> bool:
         """Returns whether grpcio knows that the connection is lost.
@@ -301,16 +298,6 @@ class AioEcho:
         self._begin(context)
         async for request in requests:
             yield self.name + request
-
-
-def wait_until(
-    condition: Callable[[], bool], timeout_s: float, otherwise: Callable[[], str]
-) -> None:
-    """Polls until a condition holds; fails with `otherwise()` after the timeout."""
-    deadline_s = time.monotonic() + timeout_s
-    while not condition():
-        assert time.monotonic() < deadline_s, otherwise()
-        time.sleep(0.01)
 
 
 def wait_ready(channel: grpc.Channel, count: int) -> None:

@@ -25,6 +25,7 @@ from tests.unit.client.grpc_channels.echoes import (
     responses,
     until,
 )
+from tests.waiting import idle
 
 
 async def test_instances_come_and_go(aio_view: AioView, open_aio_channel: Open) -> None:
@@ -237,7 +238,7 @@ async def test_no_call_fails_while_instances_are_added_and_removed(
     while flips < FLIPS:
         flips += 1
         aio_view.show(*random.choice([(a,), (b,), (a, b)]))
-        await asyncio.sleep(random.choice([0, 0.005, 0.05]))
+        await idle(random.choice([0, 0.005, 0.05]))
     assert min(await asyncio.gather(*callers)) > 0
 
     async def over() -> bool:

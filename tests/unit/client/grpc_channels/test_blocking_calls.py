@@ -23,8 +23,8 @@ from tests.unit.client.grpc_channels.echoes import (
     View,
     failure_of,
     wait_ready,
-    wait_until,
 )
+from tests.waiting import wait_until
 
 
 def test_all_kinds_of_calls(view: View, servers: list[Echo], open_channel: Open) -> None:

@@ -25,8 +25,8 @@ from tests.unit.client.grpc_channels.echoes import (
     failure_of,
     instance,
     wait_ready,
-    wait_until,
 )
+from tests.waiting import wait_until
 
 
 def test_instances_come_and_go(view: View, servers: list[Echo], open_channel: Open) -> None:

@@ -17,8 +17,8 @@ from tests.unit.client.grpc_channels.echoes import (
     LateNews,
     Open,
     View,
-    wait_until,
 )
+from tests.waiting import wait_until
 
 
 def test_creating_a_future_does_not_block(view: View, open_channel: Open) -> None:

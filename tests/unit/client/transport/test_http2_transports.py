@@ -41,6 +41,7 @@ from tests.unit.client.transport.bare_node import (
     is_asked,
     reply,
 )
+from tests.waiting import wait_until
 
 Kind = type[AsyncCaller] | type[BlockingCaller]
 every = pytest.mark.parametrize("kind", CALLERS)
@@ -310,10 +311,7 @@ def test_a_client_that_is_not_closed_ends_its_threads(stage_thread: StageThread)
     assert connections() > before
     del client
     gc.collect()
-    deadline_s = time.monotonic() + 10
-    while connections() > before and time.monotonic() < deadline_s:
-        time.sleep(0.01)
-    assert connections() <= before
+    wait_until(lambda: connections() <= before)
 
 
 @every

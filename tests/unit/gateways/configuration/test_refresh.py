@@ -15,6 +15,7 @@ from coordinator.gateways.configuration.refresh import Refresher
 from coordinator.gateways.configuration.settings import RefreshSettings
 from coordinator.state.commands import Put, Write
 from tests.bus import Bus
+from tests.waiting import idle
 
 WAIT_S = 10
 
@@ -106,5 +107,5 @@ async def test_programs_in_other_networks_get_no_requests() -> None:
         await register(bus, "orders", orders.port, refresh="/actuator/refresh")
         await bus.settle()
         await put(bus, "/config/orders/default.yaml", "a: 1")
-        await asyncio.sleep(0.3)
+        await idle(0.3)
         assert orders.paths.empty()

@@ -18,6 +18,7 @@ from coordinator.gateways.dns.forwarding import Forwarder
 from coordinator.gateways.dns.listener import Listener
 from tests.unit.gateways.dns.stage import Stock, code, make_responder, query, texts
 from tests.unit.gateways.dns.test_forwarding import Resolver, respond
+from tests.waiting import until
 
 PAY = "pay.service.coordinator."
 
@@ -156,9 +157,7 @@ async def test_pending_queries_are_cancelled_at_the_end() -> None:
     resolver = await Resolver(lambda packet: []).start()
     async with listening(forwarder=Forwarder([resolver.address], 60.0, 10)) as (listener, port):
         tasks = [asyncio.create_task(ask(port, "example.com.", "A")) for ask in (udp, tcp)]
-        async with asyncio.timeout(5):
-            while len(resolver.asked) < 2:
-                await asyncio.sleep(0.01)
+        await until(lambda: len(resolver.asked) >= 2, 5)
         await listener.stop(0.05)
         assert not listener._busy and not listener._connections
         with pytest.raises(EOFError):

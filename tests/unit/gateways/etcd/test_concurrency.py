@@ -17,7 +17,7 @@ from coordinator.gateways.etcd.pb import kv_pb2
 from coordinator.state.commands import Range, Selector
 from tests.unit.gateways.etcd.conftest import Etcd
 from tests.unit.gateways.etcd.test_lock import grant
-from tests.waiting import soon
+from tests.waiting import idle, soon
 
 
 async def test_each_caller_waits_only_for_the_one_before_it(etcd: Etcd) -> None:
@@ -65,4 +65,4 @@ async def test_a_failed_caller_leaves_the_queue(etcd: Etcd) -> None:
             raise ZeroDivisionError
     async with asyncio.timeout(5):
         while (await etcd.range(kv.key)).count:
-            await asyncio.sleep(0.01)
+            await idle(0.01)

@@ -9,6 +9,7 @@ from coordinator.gateways.etcd.pb import concurrency_pb2 as pb
 from coordinator.gateways.etcd.pb import lease_pb2
 from tests.unit.gateways.etcd.conftest import Etcd
 from tests.unit.gateways.etcd.test_lock import grant
+from tests.waiting import idle
 
 ELECTION = "v3electionpb.Election"
 
@@ -66,7 +67,7 @@ async def test_a_lease_that_ends_ends_the_campaign(etcd: Etcd) -> None:
     second = campaign(etcd, 11, b"two")
     async with asyncio.timeout(5):
         while (await etcd.range(b"e/", b"e0")).count != 2:
-            await asyncio.sleep(0.01)
+            await idle(0.01)
     for id in (11, 10):
         await etcd.ask("etcdserverpb.Lease/LeaseRevoke", lease_pb2.LeaseRevokeRequest(ID=id))
     assert await etcd.refused(second) == ("UNKNOWN", "etcdserver: requested lease not found")

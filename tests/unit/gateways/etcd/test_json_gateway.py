@@ -20,6 +20,7 @@ from coordinator.gateways.etcd.versions import ETCD_VERSION
 from coordinator.http.listener import HttpListener
 from coordinator.node.interface import Alarm, AlarmKind
 from tests.unit.gateways.etcd.conftest import Etcd
+from tests.waiting import forever, until
 
 
 @pytest.fixture
@@ -147,9 +148,7 @@ async def test_a_watch_sends_a_line_for_each_response(
     (event,) = (await line(answer))["result"]["events"]
     assert event["kv"]["value"] == "YmFy"
     answer.close()
-    async with asyncio.timeout(5):
-        while etcd.node.watch_count:
-            await asyncio.sleep(0.01)
+    await until(lambda: not etcd.node.watch_count, 5)
 
 
 async def test_a_stream_ends_with_an_error_when_the_server_stops(etcd: Etcd) -> None:
@@ -218,7 +217,7 @@ async def test_a_missing_body_times_out(etcd: Etcd, web: aiohttp.ClientSession) 
 
     async def slow() -> AsyncIterator[bytes]:
         yield b'{"key": '
-        await asyncio.sleep(5)
+        await forever()
 
     async with web.post("/v3/kv/range", data=slow()) as answer:
         assert answer.status == 408

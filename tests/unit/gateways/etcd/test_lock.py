@@ -8,6 +8,7 @@ from typing import Any
 from coordinator.gateways.etcd.pb import concurrency_pb2 as pb
 from coordinator.gateways.etcd.pb import lease_pb2
 from tests.unit.gateways.etcd.conftest import Etcd
+from tests.waiting import idle
 
 
 async def grant(etcd: Etcd, id: int) -> None:
@@ -23,7 +24,7 @@ async def in_line(etcd: Etcd, count: int) -> None:
     """Waits until this many callers are in the queue."""
     async with asyncio.timeout(5):
         while (await etcd.range(b"l/", b"l0")).count != count:
-            await asyncio.sleep(0.01)
+            await idle(0.01)
 
 
 async def test_callers_hold_the_lock_one_after_the_other(etcd: Etcd) -> None:

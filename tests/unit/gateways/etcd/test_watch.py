@@ -18,6 +18,7 @@ from coordinator.node.watches import MatchedBatch
 from coordinator.state.commands import Put, Write
 from coordinator.state.model import Event, KeyValue
 from tests.unit.gateways.etcd.conftest import Etcd, Watch
+from tests.waiting import until
 
 
 async def test_created_then_events(etcd: Etcd) -> None:
@@ -214,9 +215,7 @@ async def test_events_follow_after_the_client_has_ended_its_side(etcd: Etcd) -> 
     await etcd.put(b"a")
     assert (await watch.next()).events[0].kv.key == b"a"
     watch.call.cancel()
-    async with asyncio.timeout(5):
-        while etcd.node.watch_count:
-            await asyncio.sleep(0.01)
+    await until(lambda: not etcd.node.watch_count, 5)
 
 
 async def test_idle_watches_get_progress_messages(etcd: Etcd) -> None:

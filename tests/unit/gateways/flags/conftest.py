@@ -41,6 +41,7 @@ from coordinator.state.model import SYSTEM, Access, Permission
 from coordinator.state.results import Failure
 from tests.bus import Bus
 from tests.unit.access.conftest import ACCOUNTS
+from tests.waiting import idle
 
 SHOP = "https://shop.example"
 
@@ -115,7 +116,7 @@ class Stage:
                 found = (await self.ask("GET", f"/api/v1/flags/{name}?local=1")).json["rollout"]
                 if found.get("percent", 0) == percent:
                     return found
-                await asyncio.sleep(0.005)
+                await idle(0.005)
 
     async def propose(self, command: Command) -> None:
         deadline = asyncio.get_running_loop().time() + 5

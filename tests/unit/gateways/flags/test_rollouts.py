@@ -14,6 +14,7 @@ from coordinator.config import Limits
 from coordinator.gateways.flags import rollouts
 from coordinator.state.model import SYSTEM
 from tests.unit.gateways.flags.conftest import Stage, open_stage
+from tests.waiting import idle
 
 SOON = 0.05
 
@@ -73,7 +74,7 @@ async def test_a_disabled_flag_waits(stage: Stage, monkeypatch: pytest.MonkeyPat
     await stage.write("a", state="DISABLED", rollout=rollout(1, 10))
     await stage.put("/flags/b", json.dumps({"variants": {"on": 1}, "rollout": rollout(1, 10)}))
     await stage.put("/flags/b", "{")
-    await asyncio.sleep(4 * SOON)
+    await idle(4 * SOON)
     # An invalid definition is not replaced, as an operator has to correct it.
     assert [stage.bus.nodes[0].state.get(key).value[:1] for key in (b"/flags/b",)] == [b"{"]  # type: ignore[union-attr]  # it exists
     assert history(stage, "a") == [(1, False)]
@@ -88,7 +89,7 @@ async def test_the_health_of_a_service_ends_a_rollout(stage: Stage) -> None:
     await stage.write("a", rollout=rollout(50, gates=gates))
     await stage.write("other", rollout=rollout(50, gates=[{"service": "web", "healthy_min": 1}]))
     # No gate has been crossed so far.
-    await asyncio.sleep(2 * rollouts.QUIET_S)
+    await idle(2 * rollouts.QUIET_S)
     began = asyncio.get_running_loop().time()
     await register(stage, "2", "critical")
     found = await stage.wait_rollout("a", 0)
@@ -100,7 +101,7 @@ async def test_the_health_of_a_service_ends_a_rollout(stage: Stage) -> None:
     await stage.ask("PATCH", "/api/v1/flags/a", {"rollout": {"percent": 20}})
     await stage.wait_rollout("a", 0)
     await register(stage, "2")
-    await asyncio.sleep(2 * rollouts.QUIET_S)
+    await idle(2 * rollouts.QUIET_S)
     await stage.ask("PATCH", "/api/v1/flags/a", {"rollout": {"percent": 20}})
     assert "stopped" not in await stage.wait_rollout("a", 20)
     await stage.put("/services/web/instances/1", "{}")
@@ -113,7 +114,7 @@ async def test_a_share_of_a_service_ends_a_rollout(stage: Stage) -> None:
     gate = {"service": "web", "healthy_percent_min": 60}
     await stage.write("a", rollout=rollout(50, gates=[gate]))
     await register(stage, "1", "critical")
-    await asyncio.sleep(2 * rollouts.QUIET_S)
+    await idle(2 * rollouts.QUIET_S)
     assert history(stage, "a") == [(50, False)]
     await register(stage, "2", "critical")
     found = await stage.wait_rollout("a", 0)

@@ -15,7 +15,7 @@ from coordinator.node.watches import Filter
 from coordinator.state.commands import Put, Selector, SessionClose, SessionOpen, SetAlarm, Write
 from coordinator.state.model import RaisedAlarm
 from tests.bus import Bus
-from tests.waiting import soon
+from tests.waiting import soon, until
 
 
 class Figures:
@@ -103,9 +103,7 @@ async def test_sessions_are_counted_and_their_ends_by_cause(bus: Bus) -> None:
     for id, ttl_ms in ((1, 60_000), (2, 60_000), (3, 50)):
         await follower.node.propose(SessionOpen(id, ttl_ms, None, ()), soon())
     await follower.node.propose(SessionClose(1), soon())
-    async with asyncio.timeout(5):
-        while leader("sessions_expired_total", cause="silent") == 0:
-            await asyncio.sleep(0.01)
+    await until(lambda: leader("sessions_expired_total", cause="silent") != 0, 5)
     assert follower("sessions_expired_total", cause="silent") == 0
     assert follower("sessions_opened_total") == 3 and follower("sessions_ended_total") == 2
     assert follower("sessions") == 1

@@ -13,6 +13,7 @@ from coordinator.gateways.redis.settings import RedisSettings
 from coordinator.server.server import Server
 from tests.certificates import Authority, needs_openssl
 from tests.ports import find_free_ports
+from tests.waiting import idle
 
 WAIT_S = 20
 
@@ -53,7 +54,7 @@ async def test_clients_need_a_certificate(tmp_path: Path) -> None:
     try:
         async with asyncio.timeout(WAIT_S):
             while await ping(known) != b"+PONG\r\n":
-                await asyncio.sleep(0.05)
+                await idle(0.05)
         assert not await ping(unknown) and not await ping(None)
     finally:
         await server.stop()

@@ -19,6 +19,7 @@ from coordinator.state.commands import (
 )
 from coordinator.state.model import Access, Permission
 from tests.unit.gateways.redis.conftest import WAIT_S, Members, Push, serving
+from tests.waiting import idle
 
 NOT_ALLOWED = (
     b"-NOPERM this user has no permissions to access one of the channels used as arguments"
@@ -184,7 +185,7 @@ async def test_a_client_that_does_not_log_in_is_disconnected(tmp_path: Path) -> 
             assert await root.read() == b"+OK"
             assert await root.read() == b":0"
             assert await silent.read() == b""
-            await asyncio.sleep(0.3)
+            await idle(0.3)
             assert await root.ask("PING") == b"+PONG"
 
 

@@ -8,6 +8,7 @@ from pathlib import Path
 
 from coordinator.config import Limits, Timing
 from tests.unit.gateways.rest.conftest import Rest, serving
+from tests.waiting import until
 
 
 async def test_messages_as_events(rest: Rest) -> None:
@@ -47,8 +48,7 @@ async def test_a_client_that_reads_nothing_is_disconnected(tmp_path: Path) -> No
         with socket.create_connection(("127.0.0.1", rest.port)) as silent:
             silent.sendall(b"GET /api/v1/subscribe?channel=a HTTP/1.1\r\nHost: localhost\r\n\r\n")
             async with asyncio.timeout(10):
-                while not rest.node.measures.subscriptions:
-                    await asyncio.sleep(0.01)
+                await until(lambda: rest.node.measures.subscriptions)
                 while not rest.node.measures.subscribers_cut_off:
                     await rest.ask("POST", "/channels/a", bytes(400_000))
             members = (await rest.get("/channels")).json["members"]

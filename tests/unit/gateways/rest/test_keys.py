@@ -8,6 +8,7 @@ from urllib.parse import quote
 import pytest
 
 from tests.unit.gateways.rest.conftest import Rest
+from tests.waiting import until
 
 
 async def test_a_key_is_written_read_and_deleted(rest: Rest) -> None:
@@ -104,18 +105,14 @@ async def test_a_read_can_wait(rest: Rest) -> None:
 async def waiting(rest: Rest) -> None:
     """Waits until a client waits for a change."""
     before = 1  # the watch of the catalog
-    async with asyncio.timeout(5):
-        while rest.node.watch_count <= before:
-            await asyncio.sleep(0.01)
+    await until(lambda: rest.node.watch_count > before, 5)
 
 
 async def test_a_client_that_disconnects_leaves_nothing(rest: Rest) -> None:
     reading = asyncio.create_task(rest.get("/keys/a?wait=30"))
     await waiting(rest)
     reading.cancel()
-    async with asyncio.timeout(5):
-        while rest.node.watch_count > 1:
-            await asyncio.sleep(0.01)
+    await until(lambda: rest.node.watch_count <= 1, 5)
 
 
 async def test_the_largest_value(small: Rest) -> None:

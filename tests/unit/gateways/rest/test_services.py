@@ -8,6 +8,7 @@ from typing import Any
 from coordinator.catalog.instances import parse_object
 from coordinator_client.instances import Instance as ClientInstance
 from tests.unit.gateways.rest.conftest import Rest
+from tests.waiting import until
 
 WEB = {"address": "10.0.0.1", "port": 80, "ttl_s": 60}
 
@@ -124,8 +125,7 @@ async def test_waiting_for_a_change_of_a_service(rest: Rest) -> None:
     empty = await rest.get("/services/web")
     assert (empty.status, empty.json["instances"], empty.headers["ETag"]) == (200, [], '"0"')
     waiting = asyncio.create_task(rest.get("/services/web?wait=30", If_None_Match='"0"'))
-    while rest.node.watch_count < 2:
-        await asyncio.sleep(0.01)
+    await until(lambda: rest.node.watch_count >= 2)
     await rest.put("/keys/other", b"")
     await rest.put("/services/web/1", WEB)
     found = await waiting

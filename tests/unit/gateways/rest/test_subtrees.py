@@ -14,6 +14,7 @@ from coordinator.state.commands import Range, SessionOpen
 from coordinator.state.results import RangeResult
 from coordinator.state.view import with_prefix
 from tests.unit.gateways.rest.conftest import Reply, Rest
+from tests.waiting import until
 
 ODD = {
     b"/a/empty": b"",
@@ -83,9 +84,7 @@ async def test_a_copy_includes_concurrent_changes(
     for work in (rest.ask(method, "/keys/a/2", b"new"), copy(rest, "/a/", "/b/")):
         size = len(bus.log)
         working.append(asyncio.create_task(work))
-        async with asyncio.timeout(5):
-            while len(bus.log) == size:
-                await asyncio.sleep(0.01)
+        await until(lambda size=size: len(bus.log) != size, 5)
     bus.held = False
     bus.commit()
     _, copied = await asyncio.gather(*working)

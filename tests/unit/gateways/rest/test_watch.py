@@ -12,6 +12,7 @@ from coordinator.config import Limits, Timing
 from coordinator.gateways.rest import watch
 from coordinator.state.commands import Compact
 from tests.unit.gateways.rest.conftest import Rest, serving
+from tests.waiting import until
 
 
 async def test_events_in_order_and_resumed(rest: Rest) -> None:
@@ -107,10 +108,7 @@ async def test_a_client_that_reads_nothing_is_disconnected(tmp_path: Path) -> No
                 # More than the buffers of the connection hold.
                 for number in range(30):
                     await rest.put(f"/keys/{number}", b"x" * 500_000)
-                async with asyncio.timeout(10):
-                    # The watch of the catalog, and that of the next request.
-                    while rest.node.watch_count > 2:
-                        await asyncio.sleep(0.01)
+                await until(lambda: rest.node.watch_count <= 2)
                 for number in range(30):
                     _, change = await reading.next()
                     assert change["changes"][0]["key"] == f"/{number}"

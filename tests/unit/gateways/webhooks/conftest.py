@@ -37,6 +37,7 @@ from coordinator.state.model import SYSTEM
 from coordinator.state.results import Failure
 from tests.bus import Bus
 from tests.unit.access.conftest import ACCOUNTS
+from tests.waiting import idle, until
 
 QUICK = {"webhook_request_ms": 2_000, "webhook_retry_ms_max": 1}
 LOOPBACK = ("127.0.0.0/8",)
@@ -140,14 +141,14 @@ class Stage:
 
     async def wait_accepted(self, count: int) -> None:
         """Waits until the members know that this many requests were accepted."""
-        async with asyncio.timeout(10):
-            while sum(node.measures.webhook_request.count for node in self.bus.nodes) < count:
-                await asyncio.sleep(0.01)
+        await until(
+            lambda: sum(node.measures.webhook_request.count for node in self.bus.nodes) >= count
+        )
 
     async def wait_state(self, id: str, state: str) -> Any:
         async with asyncio.timeout(10):
             while (found := await self.show(id))["state"] != state:
-                await asyncio.sleep(0.01)
+                await idle(0.01)
         return found
 
     async def propose(self, command: Command) -> int:

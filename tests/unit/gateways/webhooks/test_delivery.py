@@ -22,6 +22,7 @@ from coordinator.state.commands import (
 )
 from coordinator.state.model import Access, Permission
 from tests.unit.gateways.webhooks.conftest import Stage, Target, open_stage, open_target
+from tests.waiting import idle, until
 
 
 async def test_changes_arrive_in_order_and_only_those_selected(
@@ -125,7 +126,7 @@ async def test_an_idle_webhook_survives_the_deletion_of_history(
         # Its progress is saved although nothing was delivered.
         async with asyncio.timeout(10):
             while (await stage.show(id))["revision"] < revision:
-                await asyncio.sleep(0.05)
+                await idle(0.05)
         await stage.runners[0].stop()
         stage.runners[0] = stage.make_runner(0)
         stage.runners[0].start()
@@ -160,7 +161,7 @@ async def test_a_webhook_delivers_only_what_its_owner_may_read(
         while (await stage.ask("GET", f"/{created['id']}", Authorization=ann))[
             "state"
         ] != "failing":
-            await asyncio.sleep(0.01)
+            await idle(0.01)
     assert target.values() == ["1"]
     await stage.change_accounts(GrantRole("ann", "ann"))
     await target.wait_values("1", "secret")
@@ -181,11 +182,11 @@ async def test_rights_are_checked_again_before_a_request_is_repeated(
             "denied"
             not in (await stage.ask("GET", f"/{created['id']}", Authorization=ann))["error"]
         ):
-            await asyncio.sleep(0.01)
+            await idle(0.01)
     target.bodies.clear()
     target.answer = target.accept
     attempts = stage.bus.nodes[0].measures.webhook_requests_failed
-    await asyncio.sleep(0.05)  # Pauses between attempts are a millisecond here.
+    await idle(0.05)  # Pauses between attempts are a millisecond here.
     assert not target.bodies
     assert stage.bus.nodes[0].measures.webhook_requests_failed == attempts
 
@@ -211,7 +212,7 @@ async def test_a_key_that_a_user_wrote_has_the_rights_of_that_user(
             shown = await stage.ask("GET", f"/{id}", Authorization=root)
             if shown["state"] == "failing":
                 break
-            await asyncio.sleep(0.01)
+            await idle(0.01)
     assert shown["owner"] == "eve" and not target.bodies
 
 
@@ -234,15 +235,11 @@ async def test_a_deleted_webhook_leaves_nothing_behind(stage: Stage, target: Tar
     assert stage.bus.nodes[0].measures.webhooks == {id: False}
     await stage.ask("DELETE", f"/{id}")
     node = stage.bus.nodes[0]
-    async with asyncio.timeout(10):
-        while node.measures.webhooks:
-            await asyncio.sleep(0.01)
+    await until(lambda: not node.measures.webhooks)
     await stage.put("/a/1", "2")
     assert node.state.get(progress_key(id)) is None and target.values() == ["1"]
     # Without webhooks, the members assign no slots.
-    async with asyncio.timeout(10):
-        while node.state.session_count:
-            await asyncio.sleep(0.01)
+    await until(lambda: not node.state.session_count)
 
 
 async def test_large_changes_come_in_several_requests(tmp_path: Path, target: Target) -> None:

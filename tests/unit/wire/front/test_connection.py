@@ -23,7 +23,7 @@ from coordinator_client.pb import kv_pb2 as pb
 from tests.certificates import Authority, needs_openssl
 from tests.unit.wire.echoing import SHARED, Echoing, put, serving
 from tests.unit.wire.front.raw_client import RawClient, Reply, call_fields, connected, framed
-from tests.waiting import until
+from tests.waiting import idle, until
 
 ECHO, FEED = "/test.Service/Echo", "/test.Service/Feed"
 BIG = "/test.Service/Big"
@@ -134,6 +134,7 @@ async def test_pings_are_answered() -> None:
         await until(lambda: len(client.pongs) == 100)
 
 
+@pytest.mark.idle_clock
 async def test_an_idle_client_is_pinged(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
@@ -151,6 +152,7 @@ async def test_an_idle_client_is_pinged(
         silent[1].close()
 
 
+@pytest.mark.idle_clock
 async def test_a_call_whose_message_never_arrives_is_ended(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
@@ -387,7 +389,7 @@ async def fill(client: RawClient, stream_id: int) -> int:
             sent, quiet = sent + len(piece), 0
         else:
             quiet += 1
-            await asyncio.sleep(0.005)
+            await idle(0.005)
     return sent
 
 
@@ -396,7 +398,7 @@ async def settled(echoing: Echoing) -> int:
     before = -1
     while before != echoing.sent:
         before = echoing.sent
-        await asyncio.sleep(0.1)
+        await idle(0.1)
     return before
 
 

@@ -4,8 +4,12 @@ from __future__ import annotations
 
 import asyncio
 
+import pytest
+
 from coordinator.wire.front import deadlines
 from coordinator.wire.front.deadlines import Deadlines
+
+pytestmark = pytest.mark.virtual_clock
 
 
 class Due:

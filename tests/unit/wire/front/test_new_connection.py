@@ -21,7 +21,7 @@ from coordinator_client.http2.frames import PREFACE
 from tests.certificates import Authority, needs_openssl
 from tests.unit.wire.echoing import put, serving
 from tests.unit.wire.front.raw_client import RawClient, connected, framed
-from tests.waiting import until
+from tests.waiting import idle, until
 
 ECHO = "/test.Service/Echo"
 
@@ -53,7 +53,7 @@ async def exchange(port: int, *pieces: bytes) -> bytes:
     reader, writer = await asyncio.open_connection("127.0.0.1", port)
     for piece in pieces:
         writer.write(piece)
-        await asyncio.sleep(0.01)
+        await idle(0.01)
     try:
         return await asyncio.wait_for(reader.read(), 10)
     except ConnectionResetError:
@@ -147,6 +147,7 @@ async def test_http1_over_tls(tmp_path_factory: pytest.TempPathFactory) -> None:
 
 
 @pytest.mark.parametrize("begun", [b"", b"P", PREFACE[:-1], PREFACE])
+@pytest.mark.idle_clock
 async def test_a_client_that_sends_nothing_is_disconnected(
     monkeypatch: pytest.MonkeyPatch, begun: bytes
 ) -> None:
@@ -162,12 +163,12 @@ async def test_connections_beyond_the_limit_are_closed() -> None:
     async with serving(limits=Limits(connections_max=2)) as (front, _, port):
         statistics = front.statistics  # type: ignore[union-attr]  # a front server
         async with connected(port) as client:
-            idle = await asyncio.open_connection("127.0.0.1", port)
+            silent = await asyncio.open_connection("127.0.0.1", port)
             await until(lambda: statistics.connections_open == 2)
             assert await exchange(port) == b""
             assert statistics.connections_refused == 1
             assert (await client.call(ECHO, framed(put(b"x")))).status == "0"
-            idle[1].close()
+            silent[1].close()
             await until(lambda: statistics.connections_open == 1)
             async with connected(port) as other:
                 assert (await other.call(ECHO, framed(put(b"x")))).status == "0"

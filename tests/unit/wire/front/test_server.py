@@ -22,7 +22,7 @@ from coordinator_client.pb import kv_pb2 as pb
 from tests.certificates import Authority, needs_openssl
 from tests.unit.wire.echoing import put, serving
 from tests.unit.wire.front.raw_client import RawClient, call_fields, connected, framed
-from tests.waiting import until
+from tests.waiting import idle, until
 
 ECHO, SLOW, LINGER = "/test.Service/Echo", "/test.Service/Slow", "/test.Service/Linger"
 
@@ -174,7 +174,7 @@ async def test_replies_that_wait_for_a_slow_client_are_not_lost() -> None:
         client.send(stream_id, framed(put(b"20000000")), ended=True)
         await until(lambda: front.statistics.ended[0] == 1)  # type: ignore[union-attr]  # a front server
         stopping = asyncio.create_task(front.stop(5))
-        await asyncio.sleep(0.3)
+        await idle(0.3)
         writer.transport.resume_reading()  # type: ignore[attr-defined]  # socket transports have it
         client._reading = asyncio.create_task(client._read())
         reply = await client.ended(stream_id)

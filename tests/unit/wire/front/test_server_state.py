@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import asyncio
 
+import pytest
+
 from coordinator.config import Limits, Timing
 from coordinator.wire.front.metrics import Statistics
 from coordinator.wire.front.server_state import (
@@ -13,6 +15,8 @@ from coordinator.wire.front.server_state import (
     ServerState,
     http2_limits,
 )
+
+pytestmark = pytest.mark.virtual_clock
 
 
 class Written:

@@ -1,0 +1,84 @@
+"""The event loops of unit tests. Their clocks don't depend on how fast or how busy the machine is."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import selectors
+import threading
+import time
+from contextlib import suppress
+from pathlib import Path
+
+from tests.simulation.loop import SimLoop
+
+TURN_S_MAX = 50e-6
+"""The most that one turn of a loop counts, however long it computes."""
+SLICE_S = 0.02
+"""How often a waiting loop checks whether other threads are busy."""
+THREADS = Path("/proc/self/task")
+
+
+class IdleClock(selectors.DefaultSelector):
+    """A selector with a clock that stands still while this process computes, or waits for a processor or a disk."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self.now = self._returned_at = time.monotonic()
+
+    def select(self, timeout: float | None = None) -> list[tuple[selectors.SelectorKey, int]]:
+        self.now += min(time.monotonic() - self._returned_at, TURN_S_MAX)
+        events = super().select(0)
+        if not events and timeout != 0:
+            wait_s = SLICE_S if timeout is None else min(timeout, SLICE_S)
+            began = time.monotonic()
+            events = super().select(wait_s)
+            if events or not other_threads_are_busy():
+                self.now += min(time.monotonic() - began, wait_s)
+        self._returned_at = time.monotonic()
+        return events
+
+
+def other_threads_are_busy() -> bool:
+    """Whether another thread runs, or waits for a processor or a disk. Only Linux tells."""
+    for thread in os.listdir(THREADS) if THREADS.exists() else ():
+        if int(thread) != threading.get_native_id():
+            # The thread may have ended.
+            with suppress(OSError), open(f"{THREADS}/{thread}/stat", "rb", buffering=0) as stat:
+                if stat.read(256).rpartition(b") ")[2].startswith((b"R", b"D")):
+                    return True
+    return False
+
+
+class IdleClockLoop(asyncio.SelectorEventLoop):
+    """A loop with real sockets and threads, whose timers only fire when the process has nothing else to do."""
+
+    def __init__(self) -> None:
+        self._clock = IdleClock()
+        super().__init__(self._clock)
+
+    def time(self) -> float:
+        return self._clock.now
+
+    def jump(self, seconds: float) -> None:
+        self._clock.now += seconds
+
+
+class VirtualClockLoop(SimLoop):
+    """The loop of the simulation, which skips all waiting. It has no sockets and no threads."""
+
+    def jump(self, seconds: float) -> None:
+        self.now += seconds
+
+
+ControlledLoop = IdleClockLoop | VirtualClockLoop
+
+
+def now() -> float:
+    """Returns the time of the running loop."""
+    return asyncio.get_running_loop().time()
+
+
+def freeze(seconds: float) -> None:
+    """Lets time pass in which the running loop does nothing, as in a paused process."""
+    asyncio.get_running_loop().jump(seconds)

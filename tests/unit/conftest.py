@@ -1,0 +1,38 @@
+"""Chooses the clock of each asynchronous unit test."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import Callable, Iterator
+from types import SimpleNamespace
+
+import pytest
+from pysyncobj import syncobj
+
+from coordinator_client import clock
+from tests.clocks import ControlledLoop, IdleClockLoop, VirtualClockLoop
+
+
+def pytest_asyncio_loop_factories(
+    item: pytest.Item,
+) -> dict[str, Callable[[], asyncio.AbstractEventLoop]]:
+    if item.get_closest_marker("virtual_clock"):
+        return {"virtual": VirtualClockLoop}
+    return {"idle": IdleClockLoop}
+
+
+def monotonic() -> float:
+    """Returns the time of this thread's event loop, if that has a clock of its own."""
+    loop = asyncio._get_running_loop()
+    return loop.time() if isinstance(loop, ControlledLoop) else time.monotonic()
+
+
+@pytest.fixture(autouse=True)
+def one_clock() -> Iterator[None]:
+    """The consensus engine and the client library read the clock of the test's event loop."""
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(syncobj, "monotonicTime", monotonic)
+        patch.setattr(clock, "_CLOCK", None)
+        patch.setattr(clock, "time", SimpleNamespace(monotonic=monotonic))
+        yield
