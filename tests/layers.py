@@ -155,7 +155,7 @@ COMPOSITION = ("server", "server.server", "server_settings", "cli", "__main__", 
 
 CLIENT_PACKAGES = {
     "cli": allow("coordinator_client", "click msgspec rich"),
-    "configuration": allow("coordinator_client", "javaproperties msgspec yaml"),
+    "configuration": allow("coordinator_client", "dotenv javaproperties msgspec yaml"),
     "flags": allow(
         "coordinator_client.configuration coordinator_client.files coordinator_client.flags "
         "coordinator_client.validation",

@@ -4,13 +4,17 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from functools import lru_cache
-from typing import Any
+from typing import Any, NamedTuple
 
 import jsonschema_rs
 
-from coordinator_client.configuration.documents import flatten, merge, nest, read_document
+from coordinator.schemas.shapes import shape_of_schema
+from coordinator_client.configuration.binder import Binder
+from coordinator_client.configuration.documents import TEXT_FORMATS, read_document, read_properties
 from coordinator_client.configuration.keys import Place, place_of
+from coordinator_client.configuration.merged import Merged
 from coordinator_client.configuration.rollouts import NEXT, read_next
+from coordinator_client.configuration.sources import Source
 from coordinator_client.configuration.text import InvalidDocument, decode
 from coordinator_client.configuration.yaml_text import scalar
 
@@ -25,7 +29,7 @@ class Unfit(Exception):
 
 def check(key: bytes, document: bytes | None, schema: bytes) -> None:
     """Raises Unfit if a document does not fit its schema. None: checks only the schema."""
-    validator = _compile(schema)
+    compiled = _compile(schema)
     if document is not None and key.endswith(NEXT.encode()):
         following = read_next(document)
         if following is None:
@@ -37,13 +41,18 @@ def check(key: bytes, document: bytes | None, schema: bytes) -> None:
     if document is None:
         return
     try:
-        _validate(validator, place, document)
+        _validate(compiled, place, document)
     except InvalidDocument as error:
         raise Unfit(str(error)) from None
 
 
+class _Compiled(NamedTuple):
+    validator: jsonschema_rs.Validator
+    schema: dict[str, Any]
+
+
 @lru_cache(maxsize=COMPILED_MAX)
-def _compile(schema: bytes) -> jsonschema_rs.Validator:
+def _compile(schema: bytes) -> _Compiled:
     try:
         parts = read_document("json", schema)
     except InvalidDocument as error:
@@ -51,7 +60,7 @@ def _compile(schema: bytes) -> jsonschema_rs.Validator:
     if not parts:
         raise Unfit("the schema is empty")
     try:
-        return jsonschema_rs.validator_for(
+        validator = jsonschema_rs.validator_for(
             parts[0],
             # References lead to nothing outside of the schema, and patterns take linear time.
             offline=True,
@@ -63,18 +72,22 @@ def _compile(schema: bytes) -> jsonschema_rs.Validator:
         raise Unfit(f"the schema is invalid: {_explain(error)}") from None
     except (ValueError, jsonschema_rs.ReferencingError) as error:
         raise Unfit(f"the schema is invalid: {error}") from None
+    return _Compiled(validator, parts[0])
 
 
-def _validate(validator: jsonschema_rs.Validator, place: Place, content: bytes) -> None:
+def _validate(compiled: _Compiled, place: Place, content: bytes) -> None:
     """Raises Unfit for the first value that does not fit."""
+    validator = compiled.validator
     if not place.format:
         text = decode(content)
         faults = _faults(validator, text) and _faults(validator, scalar(text))
     else:
-        parts = [flatten(part) for part in read_document(place.format, content)]
-        document = nest(merge(reversed(parts)))
+        parts = read_properties(place.format, content)
+        merged = Merged([Source(place, part) for part in reversed(parts)], resolve=False)
+        text_only = place.format in TEXT_FORMATS
+        document = Binder(merged).document(shape_of_schema(compiled.schema, text_only))
         faults = _faults(validator, document)
-        if place.format == "properties" and faults:
+        if text_only and faults:
             # All values are text there: where text does not fit, it may stand for a number.
             for fault in faults:
                 _read_text(document, fault.instance_path)

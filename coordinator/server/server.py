@@ -285,7 +285,7 @@ class Server:
             encrypted_only=self._tls_required,
         )
         self._rest.register(listener)
-        SpringGateway(self._gate, self._rest).register(listener)
+        SpringGateway(self._rest).register(listener)
         OfrepGateway(
             self._gate, self._rest, self._flags, self._flag_use, self.config.of(FlagSettings)
         ).register(listener)

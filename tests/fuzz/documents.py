@@ -2,9 +2,15 @@
 
 from __future__ import annotations
 
-from coordinator_client.configuration.documents import FORMATS, flatten, nest, read_document
-from coordinator_client.configuration.placeholders import resolve
+from dataclasses import dataclass, field
+from datetime import timedelta
+from typing import Any
+
+from coordinator_client.configuration.documents import FORMATS
+from coordinator_client.configuration.merged import Merged
+from coordinator_client.configuration.sources import Request, find_sources
 from coordinator_client.configuration.text import InvalidDocument
+from coordinator_client.configuration.typed import bind
 from tests.fuzz.target import Target
 
 _DOCUMENTS = [
@@ -12,16 +18,28 @@ _DOCUMENTS = [
     ("json", '{"a": [1, {"b": null}], "c.d": "${a[0]:${x}}"}'),
     ("toml", "a = 2026-01-31\n[b]\nc = [1.5, 'x']\n[[d]]\ne = \"${f}\""),
     ("properties", "a.b[0]=x\nc[]=1,2\n#---\nd : \\u00e9 ${a.b[0]}"),
+    ("env", "export A=1,2 # c\nB_D='x'\nC_0_A=\"${A:-1}\\n\"\nE=1h30m"),
+    ("yaml", "spring.profiles: {group.a: [b], active: a}\n---\nspring.profiles: b & !c\ne: 1s"),
 ]
 
 
+@dataclass
+class _Settings:
+    a: list[str] = field(default_factory=list)
+    b: dict[str, Any] = field(default_factory=dict)
+    c: list[_Settings] | None = None
+    d: dict[str, _Settings] | None = None
+    e: timedelta | None = None
+
+
 def check_document(content: bytes) -> None:
-    """A document has properties that can be converted to a document again, or is an error."""
+    """A document gives a program settings, with and without a type, or is an error."""
     format = FORMATS[content[0] % len(FORMATS)] if content else FORMATS[0]
+    entries = [(f"/config/a/default.{format}".encode(), content[1:])]
     try:
-        for part in read_document(format, content[1:]):
-            properties = flatten(part)
-            nest(resolve(properties))
+        merged = Merged(find_sources(entries, Request(("a",))))
+        bind(merged, dict)
+        bind(merged, _Settings)
     except InvalidDocument:
         pass
 

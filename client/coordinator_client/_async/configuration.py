@@ -45,6 +45,7 @@ class Configuration(KeySpace):
         keep_wait_s: float = KEEP_WAIT_S,
         instance: str | None = None,
         instance_labels: Mapping[str, str] | None = None,
+        strict: bool = False,
     ) -> LiveConfig[dict[str, Any]]: ...
 
     @overload
@@ -61,6 +62,7 @@ class Configuration(KeySpace):
         keep_wait_s: float = KEEP_WAIT_S,
         instance: str | None = None,
         instance_labels: Mapping[str, str] | None = None,
+        strict: bool = False,
     ) -> LiveConfig[SettingsT]: ...
 
     def config(
@@ -76,10 +78,11 @@ class Configuration(KeySpace):
         keep_wait_s: float = KEEP_WAIT_S,
         instance: str | None = None,
         instance_labels: Mapping[str, str] | None = None,
+        strict: bool = False,
     ) -> LiveConfig[Any]:
         """Returns the configuration of an application: a context manager that is updated in the background.
 
-        `profile`: one or several, of which the last one counts most. `into`: the type of the settings, a dataclass,
+        `profile`: one or several, of which the last one wins. `into`: the type of the settings, a dataclass,
         msgspec Struct or pydantic model; by default a dictionary. `on_change`: called in the background with the new
         settings. `on_error`: called with the reason if a change does not fit (InvalidConfig), or if changes can't be
         followed, as after the loss of a right. In both cases the program keeps its settings.
@@ -89,6 +92,9 @@ class Configuration(KeySpace):
 
         `instance`: the name of this program, by default that of its host, and `instance_labels`: what describes it.
         They decide whether it gets a change early.
+
+        `strict`: refuse settings with a placeholder that has no value, such as `${DB_PASSWORD}`. Otherwise it stays as
+        it is, and is reported in the log and by `coordctl config faults`.
         """
         profiles = (profile,) if isinstance(profile, str) else validation.texts(profile, "profile")
         request = Request(
@@ -117,6 +123,7 @@ class Configuration(KeySpace):
             saver,
             validation.wait(keep_wait_s, "keep_wait_s"),
             self._fault_reporter(application),
+            strict,
         )
 
     def _fault_reporter(self, application: str) -> FaultReporter:

@@ -9,7 +9,7 @@ import time
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from types import TracebackType
-from typing import Any, Generic, Self
+from typing import Generic, Self
 
 from coordinator_client import _io_async as io
 from coordinator_client import errors, forks
@@ -20,12 +20,12 @@ from coordinator_client._async.joint_keys import JointKeys
 from coordinator_client._async.live_view import JOIN_TIMEOUT_S, OnError
 from coordinator_client._async.view_saver import ViewSaver
 from coordinator_client._async.watch import Watch
-from coordinator_client.configuration.documents import Properties, merge, nest
 from coordinator_client.configuration.keys import prefix_of
-from coordinator_client.configuration.placeholders import resolve
+from coordinator_client.configuration.merged import Merged
 from coordinator_client.configuration.sources import Request, find_sources
 from coordinator_client.configuration.text import InvalidDocument
-from coordinator_client.configuration.typed import SettingsT, convert, explain
+from coordinator_client.configuration.typed import Binding, SettingsT, bind
+from coordinator_client.configuration.values import Properties
 from coordinator_client.model import EventBatch, KeyValue
 
 KEEP_WAIT_S = 1.0
@@ -41,7 +41,7 @@ class _Loaded(Generic[SettingsT]):
     """A configuration that fits the program."""
 
     properties: Properties
-    settings: SettingsT
+    binding: Binding[SettingsT]
     revision: int
 
 
@@ -66,12 +66,14 @@ class LiveConfig(io.LoopBound, Generic[SettingsT]):
         saver: ViewSaver | None,
         keep_wait_s: float,
         reporter: FaultReporter,
+        strict: bool = False,
     ) -> None:
         """`open_watch`: returns a watch of a prefix."""
         self._request = request
         prefixes = [prefix_of(application) for application in request.all_applications]
         self._keys = JointKeys({each: open_watch(each) for each in prefixes}, self._report_error)
         self._into = into
+        self._strict = strict
         self._on_change = on_change
         self._on_error = on_error
         self._saver = saver
@@ -98,7 +100,7 @@ class LiveConfig(io.LoopBound, Generic[SettingsT]):
     @property
     def current(self) -> SettingsT:
         """The settings. Keep the object for as long as several values must belong together."""
-        return self._known.settings
+        return self._known.binding.settings
 
     @property
     def properties(self) -> Properties:
@@ -217,17 +219,18 @@ class LiveConfig(io.LoopBound, Generic[SettingsT]):
                 self._refuse(errors.InvalidConfig(f"the configuration can't be read: {error!r}"))
 
     def _refresh(self, kvs: Sequence[KeyValue]) -> None:
-        before = self._known.properties
+        before = self._known
         try:
             self._load(kvs)
         except errors.InvalidConfig as error:
             self._refuse(error)
             return
         self._error = None
-        self._reporter.note(None)
-        if self._known.properties != before and self._on_change is not None:
+        now = self._known
+        changed = now.properties != before.properties or now.binding.digest != before.binding.digest
+        if changed and self._on_change is not None:
             try:
-                self._on_change(self._known.settings)
+                self._on_change(now.binding.settings)
             except Exception:
                 _log.exception("on_change of %r failed", self)
 
@@ -235,18 +238,20 @@ class LiveConfig(io.LoopBound, Generic[SettingsT]):
         """Replaces the settings by those in these documents. Raises InvalidConfig."""
         revision = max((kv.mod_revision for kv in kvs), default=0)
         try:
-            sources = find_sources(((kv.key, kv.value) for kv in kvs), self._request)
-            properties = resolve(merge(source.properties for source in sources), os.environ.get)
+            entries = ((kv.key, kv.value) for kv in kvs)
+            merged = Merged(find_sources(entries, self._request, os.environ), os.environ)
+            properties = {str(name): value for name, value in merged.properties.items()}
+            binding = bind(merged, self._into, strict=self._strict)
         except InvalidDocument as error:
             raise errors.InvalidConfig(str(error)) from None
-        try:
-            settings: Any = convert(nest(properties), self._into)
-        except Exception as error:
-            # The program's own checks may raise anything.
-            raise errors.InvalidConfig(
-                f"the configuration does not fit {self._into.__name__}: {explain(error)}"
-            ) from error
-        self._loaded = _Loaded(properties, settings, revision)
+        before, self._loaded = self._loaded, _Loaded(properties, binding, revision)
+        new = before is None or before.binding.unresolved != binding.unresolved
+        if not binding.unresolved:
+            self._reporter.note(None)
+        elif new or self._error is not None:
+            fault = f"a placeholder stays as it is: {binding.unresolved}"
+            _log.warning("%s", fault)
+            self._report_fault(fault)
         if self._saver is not None:
             self._saver.note(EventBatch(revision, snapshot=True, kvs=tuple(kvs)))
 
@@ -254,16 +259,19 @@ class LiveConfig(io.LoopBound, Generic[SettingsT]):
         """Keeps the settings although the documents have changed."""
         self._error = error
         _log.error("a change of the configuration is not used: %s", error)
-        program = self._request.program
+        self._report_fault(str(error))
+        self._report_error(error)
+
+    def _report_fault(self, fault: str) -> None:
+        """Lets `coordctl config faults` show something."""
         report = {
-            "instance": program.instance,
+            "instance": self._request.program.instance,
             "profiles": self._request.profiles,
             "label": self._request.label,
-            "error": str(error),
+            "error": fault,
             "since_ms": int(time.time() * 1000),
         }
         self._reporter.note(json.dumps(report).encode())
-        self._report_error(error)
 
     def _report_error(self, error: errors.CoordinatorError) -> None:
         if self._on_error is not None:

@@ -10,7 +10,7 @@ import click
 from coordinator_client import Client, Delete, InvalidArgument, Key, KeyValue, Put
 from coordinator_client.cli import arguments, output
 from coordinator_client.cli.options import EXIT_FAILED, options, print_error, shared_options
-from coordinator_client.configuration.documents import FORMATS, merge, nest, read_properties
+from coordinator_client.configuration.documents import FORMATS, read_properties
 from coordinator_client.configuration.keys import (
     DEFAULT_LABEL,
     DEFAULT_PROFILE,
@@ -20,7 +20,9 @@ from coordinator_client.configuration.keys import (
     place_of,
     prefix_of,
 )
-from coordinator_client.configuration.placeholders import resolve, text_of
+from coordinator_client.configuration.merged import Merged
+from coordinator_client.configuration.placeholders import text_of
+from coordinator_client.configuration.profiles import NO_PLATFORM, PLATFORMS
 from coordinator_client.configuration.rollouts import NEXT, NextVersion, Program, read_next
 from coordinator_client.configuration.sources import Request, find_sources
 from coordinator_client.configuration.text import InvalidDocument, decode
@@ -109,31 +111,41 @@ def list_documents(application: str | None) -> None:
 @config.command()
 @click.argument("application", type=arguments.text)
 @click.option(
-    "-p", "--profile", type=arguments.text, multiple=True, help="Several: the last one counts most."
+    "-p", "--profile", type=arguments.text, multiple=True, help="Several: the last one wins."
 )
 @_label_option
 @click.option("--next", "early", is_flag=True, help="With the next versions of documents.")
+@click.option(
+    "--platform",
+    type=click.Choice(list(PLATFORMS)),
+    default=NO_PLATFORM,
+    help="The cloud platform on which the program runs, for parts that depend on it.",
+)
 @shared_options
-def show(application: str, profile: tuple[str, ...], label: str, early: bool) -> None:
+def show(
+    application: str, profile: tuple[str, ...], label: str, early: bool, platform: str
+) -> None:
     """Prints what a program gets, and from which document each value is."""
-    request = Request((application,), profile or (DEFAULT_PROFILE,), label, Program(early=early))
+    request = Request(
+        (application,), profile or (DEFAULT_PROFILE,), label, Program(early=early), platform
+    )
     with options().connect() as client:
         kvs = [kv for name in request.all_applications for kv in _read(client, name)]
     try:
-        sources = find_sources(((kv.key, kv.value) for kv in kvs), request)
-        properties = resolve(merge(source.properties for source in sources))
+        merged = Merged(find_sources(((kv.key, kv.value) for kv in kvs), request))
+        properties, settings = merged.properties, merged.settings()
     except InvalidDocument as error:
         raise InvalidArgument(str(error)) from None
     known = {place.profile for kv in kvs if (place := place_of(kv.key)) is not None}
     for name in sorted({*profile} - {*known, DEFAULT_PROFILE}):
         print_error(f"no document is for the profile {name}")
-    origins: dict[str, str] = {}
-    for source in sources:
-        for name in source.properties:
-            origins.setdefault(name, source.title.removeprefix("coordinator:"))
+    origins = {
+        str(name): source.title.removeprefix("coordinator:")
+        for name, source in merged.origins.items()
+    }
     printer = options().printer
     if printer.as_json:
-        printer.json({"settings": nest(properties), "sources": origins})
+        printer.json({"settings": settings, "sources": origins})
     else:
         printer.table(
             ("property", "value", "from"),
@@ -145,7 +157,7 @@ def show(application: str, profile: tuple[str, ...], label: str, early: bool) ->
 @click.argument("application", type=arguments.text)
 @shared_options
 def faults(application: str) -> None:
-    """Lists programs that can't use the newest documents, and why."""
+    """Lists programs that can't use the newest documents or lack values for placeholders, and why."""
     with options().connect() as client:
         kvs = client.range(faults_of(application), prefix=True).kvs
     reports = (json_object(kv.value) for kv in kvs)

@@ -17,11 +17,11 @@ from dataclasses import dataclass
 from urllib.parse import unquote
 
 from coordinator_client.configuration.documents import FORMATS
+from coordinator_client.configuration.profiles import DEFAULT_PROFILE as DEFAULT_PROFILE
 
 ROOT = "/config/"
 SHARED = "application"
 """The application whose documents count for all others, too."""
-DEFAULT_PROFILE = "default"
 DEFAULT_LABEL = "main"
 """This label, and none, mean the same."""
 FILES = "files/"

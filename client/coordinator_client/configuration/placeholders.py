@@ -6,13 +6,17 @@ import math
 import re
 from collections.abc import Callable
 from decimal import Decimal
+from functools import cached_property
 
-from coordinator_client.configuration.documents import Leaf, Properties
+from coordinator_client.configuration.names import canonical, is_variable
 from coordinator_client.configuration.text import InvalidDocument
+from coordinator_client.configuration.values import Leaf, Properties
 
 LENGTH_MAX = 1024 * 1024
 """The length of all values after that. A few placeholders could stand for billions of characters."""
 DEPTH_MAX = 20
+MISSING_MAX = 5
+"""Placeholders without a value that are remembered for one text."""
 
 _BRACES = re.compile(r"\$\{|\{|\}")
 
@@ -51,7 +55,7 @@ def resolve(
     """
     resolver = Resolver(properties, outside)
     return {
-        name: resolver.fill(value) if isinstance(value, str) else value
+        name: resolver.fill(value, name) if isinstance(value, str) else value
         for name, value in properties.items()
     }
 
@@ -60,16 +64,28 @@ class Resolver:
     """Replaces placeholders in texts."""
 
     def __init__(
-        self, properties: Properties, outside: Callable[[str], str | None] = lambda name: None
+        self,
+        properties: Properties,
+        outside: Callable[[str], str | None] = lambda name: None,
+        exact: Properties | None = None,
     ) -> None:
-        """See `resolve`."""
+        """See `resolve`. `exact`: the properties of all sources, as these spell them."""
+        self.missing: list[str] = []
+        """The placeholders that the last `fill` has left as they are."""
+        self._owner = ""
+        self._exact = properties if exact is None else exact
         self._properties = properties
         self._outside = outside
-        self._known: dict[str, str] = {}
+        self._known: dict[tuple[str, bool], tuple[str, list[str]]] = {}
         self._left = LENGTH_MAX
 
-    def fill(self, text: str, names: tuple[str, ...] = ()) -> str:
-        """Returns a text without placeholders. `names`: those that are being replaced. Raises InvalidDocument."""
+    def fill(self, text: str, owner: str = "") -> str:
+        """Returns a text without placeholders. `owner`: the property that has it. Raises InvalidDocument."""
+        self.missing, self._owner = [], owner
+        return self._fill(text, ())
+
+    def _fill(self, text: str, names: tuple[str, ...]) -> str:
+        """`names`: those that are being replaced."""
         if "${" not in text:
             return text
         if len(names) > DEPTH_MAX:
@@ -98,21 +114,45 @@ class Resolver:
 
     def _find(self, content: str, names: tuple[str, ...]) -> str:
         name, default = _split(content)
-        name = self.fill(name, (*names, "${…}")).strip()
+        name = self._fill(name, (*names, "${…}")).strip()
         if (found := self._property(name, names)) is not None:
             return found
-        return "${" + content + "}" if default is None else self.fill(default, (*names, name))
+        if default is not None:
+            return self._fill(default, (*names, name))
+        self._miss(["${" + content + "}"])
+        return "${" + content + "}"
+
+    def _miss(self, placeholders: list[str]) -> None:
+        self.missing = list(dict.fromkeys(self.missing + placeholders))[:MISSING_MAX]
+
+    @cached_property
+    def _spellings(self) -> dict[str, str]:
+        return {canonical(name): name for name in reversed(list(self._properties))}
 
     def _property(self, name: str, names: tuple[str, ...]) -> str | None:
-        if name in self._known:
-            return self._known[name]
-        if name not in self._properties:
-            return self._outside(name)
-        if name in names:
-            raise InvalidDocument(f"placeholders refer to each other: {_chain((*names, name))}")
-        found = self.fill(text_of(self._properties[name]), (*names, name))
-        self._known[name] = found
-        return found
+        # `port: ${PORT}` means a variable, and not itself in another spelling.
+        relaxed = not is_variable(name)
+        if relaxed and name in self._properties:
+            return self._filled(name, self._properties, names)
+        if name not in self._exact and (found := self._outside(name)) is not None:
+            return found
+        other = self._spellings.get(canonical(name)) if relaxed else None
+        if other is not None and other not in (*names, self._owner):
+            return self._filled(other, self._properties, names)
+        return self._filled(name, self._exact, names) if name in self._exact else None
+
+    def _filled(self, name: str, properties: Properties, names: tuple[str, ...]) -> str:
+        key = name, properties is self._exact
+        if key not in self._known:
+            if name in names:
+                raise InvalidDocument(f"placeholders refer to each other: {_chain((*names, name))}")
+            before, self.missing = self.missing, []
+            text = self._fill(text_of(properties[name]), (*names, name))
+            self._known[key], self.missing = (text, self.missing), before
+        text, missing = self._known[key]
+        if missing:
+            self._miss(missing)
+        return text
 
 
 def _chain(names: tuple[str, ...]) -> str:

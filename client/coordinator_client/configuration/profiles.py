@@ -1,32 +1,153 @@
-"""Parts of documents that only count for some profiles: `spring.config.activate.on-profile`."""
+"""Profiles and cloud platforms: which are active, and which parts of documents apply to them."""
 
 from __future__ import annotations
 
 import re
-from collections.abc import Collection
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from dataclasses import dataclass
 
-from coordinator_client.configuration.documents import Properties
+from coordinator_client.configuration.names import Step, steps_of
+from coordinator_client.configuration.placeholders import text_of
 from coordinator_client.configuration.text import InvalidDocument
+from coordinator_client.configuration.values import Properties
 
-_NAMES = ("spring.config.activate.on-profile", "spring.profiles")
-"""Today's name of the property, and that before Spring Boot 2.4."""
-_TOKEN = re.compile(r"\s*([()&|!]|[^()&|!\s]+)")
+DEFAULT_PROFILE = "default"
+NO_PLATFORM = "none"
+PLATFORMS = {
+    # In the order in which Spring Boot looks for them, each with the environment variables that show it.
+    "cloud_foundry": (("VCAP_APPLICATION",), ("VCAP_SERVICES",)),
+    "heroku": (("DYNO",),),
+    "sap": (("HC_LANDSCAPE",),),
+    "nomad": (("NOMAD_ALLOC_ID",),),
+    "kubernetes": (("KUBERNETES_SERVICE_HOST", "KUBERNETES_SERVICE_PORT"),),
+    "azure_app_service": (
+        ("WEBSITE_SITE_NAME", "WEBSITE_INSTANCE_ID", "WEBSITE_RESOURCE_GROUP", "WEBSITE_SKU"),
+    ),
+    NO_PLATFORM: (),
+}
+ON_PROFILE = "spring.config.activate.on-profile"
+ON_PLATFORM = "spring.config.activate.on-cloud-platform"
 DEPTH_MAX = 20
+PROFILES_MAX = 100
+"""Active profiles, those of groups and includes included."""
+
+_TOKEN = re.compile(r"\s*([()&|!]|[^()&|!\s]+)")
+
+
+@dataclass(frozen=True)
+class Directives:
+    """What a part of a document says about profiles and platforms. None: nothing."""
+
+    on_profile: Sequence[str] | None
+    on_platform: str | None
+    active: Sequence[str] | None
+    default: Sequence[str] | None
+    include: Sequence[str] | None
+    groups: Mapping[str, Sequence[str]]
+
+    @property
+    def conditional(self) -> bool:
+        """Whether the part applies only to some programs."""
+        return self.on_profile is not None or self.on_platform is not None
+
+    def applies(self, profiles: Collection[str], platform: str = NO_PLATFORM) -> bool:
+        """Returns whether the part applies to a program. Raises InvalidDocument."""
+        if self.on_platform not in (None, platform):
+            return False
+        wanted = self.on_profile
+        return wanted is None or any(_Expression(each, profiles).holds() for each in _split(wanted))
+
+
+def directives_of(part: Properties) -> Directives:
+    """Returns the directives of a part, in whatever spelling. Raises InvalidDocument."""
+    found: dict[str, list[str]] = {}
+    groups: dict[str, list[str]] = {}
+    for name, value in part.items():
+        steps = steps_of(name)
+        if steps[0].canonical != "spring" or value == {}:
+            continue
+        if steps[-1].position is not None and not _is_group(steps[:-1]):
+            steps = steps[:-1]
+        if len(steps) > 3 and _is_group(steps[:3]):
+            groups.setdefault(".".join(step.text for step in steps[3:]), []).append(text_of(value))
+        elif value != [] or len(steps) == 3:
+            found.setdefault(".".join(step.canonical for step in steps), []).append(text_of(value))
+    # Before Spring Boot 2.4, the condition was `spring.profiles`.
+    legacy = [each for each in found.get("spring.profiles", ()) if each] or None
+    platform = "".join(found.get("spring.config.activate.oncloudplatform", ()))
+    return Directives(
+        on_profile=found.get("spring.config.activate.onprofile", legacy),
+        on_platform=platform_named(platform, ON_PLATFORM) if platform else None,
+        active=found.get("spring.profiles.active"),
+        default=found.get("spring.profiles.default"),
+        include=found.get("spring.profiles.include"),
+        groups=groups,
+    )
+
+
+def _is_group(steps: Sequence[Step]) -> bool:
+    return [step.canonical for step in steps] == ["spring", "profiles", "group"]
+
+
+def is_condition(name: str) -> bool:
+    """Returns whether a property is the condition of its part."""
+    words = [step.canonical for step in steps_of(name) if step.position is None]
+    return words[:3] == ["spring", "config", "activate"] or words == ["spring", "profiles"]
 
 
 def counts_for(part: Properties, profiles: Collection[str]) -> bool:
-    """Returns whether a part of a document counts for these profiles. Raises InvalidDocument."""
-    for name in _NAMES:
-        if name in part:
-            wanted = [str(part[name])]
-        elif f"{name}[0]" in part:
-            wanted = [str(value) for key, value in part.items() if key.startswith(f"{name}[")]
-        else:
-            continue
-        if wanted:
-            expressions = [each for text in wanted for each in text.split(",")]
-            return any(_Expression(each, profiles).holds() for each in expressions)
-    return True
+    """Returns whether a part of a document applies to these profiles. Raises InvalidDocument."""
+    return directives_of(part).applies(profiles)
+
+
+def platform_named(text: str, name: str) -> str:
+    """Returns the platform that a text names, in whatever spelling. Raises InvalidDocument with `name`."""
+    for platform in PLATFORMS:
+        if Step(platform).canonical == Step(text.strip()).canonical:
+            return platform
+    raise InvalidDocument(f"{name}: the platform must be one of {', '.join(PLATFORMS)}")
+
+
+def platform_of(environment: Mapping[str, str]) -> str:
+    """Returns the platform on which a program with these environment variables runs. Raises InvalidDocument."""
+    for name in ("SPRING_MAIN_CLOUDPLATFORM", "SPRING_MAIN_CLOUD_PLATFORM"):
+        if environment.get(name):
+            return platform_named(environment[name], name)
+    for platform, signs in PLATFORMS.items():
+        if any(all(name in environment for name in names) for names in signs):
+            return platform
+    return NO_PLATFORM
+
+
+def activate(
+    requested: Sequence[str], parts: Sequence[Directives], fill: Callable[[str], str]
+) -> tuple[str, ...]:
+    """Returns the active profiles; the last one has the highest precedence. Raises InvalidDocument.
+
+    `parts`: those that apply whatever the profiles are, the one with the highest precedence first. `fill` replaces
+    placeholders.
+    """
+
+    def names(texts: Iterable[str]) -> list[str]:
+        return [name for name in _split(map(fill, texts)) if name]
+
+    active = requested or names(next((each.active for each in parts if each.active), ()))
+    pending = [*(name for each in parts for name in names(each.include or ())), *active]
+    pending = pending or names(next((each.default for each in parts if each.default), ()))
+    groups = {name: members for each in parts[::-1] for name, members in each.groups.items()}
+    pending = pending[::-1] or [DEFAULT_PROFILE]
+    found: dict[str, None] = {}
+    while pending:
+        if (name := pending.pop()) not in found:
+            found[name] = None
+            pending += names(groups.get(name, ()))[::-1]
+        if len(found) > PROFILES_MAX:
+            raise InvalidDocument(f"more than {PROFILES_MAX} profiles are active")
+    return tuple(found)
+
+
+def _split(texts: Iterable[str]) -> list[str]:
+    return [each.strip() for text in texts for each in text.split(",")]
 
 
 class _Expression:
@@ -44,7 +165,9 @@ class _Expression:
         return found
 
     def _fault(self) -> InvalidDocument:
-        return InvalidDocument(f"{self._text.strip()!r} is no expression of profiles")
+        return InvalidDocument(
+            f"{ON_PROFILE}: {self._text.strip()[:100]!r} is no expression of profiles"
+        )
 
     def _combined(self, depth: int) -> bool:
         """Evaluates terms with one operator between them; Spring wants brackets where both are mixed."""

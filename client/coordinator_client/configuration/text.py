@@ -34,8 +34,8 @@ class InvalidDocument(ValueError):
         self.line = line
 
 
-def decode(content: bytes, *, latin_1: bool = False) -> str:
-    """Returns text with `\\n` as line breaks. Raises InvalidDocument.
+def decode(content: bytes, *, latin_1: bool = False, keep_line_ends: bool = False) -> str:
+    """Returns text with `\\n` as line breaks, unless `keep_line_ends`. Raises InvalidDocument.
 
     `latin_1`: read what is not UTF-8 in this older encoding, which is that of `.properties` files.
     """
@@ -59,7 +59,8 @@ def decode(content: bytes, *, latin_1: bool = False) -> str:
         raise InvalidDocument(
             "there is a NUL character: is this a text file?", _line_of(text[: text.index("\0")])
         )
-    return LINE_BREAK.sub("\n", text.removeprefix("\ufeff"))
+    text = text.removeprefix("\ufeff")
+    return text if keep_line_ends else LINE_BREAK.sub("\n", text)
 
 
 def _encoding_of(content: bytes) -> tuple[bytes, str]:

@@ -2,11 +2,31 @@
 
 from __future__ import annotations
 
-from typing import TypeAlias
+from collections.abc import Mapping
+from typing import NamedTuple, TypeAlias
 
 Value: TypeAlias = "str | int | float | bool | list[Value] | dict[str, Value] | None"
+Leaf: TypeAlias = "str | int | float | bool | list[Value] | dict[str, Value] | None"
+"""A value of a property. Lists and mappings are empty."""
+Properties: TypeAlias = Mapping[str, Leaf]
 
 VALUES_MAX = 100_000
-"""Values in a document, those that aliases repeat included."""
+"""Values in a document with all its parts, those that aliases repeat included."""
 DEPTH_MAX = 50
-"""Levels of mappings and lists within each other."""
+"""Levels of mappings and lists within each other, those of names with dots included."""
+STEPS_MAX = 1_000_000
+"""The levels of all values of a document together."""
+CHARACTERS_MAX = 16 * 1024 * 1024
+"""The flat names and the texts of all values of a document together."""
+
+
+class Written(NamedTuple):
+    """A number or boolean, with the text that the document has for it."""
+
+    value: int | float | bool
+    text: str
+
+
+def is_empty(value: Leaf) -> bool:
+    """Returns whether a value is null, or an empty text, list or mapping."""
+    return value is None or (isinstance(value, str | list | dict) and not value)

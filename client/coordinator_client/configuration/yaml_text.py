@@ -13,8 +13,9 @@ from typing import Any
 
 import yaml
 
+from coordinator_client.configuration.names import Kind, Step, make_name
 from coordinator_client.configuration.text import InvalidDocument
-from coordinator_client.configuration.values import DEPTH_MAX, VALUES_MAX, Value
+from coordinator_client.configuration.values import DEPTH_MAX, VALUES_MAX, Value, Written
 
 _BOOLEANS = {
     spelling: value
@@ -36,14 +37,17 @@ _MERGE = object()
 """The key `<<`."""
 
 
-def read_yaml(text: str) -> list[Value]:
-    """Returns the documents of a file, which `---` separates. Raises InvalidDocument."""
-    return list(_Reader(text).documents())
+def read_yaml(text: str, *, as_written: bool = False) -> list[Value]:
+    """Returns the documents of a file, which `---` separates. Raises InvalidDocument.
+
+    `as_written`: numbers and booleans come with their text, as `Written` or, if they are keys, as `Name`.
+    """
+    return list(_Reader(text, as_written).documents())
 
 
 def read_yaml_as_json(text: str) -> list[Value]:
     """Like `read_yaml`, for files that stand for JSON, as those of flagd do: YAML 1.2, and all keys are text."""
-    return list(_JsonReader(text).documents())
+    return list(_JsonReader(text, as_written=False).documents())
 
 
 def scalar(text: str) -> str | int | float | bool | None:
@@ -88,20 +92,24 @@ def _base_60(digits: str) -> float:
 class _Reader:
     """Builds values from events. Each method for a value returns it with the number of values in it."""
 
-    def __init__(self, text: str) -> None:
+    def __init__(self, text: str, as_written: bool) -> None:
         # libyaml is much faster than Python, but not part of every build of PyYAML.
         loader = getattr(yaml, "CSafeLoader", yaml.SafeLoader)
         self._text = text
+        self._as_written = as_written
         self._events: Iterator[Any] = yaml.parse(text, Loader=loader)
         self._anchors: dict[str, tuple[Value, int] | None] = {}
         """None: the value is not complete yet."""
 
     def documents(self) -> Iterator[Value]:
+        size = 0
         try:
             for event in self._events:
                 if isinstance(event, yaml.DocumentStartEvent):
                     self._anchors = {}
-                    yield self._value(next(self._events), 1)[0]
+                    document, document_size = self._value(next(self._events), 1)
+                    size = self._grown(event, size + document_size)
+                    yield document
         except yaml.MarkedYAMLError as error:
             mark = error.problem_mark or error.context_mark
             # If something is missing at the end, the parser reports a line after the last one.
@@ -136,18 +144,24 @@ class _Reader:
             if isinstance(event, yaml.MappingStartEvent)
             else self._sequence
             if isinstance(event, yaml.SequenceStartEvent)
-            else self._scalar
+            else self._leaf
         )
         found = build(event, depth)
         if event.anchor is not None:
             self._anchors[event.anchor] = found
         return found
 
-    def _scalar(self, event: Any, depth: int = 0) -> tuple[Value, int]:
+    def _leaf(self, event: Any, depth: int) -> tuple[Any, int]:
+        value = self._scalar(event)
+        if self._as_written and isinstance(value, int | float):
+            return Written(value, event.value), 1
+        return value, 1
+
+    def _scalar(self, event: Any) -> Value:
         text, tag = str(event.value), event.tag
         if tag in (None, "!") or (tag == _TAG + "str"):
             plain = tag is None and event.implicit[0]
-            return scalar(text) if plain else text, 1
+            return scalar(text) if plain else text
         value = scalar(text)
         kinds: dict[str, tuple[type, ...]] = {
             "int": (int,),
@@ -158,7 +172,7 @@ class _Reader:
         wanted = kinds.get(tag.removeprefix(_TAG), ())
         if not isinstance(value, wanted) or (isinstance(value, bool) and wanted != (bool,)):
             raise _fault(event, f"the tag {tag.replace(_TAG, '!!')} is unknown or does not fit")
-        return float(value) if wanted == (int, float) and value is not None else value, 1
+        return float(value) if wanted == (int, float) and value is not None else value
 
     def _sequence(self, start: Any, depth: int) -> tuple[Value, int]:
         items: list[Value] = []
@@ -183,7 +197,8 @@ class _Reader:
             elif key in found:
                 raise _fault(event, f"the key {key} is there twice")
             else:
-                found[str(key)] = value
+                assert isinstance(key, str)
+                found[key] = value
         for other in merged:
             for name, each in other.items():
                 found.setdefault(name, each)
@@ -195,12 +210,13 @@ class _Reader:
             raise _fault(event, "a key must be text")
         if event.value == "<<" and event.implicit[0]:
             return _MERGE
-        key = self._scalar(event)[0]
+        key = self._scalar(event)
         if key is None:
             raise _fault(event, "a key is empty")
         if isinstance(key, str):
             return key
-        return f"[{str(key).lower() if isinstance(key, bool) else key}]"
+        name = f"[{str(key).lower() if isinstance(key, bool) else key}]"
+        return make_name(name, (Step(event.value, Kind.LITERAL),)) if self._as_written else name
 
     def _grown(self, event: Any, size: int) -> int:
         if size > VALUES_MAX:
@@ -213,8 +229,8 @@ class _Reader:
 class _JsonReader(_Reader):
     """Reads as Go's yaml.v3 does: `on`, `NO` and `12:30` are text."""
 
-    def _scalar(self, event: Any, depth: int = 0) -> tuple[Value, int]:
-        value, text = super()._scalar(event)[0], str(event.value)
+    def _scalar(self, event: Any) -> Value:
+        value, text = super()._scalar(event), str(event.value)
         if event.tag is None and event.implicit[0]:
             if ":" in text or (isinstance(value, bool) and text.lower() not in ("true", "false")):
                 value = text
@@ -222,12 +238,12 @@ class _JsonReader(_Reader):
                 value = int(text, 0)
         if isinstance(value, float) and not math.isfinite(value):
             raise _fault(event, f"{text} is no value in JSON: put it in quotes")
-        return value, 1
+        return value
 
     def _key(self, event: Any) -> object:
         if (key := super()._key(event)) is _MERGE:
             return key
-        value = self._scalar(event)[0]
+        value = self._scalar(event)
         return str(value).lower() if isinstance(value, bool) else str(value)
 
 

@@ -6,7 +6,7 @@ from typing import Annotated, Any
 
 from msgspec import UNSET, Meta, Struct, UnsetType
 
-from coordinator.gateways.configuration.reading import aside, read_keys, read_sources
+from coordinator.gateways.configuration.reading import aside, read_entries, read_keys, size_of
 from coordinator.gateways.rest.calls import HttpCall
 from coordinator.gateways.rest.endpoints import Endpoint
 from coordinator.gateways.rest.values import Base64Value, TextValue, signature, text_of
@@ -15,7 +15,7 @@ from coordinator.state.accounts import needs_of
 from coordinator.state.commands import Range, Selector
 from coordinator.state.model import KeyValue
 from coordinator.state.schemas import schema_key
-from coordinator_client.configuration.documents import Properties, merge, nest, read_properties
+from coordinator_client.configuration.documents import read_properties
 from coordinator_client.configuration.keys import (
     DEFAULT_LABEL,
     DEFAULT_PROFILE,
@@ -24,9 +24,10 @@ from coordinator_client.configuration.keys import (
     place_of,
     prefix_of,
 )
-from coordinator_client.configuration.placeholders import resolve
+from coordinator_client.configuration.merged import Merged as MergedSources
+from coordinator_client.configuration.profiles import NO_PLATFORM, PLATFORMS, PROFILES_MAX
 from coordinator_client.configuration.rollouts import NEXT, Program, read_next
-from coordinator_client.configuration.sources import Request
+from coordinator_client.configuration.sources import Request, find_sources
 from coordinator_client.configuration.text import InvalidDocument
 
 ApplicationName = Annotated[str, Meta(min_length=1, description="The application.")]
@@ -118,7 +119,7 @@ async def list_documents(call: HttpCall, query: ApplicationPath) -> Documents:
     await call.read()
     kvs = read_keys(call.node, prefix_of(query.application))
     documents = await aside(
-        sum(len(kv.value) for kv in kvs),
+        size_of(kv.value for kv in kvs),
         lambda: [_document(place, kv) for kv in kvs if (place := place_of(kv.key)) is not None],
     )
     following = {
@@ -165,10 +166,13 @@ class MergedQuery(Struct, kw_only=True):
     """Whose configuration."""
 
     application: ApplicationName
-    profile: Annotated[
-        str, Meta(description="One, or several with commas: the last counts most.")
-    ] = DEFAULT_PROFILE
+    profile: Annotated[str, Meta(description="One, or several with commas: the last one wins.")] = (
+        DEFAULT_PROFILE
+    )
     label: str = DEFAULT_LABEL
+    platform: Annotated[
+        str, Meta(description="The cloud platform of the program, such as `kubernetes`.")
+    ] = NO_PLATFORM
     next: Annotated[bool, Meta(description="With the next versions of documents.")] = False
     placeholders: Annotated[
         bool, Meta(description="Leave placeholders such as `${port}` as they are.")
@@ -186,7 +190,9 @@ class Merged(Struct, kw_only=True):
     """What a program gets."""
 
     revision: Annotated[int, Meta(description="That of the last change of these applications.")]
-    sources: Annotated[list[str], Meta(description="Documents; the most important one first.")]
+    sources: Annotated[
+        list[str], Meta(description="Documents; the one with the highest precedence first.")
+    ]
     properties: Annotated[
         dict[str, Property], Meta(description="By flat names such as `server.hosts[0]`.")
     ]
@@ -195,31 +201,27 @@ class Merged(Struct, kw_only=True):
 
 async def read_merged(call: HttpCall, query: MergedQuery) -> Merged:
     """Returns the configuration of a program: its documents, merged."""
-    request = Request(
-        (query.application,), profiles_in(query.profile), query.label, Program(early=query.next)
-    )
+    if query.platform not in PLATFORMS:
+        raise invalid("platform", f"must be one of {', '.join(PLATFORMS)}")
+    profiles, program = profiles_in(query.profile), Program(early=query.next)
+    request = Request((query.application,), profiles, query.label, program, query.platform)
     await call.read()
-    found = await read_sources(call.node, request)
+    found = read_entries(call.node, request)
 
-    def merged() -> tuple[Properties, dict[str, Any]]:
-        properties = merge(source.properties for source in found.sources)
-        if not query.placeholders:
-            properties = resolve(properties)
-        return properties, nest(properties)
+    def reply() -> Merged:
+        sources = find_sources(found.entries, request)
+        merged = MergedSources(sources, resolve=not query.placeholders)
+        return Merged(
+            revision=found.revision,
+            sources=[source.title for source in sources],
+            properties={
+                str(name): Property(value=merged.properties[name], source=source.title)
+                for name, source in merged.origins.items()
+            },
+            settings=merged.settings(),
+        )
 
-    properties, settings = await aside(found.size_bytes, merged)
-    origins: dict[str, str] = {}
-    for source in found.sources:
-        for name in source.properties:
-            origins.setdefault(name, source.title)
-    return Merged(
-        revision=found.revision,
-        sources=[source.title for source in found.sources],
-        properties={
-            name: Property(value=value, source=origins[name]) for name, value in properties.items()
-        },
-        settings=settings,
-    )
+    return await aside(found.size_bytes, reply)
 
 
 def profiles_in(text: str) -> tuple[str, ...]:
@@ -227,6 +229,8 @@ def profiles_in(text: str) -> tuple[str, ...]:
     found = tuple(part.strip() for part in text.split(","))
     if not all(found):
         raise invalid("profile", "is empty, or has an empty part")
+    if len(found) > PROFILES_MAX:
+        raise invalid("profile", f"has more than {PROFILES_MAX} parts")
     return found
 
 

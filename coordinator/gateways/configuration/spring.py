@@ -7,7 +7,8 @@ import json
 import math
 import re
 from collections.abc import Callable
-from dataclasses import dataclass
+from contextlib import suppress
+from dataclasses import dataclass, replace
 from functools import partial
 from typing import Any
 from urllib.parse import unquote
@@ -15,31 +16,34 @@ from urllib.parse import unquote
 import yaml
 from aiohttp import ETag, web
 
-from coordinator.access.gate import Gate
 from coordinator.errors import RequestError, Status
 from coordinator.gateways.configuration.endpoints import profiles_in
 from coordinator.gateways.configuration.reading import (
     Found,
     aside,
-    label_exists,
-    read_sources,
+    has_label,
+    read_entries,
 )
+from coordinator.gateways.configuration.spring_sources import PropertySource, property_sources
 from coordinator.gateways.rest.calls import HttpCall
 from coordinator.gateways.rest.failures import failure
 from coordinator.gateways.rest.gateway import RestGateway
 from coordinator.http.listener import HttpListener
 from coordinator.rpc import invalid
-from coordinator.state.model import SYSTEM
-from coordinator_client.configuration.documents import Leaf, Properties, merge, nest
+from coordinator_client.configuration.documents import Leaf, Properties, nest
 from coordinator_client.configuration.keys import DEFAULT_LABEL, FILES, Place
-from coordinator_client.configuration.placeholders import Resolver, resolve, text_of
-from coordinator_client.configuration.sources import Request, Source, precedence
-from coordinator_client.configuration.text import decode
+from coordinator_client.configuration.merged import Merged
+from coordinator_client.configuration.placeholders import text_of
+from coordinator_client.configuration.sources import Documents, Request, Source, precedence
+from coordinator_client.configuration.text import InvalidDocument, decode
 from coordinator_client.configuration.yaml_text import scalar
 
 PREFIX = "/spring"
 WITH_ORIGINS = "application/vnd.spring-cloud.config-server.v2+json"
 """The media type in which each value comes with its origin. Spring programs ask for it, and accept nothing else."""
+
+COMBINATIONS_MAX = 200
+"""Applications times profiles times labels in one request: each combination has its sources in the answer."""
 
 _MERGED = re.compile(r"(.+)-([^-]*)\.(yml|yaml|json|properties)")
 _ALLOWED = re.compile(r"(?!.*\.\.)[^#\x00-\x1f\x7f]+")
@@ -107,13 +111,18 @@ class _Asked:
 
     @property
     def requests(self) -> list[Request]:
-        """One for each label; the last one counts most. Raises RequestError."""
+        """One for each label, in the order of precedence: the last label first. Raises RequestError."""
         applications = _checked("name", self.name).replace("(_)", "/").split(",")
         profiles = profiles_in(_checked("profile", self.profiles))
         labels = _checked("label", self.label or DEFAULT_LABEL).replace("(_)", "/").split(",")
         if not all((*applications, *labels)):
             raise invalid("name", "and label must not have empty parts")
-        return [Request(tuple(applications), profiles, label) for label in labels]
+        if len(applications) * len(profiles) * len(labels) > COMBINATIONS_MAX:
+            raise invalid(
+                "name", f"has more than {COMBINATIONS_MAX} combinations with profiles and labels"
+            )
+        unique = dict.fromkeys(labels[::-1])
+        return [Request(tuple(applications), profiles, label) for label in unique]
 
 
 def _checked(name: str, text: str) -> str:
@@ -125,9 +134,8 @@ def _checked(name: str, text: str) -> str:
 class SpringGateway:
     """Serves everything below `/spring`."""
 
-    def __init__(self, gate: Gate, rest: RestGateway) -> None:
+    def __init__(self, rest: RestGateway) -> None:
         """`rest`: finds the users of requests."""
-        self._node = gate.node_of(SYSTEM)
         self._rest = rest
 
     def register(self, listener: HttpListener) -> None:
@@ -172,84 +180,106 @@ class SpringGateway:
             )
         return await self._environment(call, _Asked(*parts))
 
-    async def _read(self, call: HttpCall, asked: _Asked) -> Found:
-        """Returns the configuration of a program. Raises RequestError, also if nobody has such a label."""
-        found: list[Source] = []
-        revision = size = 0
-        for request in asked.requests[::-1]:
-            one = await read_sources(call.node, request)
-            found += one.sources
-            revision = max(revision, one.revision)
-            if not one.sources and not await label_exists(
-                self._node, call.node.rights, request.label
-            ):
-                raise RequestError(
-                    Status.NOT_FOUND, "LABEL_NOT_FOUND", f"there is no label {request.label}"
-                )
-            size += one.size_bytes
-        return Found(found, revision, size)
-
     async def _environment(self, call: HttpCall, asked: _Asked) -> web.Response:
-        found = await self._read(call, asked)
-        with_origins = WITH_ORIGINS in call.request.headers.get("Accept", "")
+        found = _read(call, asked)
+        for_spring = WITH_ORIGINS in call.request.headers.get("Accept", "")
 
-        def shown(source: Source, value: Any) -> Any:
-            return {"value": value, "origin": source.title} if with_origins else value
+        def shown(source: PropertySource) -> dict[str, Any]:
+            values = _as_in_json(source.properties)
+            if not for_spring:
+                return values
+            return {
+                name: {"value": values[name], "origin": source.origins[name]} for name in values
+            }
 
-        document = {
-            "name": asked.name,
-            # Spring's server does not split them either.
-            "profiles": [asked.profiles],
-            "label": asked.label,
-            "version": str(found.revision) if found.revision else None,
-            "state": "",
-            "propertySources": [
-                {
-                    "name": source.title,
-                    "source": {
-                        name: shown(source, value)
-                        for name, value in _as_in_json(source.properties).items()
-                    },
-                }
-                for source in found.sources
-            ],
-        }
-        media_type = WITH_ORIGINS if with_origins else "application/json"
-        return _tagged(call.request, json.dumps(document).encode(), media_type)
+        def written() -> bytes:
+            requests = asked.requests
+            sources = (
+                source
+                for request in requests
+                for source in property_sources(
+                    Documents(found.entries, request),
+                    request.profiles,
+                    for_spring=for_spring,
+                    with_label=len(requests) > 1,
+                )
+            )
+            document = {
+                "name": asked.name,
+                # Spring's server does not split them either.
+                "profiles": [asked.profiles],
+                "label": asked.label,
+                "version": str(found.revision) if found.revision else None,
+                "state": "",
+                "propertySources": [{"name": each.name, "source": shown(each)} for each in sources],
+            }
+            return json.dumps(document).encode()
+
+        media_type = WITH_ORIGINS if for_spring else "application/json"
+        return _tagged(call.request, await aside(found.size_bytes, written), media_type)
 
     async def _merged(self, call: HttpCall, asked: _Asked, format: str) -> web.Response:
-        found = await self._read(call, asked)
+        found = _read(call, asked)
         write, media_type = _WRITERS[format]
 
         def written() -> bytes:
-            properties = merge(source.properties for source in found.sources)
-            if _wants_placeholders_resolved(call.request):
-                properties = resolve(properties)
-            return write(properties).encode()
+            resolve = _wants_placeholders_resolved(call.request)
+            return write(Merged(_sources(found, asked), resolve=resolve).properties).encode()
 
         return _tagged(call.request, await aside(found.size_bytes, written), media_type)
 
     async def _file(self, call: HttpCall, asked: _Asked, path: str) -> web.Response:
-        """Returns a file; of several ones, the one that counts most."""
-        kv = None
-        for request in asked.requests[::-1]:
-            for application, profile in precedence(request):
-                place = Place(application, profile, request.label, name=FILES + path)
-                kv = kv or call.node.state.get(place.key.encode())
-        if kv is None:
-            raise RequestError(Status.NOT_FOUND, "FILE_NOT_FOUND", f"there is no file {path}")
-        if "application/octet-stream" in call.request.headers.get("Accept", ""):
-            return _tagged(call.request, kv.value, "application/octet-stream")
-        content, found = kv.value, await self._read(call, asked)
+        """Returns a file; of several ones, the one with the highest precedence."""
+        found = _read(call, asked)
+        raw = "application/octet-stream" in call.request.headers.get("Accept", "")
 
         def filled() -> bytes:
-            text = decode(content)
+            content = _find_file(found, asked, path)
+            if raw:
+                return content
+            text = decode(content, keep_line_ends=True)
             if _wants_placeholders_resolved(call.request):
-                text = Resolver(merge(each.properties for each in found.sources)).fill(text)
+                text = Merged(_sources(found, asked)).resolver.fill(text)
             return text.encode()
 
-        size = len(content) + found.size_bytes
-        return _tagged(call.request, await aside(size, filled), "text/plain")
+        media_type = "application/octet-stream" if raw else "text/plain"
+        return _tagged(call.request, await aside(found.size_bytes, filled), media_type)
+
+
+def _read(call: HttpCall, asked: _Asked) -> Found:
+    """Returns the keys of a program. Raises RequestError, also if its application has none of the labels."""
+    requests = asked.requests
+    found = read_entries(call.node, requests[0])
+    if not any(has_label(found, request) for request in requests):
+        raise RequestError(
+            Status.NOT_FOUND, "LABEL_NOT_FOUND", f"{asked.name} has no label {asked.label}"
+        )
+    # Each label reads them again.
+    return replace(found, size_bytes=found.size_bytes * len(requests))
+
+
+def _sources(found: Found, asked: _Asked) -> list[Source]:
+    """Returns the sources of all labels. Raises InvalidDocument."""
+    sources = []
+    for request in asked.requests:
+        documents = Documents(found.entries, request)
+        sources += documents.sources(documents.profiles(request.profiles))
+    return sources
+
+
+def _find_file(found: Found, asked: _Asked, path: str) -> bytes:
+    """Returns the content of a file. Raises RequestError."""
+    contents = dict(found.entries)
+    for request in asked.requests:
+        # A file is also served while a document is broken.
+        with suppress(InvalidDocument):
+            profiles = Documents(found.entries, request).profiles(request.profiles)
+            request = replace(request, profiles=profiles)
+        for application, profile in precedence(request):
+            key = Place(application, profile, request.label, name=FILES + path).key.encode()
+            if key in contents:
+                return contents[key]
+    raise RequestError(Status.NOT_FOUND, "FILE_NOT_FOUND", f"there is no file {path}")
 
 
 def _wants_placeholders_resolved(request: web.Request) -> bool:

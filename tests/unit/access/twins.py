@@ -300,7 +300,7 @@ async def twins(chance: random.Random, folder: Path) -> AsyncIterator[Twins]:
             )
             rest = RestGateway(gated.node, gated.gate, endpoints)
             rest.register(listener)
-            SpringGateway(gated.gate, rest).register(listener)
+            SpringGateway(rest).register(listener)
             use = UseRecorder(gated.gate.node_of(SYSTEM))
             OfrepGateway(gated.gate, rest, flags, use, FlagSettings()).register(listener)
             port = listener.bind("127.0.0.1", 0)

@@ -80,3 +80,23 @@ def test_single_values() -> None:
 )
 def test_invalid_schemas(schema: Any) -> None:
     assert "schema is invalid" in fault("default.yaml", None, schema)
+
+
+def test_a_schema_sees_what_a_program_gets() -> None:
+    schema = {
+        "$defs": {"size": {"type": "integer", "maximum": 9}},
+        "properties": {
+            "max-size": {"$ref": "#/$defs/size"},
+            "limits": {"additionalProperties": {"$ref": "#/$defs/size"}},
+            "ports": {"type": "array", "items": {"type": "integer"}},
+            "child": {"$ref": "#"},
+        },
+        "required": ["max-size"],
+        "additionalProperties": False,
+    }
+    assert fault("a.yaml", "maxSize: 1\nlimits: {example.com: 2}\nchild.max_size: 3", schema) == ""
+    assert fault("a.yaml", "max-size: 1\n---\nmaxSize: 10", schema).startswith("max-size: ")
+    assert fault("a.yaml", "maxSize: 1\nlimits: {a.b: 10}", schema).startswith("limits.a.b: ")
+    assert fault("a.yaml", "maxSize: 1\nlimits: {a: 1}\n---\nlimits:", schema) == ""
+    assert fault("a.env", "MAX_SIZE=1\nPORTS=80,443", schema) == ""
+    assert fault("a.env", "MAX_SIZE=1\nPORTS=80,x", schema).startswith("ports.1: ")

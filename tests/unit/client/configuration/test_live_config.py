@@ -93,6 +93,24 @@ async def test_a_change_that_does_not_fit_is_kept_out(client: aio.Client, into: 
                 await idle(0.01)
 
 
+async def test_a_placeholder_without_a_value(
+    client: aio.Client, caplog: pytest.LogCaptureFixture
+) -> None:
+    key, reports = "/config/orders/default.yaml", "/system/config/faults/orders/"
+    await client.put(key, "password: ${SHOP_NOT_SET}")
+    with pytest.raises(InvalidConfig, match=r"default.yaml: password: .*SHOP_NOT_SET"):
+        await client.config("orders", strict=True).open()
+    async with client.watch(reports, prefix=True) as watch, client.config("orders") as config:
+        assert (config.current, config.error) == ({"password": "${SHOP_NOT_SET}"}, None)
+        assert "${SHOP_NOT_SET}" in caplog.text
+        await watch.next(WAIT_S)
+        (report,) = (await client.range(reports, prefix=True)).kvs
+        assert "${SHOP_NOT_SET}" in json.loads(report.value)["error"]
+        await client.put(key, "password: x")
+        await watch.next(WAIT_S)
+        assert not (await client.range(reports, prefix=True)).kvs
+
+
 async def test_a_program_starts_without_nodes(
     stage: Stage, client: aio.Client, tmp_path: Path
 ) -> None:

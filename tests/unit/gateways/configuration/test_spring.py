@@ -45,9 +45,13 @@ async def ask(rest: Rest, path: str, **headers: str) -> Reply:
         return Reply(answer, await answer.read())
 
 
-def sources(reply: Reply) -> dict[str, Any]:
+def listed(reply: Reply) -> dict[str, Any]:
     assert reply.status == 200
     return {each["name"]: each["source"] for each in reply.json["propertySources"]}
+
+
+def sources(reply: Reply) -> dict[str, Any]:
+    return {name: source for name, source in listed(reply).items() if source}
 
 
 async def test_an_environment(spring: Rest) -> None:
@@ -101,6 +105,68 @@ async def test_plain_files(spring: Rest) -> None:
     raw = await ask(spring, "/orders/prod/main/a/web.conf", Accept="application/octet-stream")
     assert raw.body == b"listen ${port};"
     assert (await ask(spring, "/orders/prod/main/a/other.conf")).status == 404
+    await spring.put("/keys/config/orders/prod/files/run.bat", b"a ${Port}\r\nb\rc\n")
+    assert (await ask(spring, "/orders/prod/main/run.bat")).body == b"a 2\r\nb\rc\n"
+
+
+@pytest.mark.parametrize("accept", ["application/json", WITH_ORIGINS])
+async def test_the_names_of_sources_do_not_depend_on_what_exists(rest: Rest, accept: str) -> None:
+    """A refresh replaces sources by name, and removes none."""
+    names = list(listed(await ask(rest, "/orders/prod", Accept=accept)))
+    parts = b"""
+a: 1
+---
+b: 1
+---
+spring.config.activate.on-profile: prod
+a: 2
+---
+spring.config.activate.on-cloud-platform: kubernetes
+a: 3
+"""
+    for name, text in (("prod/a", b"1"), ("default.yml", parts), ("prod@next.yaml", parts)):
+        await rest.put(f"/keys/config/orders/{name}", text)
+        assert list(listed(await ask(rest, "/orders/prod", Accept=accept))) == names
+    assert list(listed(await ask(rest, "/orders/prod/next", Accept=accept))) == names
+
+
+async def test_conditions_groups_and_includes(rest: Rest) -> None:
+    text = b"""
+spring.profiles.group.prod: db
+a: 1
+---
+spring.config.activate.onProfile: db
+a: 2
+b: 2
+---
+spring.config.activate.on-cloud-platform: kubernetes
+a: 3
+"""
+    await rest.put("/keys/config/orders/default.yaml", text)
+    await rest.put("/keys/config/orders/db.yaml", b"b: 4")
+    assert list(sources(await ask(rest, "/orders/prod")).items()) == [
+        ("coordinator:orders-db.yaml", {"b": 4}),
+        ("coordinator:orders (parts for profiles)", {"a": 2}),
+        ("coordinator:orders.yaml", {"spring.profiles.group.prod": "db", "a": 1}),
+    ]
+    assert (await ask(rest, "/orders-prod.json")).json["a"] == 2
+    # Only a Spring program knows its platform.
+    found = sources(await ask(rest, "/orders/prod", Accept=WITH_ORIGINS))
+    values = found["coordinator:orders (parts for profiles on kubernetes)"]
+    assert {name: each["value"] for name, each in values.items()} == {
+        "a": 3,
+        "spring.config.activate.on-cloud-platform": "kubernetes",
+    }
+    merged = await rest.get("/config/orders/merged?profile=prod&platform=kubernetes")
+    assert (merged.json["settings"]["a"], merged.json["settings"]["b"]) == (3, 4)
+
+
+async def test_a_label_exists_for_each_application_separately(spring: Rest) -> None:
+    await spring.put("/keys/config/web/default.yaml", b"a: 1")
+    await spring.put("/keys/config/application/default@next.yaml", b"a: 2")
+    assert (await ask(spring, "/orders/default/next")).status == 200
+    assert (await ask(spring, "/web/default/next")).status == 404
+    assert (await ask(spring, "/only-shared/default/next")).status == 200
 
 
 @pytest.mark.parametrize(
@@ -108,7 +174,10 @@ async def test_plain_files(spring: Rest) -> None:
     [
         ("/unknown/default", 200),
         ("/orders/unknown", 200),
-        ("/unknown/default/next", 200),
+        ("/unknown/default/next", 404),
+        ("/orders/default/next", 200),
+        ("/orders/default/main,unknown", 200),
+        (f"/{'a,' * 20}a/{'b,' * 20}b", 400),
         ("/orders/prod/unknown", 404),
         ("/orders", 404),
         ("/..%2Forders/prod", 400),
@@ -129,7 +198,6 @@ async def test_an_invalid_document_is_a_server_error(spring: Rest) -> None:
 
 
 async def test_labels_of_unreadable_documents_are_hidden(spring: Rest) -> None:
-    """A user learns only of labels in documents that it may read."""
     roles = {
         "web": ("/config/application/", "/config/web/"),
         "orders": ("/config/application/", "/config/"),
@@ -146,7 +214,8 @@ async def test_labels_of_unreadable_documents_are_hidden(spring: Rest) -> None:
         token = tokens.issue(spring.node.state.accounts, user, 60_000)
         return (await ask(spring, path, Authorization=f"Bearer {token}")).status
 
-    assert await status("orders", "/web/default/next") == 200
+    assert await status("orders", "/orders/default/next") == 200
+    assert await status("web", "/orders/default/next") == await status("web", "/orders/a/b") == 403
     assert await status("web", "/web/default/next") == 404
     assert await status("web", "/web/default") == 200
     assert await status("web", "/orders/default") == 403

@@ -63,7 +63,7 @@ class Rest:
         )
         self.gateway = RestGateway(self.node, self.gate, **options)
         self.gateway.register(self.listener)
-        SpringGateway(self.gate, self.gateway).register(self.listener)
+        SpringGateway(self.gateway).register(self.listener)
         self.port = self.listener.bind("127.0.0.1", 0)
         self.client: aiohttp.ClientSession
 

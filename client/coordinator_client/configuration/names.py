@@ -1,0 +1,121 @@
+"""The names of properties, such as `server.hosts[0].port`: their steps, and which spellings mean the same."""
+
+from __future__ import annotations
+
+import enum
+import re
+from collections.abc import Iterable
+from functools import lru_cache
+from typing import NamedTuple, TypeAlias
+
+NAMES_MAX = 4096
+"""Names whose steps are remembered: most changes concern values."""
+
+_STEP = re.compile(r"([^.\[\]]+)|\[([^\[\]]*)\]")
+_NAME = re.compile(r"(?:[^.\[\]]++|\[[^\[\]]*+\])(?:\.[^.\[\]]++|\.?\[[^\[\]]*+\])*+")
+_RELAXED = re.compile(r"[^\W\d_][\w-]*")
+_SEPARATOR = re.compile(r"(?<![0-9])[-_]|[-_](?![0-9])")
+_VARIABLE = re.compile(r"[A-Z_][A-Z0-9_]*")
+
+
+class Kind(enum.Enum):
+    """How a step was written."""
+
+    WORD = enum.auto()
+    """Between dots. It has several spellings."""
+    LITERAL = enum.auto()
+    """A key that means exactly its text, dots included: `[example.com]`."""
+    INDEX = enum.auto()
+    """Digits in brackets: a position in a list, or a key of a mapping."""
+    ITEM = enum.auto()
+    """A position in what the document has as a list."""
+
+
+class Step(NamedTuple):
+    """One level of a name."""
+
+    text: str
+    kind: Kind = Kind.WORD
+    joined: bool = False
+    """Whether the document has it in one key with the step before, like `com` in `example.com: 5`."""
+
+    @property
+    def canonical(self) -> str:
+        """The text that all its spellings share."""
+        return _canonical_word(self.text) if self.kind is Kind.WORD else self.text
+
+    @property
+    def position(self) -> int | None:
+        """The position in a list that it can stand for."""
+        return int(self.text) if _is_position(self.text) else None
+
+
+Steps: TypeAlias = tuple[Step, ...]
+
+
+class Name(str):
+    """The name of a property, with what its document says beyond the flat name and the value."""
+
+    __slots__ = ("steps", "written")
+    steps: Steps
+    written: str | None
+    """The text of a number or boolean, as the document has it: `1.10`, `007`, `no`."""
+
+
+def make_name(text: str, steps: Steps, written: str | None = None) -> Name:
+    """Returns a name with these steps."""
+    name = Name(text)
+    name.steps, name.written = steps, written
+    return name
+
+
+def steps_of(name: str) -> Steps:
+    """Returns the steps of a name. One that does not follow the syntax is a single step."""
+    return name.steps if isinstance(name, Name) else _parse(name)
+
+
+@lru_cache(maxsize=NAMES_MAX)
+def _parse(name: str) -> Steps:
+    if not _NAME.fullmatch(name):
+        return (Step(name, Kind.LITERAL),)
+    return tuple(
+        Step(word) if word else Step(key, Kind.INDEX if _is_position(key) else Kind.LITERAL)
+        for word, key in _STEP.findall(name)
+    )
+
+
+def _is_position(text: str) -> bool:
+    return text.isascii() and text.isdigit() and len(text) < 7
+
+
+@lru_cache(maxsize=NAMES_MAX)
+def _canonical_word(word: str) -> str:
+    # `web-1-1` is not `web-11`, and `-1` not `1`.
+    return _SEPARATOR.sub("", word).lower().replace("_", "-") if _RELAXED.fullmatch(word) else word
+
+
+def canonical(name: str) -> str:
+    """Returns the text that all spellings of a name share: `pool.maxsize` for `pool.max-size` and `Pool.maxSize`."""
+    return ".".join([step.canonical for step in steps_of(name)])
+
+
+def letters_of(name: str) -> str:
+    """Returns what a name shares with its environment variable: `dbhost` for `db.host` and `DB_HOST`."""
+    return re.sub(r"[\W_]", "", name).lower()
+
+
+def join(steps: Iterable[Step]) -> str:
+    """Returns the flat name with these steps."""
+    parts = (f".{step.text}" if step.kind is Kind.WORD else f"[{step.text}]" for step in steps)
+    return "".join(parts).removeprefix(".")
+
+
+def key_of(steps: Steps) -> str:
+    """Returns the key of a mapping that consists of these steps."""
+    rest = (f"[{step.text}]" if step.kind is Kind.INDEX else f".{step.text}" for step in steps[1:])
+    return steps[0].text + "".join(rest)
+
+
+def is_variable(name: str) -> bool:
+    """Returns whether a name is spelled like an environment variable: `DB_HOST`."""
+    return _VARIABLE.fullmatch(name) is not None

@@ -1,0 +1,121 @@
+"""The property sources that Spring programs get.
+
+Two habits of these programs decide what is listed:
+
+- A refresh replaces sources by name, and never removes one. So the names depend only on the request, not on which
+  documents and parts exist: whatever was deleted is still listed, empty, by every node and for all time.
+- A program asks twice, first for the profile `default` and then for its own ones. Of two sources with the same name,
+  it keeps the first. So the source of a document has only the parts that apply to every program, and the values of
+  the other parts are in sources whose names differ between both answers.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass, field, replace
+from itertools import groupby
+
+from coordinator_client.configuration.keys import DEFAULT_LABEL, DEFAULT_PROFILE, Place
+from coordinator_client.configuration.merged import Merged
+from coordinator_client.configuration.profiles import (
+    NO_PLATFORM,
+    ON_PLATFORM,
+    ON_PROFILE,
+    PLATFORMS,
+    is_condition,
+)
+from coordinator_client.configuration.sources import Documents, Source
+from coordinator_client.configuration.values import Leaf
+
+ALWAYS_LISTED = "kubernetes"
+"""Other platforms have sources only while a part names them: each one would add to every answer."""
+
+
+@dataclass
+class PropertySource:
+    """A source as Spring names it."""
+
+    name: str
+    properties: dict[str, Leaf] = field(default_factory=dict)
+    origins: dict[str, str] = field(default_factory=dict)
+    """The title of the document or part that has each property."""
+
+    def add(self, name: str, value: Leaf, source: Source) -> None:
+        """Adds a property."""
+        self.properties[name], self.origins[name] = value, source.title
+
+
+def property_sources(
+    documents: Documents, requested: Sequence[str], *, for_spring: bool, with_label: bool
+) -> Iterator[PropertySource]:
+    """Yields the sources of an answer, the one with the highest precedence first. Raises InvalidDocument.
+
+    `for_spring`: the client is a Spring program, which checks conditions. Only it knows its platform. `with_label`:
+    whether names have the label. Without, a program that falls back to another label replaces all its sources.
+    """
+    first_answer = tuple(requested) == (DEFAULT_PROFILE,)
+    # Every Spring program gets the first answer, whatever its profiles are. It follows groups and includes by itself.
+    profiles = requested if first_answer and for_spring else documents.profiles(requested)
+    places = list(documents.places(profiles))
+    sources = documents.sources(profiles, "" if for_spring else NO_PLATFORM)
+    conditional = {"": _conditional_values(sources)}
+    if for_spring:
+        named = {part.directives.on_platform for each in places for part in documents.parts(each)}
+        for platform in PLATFORMS:
+            if platform in named:
+                values = _conditional_values(documents.sources(profiles, platform))
+                conditional[platform] = [each for each in values if each[2].directives.on_platform]
+            elif platform == ALWAYS_LISTED:
+                conditional[platform] = []
+    general: dict[Place, list[Source]] = {}
+    for source in sources:
+        if not source.directives.conditional:
+            general.setdefault(source.place, []).append(source)
+
+    def title(place: Place) -> str:
+        return (place if with_label else replace(place, label=DEFAULT_LABEL)).title
+
+    for owner, group in groupby(places, _owner):
+        for platform, values in reversed(conditional.items()):
+            whom = DEFAULT_PROFILE if first_answer else "profiles"
+            found = PropertySource(
+                f"{title(owner)} (parts for {whom}{platform and ' on '}{platform})"
+            )
+            for name, value, source in values:
+                if _owner(source.place) == owner:
+                    found.add(name, value, source)
+                    if platform:
+                        found.add(ON_PLATFORM, platform, source)
+                    if first_answer and source.directives.on_profile is not None:
+                        found.add(ON_PROFILE, DEFAULT_PROFILE, source)
+            yield found
+        for place in group:
+            yield _joined(title(place), general.get(place, []))
+
+
+def _owner(place: Place) -> Place:
+    """Returns the application, profile and label of a place."""
+    return replace(place, format="")
+
+
+def _conditional_values(sources: Sequence[Source]) -> list[tuple[str, Leaf, Source]]:
+    """Returns the properties of parts with a condition that no other source hides."""
+    if not any(source.directives.conditional for source in sources):
+        return []
+    return [
+        (entry.name, entry.value, sources[entry.rank])
+        for entry in Merged(sources).winners.values()
+        if sources[entry.rank].directives.conditional and not is_condition(entry.name)
+    ]
+
+
+def _joined(name: str, parts: Sequence[Source]) -> PropertySource:
+    """Returns the parts of a document as one source."""
+    found = PropertySource(name)
+    if len(parts) == 1:
+        for each, value in parts[0].properties.items():
+            found.add(each, value, parts[0])
+    elif parts:
+        for each, entry in Merged(parts).winners.items():
+            found.add(each, entry.value, parts[entry.rank])
+    return found
