@@ -1,6 +1,6 @@
 """Compares Coordinator with etcd and ZooKeeper on this machine: `make bench`.
 
-docs/reference/benchmarks.md, whose introduction is in benchmarks/peers/document.py, describes the method.
+docs/reference/benchmarks.md describes the method.
 """
 
 from __future__ import annotations
@@ -52,7 +52,7 @@ def main() -> None:
         help="number of keys for memory and recovery, which are not measured with --quick",
     )
     parser.add_argument(
-        "--write", action="store_true", help="write docs/reference/benchmarks.md and its plots"
+        "--write", action="store_true", help="write the figures and plots of the manual"
     )
     parser.add_argument("--json", metavar="FILE", help="also write the samples to FILE")
     parser.add_argument(

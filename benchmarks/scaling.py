@@ -1,7 +1,7 @@
 """Measures how a cluster scales: `python benchmarks/scaling.py`.
 
-It varies the number of nodes, keys, watchers and sessions, and the size of values, and prints the tables of
-docs/operate/performance.md. Clients and nodes share the machine, so with more nodes, each has less processor time.
+It varies the number of nodes, keys, watchers and sessions, and the size of values, and prints a table for each.
+Clients and nodes share the machine, so with more nodes, each has less processor time.
 """
 
 from __future__ import annotations

@@ -1,4 +1,7 @@
-"""Writes the results of a run as a page of the documentation, with plots."""
+"""Writes the results of a run into the manual: headline figures, a summary with two plots, and the full table.
+
+Each has its place in a written page, between the comments `BEGIN` and `END`.
+"""
 
 from __future__ import annotations
 
@@ -8,49 +11,77 @@ import re
 import subprocess
 import sys
 from collections.abc import Mapping
+from dataclasses import dataclass
 from datetime import UTC, datetime
 from importlib.metadata import PackageNotFoundError, version
 from pathlib import Path
 from statistics import median
 
-from benchmarks.peers.report import Results, table
+from benchmarks.peers.report import Results, shown, table
 from benchmarks.peers.systems import JAR
 
-PAGE = Path("docs/reference/benchmarks.md")
+BEGIN, END = "<!-- `make bench ARGS=--write` writes this. -->\n", "<!-- End of the figures. -->\n"
 PLOTS = Path("docs/images/benchmarks")
 LIBRARIES = ("grpcio", "uvloop", "kazoo")
-INTRODUCTION = """# Benchmarks
+SYSTEMS = {"coordinator": "Coordinator", "etcd": "etcd", "zookeeper": "ZooKeeper"}
 
-This page compares Coordinator with etcd and ZooKeeper. Each system runs three nodes on the same machine. The systems
-are measured one at a time, in alternating rounds. `make bench` repeats the comparison on your machine.
+RATES = {
+    "put, 1 caller": "Writes, 1 caller",
+    "put, 64 callers": "Writes, 64 callers",
+    "linearizable get, 1 caller": "Linearizable reads, 1 caller",
+    "linearizable get, 64 callers": "Linearizable reads, 64 callers",
+    "local get, 64 callers": "Local reads, 64 callers",
+    "compare-and-set, 64 callers, a key each": "Compare-and-set, 64 callers",
+}
+GAPS = {
+    "gap of writes, leader killed": "Writes resume after the leader is killed",
+    "gap of writes, leader paused": "Writes resume after the leader hangs",
+}
+SUMMARY = {
+    **RATES,
+    "put to event, 1,000 watchers, 2 puts/s": "A change reaches the median of 1,000 watchers",
+    "events to 1,000 watchers": "Throughput to 1,000 watchers",
+    "cores while 5,000 sessions are held": "Processor use with 5,000 sessions",
+    **GAPS,
+    "recovery of a node with 300,000 keys": "Restart of a node with 300,000 keys",
+    "recovery of a node with 1,000,000 keys": "Restart of a node with 1,000,000 keys",
+    "memory per node, 100,000 keys of 128 B": "Memory of a node with 100,000 keys",
+    "idle CPU of three nodes": "Processor use of three idle nodes",
+}
+"""The rows that users choose by, with their titles in the manual. A run has only one of the two rows on recovery."""
+HEADLINES = (
+    "put, 64 callers",
+    "linearizable get, 64 callers",
+    "put to event, 1,000 watchers, 2 puts/s",
+    "gap of writes, leader killed",
+    "memory per node, 100,000 keys of 128 B",
+)
 
-Every system keeps its default durability: a write is acknowledged when a majority of the nodes has it on disk. Values
-have 128 bytes. Clients and servers share the machine, so a slower client lowers the rate of its server too. The
-servers' processor time per operation depends less on the client.
 
-Each system is called by the fastest available Python client: Coordinator by its client library, etcd by stubs of
-`grpc.aio`, and ZooKeeper by a minimal asyncio client. Rows with the system "kazoo" use ZooKeeper's usual Python client
-instead.
+@dataclass(frozen=True)
+class Plot:
+    """A bar chart of some rows that have the same unit."""
 
-- **Gets and ranges.** A linearizable get from ZooKeeper is a `sync` and a read, sent together. A range is a list of
-  names and a read for each name.
-- **Watchers** are distributed over 8 clients. An event from ZooKeeper contains no value, so each watcher reads the
-  value. For rates of events, a writer puts as fast as the events are delivered. "A stream each" means that each
-  watcher has its own stream of etcd's API, opened by a minimal asyncio client.
-- **Sessions** have a TTL of 5 s. The expiry lag is the time from the end of a session's TTL until a watcher sees that
-  its key is deleted. All sessions expire at the same time.
-- **The gap of writes** is the longest time without an acknowledged write, while a writer puts every 10 ms. A client
-  that only knows one member tries the next one after 0.3 s without a response.
-- **Unary calls** are calls of etcd's API with one operation each, sent to the leader of etcd or Coordinator. The
-  client is `grpc.aio`, or h2load, a C program of nghttp2 that uses less processor time, with 4 connections. The system
-  "grpcio" is Coordinator with grpcio's server instead of its own. The echo is a call that does nothing.
-- **Compiled modules.** The system "compiled" has [compiled modules](../start/install.md#compiled-modules).
-- **Users.** The system "users off" is Coordinator without authentication. In the same rows, the system "coordinator"
-  is the same cluster, called by a user with ten roles.
-- **Ratios** are Coordinator's median divided by that of the other system. For puts by one caller, they compare the
-  time (`p50 ms`), so less is better. Some are followed by the project's target, and whether Coordinator meets it.
-  [performance.md](../develop/performance.md#missed-targets) explains each missed target, with profiles.
-"""
+    file: str
+    title: str
+    axis: str
+    rows: Mapping[str, str]
+
+
+FIGURES = (
+    Plot(
+        "throughput.svg",
+        "Throughput of three nodes",
+        "operations per second (more is better)",
+        RATES,
+    ),
+    Plot(
+        "failover.svg",
+        "Time without writes when the leader fails",
+        "seconds (less is better)",
+        GAPS,
+    ),
+)
 
 
 def systems_measured(systems: list[str]) -> list[str]:
@@ -87,14 +118,6 @@ def machine() -> list[str]:
     ]
 
 
-def page(results: Results, units: Mapping[str, str], facts: list[str], plots: list[str]) -> str:
-    """Returns the page; `plots`: file names in the folder `PLOTS`."""
-    parts = [INTRODUCTION, "## All measurements\n", "".join(f"- {fact}\n" for fact in facts)]
-    parts.append(table(results, units) + "\n")
-    parts += [f"![{name.removesuffix('.svg')}](../images/benchmarks/{name})\n" for name in plots]
-    return "\n".join(parts)
-
-
 def facts_of(systems: list[str], rounds: int, seconds: float) -> list[str]:
     command = " ".join(["python", "benchmarks/run.py", *sys.argv[1:]])
     return [
@@ -104,54 +127,67 @@ def facts_of(systems: list[str], rounds: int, seconds: float) -> list[str]:
     ]
 
 
-def file_name(unit: str) -> str:
-    return re.sub(r"[^a-z]+", "-", unit.lower()).strip("-") + ".svg"
+def summary(results: Results, units: Mapping[str, str], rows: Mapping[str, str]) -> str:
+    """Returns a table of the medians of some rows, with a column for each system."""
+    lines = [f"| | {' | '.join(SYSTEMS.values())} |", "|---|" + "---:|" * len(SYSTEMS)]
+    for row, title in rows.items():
+        if row in results:
+            values = (_values(results, row, system) for system in SYSTEMS)
+            cells = (shown(median(found)) if found else "" for found in values)
+            lines.append(f"| {title} ({units[row]}) | {' | '.join(cells)} |")
+    return "\n".join(lines)
 
 
-def draw(results: Results, units: Mapping[str, str], folder: Path) -> list[str]:
-    """Writes a plot for each unit, and returns their file names. The same results give the same bytes."""
+def _values(results: Results, row: str, system: str) -> list[float]:
+    return [sample.value for sample in results.get(row, {}).get(system, ())]
+
+
+def draw(results: Results, plot: Plot, folder: Path) -> None:
+    """Writes a plot. The same results give the same bytes."""
     import matplotlib  # only benchmarks install it
 
     matplotlib.use("svg")
-    matplotlib.rcParams["svg.hashsalt"] = "benchmarks"
+    matplotlib.rcParams.update({"svg.hashsalt": "benchmarks", "svg.fonttype": "none"})
     import matplotlib.pyplot as plt
 
+    figure, axes = plt.subplots(figsize=(6, 0.6 + 0.65 * len(plot.rows)))
+    height = 0.8 / len(SYSTEMS)
+    for number, (system, name) in enumerate(SYSTEMS.items()):
+        found = {at: _values(results, row, system) for at, row in enumerate(plot.rows)}
+        found = {at: values for at, values in found.items() if values}
+        spread = [
+            [median(values) - min(values) for values in found.values()],
+            [max(values) - median(values) for values in found.values()],
+        ]
+        places = [at + (number + 0.5) * height - 0.4 for at in found]
+        axes.barh(places, list(map(median, found.values())), height, xerr=spread, label=name)
+    axes.set_yticks(range(len(plot.rows)), plot.rows.values())
+    axes.invert_yaxis()
+    axes.set_title(plot.title)
+    axes.set_xlabel(plot.axis)
+    axes.legend(loc="upper right", frameon=False)
     folder.mkdir(parents=True, exist_ok=True)
-    names = []
-    for unit in dict.fromkeys(units[row] for row in results):
-        rows = [row for row in results if units[row] == unit]
-        systems = list(dict.fromkeys(system for row in rows for system in results[row]))
-        figure, axes = plt.subplots(figsize=(9, 1 + 0.2 * len(rows) * (len(systems) + 1)))
-        height = 0.8 / len(systems)
-        for number, system in enumerate(systems):
-            measured = [
-                (at, results[row][system])
-                for at, row in enumerate(rows)
-                if results[row].get(system)
-            ]
-            values = [[sample.value for sample in samples] for _, samples in measured]
-            middles = [median(of_row) for of_row in values]
-            spread = [
-                [middle - min(of_row) for middle, of_row in zip(middles, values, strict=True)],
-                [max(of_row) - middle for middle, of_row in zip(middles, values, strict=True)],
-            ]
-            places = [at + number * height for at, _ in measured]
-            axes.barh(places, middles, height, xerr=spread, label=system)
-        axes.set_yticks([at + 0.4 - height / 2 for at in range(len(rows))], rows)
-        axes.invert_yaxis()
-        axes.set_xscale("log")
-        axes.set_xlabel(f"{unit} (logarithmic; bars are medians, whiskers the spread)")
-        axes.legend(loc="lower left", bbox_to_anchor=(0, 1), ncols=len(systems), frameon=False)
-        figure.savefig(folder / file_name(unit), metadata={"Date": None}, bbox_inches="tight")
-        plt.close(figure)
-        names.append(file_name(unit))
-    return names
+    figure.savefig(folder / plot.file, metadata={"Date": None}, bbox_inches="tight")
+    plt.close(figure)
+
+
+def write_pages(results: Results, units: Mapping[str, str], facts: list[str], root: Path) -> None:
+    """Replaces the figures in the pages below the root of the project."""
+    run = "\n".join(f"- {fact}" for fact in facts)
+    plots = [f"![{plot.title}](../images/benchmarks/{plot.file})" for plot in FIGURES]
+    for name, parts in {
+        "README.md": [summary(results, units, {row: SUMMARY[row] for row in HEADLINES})],
+        "docs/operate/performance.md": [summary(results, units, SUMMARY), *plots, run],
+        "docs/reference/benchmarks.md": [table(results, units, targets=False)],
+    }.items():
+        before, rest = (root / name).read_text(encoding="utf-8").split(BEGIN)
+        figures = "".join(f"\n{part}\n" for part in parts)
+        text = f"{before}{BEGIN}{figures}\n{rest[rest.index(END) :]}"
+        (root / name).write_text(text, encoding="utf-8")
 
 
 def write(results: Results, units: Mapping[str, str], facts: list[str], root: Path) -> None:
-    """Writes the page and its plots below the root of the project."""
-    plots = draw(results, units, root / PLOTS)
-    for old in (root / PLOTS).glob("*.svg"):
-        if old.name not in plots:
-            old.unlink()
-    (root / PAGE).write_text(page(results, units, facts, plots))
+    """Writes the figures and the plots."""
+    write_pages(results, units, facts, root)
+    for plot in FIGURES:
+        draw(results, plot, root / PLOTS)

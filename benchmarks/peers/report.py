@@ -124,6 +124,12 @@ def verdict(row: str, samples: Mapping[str, Sequence[Sample]], peer: str, unit: 
     return f"{ratio:.2f} ({_judged(ratio, target.ratios[peer], target.at_most)})"
 
 
+def ratio(samples: Mapping[str, Sequence[Sample]], peer: str) -> str:
+    """Returns Coordinator's result divided by that of another system."""
+    ours, theirs = (median(samples.get(system, ()), "value") for system in (OURS, peer))
+    return f"{ours / theirs:.2f}" if ours is not None and theirs and peer != OURS else ""
+
+
 def shown(value: float | None) -> str:
     """Returns a number with three significant digits."""
     if value is None:
@@ -132,7 +138,7 @@ def shown(value: float | None) -> str:
     return f"{value:,.{places}f}"
 
 
-def table(results: Results, units: Mapping[str, str]) -> str:
+def table(results: Results, units: Mapping[str, str], *, targets: bool = True) -> str:
     """Returns all results as a Markdown table. `units` contains the unit of each row."""
     lines = [
         "| what | system | median (min-max) | unit | p50 ms | p99 ms | server CPU, us/op | ratio |",
@@ -153,7 +159,7 @@ def table(results: Results, units: Mapping[str, str]) -> str:
                 shown(median(samples, "p50_ms")),
                 shown(median(samples, "p99_ms")),
                 shown(median(samples, "cpu_us")),
-                verdict(row, by_system, system, unit),
+                verdict(row, by_system, system, unit) if targets else ratio(by_system, system),
             ]
             lines.append("| " + " | ".join(cells) + " |")
     return "\n".join(lines)
