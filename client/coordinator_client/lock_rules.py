@@ -6,7 +6,7 @@
     /elections/<name>/candidate-<token>      leads or waits to lead; the value is what the candidate proclaims
 
 Each key belongs to a session of its own. Contenders are ordered by the revisions at which their keys were created, and
-this revision is also the fence of a holder. docs/guides/locks.md specifies all this.
+this revision is also the fence of a holder. docs/reference/keys.md specifies all this.
 """
 
 from __future__ import annotations

@@ -60,7 +60,7 @@ CHECK_FIELDS = frozenset(
         "url",
     }
 )
-"""The fields of all kinds of checks (docs/guides/health.md). All others are ignored."""
+"""The fields of all kinds of checks (docs/reference/keys.md). All others are ignored."""
 
 TEXT_SIZE_KEPT = 2_049
 """One character more than the longest valid text, so that a longer one is still found to be invalid."""

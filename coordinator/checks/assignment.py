@@ -1,5 +1,5 @@
 """Assigns work to nodes: an item, such as an instance with its health checks, belongs to a slot, and a slot is held by
-one node (docs/guides/health.md). Each kind of work has slots of its own.
+one node, which rendezvous hashing chooses. Each kind of work has slots of its own, in keys below /system/.
 
 A node takes part by a key of its own session, and holds a slot by another key. It deletes the keys of slots that now
 belong to other nodes, and creates those of free slots that belong to it (`share_of`). When the node crashes or is cut

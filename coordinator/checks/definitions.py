@@ -1,4 +1,4 @@
-"""Parses and validates the health checks in the definition of an instance (docs/guides/health.md has the fields).
+"""Parses and validates the health checks in the definition of an instance (docs/reference/keys.md has the fields).
 
 Clients may write any definition, so each error has a message for users. The client library refuses the same errors when
 a program registers (`coordinator_client.checks`).

@@ -403,7 +403,7 @@ class Client(Coordination, Configuration, Administration, Accounts, io.Awaited):
         reply = self._connection.call_endpoint(address, calls.STATUS, request, timeout_s)
         return calls.member_status(reply, address)
 
-    # --- recipes: barriers, counters, queues, caches (docs/guides/locks.md) --------------------------
+    # --- recipes: barriers, counters, queues, caches (docs/guides/queues.md) -------------------------
 
     def barrier(self, name: str) -> Barrier:
         """Returns a barrier, at which programs wait until it is opened."""

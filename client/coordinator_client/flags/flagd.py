@@ -78,7 +78,7 @@ def _parse(content: bytes) -> Any:
     except InvalidDocument as error:
         raise Fault(str(error)) from None
     except ModuleNotFoundError:
-        raise Fault("YAML needs PyYAML: install raft-coordinator-client[config]") from None
+        raise Fault("YAML needs PyYAML: pip install pyyaml") from None
     if len(parts) > 1:
         raise Fault(f"--- divides the file into {len(parts)} documents: import one at a time")
     return parts[0] if parts else None

@@ -120,7 +120,7 @@ def change_message(change: Change, matches: InstanceFilter) -> registry_pb2.Chan
 
 # --- health checks --------------------------------------------------------------------------------
 #
-# The fields of the messages are named as in a definition (docs/guides/health.md). Fields that are not set are left out.
+# The fields of the messages are named as in a definition (docs/reference/keys.md). Unset fields are left out.
 
 
 def check_fields(name: str, check: registry_pb2.Check) -> dict[str, Any]:

@@ -1,4 +1,4 @@
-"""The figures of a node under Coordinator's own names, `coordinator_…`. docs/reference/metrics.md explains each."""
+"""The figures of a node under Coordinator's own names, `coordinator_…`. Their help texts are the manual's reference."""
 
 from __future__ import annotations
 
@@ -35,7 +35,9 @@ class NodeCollector(Collector):
 
     def _info(self) -> Metric:
         info = GaugeMetricFamily(
-            PREFIX + "info", "Always 1.", labels=["member", "version", "cluster"]
+            PREFIX + "info",
+            "Always 1; the labels are `member`, `version` and `cluster`.",
+            labels=["member", "version", "cluster"],
         )
         cluster = f"{self._node.state.cluster_id:x}"
         info.add_metric([self._node.member.name, __version__, cluster], 1)
@@ -44,11 +46,19 @@ class NodeCollector(Collector):
     def _gauges(self) -> Iterator[Metric]:
         node, state, status = self._node, self._node.state, self._node.consensus_status
         for name, text, value in (
-            ("has_leader", "Whether this member knows a leader.", status.leader is not None),
+            (
+                "has_leader",
+                "Whether this member knows a leader. Without one, writes and linearizable reads fail here.",
+                status.leader is not None,
+            ),
             ("is_leader", "Whether this member is the leader.", status.role is Role.LEADER),
             ("term", "Term of Raft.", status.term),
             ("committed_index", "Newest entry that is committed.", status.commit_index),
-            ("applied_index", "Newest entry that is applied here.", status.applied_index),
+            (
+                "applied_index",
+                "Newest entry that is applied here. A member that is behind serves old data to local reads.",
+                status.applied_index,
+            ),
             ("journal_size_bytes", "Size of the journal.", status.journal_size_bytes),
             ("snapshot_size_bytes", "Size of the newest snapshot.", status.snapshot_size_bytes),
             ("revision", "Newest revision.", state.revision),
@@ -93,7 +103,8 @@ class NodeCollector(Collector):
         for name, text, value in (
             (
                 "leader_changes",
-                "How often this member learned of a leader.",
+                "How often this member learned of a leader. Many changes point to a slow disk, a bad network or too "
+                "little processor time.",
                 self._node.leader_changes,
             ),
             (
@@ -138,19 +149,19 @@ class NodeCollector(Collector):
         for name, text, label, counts in (
             (
                 "sessions_expired",
-                "Sessions that this member ended as leader, by cause.",
+                "Sessions that this member ended as leader, by `cause`: `silent` or `connection_lost`.",
                 "cause",
                 measures.sessions_expired,
             ),
             (
                 "proposals_failed",
-                "Proposals that were refused, lost or not answered in time.",
+                "Proposals that were refused, lost or not answered in time, by the `reason` of the error.",
                 "reason",
                 measures.proposals_failed,
             ),
             (
                 "reads_failed",
-                "Linearizable reads that no majority confirmed in time.",
+                "Linearizable reads that no majority confirmed in time, by `reason`.",
                 "reason",
                 measures.reads_failed,
             ),
@@ -168,7 +179,8 @@ class NodeCollector(Collector):
             ("snapshot_write_duration", "Time to write a snapshot.", measures.snapshot_write),
             (
                 "proposal_duration",
-                "Time from a proposal of this member until it is applied here.",
+                "Time from a proposal of this member until it is applied here. Each write is a proposal, and so are "
+                "the beginning and the end of a session.",
                 measures.proposal,
             ),
             (
@@ -192,7 +204,7 @@ class NodeCollector(Collector):
     def _peers(self) -> Metric:
         peers = GaugeMetricFamily(
             PREFIX + "peer_connected",
-            "Whether there is a connection to another member.",
+            "Whether there is a connection to the member in the label `peer`.",
             labels=["peer"],
         )
         for member in self._node.members():
@@ -202,7 +214,9 @@ class NodeCollector(Collector):
 
     def _webhooks(self) -> Metric:
         webhooks = GaugeMetricFamily(
-            PREFIX + "webhooks", "Webhooks that this member delivers.", labels=["state"]
+            PREFIX + "webhooks",
+            "Webhooks that this member delivers, by `state`: `active`, or `failing` if the last request failed.",
+            labels=["state"],
         )
         failing = sum(self._measures.webhooks.values())
         webhooks.add_metric(["failing"], failing)
@@ -211,7 +225,7 @@ class NodeCollector(Collector):
 
     def _alarms(self) -> Metric:
         alarms = GaugeMetricFamily(
-            PREFIX + "alarms", "Problems that need an operator, by kind.", labels=["kind"]
+            PREFIX + "alarms", "Problems that need an operator, by `kind`.", labels=["kind"]
         )
         current = [alarm.kind for alarm in self._node.alarms()]
         for kind in AlarmKind:

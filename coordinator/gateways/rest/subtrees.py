@@ -147,7 +147,8 @@ class ExportQuery(Struct, kw_only=True):
 async def export(call: HttpCall, query: ExportQuery) -> web.StreamResponse:
     """Returns all keys with a prefix, as they are at one revision.
 
-    Keys that belong to sessions are left out, as they stand for what is running now.
+    Keys that belong to sessions are left out, as they stand for what is running now. In CSV, text like `=1+1` stays
+    text, and values with a carriage return are in base64.
     """
     selector = with_prefix(query.prefix or b"")
     await call.read()
@@ -224,7 +225,7 @@ class Imported(Struct, kw_only=True):
 
 
 async def import_keys(call: HttpCall, query: ImportQuery, body: bytes) -> Imported:
-    """Writes the keys of an export, JSON lines or CSV, in one revision."""
+    """Writes the keys of an export, JSON lines or CSV, in one revision. Any byte-order mark and line ends work."""
     prefix = query.prefix or b""
     puts = await _parse(call.node, body, prefix, complete=query.replace)
     selector = with_prefix(prefix)
