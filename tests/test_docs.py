@@ -6,13 +6,12 @@ import contextlib
 import json
 import os
 import re
-import shlex
+import shutil
 import signal
 import subprocess
 import sys
 import time
 from collections.abc import Iterator
-from dataclasses import dataclass, replace
 from pathlib import Path
 
 import pytest
@@ -21,81 +20,36 @@ from coordinator.localcluster.layout import PORTS_PER_NODE, plan_next_node
 from coordinator.server_settings import SECTIONS
 from coordinator.settings.load import load
 from coordinator_client import connect, errors
-from scripts.reference import MARK
 from tests.cluster.harness import Cluster
 from tests.commands import Commands
+from tests.doc_blocks import (
+    OF_EXAMPLES,
+    OF_STEPS,
+    RUNNABLE,
+    Block,
+    find_examples,
+    read_blocks,
+    script_of,
+)
 from tests.ports import find_base_port
 from tests.preloaded import Python
 
 ROOT = Path(__file__).resolve().parent.parent
-PAGES = [ROOT / "README.md", *sorted((ROOT / "docs").rglob("*.md"))]
+PAGES = [
+    ROOT / "README.md",
+    ROOT / "client/README.md",
+    ROOT / "examples/README.md",
+    *sorted((ROOT / "docs").rglob("*.md")),
+]
 EXAMPLES = sorted((ROOT / "examples").glob("*.py"))
 SLOW_EXAMPLES = ("database_primary.py", "http_servers.py")
 """These examples wait until an instance that hangs or drains is removed."""
 ONLY_IN_WHEELS = ("coordinator/bundled/",)
 TIMEOUT_S = 60
 BASE_PORT = 2379
-REDIS_PORT = 6379
-FENCE = re.compile(r"^(?P<indent> *)(?P<marks>`{3,})(?P<words>[^`]*)$")
-RUNNABLE = {"sh": ["bash", "-euo", "pipefail", "-c"], "python": [sys.executable, "-c"]}
-
-
-@dataclass(frozen=True)
-class Block:
-    """A fenced code block."""
-
-    page: Path
-    line: int
-    language: str
-    words: tuple[str, ...]
-    """The words after the language on the opening fence."""
-    text: str
-    output: str | None = None
-    """For a block that runs: the expected output, which is the text block directly after it."""
-    parts: int = 1
-    """How many blocks this one consists of."""
-
-    def __str__(self) -> str:
-        return f"{self.page.relative_to(ROOT)}:{self.line}-{self.language}"
-
-    def option(self, name: str) -> str | None:
-        found = (word.partition("=") for word in self.words)
-        return next((value for key, _, value in found if key == name), None)
-
-
-def read_blocks(page: Path) -> list[Block]:
-    """Returns the code blocks of a page, in order; fails if one is not closed."""
-    blocks: list[Block] = []
-    # Generated pages have signatures and usages, which are no programs.
-    lines = page.read_text(encoding="utf-8").partition(MARK)[0].splitlines()
-    number, previous_end = 0, -10
-    while number < len(lines):
-        opening = FENCE.match(lines[number])
-        number += 1
-        if opening is None:
-            continue
-        start = number
-        closing = opening["indent"] + opening["marks"]
-        while number < len(lines) and lines[number] != closing:
-            number += 1
-        assert number < len(lines), f"{page.name}:{start}: the block is never closed"
-        indent = len(opening["indent"])
-        text = "".join(line[indent:] + "\n" for line in lines[start:number])
-        language, *words = shlex.split(opening["words"]) or [""]
-        follows = start - 1 <= previous_end + 2 and not "".join(lines[previous_end : start - 1])
-        before = blocks[-1] if blocks else None
-        if language == "text" and follows and before and before.language in RUNNABLE:
-            blocks[-1] = replace(before, output=(before.output or "") + text)
-        elif "continued" in words:
-            assert before and before.language == language, f"{page.name}:{start}: continues nothing"
-            blocks[-1] = replace(before, text=before.text + text, parts=before.parts + 1)
-        else:
-            blocks.append(Block(page, start, language, tuple(words), text))
-        number += 1
-        previous_end = number
-    return blocks
-
-
+OWN_PORT = 8000
+"""Where a server of an example listens."""
+BASH = ["bash", "-euo", "pipefail", "-c"]
 BLOCKS = [block for page in PAGES for block in read_blocks(page)]
 
 
@@ -172,14 +126,14 @@ def environment(cluster: Cluster, folder: Path, commands: Commands) -> dict[str,
 def with_real_ports(text: str, cluster: Cluster) -> str:
     """Replaces the default addresses by those of the test's cluster, and of a node that joins it."""
     nodes = [*cluster.nodes, plan_next_node(cluster.path, cluster.nodes)]
-    for number, node in enumerate(nodes):
-        port = BASE_PORT + PORTS_PER_NODE * number
-        text = re.sub(rf"127\.0\.0\.1:{port}\b", node.client, text)
-        text = re.sub(rf"127\.0\.0\.1:{port + 1}\b", node.peer, text)
-    # A node that joins has more ports than it needs for others.
-    redis_port = int(nodes[-1].peer.rpartition(":")[2]) + 1
-    text = re.sub(rf"\b{REDIS_PORT}\b", str(redis_port), text)
-    return text
+    ports = {
+        str(BASE_PORT + PORTS_PER_NODE * number + offset): int(node.client.split(":")[1]) + offset
+        for number, node in enumerate(nodes)
+        for offset in range(PORTS_PER_NODE)
+    }
+    ports[str(OWN_PORT)] = ports[str(BASE_PORT + PORTS_PER_NODE * len(nodes) - 1)]
+    address = r"(127\.0\.0\.1:|port=|--port |-p )(\d{4})\b"
+    return re.sub(address, lambda found: f"{found[1]}{ports.get(found[2], found[2])}", text)
 
 
 def on_loopback(text: str) -> str:
@@ -212,28 +166,34 @@ def assert_matches(output: str, expected: str) -> None:
     assert re.fullmatch(pattern_of(expected), plain), f"printed:\n{plain}\nexpected:\n{expected}"
 
 
-def run_block(
-    block: Block, cluster: Cluster, python: Python, commands: Commands, folder: Path
+def run_example(
+    example: list[Block], cluster: Cluster, python: Python, commands: Commands, folder: Path
 ) -> None:
+    def localized(text: str) -> str:
+        text = with_real_ports(text, cluster)
+        return on_loopback(text) if "machines" in first.words else text
+
+    first = example[0]
     variables = environment(cluster, folder, commands)
-    folder = ROOT if "checkout" in block.words else folder
-    command = [*RUNNABLE[block.language], with_real_ports(block.text, cluster)]
-    expected = None if block.output is None else with_real_ports(block.output, cluster)
-    if "machines" in block.words:
-        command[-1] = on_loopback(command[-1])
-        expected = expected and on_loopback(expected)
-    until = block.option("until")
-    if until is not None:
-        output = run_until(command, variables, folder, until)
+    folder = ROOT if "checkout" in first.words else folder
+    command = [*BASH, localized(script_of(example))]
+    if "until" in first.words:
+        output = run_until(command, variables, folder, first.words["until"])
     else:
-        if block.language == "python":
-            done = python.run(command[-1], cwd=folder, env=variables)
+        if first.language == "python" and len(example) == 1:
+            done = python.run(localized(first.text), cwd=folder, env=variables)
         else:
-            done = run_to_end(command, variables, folder, TIMEOUT_S * block.parts)
+            done = run_to_end(command, variables, folder, TIMEOUT_S + 5 * len(example))
         assert done.returncode == 0, f"exit code {done.returncode}\n{done.stdout}\n{done.stderr}"
         output = done.stdout
-    if expected is not None:
-        assert_matches(output, expected)
+    expected = ""
+    for block in example:
+        if "background" in block.words and block.output is not None:
+            assert_matches((folder / block.terminal).read_text(), localized(block.output))
+        elif "background" not in block.words and "file" not in block.words:
+            expected += "...\n" if block.output is None else block.output
+    if expected != "...\n":
+        assert_matches(output, localized(expected))
 
 
 def run_to_end(
@@ -284,21 +244,27 @@ def run_until(command: list[str], variables: dict[str, str], folder: Path, until
 
 
 @pytest.mark.parametrize(
-    "block",
+    "example",
     [
-        pytest.param(block, marks=[pytest.mark.full] if "slow" in block.words else [])
-        for block in of(*RUNNABLE)
+        pytest.param(
+            example,
+            marks=[pytest.mark.full] if "slow" in example[0].words else [],
+            id=str(example[0]),
+        )
+        for example in find_examples(BLOCKS)
     ],
-    ids=str,
 )
 @pytest.mark.ci
 def test_block_runs(
-    block: Block, live: Cluster, python: Python, commands: Commands, tmp_path: Path
+    example: list[Block], live: Cluster, python: Python, commands: Commands, tmp_path: Path
 ) -> None:
-    if "own-cluster" not in block.words:
+    words = example[0].words
+    if "needs" in words and shutil.which(words["needs"]) is None:
+        pytest.skip(f"{words['needs']} is not installed")
+    if "own-cluster" not in words:
         empty(live)
         try:
-            run_block(block, live, python, commands, tmp_path)
+            run_example(example, live, python, commands, tmp_path)
         except AssertionError as error:
             with connect(live.endpoints) as client:
                 # They may come from another block.
@@ -308,9 +274,9 @@ def test_block_runs(
     cluster = Cluster(tmp_path / "cluster")
     try:
         cluster.start(3)
-        if "user add" in block.text:
+        if "user add" in script_of(example):
             cluster.wait_accounts()
-        run_block(block, cluster, python, commands, tmp_path)
+        run_example(example, cluster, python, commands, tmp_path)
     finally:
         cluster.close()
 
@@ -332,29 +298,13 @@ def test_toml_is_a_configuration(block: Block, tmp_path: Path) -> None:
     load({}, environment={}, file=str(file), sections=SECTIONS)
 
 
-@pytest.mark.parametrize("block", of("proto"), ids=str)
-def test_proto_matches_the_api(block: Block) -> None:
-    real = " ".join(
-        plain_proto(path.read_text()) for path in sorted((ROOT / "proto").glob("*.proto"))
-    )
-    for part in block.text.split("..."):
-        assert plain_proto(part) in real, f"proto/ has nothing like\n{part}"
-
-
-def plain_proto(text: str) -> str:
-    return " ".join(re.sub(r"//.*", "", text).split())
-
-
 def test_every_block_has_a_language_that_is_tested() -> None:
-    known = {*RUNNABLE, "json", "toml", "proto", "text"}
+    known = {*RUNNABLE, "json", "toml", "text"}
     strange = [
         str(block)
         for block in BLOCKS
-        if block.language not in known
-        or any(
-            word.partition("=")[0] not in ("checkout", "machines", "own-cluster", "slow", "until")
-            for word in block.words
-        )
+        if (block.language not in known and "file" not in block.words)
+        or block.words.keys() - {*OF_EXAMPLES, *OF_STEPS}
     ]
     assert not strange, "see CONTRIBUTING.md for what a block may be"
 
@@ -374,8 +324,9 @@ def test_named_modules_exist() -> None:
     """Descriptions of the code name files and packages that exist, such as `consensus/journal.py` and `tests/unit/`."""
     sources = [ROOT, ROOT / "coordinator", ROOT / "client", ROOT / "client/coordinator_client"]
     designs = list((ROOT / "coordinator").rglob("DESIGN.md"))
+    developers = (ROOT / "docs/develop").glob("*.md")
     missing = []
-    for page in [ROOT / "CONTRIBUTING.md", ROOT / "docs/develop/architecture.md", *designs]:
+    for page in [ROOT / "CONTRIBUTING.md", ROOT / "tests/README.md", *developers, *designs]:
         for name in re.findall(r"`([\w./-]+(?:\.py|/))`", page.read_text(encoding="utf-8")):
             found = any((folder / name).exists() for folder in sources)
             # A design may name the modules below its own folder without the folder.

@@ -13,9 +13,14 @@ from mkdocs.structure.files import File, Files
 
 ROOT = Path(__file__).resolve().parents[2]
 CONTENTS = ROOT / "docs/index.md"
-FILES = ("*.md", "docs/**/*.*", "scripts/site/*.css", "LICENSE", "proto/*.proto")
+FILES = ("*.md", "docs/**/*.*", "tests/README.md", "scripts/site/*.css", "LICENSE", "proto/*.proto")
 EXAMPLES = ("examples/*.py", "examples/monitoring/*")
-DESIGNS = ("coordinator/**/DESIGN.md", "client/**/DESIGN.md", "tests/*/README.md")
+DESIGNS = (
+    "coordinator/**/DESIGN.md",
+    "client/**/DESIGN.md",
+    "tests/*/README.md",
+    "examples/README.md",
+)
 
 
 def on_config(config: Any) -> None:

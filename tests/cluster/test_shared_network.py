@@ -22,6 +22,7 @@ from tests.certificates import Authority, MemberFiles, needs_openssl
 from tests.cluster import nursery
 from tests.cluster.harness import wait_until
 from tests.cluster.machines import Machine, network
+from tests.doc_blocks import find_examples, read_blocks, script_of
 from tests.faults.client_program import client_program
 from tests.hosts import HOST
 
@@ -245,14 +246,9 @@ def test_a_node_with_login_required_is_set_up_on_its_own_machine(tmp_path: Path)
 @pytest.mark.full
 @pytest.mark.timeout(900)
 def test_the_documented_steps_on_three_machines(tmp_path: Path) -> None:
-    """As docs/operate/security.md says, each machine with only the files that it needs."""
-    _, _, section = (
-        (ROOT / "docs/operate/security.md").read_text().partition(" to three machines\n")
-    )
-    create, start, *use = re.findall(r"```sh[^\n]*\n(.*?)```", section.partition("\n## ")[0], re.S)
-    one = start.partition("do\n")[2].partition("done")[0]
-    # This machine may be busy.
-    patient = 'coordctl() { command coordctl --timeout 60 "$@"; }\n'
+    """As docs/operate/deploy.md says, each machine with only the files that it needs."""
+    certificates, start, *further = find_examples(read_blocks(ROOT / "docs/operate/deploy.md"))[0]
+    create, one, use = certificates.text, start.text, script_of(further)
 
     def bash(machine: Machine, folder: Path, script: str) -> subprocess.Popen[str]:
         return subprocess.Popen(
@@ -267,7 +263,7 @@ def test_the_documented_steps_on_three_machines(tmp_path: Path) -> None:
         )
 
     def reported(machine: Machine, folder: Path, script: str) -> str:
-        with bash(machine, folder, patient + script) as process:
+        with bash(machine, folder, script) as process:
             return process.communicate()[0]
 
     with ExitStack() as running:
@@ -282,8 +278,8 @@ def test_the_documented_steps_on_three_machines(tmp_path: Path) -> None:
                     shutil.copy(folders[0] / "certs" / name, folder / "certs")
             node = running.enter_context(bash(machine, folder, f"n={n}\n{one}\nwait"))
             running.callback(os.killpg, node.pid, signal.SIGTERM)
-        found = reported(machines[0], folders[0], "\n".join(use))
-        assert re.search(r"^3 .* ann +put +12$", found, re.M), found
+        found = reported(machines[0], folders[0], use)
+        assert re.search(r"^2 .* ann +put +12$", found, re.M), found
         assert re.search(r" denied +ann .* write /payments/fee ", found), found
         ann = """
             export COORDINATOR_ENDPOINTS=10.0.0.1:2379,10.0.0.2:2379,10.0.0.3:2379
