@@ -17,6 +17,8 @@ from tests.clocks import ControlledLoop, IdleClockLoop, VirtualClockLoop
 def pytest_asyncio_loop_factories(
     item: pytest.Item,
 ) -> dict[str, Callable[[], asyncio.AbstractEventLoop]]:
+    if item.get_closest_marker("real_clock"):
+        return {"real": asyncio.new_event_loop}
     if item.get_closest_marker("virtual_clock"):
         return {"virtual": VirtualClockLoop}
     return {"idle": IdleClockLoop}

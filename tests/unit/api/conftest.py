@@ -95,11 +95,13 @@ async def serving(
         await api.server.set_serving(True)
         bus.quorum = quorum
         following = asyncio.create_task(api.catalog.run()) if follows else None
-        yield api
-        if following is not None:
-            following.cancel()
-        await api.channel.close()
-        await api.server.stop(0)
+        try:
+            yield api
+        finally:
+            if following is not None:
+                following.cancel()
+            await api.channel.close()
+            await api.server.stop(0)
 
 
 def error_of(error: grpc.aio.AioRpcError) -> tuple[grpc.StatusCode, str, dict[str, str]]:

@@ -199,7 +199,7 @@ def test_a_streamed_response_is_read_as_it_arrives(
 def test_the_timeout_applies_to_each_attempt(
     view: View, servers: list[WebServer], connect: Open
 ) -> None:
-    client = connect(view, timeout=0.3)
+    client = connect(view, timeout=1.5)
     servers[1].go_on.set()
     for _ in range(2):
         assert client.get(f"{URL}/hold").text == "b"

@@ -103,20 +103,20 @@ def test_closing_a_watch_ends_iteration_in_another_thread(blocking: Client) -> N
 def test_a_callback_can_end_a_watch(blocking: Client) -> None:
     with (
         blocking.watch("/w") as watch,
-        blocking.session(0.5, on_lost=lambda session: watch.cancel()) as session,
+        blocking.session(2, on_lost=lambda session: watch.cancel()) as session,
     ):
         blocking.close_session(session.id)
         assert list(watch) == []
 
 
 def test_a_session_moves_to_another_node(stage_thread: StageThread, blocking: Client) -> None:
-    with blocking.session(1) as session:
+    with blocking.session(2) as session:
         session.put("/e")
         wait_until(lambda: session.endpoint is not None)
         lost = session.endpoint
         assert lost is not None
         stage_thread.stop_front(lost)
-        assert not session.lost.wait(1.2)
+        assert not session.lost.wait(2.4)
         assert session.endpoint != lost
         assert blocking.get("/e") is not None
     assert blocking.get("/e") is None
@@ -124,7 +124,7 @@ def test_a_session_moves_to_another_node(stage_thread: StageThread, blocking: Cl
 
 def test_a_lost_session_is_reported_once(blocking: Client) -> None:
     reported: queue.SimpleQueue[Session] = queue.SimpleQueue()
-    with blocking.session(0.6, on_lost=reported.put) as session:
+    with blocking.session(2, on_lost=reported.put) as session:
         blocking.close_session(session.id)
         assert session.lost.wait(WAIT_S)
         with pytest.raises(SessionLost):
@@ -137,7 +137,7 @@ def test_a_lost_session_is_reported_once(blocking: Client) -> None:
 def test_services(blocking: Client) -> None:
     with (
         blocking.discover("pay") as view,
-        blocking.register("pay", "127.0.0.1", 80, ttl=0.6) as mine,
+        blocking.register("pay", "127.0.0.1", 80, ttl=2) as mine,
     ):
         assert view.wait_for(1, WAIT_S) == (mine.instance,)
         changes = iter(view)

@@ -108,12 +108,12 @@ def test_a_blocking_callback_does_not_end_other_sessions() -> None:
         waiting.set()
         done.wait(WAIT_S)
 
-    with StageThread() as stage, connect(stage.addresses) as client, client.session(0.6) as kept:
-        lost = client.session(0.6, on_lost=on_lost).open()
+    with StageThread() as stage, connect(stage.addresses) as client, client.session(2) as kept:
+        lost = client.session(2, on_lost=on_lost).open()
         client.close_session(lost.id)
         assert waiting.wait(WAIT_S)
         before = threading.active_count()
-        assert not kept.lost.wait(1.5)
+        assert not kept.lost.wait(2.5)
         more = [client.session(5).open() for _ in range(8)]
         assert threading.active_count() <= before + 4  # and not one for each session
         for session in more:

@@ -167,6 +167,7 @@ async def test_a_few_seconds_of_faults(tmp_path: Path, seed: int, count: int) ->
 
 
 @pytest.mark.full
+@pytest.mark.real_clock
 @pytest.mark.timeout(600)
 @pytest.mark.parametrize("seed", range(100, 130))
 async def test_many_seconds_of_faults(tmp_path: Path, seed: int) -> None:

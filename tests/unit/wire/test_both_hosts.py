@@ -18,7 +18,7 @@ from coordinator_client.pb import kv_pb2 as pb
 from tests.hosts import SERVERS
 from tests.unit.wire.echoing import Echoing, put, serving
 from tests.unit.wire.front.raw_client import call_fields, connected, framed
-from tests.waiting import until
+from tests.waiting import idle, until
 
 LIMITS = Limits(
     request_size_bytes_max=1_000,
@@ -197,10 +197,15 @@ async def test_streams_with_invalid_messages(both: Both) -> None:
 
 @pytest.mark.parametrize("path", ["/test.Service/Slow", "/test.Service/Linger"])
 async def test_a_deadline_ends_the_method(both: Both, path: str) -> None:
-    for channel in both.channels.values():
-        # Client and server detect this at the same time; the message depends on which of them is first.
-        code, _, _, _ = await both._unary(channel, path, put(b"x"), timeout=0.3)
-        assert code == grpc.StatusCode.DEADLINE_EXCEEDED
+    for host, channel in both.channels.items():
+        # grpcio has the real clock, so on a busy machine a deadline can pass before the method begins.
+        for timeout_s in (0.3, 2, 10):
+            # Client and server detect this at the same time; the message depends on which of them is first.
+            code, _, _, _ = await both._unary(channel, path, put(b"x"), timeout=timeout_s)
+            assert code == grpc.StatusCode.DEADLINE_EXCEEDED
+            await idle(0.02)
+            if both.echoings[host].begun:
+                break
     for echoing in both.echoings.values():
         await until(lambda e=echoing: (e.begun, e.cancelled) == (1, 1))
 

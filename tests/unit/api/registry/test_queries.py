@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import json
 from collections.abc import AsyncIterator
+from dataclasses import replace
 from typing import Any
 
 import grpc
@@ -204,13 +205,14 @@ async def test_bad_lists_name_the_field(api: Api, fields: dict[str, Any], field:
 
 async def test_without_a_quorum_since_the_start_reads_fail() -> None:
     async for api in serving(Limits(), follows=True, quorum=False):
+        api.node.timing = replace(api.node.timing, request_timeout_ms_default=100)
         request = pb.RegistryListRequest(local=True)
         stub = api.channel.unary_unary(
             "/coordinator.v1.Registry/List",
             request_serializer=pb.RegistryListRequest.SerializeToString,
             response_deserializer=pb.RegistryListResponse.FromString,
         )
-        assert (await refused(stub(request, timeout=0.5)))[:2] == (
+        assert (await refused(stub(request)))[:2] == (
             grpc.StatusCode.UNAVAILABLE,
             "NOT_READY",
         )

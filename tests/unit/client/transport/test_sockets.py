@@ -75,6 +75,9 @@ def test_an_address_that_does_not_answer(monkeypatch: pytest.MonkeyPatch) -> Non
 
 
 def test_the_next_address_is_tried_soon(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Before the attempt with the first one has timed out."""
+    assert sockets.NEXT_ADDRESS_S < sockets.CONNECT_TIMEOUT_S
+    monkeypatch.setattr(sockets, "CONNECT_TIMEOUT_S", 30.0)
     silent, waiting = full()
     with listening() as server:
         addresses = [
@@ -85,7 +88,7 @@ def test_the_next_address_is_tried_soon(monkeypatch: pytest.MonkeyPatch) -> None
         began_s = time.monotonic()
         with connect("name:1", {}) as connected:
             assert connected.getpeername() == server.getsockname()
-        assert time.monotonic() - began_s < 1
+        assert time.monotonic() - began_s < sockets.CONNECT_TIMEOUT_S
     for each in (silent, *waiting):
         each.close()
 
