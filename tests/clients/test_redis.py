@@ -22,7 +22,7 @@ def port(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
     cluster = Cluster(tmp_path_factory.mktemp("redis") / "cluster")
     try:
         cluster.start(1)
-        yield cluster.nodes[0].redis.rpartition(":")[2]
+        yield cluster.nodes[0].gateways["redis"].rpartition(":")[2]
     finally:
         cluster.close()
 
