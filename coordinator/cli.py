@@ -15,7 +15,7 @@ import click
 from coordinator import __version__
 from coordinator.config import Config
 from coordinator.errors import ConfigError, FatalError
-from coordinator.server_settings import SECTIONS
+from coordinator.server.gateways import GATEWAYS, SECTIONS
 from coordinator.settings.load import all_settings, load
 from coordinator_client.printing import visible
 from coordinator_client.quick_imports import quick_imports
@@ -148,6 +148,10 @@ def serve_command(file: str | None, force_new_cluster: bool, **flags: Any) -> No
         import uvloop
 
         from coordinator.server.server import serve
+
+        for gateway in GATEWAYS:
+            if gateway.is_on(config):
+                gateway.load()
     sys.setswitchinterval(SWITCH_INTERVAL_S)
     try:
         uvloop.run(serve(config))

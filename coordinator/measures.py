@@ -69,15 +69,8 @@ class Measures:
         self.sessions_ended = 0
         self.sessions_expired = _counters("silent", "connection_lost")
         """Sessions that this member ended as leader, by cause."""
-        self.webhooks: dict[str, bool] = {}
-        """The webhooks that this node delivers, and whether the last request of each failed."""
-        self.webhook_request = Histogram(SHORT_S)
-        """Requests of webhooks that were accepted."""
-        self.webhook_requests_failed = 0
         self.subscriptions = 0
         """Subscriptions to channels and patterns on this member."""
-        self.redis_connections = 0
-        """Connections of Redis clients."""
         self.messages_published = 0
         """Messages that clients of this member published to channels."""
         self.messages_delivered = 0

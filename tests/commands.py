@@ -24,6 +24,7 @@ from typing import NoReturn, Self
 from coordinator.localcluster import launch
 from coordinator.localcluster.cluster import LocalCluster
 from coordinator.localcluster.layout import Launch, Node
+from coordinator.server.gateways import GATEWAYS
 from coordinator_client.quick_imports import quick_imports
 from scripts.environment import ROOT
 from tests.cluster import nursery
@@ -32,7 +33,11 @@ from tests.exits import run_and_end
 FORWARDED = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
 MODULES = {
     "coordctl": ("coordinator_client.cli.commands",),
-    "coordinator": ("coordinator.cli", "coordinator.server.server"),
+    "coordinator": (
+        "coordinator.cli",
+        "coordinator.server.server",
+        *(str(each.setup) for each in GATEWAYS),
+    ),
 }
 """The modules that each command needs."""
 CODE = f"""#!{sys.executable} -SE

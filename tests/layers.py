@@ -30,6 +30,17 @@ NODE = (
 )
 """The interface of a node, and the modules whose types it uses."""
 
+GATEWAY = (
+    "errors config naming rpc gateways.interface gateways.kit http.statuses access.user_node access.user_catalog "
+    f"catalog node.messages state.accounts state.view {NODE}"
+)
+"""What every gateway may import."""
+
+UNCHECKED = {"node.interface.UncheckedNode", "catalog.catalog", "access.gate", "listening"}
+"""What no gateway may import, whatever its entry allows: with these, it could bypass the host."""
+HOSTED = {"gateways", "checks", "dashboard"}
+"""The packages that run on the host."""
+
 PACKAGES = {
     "state": allow(
         "errors", "msgspec sortedcontainers xxhash", "time random os logging asyncio uuid secrets"
@@ -62,7 +73,7 @@ PACKAGES = {
         "msgspec structlog coordinator_client.service_rules coordinator_client.validation",
     ),
     "checks": allow(
-        f"errors config catalog state.view {NODE}",
+        GATEWAY,
         "aiohttp yarl grpc grpc_health msgspec structlog",
     ),
     "api": allow(
@@ -78,42 +89,48 @@ PACKAGES = {
         "errors config rpc certificates.files certificates.revocation",
         "grpc grpc_health grpc_reflection google structlog",
     ),
-    "gateways.dns": allow(
-        f"errors config listening naming catalog checks.resolver {NODE}", "structlog"
+    "gateways.interface": allow(
+        f"measures audit.log access.logins {GATEWAY}", "aiohttp prometheus_client"
     ),
+    "gateways.dns": allow(f"checks.resolver {GATEWAY}", "structlog"),
     "gateways.etcd": allow(
-        "errors config measures naming rpc protobuf http access gateways.metrics node.messages "
-        f"state.digest state.frozen_state state.view {NODE}",
+        f"measures protobuf http access gateways.metrics state.digest state.frozen_state {GATEWAY}",
         "aiohttp google.protobuf prometheus_client structlog xxhash",
     ),
     "gateways.flags": allow(
-        f"errors rpc http access api audit.entries catalog gateways.rest state.view {NODE}",
+        f"http access api audit.entries gateways.rest {GATEWAY}",
         "aiohttp msgspec structlog coordinator_client.flags",
     ),
     "gateways.kit": allow(NODE, ""),
-    "gateways.metrics": allow(f"measures http {NODE}", "aiohttp prometheus_client"),
-    "gateways.redis": allow(
-        f"errors config listening measures naming rpc access node.messages {NODE}", "structlog"
-    ),
+    "gateways.metrics": allow(f"measures {GATEWAY}", "aiohttp prometheus_client"),
+    "gateways.redis": allow(GATEWAY, "structlog"),
     "gateways.rest": allow(
-        "errors config measures rpc http access api audit.entries catalog node.messages state.accounts "
-        f"gateways.kit state.view {NODE}",
+        f"measures http access api audit.entries {GATEWAY}",
         "aiohttp google.protobuf msgspec coordinator_client.pb coordinator_client.service_rules "
         "coordinator_client.configuration.text coordinator_client.files.json_text",
     ),
     "gateways.configuration": allow(
-        "errors config rpc http access api catalog checks gateways.rest gateways.webhooks "
-        f"state.accounts state.schemas state.view {NODE}",
+        f"http access api checks gateways.rest gateways.webhooks state.schemas {GATEWAY}",
         "aiohttp msgspec structlog yaml coordinator_client.configuration",
     ),
     "gateways.webhooks": allow(
-        "errors config measures rpc access api audit.entries checks gateways.rest state.accounts "
-        f"{NODE}",
-        "aiohttp msgspec structlog yarl",
+        f"measures access api audit.entries checks gateways.metrics gateways.rest {GATEWAY}",
+        "aiohttp msgspec prometheus_client structlog yarl",
     ),
-    "gateways": allow(f"errors config rpc http catalog {NODE}", "aiohttp"),
-    "dashboard": allow("http", "aiohttp"),
-    "http": allow("errors config listening", "aiohttp structlog"),
+    "gateways": allow(GATEWAY, "aiohttp msgspec prometheus_client structlog"),
+    "dashboard": allow("gateways.interface", "aiohttp"),
+    "http": allow("errors config", "aiohttp structlog"),
+    "server": allow(
+        "errors config listening measures naming rpc settings.fields access http wire gateways.interface "
+        f"{NODE}",
+        "aiohttp prometheus_client structlog",
+    ),
+    "server.server": allow(
+        "errors config measures bootstrap garbage_collection open_files access api audit catalog consensus "
+        "gateways.interface http node schemas server state wire",
+        "structlog",
+    ),
+    "server.gateways": allow("gateways checks.settings", ""),
     "rpc": allow("errors", ""),
     "protobuf": allow("rpc", ""),
     "errors": allow("", ""),
@@ -121,7 +138,7 @@ PACKAGES = {
     "config": allow("errors naming settings.fields", ""),
     "settings": allow("config errors naming", "coordinator_client.configuration.text"),
     "localcluster": allow(
-        "errors certificates server_settings settings",
+        "errors certificates server.gateways settings",
         "click grpc coordinator_client.pb coordinator_client.standard_streams coordinator_client.tls",
     ),
     "certificates": allow(
@@ -140,7 +157,7 @@ PACKAGES = {
         "click grpc coordinator_client.tls coordinator_client.errors coordinator_client.printing",
     ),
     "recovery": allow(
-        "errors config server_settings settings consensus state",
+        "errors config server.gateways settings consensus state",
         "click msgspec coordinator_client.printing",
     ),
     "logs": allow("config errors", "structlog coordinator_client.printing"),
@@ -150,7 +167,7 @@ PACKAGES = {
 DECLARING = {"config", "errors", "settings.fields"}
 """What a module that declares settings may import, in any package."""
 
-COMPOSITION = ("server", "server.server", "server_settings", "cli", "__main__", "")
+COMPOSITION = ("cli", "__main__", "")
 """The modules that put the packages together may import them all."""
 
 CLIENT_PACKAGES = {
@@ -198,11 +215,13 @@ def complain_about_import(module: str, imported: str) -> str | None:
         fine = includes(rules.third_party, imported)
         return None if fine else f"{home}/ may not import {top}: see PACKAGES in tests/layers.py"
     name = imported.removeprefix("coordinator").lstrip(".")
+    if includes(HOSTED, module) and includes(UNCHECKED, name):
+        return f"{home}/ may not import coordinator.{name}: use the host, see gateways/interface.py"
     fine = includes(
         rules.own | {home, "__version__"} | (DECLARING if module.endswith(".settings") else set()),
         name,
     )
-    return None if fine else f"{home}/ may not import coordinator.{name}: pass it in from server.py"
+    return None if fine else f"{home}/ may not import coordinator.{name}: pass it in from server/"
 
 
 def complain_about_client_import(module: str, imported: str) -> str | None:

@@ -17,7 +17,7 @@ from pathlib import Path
 import pytest
 
 from coordinator.localcluster.layout import PORTS_PER_NODE, plan_next_node
-from coordinator.server_settings import SECTIONS
+from coordinator.server.gateways import SECTIONS
 from coordinator.settings.load import load
 from coordinator_client import connect, errors
 from tests.cluster.harness import Cluster

@@ -184,7 +184,15 @@ def test_the_client_only_imports_what_is_allowed() -> None:
         ("api.kv", "coordinator.node.member", False),
         ("api.kv", "coordinator_client.pb.kv_pb2", True),
         ("api.kv", "coordinator_client.connect", False),
-        ("server", "coordinator.consensus.engine.raft", True),
+        ("server.server", "coordinator.consensus.engine.raft", True),
+        ("server.server", "coordinator.gateways.redis.gateway", False),
+        ("server.host", "coordinator.gateways.redis.gateway", False),
+        ("gateways.new", "coordinator.gateways.interface.Host", True),
+        ("gateways.new", "coordinator.node.interface.Node", True),
+        ("gateways.new", "coordinator.node.interface.UncheckedNode", False),
+        ("gateways.new", "coordinator.node.member.MemberNode", False),
+        ("gateways.new", "coordinator.catalog.catalog.Catalog", False),
+        ("gateways.rest.keys", "coordinator.access.gate.Gate", False),
     ],
 )
 def test_import_rule(module: str, imported: str, fine: bool) -> None:

@@ -8,7 +8,7 @@ from coordinator.access.identity import Identifier
 from coordinator.access.logins import Logins
 from coordinator.access.user_catalog import UserCatalog, UserCatalogs
 from coordinator.access.user_node import UserNode
-from coordinator.access.user_services import MadeT, PerUser, UserServices
+from coordinator.access.user_services import UserServices
 from coordinator.access.user_streams import UserStreams
 from coordinator.audit.log import AuditLog
 from coordinator.catalog.catalog import Catalog
@@ -43,10 +43,6 @@ class Gate:
     def catalog_of(self, node: UserNode) -> UserCatalog:
         """Returns the services that the user of a node may see."""
         return self._catalogs.of(node)
-
-    def per_user(self, build: Callable[[UserNode], MadeT]) -> PerUser[MadeT]:
-        """Returns a collection that makes something for the user of each call, from that user's node."""
-        return PerUser(self.identify, lambda user: build(self.node_of(user)))
 
     def services(
         self,

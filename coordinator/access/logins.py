@@ -8,7 +8,7 @@ import hmac
 import secrets
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
-from typing import TypeVar
+from typing import NamedTuple, TypeVar
 
 from coordinator.access import tokens
 from coordinator.audit.entries import LOGIN, OK, Event, host_of, short
@@ -59,6 +59,11 @@ def _matches(password_hash: str, password: str) -> bool:
         return False
 
 
+class _Login(NamedTuple):
+    password_hash: str
+    token: str
+
+
 class Logins:
     """Hashes and checks passwords, a limited number at a time and per second."""
 
@@ -76,7 +81,8 @@ class Logins:
         self._next_at = 0.0
         # Names and passwords that were right, hashed with a key that only this process has.
         self._key = secrets.token_bytes(32)
-        self._remembered: dict[bytes, str] = {}
+        self._remembered: dict[bytes, _Login] = {}
+        self._verifier = tokens.TokenVerifier()
         # Takes as long to check as that of a user who exists.
         self._nobody = User("", "")
 
@@ -120,14 +126,25 @@ class Logins:
                 self._nobody = User("", await self.hash(secrets.token_hex()))
             await self._run(_matches, self._nobody.password_hash, password)
             raise login_failed()
-        proof = hmac.digest(self._key, f"{name}\0{password}".encode(), hashlib.sha256)
-        if self._remembered.get(proof) != user.password_hash:
+        proof = self._proof(name, password)
+        last = self._remembered.get(proof)
+        if last is None or last.password_hash != user.password_hash:
             if not await self._run(_matches, user.password_hash, password):
                 raise login_failed()
             if len(self._remembered) >= REMEMBERED_MAX:
                 self._remembered.clear()
-            self._remembered[proof] = user.password_hash
-        return self._issue(user)
+        token = self._issue(user)
+        self._remembered[proof] = _Login(user.password_hash, token)
+        return token
+
+    def last_token(self, name: str, password: str) -> str:
+        """Returns the token of the last log-in with this password; empty: there is none that is still valid."""
+        last = self._remembered.get(self._proof(name, password))
+        accounts = self._node.state.accounts
+        return last.token if last and self._verifier.user_of(accounts, last.token) == name else ""
+
+    def _proof(self, name: str, password: str) -> bytes:
+        return hmac.digest(self._key, f"{name}\0{password}".encode(), hashlib.sha256)
 
     def _issue(self, user: User) -> str:
         """Returns a token, unless the user has changed meanwhile."""

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from coordinator.access.user_node import UserNode
 from coordinator.catalog.catalog import Catalog
+from coordinator.catalog.health import CheckResult
 from coordinator.catalog.instances import ROOT, Instance
 from coordinator.catalog.service_settings import NO_SETTINGS, ServiceSettings
 from coordinator.catalog.subscriptions import EVERY, Subscription
@@ -46,7 +47,7 @@ class UserCatalogs:
 
 
 class UserCatalog:
-    """Implements `Services` for one user. What it may not see looks as if it did not exist."""
+    """Implements `CheckedServices` for one user. What it may not see looks as if it did not exist."""
 
     def __init__(self, catalogs: UserCatalogs, user: UserNode) -> None:
         self._catalogs = catalogs
@@ -76,6 +77,15 @@ class UserCatalog:
 
     def at(self, packed: bytes) -> tuple[Instance, ...]:
         return tuple(found for found in self._catalog.at(packed) if self.shows(found.service))
+
+    def instance(self, name: str, id: str) -> Instance | None:
+        return self._catalog.instance(name, id) if self.shows(name) else None
+
+    def result(self, name: str, id: str, check: str) -> CheckResult | None:
+        return self._catalog.result(name, id, check) if self.shows(name) else None
+
+    def checked(self) -> list[tuple[str, str]]:
+        return [pair for pair in self._catalog.checked() if self.shows(pair[0])]
 
     def snapshot(self, service: str) -> tuple[tuple[Instance, ...], ...]:
         self._require(service)

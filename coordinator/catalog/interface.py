@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Protocol
 
+from coordinator.catalog.health import CheckResult
 from coordinator.catalog.instances import Instance
 from coordinator.catalog.service_settings import ServiceSettings
 from coordinator.catalog.subscriptions import Subscription
@@ -40,3 +41,13 @@ class Services(Protocol):
     def subscribe(self, service: str) -> Subscription: ...
 
     def unsubscribe(self, subscription: Subscription) -> None: ...
+
+
+class CheckedServices(Services, Protocol):
+    """Services with their health checks."""
+
+    def instance(self, name: str, id: str) -> Instance | None: ...
+
+    def result(self, name: str, id: str, check: str) -> CheckResult | None: ...
+
+    def checked(self) -> list[tuple[str, str]]: ...

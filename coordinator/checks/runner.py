@@ -9,13 +9,13 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import itertools
-from collections.abc import Awaitable, Callable, Coroutine
+from collections.abc import Coroutine
 from typing import Any
 
 import structlog
 
-from coordinator.catalog.catalog import Catalog
 from coordinator.catalog.instances import Instance, parse_state
+from coordinator.catalog.interface import CheckedServices
 from coordinator.catalog.subscriptions import EVERY
 from coordinator.checks import transactions
 from coordinator.checks.assignment import SLOTS, SlotAssignment, slot_of
@@ -26,8 +26,10 @@ from coordinator.checks.scheduling import ConcurrencyLimit, Schedule
 from coordinator.checks.settings import CheckSettings
 from coordinator.config import Config
 from coordinator.errors import RequestError
+from coordinator.gateways.interface import Background, Host
 from coordinator.node.interface import Node
 from coordinator.state.commands import Txn, Write
+from coordinator.state.model import SYSTEM
 from coordinator.state.results import TxnResult
 
 SLICE_INSTANCES = 256
@@ -57,10 +59,16 @@ InstanceId = tuple[str, str]
 log = structlog.get_logger()
 
 
+def setup(host: Host) -> None:
+    """Runs health checks on this node."""
+    system = host.acting_as(SYSTEM)
+    CheckRunner(system.node, system.catalog, host.config).register(host)
+
+
 class CheckRunner:
     """Runs the health checks of one node."""
 
-    def __init__(self, node: Node, catalog: Catalog, config: Config) -> None:
+    def __init__(self, node: Node, catalog: CheckedServices, config: Config) -> None:
         self._node = node
         self._catalog = catalog
         self._limits = config.limits
@@ -91,27 +99,21 @@ class CheckRunner:
         """Instances to look at again."""
         self._all_changed = True
         self._wake = asyncio.Event()
-        self._main: list[asyncio.Task[None]] = []
         self._runs: set[asyncio.Task[None]] = set()
 
-    def start(self) -> None:
-        """Begins to watch the catalog, and to run the checks of this node."""
-        self._wake.set()
-        parts = (self._subscribe, self._follow, self._assignment.run)
-        self._main = [self._loop.create_task(self._restart_on_error(part)) for part in parts]
+    def register(self, background: Background) -> None:
+        """Registers the tasks. When they stop, the slots are released, so that other nodes take over."""
+        background.on_stop(self._end_runs)
+        background.task("checks: follow the catalog", self._subscribe)
+        background.task("checks: schedule", self._follow)
+        background.task("checks: hold slots", self._assignment.run)
 
     @property
     def slots(self) -> frozenset[int]:
         """The slots that this node holds."""
         return frozenset(self._assignment.held)
 
-    async def stop(self) -> None:
-        """Stops all runs and releases the slots, so that other nodes take over. Idempotent."""
-        main, self._main = self._main, []
-        for task in main:
-            task.cancel()
-        if main:
-            await asyncio.wait(main)
+    async def _end_runs(self) -> None:
         # The session is closed, so no new run begins.
         for run in list(self._runs):
             run.cancel()
@@ -121,22 +123,12 @@ class CheckRunner:
             self._timer.cancel()
         await self._prober.close()
 
-    async def _restart_on_error(self, part: Callable[[], Awaitable[None]]) -> None:
-        """Runs a part for ever. After an unexpected error it starts again, so that checks are only delayed."""
-        while True:
-            try:
-                await part()
-            except Exception:
-                log.exception("health checks failed unexpectedly and start again")
-                self._all_changed = True
-                self._wake.set()
-                await asyncio.sleep(RETRY_S)
-
     # --- which checks ---------------------------------------------------------------------------------
 
     async def _subscribe(self) -> None:
         """Records which instances change."""
         subscription = self._catalog.subscribe(EVERY)
+        self._look_at_all()
         try:
             while True:
                 await subscription.wait()
@@ -162,7 +154,13 @@ class CheckRunner:
         if gained:
             self._wake.set()
 
+    def _look_at_all(self) -> None:
+        """Called when a task starts: it may have missed changes."""
+        self._all_changed = True
+        self._wake.set()
+
     async def _follow(self) -> None:
+        self._look_at_all()
         while True:
             await self._wake.wait()
             self._wake.clear()

@@ -12,7 +12,7 @@ from pathlib import Path
 
 from aiohttp import ETag, web
 
-from coordinator.http.listener import HttpListener
+from coordinator.gateways.interface import Host, Site
 
 FOLDER = Path(__file__).parent / "static"
 TYPES = {
@@ -73,6 +73,14 @@ def _file(name: str, content: bytes) -> File:
     return File(TYPES[Path(name).suffix], content, compressed, _hash(content))
 
 
+def setup(host: Host) -> None:
+    """Serves the dashboard."""
+    Dashboard(
+        lambda: [member.client_address for member in host.node.members()],
+        encrypted_only=host.encrypted_only,
+    ).register(host.http())
+
+
 class Dashboard:
     """The page at `/` and its files."""
 
@@ -84,11 +92,11 @@ class Dashboard:
         self._members = members
         self._encrypted_only = encrypted_only
 
-    def register(self, listener: HttpListener) -> None:
+    def register(self, site: Site) -> None:
         """Registers the routes."""
         for method in ("GET", "HEAD"):
-            listener.route(method, "/", self._page)
-            listener.route(method, "/{path:assets/.+}", self._asset)
+            site.open_route(method, "/", self._page)
+            site.open_route(method, "/{path:assets/.+}", self._asset)
 
     async def _page(self, request: web.Request) -> web.Response:
         if self._encrypted_only and not request.secure:

@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import logging
-import socket
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
 from typing import Any, cast
@@ -14,8 +13,7 @@ import structlog
 from aiohttp import web
 from aiohttp.http_exceptions import HttpProcessingError
 
-from coordinator.errors import ConfigError, CoordinatorError
-from coordinator.listening import listen
+from coordinator.errors import CoordinatorError
 
 KEEP_ALIVE_S = 15.0
 """How long an idle connection stays open."""
@@ -24,6 +22,9 @@ HEADER_SIZE_BYTES_MAX = 8 * 1024
 
 STREAM_END_S = 0.5
 """How long clients may take to read the end of endless responses."""
+
+REFUSAL = b"HTTP/1.1 503 Service Unavailable\r\nConnection: close\r\nContent-Length: 0\r\n\r\n"
+"""The response to a connection beyond the limit."""
 
 Route = Callable[[web.Request], Awaitable[web.StreamResponse]]
 
@@ -46,7 +47,7 @@ class Stopping(CoordinatorError):
 
 
 class HttpListener:
-    """Serves HTTP/1.1 at its own address, if it has one, and on connections that the gRPC server passes on."""
+    """Serves HTTP/1.1 on the connections that the host or the gRPC server passes on."""
 
     def __init__(
         self, body_size_bytes_max: int, connections_max: int, request_timeout_s: float
@@ -60,9 +61,7 @@ class HttpListener:
         self._request_timeout_s = request_timeout_s
         self._silent: dict[web.RequestHandler, asyncio.TimerHandle] = {}
         """Connections without a request so far, and the timers that close them."""
-        self._sockets: list[socket.socket] = []
         self._runner: web.AppRunner | None = None
-        self._servers: list[asyncio.Server] = []
         self._endless: dict[asyncio.Task[Any] | None, asyncio.Timeout | None] = {}
         """The tasks of endless responses, and the timeouts that end them; None: the task is ending."""
         self._ended = asyncio.Event()
@@ -83,15 +82,6 @@ class HttpListener:
         """Registers the handler of a method and path."""
         self._app.router.add_route(method, path, handler)
 
-    def bind(self, host: str, port: int) -> int:
-        """Binds all addresses of a host; returns the port. Port 0: any free one. Raises ConfigError if it can't."""
-        try:
-            self._sockets, port = listen(host, port, socket.SOCK_STREAM)
-        except OSError as error:
-            reason = error.strerror or str(error)
-            raise ConfigError(f"can't listen for HTTP on {host}, port {port}: {reason}") from None
-        return port
-
     async def start(self) -> None:
         """Begins to serve."""
         self._runner = web.AppRunner(
@@ -106,9 +96,6 @@ class HttpListener:
             handler_cancellation=True,
         )
         await self._runner.setup()
-        loop = asyncio.get_running_loop()
-        while self._sockets:
-            self._servers.append(await loop.create_server(self.accept, sock=self._sockets.pop()))
 
     def accept(self) -> asyncio.Protocol:
         """Returns the protocol for a new connection; with too many connections, one that refuses it."""
@@ -169,14 +156,8 @@ class HttpListener:
                     await self._ended.wait()
 
     async def stop(self, grace_s: float) -> None:
-        """Stops listening, and ends requests that do not finish within the grace period. Idempotent."""
+        """Refuses new connections, and ends requests that do not finish within the grace period. Idempotent."""
         await self.end_streams()
-        for bound in self._sockets:
-            bound.close()
-        self._sockets.clear()
-        for server in self._servers:
-            server.close()
-        self._servers.clear()
         runner, self._runner = self._runner, None
         if runner is not None and runner.server is not None:
             runner.server.pre_shutdown()
@@ -190,9 +171,7 @@ class _Refusal(asyncio.Protocol):
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         # uvloop's transports are no subclasses of asyncio's.
         transport = cast("asyncio.Transport", transport)
-        transport.write(
-            b"HTTP/1.1 503 Service Unavailable\r\nConnection: close\r\nContent-Length: 0\r\n\r\n"
-        )
+        transport.write(REFUSAL)
         transport.close()
 
 

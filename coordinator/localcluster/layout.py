@@ -20,7 +20,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import asdict, dataclass, field
 from pathlib import Path
 
-from coordinator.server_settings import SECTIONS
+from coordinator.server.gateways import SECTIONS
 from coordinator.settings.load import all_settings
 
 FOLDER_VARIABLE = "COORDINATOR_CLUSTER_DIR"

@@ -18,7 +18,7 @@ from coordinator.recovery import new_cluster
 from coordinator.recovery.inspection import inspect
 from coordinator.recovery.new_cluster import REVISION_BUMP_DEFAULT
 from coordinator.recovery.render import new_cluster_lines, report_lines
-from coordinator.server_settings import SECTIONS
+from coordinator.server.gateways import SECTIONS
 from coordinator.settings.fields import parse_address
 from coordinator.settings.load import load
 from coordinator_client.printing import escape_json, visible

@@ -7,14 +7,12 @@ import contextlib
 import faulthandler
 import os
 import signal
-import socket
 import sys
 import threading
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator, Sequence
 from pathlib import Path
 
 import structlog
-from prometheus_client import CollectorRegistry
 
 from coordinator import __version__
 from coordinator.access.gate import Gate
@@ -24,54 +22,25 @@ from coordinator.audit.log import AuditLog
 from coordinator.bootstrap import InitialCluster, find_initial_cluster
 from coordinator.catalog.catalog import Catalog
 from coordinator.catalog.guard import Guard
-from coordinator.checks.resolver import Resolver
-from coordinator.checks.runner import CheckRunner
 from coordinator.config import Config
 from coordinator.consensus.encryption import PeerTls
 from coordinator.consensus.engine.engine import Engine
 from coordinator.consensus.settings import EngineConfig
-from coordinator.dashboard.pages import Dashboard
 from coordinator.errors import RequestError
 from coordinator.garbage_collection import GcFreezer
-from coordinator.gateways.configuration.changes import CHANGES
-from coordinator.gateways.configuration.endpoints import ENDPOINTS as CONFIGURATION_ENDPOINTS
-from coordinator.gateways.configuration.refresh import Refresher
-from coordinator.gateways.configuration.settings import RefreshSettings
-from coordinator.gateways.configuration.spring import SpringGateway
-from coordinator.gateways.dns.gateway import DnsGateway
-from coordinator.gateways.dns.settings import DnsSettings
-from coordinator.gateways.etcd.gateway import EtcdGateway, etcd_identity
-from coordinator.gateways.etcd.json_gateway import JsonGateway
-from coordinator.gateways.etcd.metrics import EtcdCollector
-from coordinator.gateways.flags.endpoints import FlagApi
-from coordinator.gateways.flags.ofrep import OfrepGateway
-from coordinator.gateways.flags.reader import FlagReader
-from coordinator.gateways.flags.rollouts import RolloutRunner
-from coordinator.gateways.flags.settings import FlagSettings
-from coordinator.gateways.flags.use import UseRecorder
-from coordinator.gateways.metrics.endpoint import register_metrics
-from coordinator.gateways.metrics.node import NodeCollector
-from coordinator.gateways.redis.connection import Connection as RedisConnection
-from coordinator.gateways.redis.gateway import RedisGateway
-from coordinator.gateways.redis.settings import RedisSettings
-from coordinator.gateways.rest.gateway import RestGateway
-from coordinator.gateways.webhooks.endpoints import WebhookApi
-from coordinator.gateways.webhooks.networks import WebhookNetworks
-from coordinator.gateways.webhooks.runner import WebhookRunner
-from coordinator.gateways.webhooks.settings import WebhookSettings
+from coordinator.gateways.interface import Gateway
 from coordinator.http.health import register_health
-from coordinator.http.listener import HttpListener
 from coordinator.measures import Measures
-from coordinator.naming import split_address
 from coordinator.node.freed_memory import return_freed_memory
 from coordinator.node.member import MemberNode
 from coordinator.open_files import fit_open_files
 from coordinator.schemas.prover import Prover
-from coordinator.state.model import SYSTEM
+from coordinator.server.gateways import GATEWAYS
+from coordinator.server.host import NodeHost
+from coordinator.server.tasks import Supervisor
 from coordinator.wire.encryption import Encryption
 from coordinator.wire.front.metrics import FrontCollector
 from coordinator.wire.front.server import FrontServer
-from coordinator.wire.front.tls_listener import TlsListener
 from coordinator.wire.grpc_aio import GrpcAioServer
 
 HEALTH_PERIOD_S = 0.1
@@ -86,9 +55,6 @@ STOP_EXCESS_S = 10.0
 
 AUDIT_LOG = "audit.log"
 """The name of the audit log in the data folder."""
-
-DNS_USER = "dns"
-"""DNS has no log-in: while authentication is on, it answers with what this user may read."""
 
 log = structlog.get_logger()
 
@@ -129,9 +95,11 @@ def peer_tls_of(config: Config) -> PeerTls | None:
 
 
 class Server:
-    """One node with its listeners."""
+    """One node with its gateways."""
 
-    def __init__(self, config: Config, initial: InitialCluster) -> None:
+    def __init__(
+        self, config: Config, initial: InitialCluster, gateways: Sequence[Gateway] = GATEWAYS
+    ) -> None:
         self.config = config
         self._failed: asyncio.Future[BaseException] = asyncio.get_running_loop().create_future()
         limits, timing = config.limits, config.timing
@@ -175,55 +143,24 @@ class Server:
         self._catalog = Catalog(self.node)
         log_file = config.audit_log_file or Path(config.data_dir) / AUDIT_LOG
         self._audit = AuditLog(Path(log_file), limits)
-        self._metrics: CollectorRegistry | None = None
         self._encryption = encryption_of(config)
-        self._tls_required = self._encryption is not None and self._encryption.required
         self._gate = Gate(
             self.node, self._catalog, self._audit, login_required=config.login_required
         )
-        self._etcd = EtcdGateway(self.node, self._gate.logins, encrypted=self._tls_required)
-        self._etcd_services = self._gate.services(
-            self._etcd.services, etcd_identity(self._gate.identify)
-        )
-        webhook_hosts = Resolver(
-            WebhookNetworks(config.of(WebhookSettings).webhook_networks), "webhooks"
-        )
-        self._webhook_api = WebhookApi(self._gate, webhook_hosts, config)
-        self._webhooks = (
-            WebhookRunner(self._gate, webhook_hosts, config, self._measures)
-            if config.of(WebhookSettings).webhook_networks
-            else None
-        )
-        self._flags = FlagReader()
-        self._rollouts = RolloutRunner(self._gate.node_of(SYSTEM), self._catalog, self._flags)
-        self._refresher = (
-            Refresher(self._gate.node_of(SYSTEM), self._catalog, config)
-            if config.of(RefreshSettings).refresh_networks
-            else None
-        )
-        self._flag_use = UseRecorder(self._gate.node_of(SYSTEM))
-        # The front server passes HTTP/1 connections to the HTTP server, even if that has no address of its own.
-        serves_http = config.http_address or config.grpc_host == "front"
-        self._http = self._listen_for_http() if serves_http else None
-        self._redis = self._listen_for_redis() if config.of(RedisSettings).redis_address else None
+        self._host = NodeHost(self._gate, config, gateways, self._measures, self._encryption)
+        register_health(self._host.listener, self._not_ready)
         self._grpc = self._listen_for_grpc()
-        dns_user = self._gate.node_of(DNS_USER)
-        self._dns = (
-            DnsGateway(dns_user, self._gate.catalog_of(dns_user), config)
-            if config.of(DnsSettings).dns_address
-            else None
-        )
-        self._checks = CheckRunner(self._gate.node_of(SYSTEM), self._catalog, config)
         self._opening: asyncio.Task[None] | None = None
-        self._health: asyncio.Task[None] | None = None
         self._following: asyncio.Task[None] | None = None
-        self._sampling: asyncio.Task[None] | None = None
+        self._health = Supervisor(self.node)
+        self._health.task("health", self._watch_health)
         self._gc_freezer = GcFreezer()
+        self._serving = False
         self._stopping = False
 
     def _listen_for_grpc(self) -> FrontServer | GrpcAioServer:
         config = self.config
-        services = [*native_services_for_users(self._gate), *self._etcd_services]
+        services = [*native_services_for_users(self._gate), *self._host.services]
         if config.grpc_host == "grpcio":
             return GrpcAioServer(services, config.limits, encryption=self._encryption)
         front = FrontServer(
@@ -231,79 +168,16 @@ class Server:
             config.limits,
             config.timing,
             encryption=self._encryption,
-            http1=None if self._http is None else self._http.accept,
-            other_transports=self._other_transports,
+            http1=self._host.listener.accept,
         )
-        if self._metrics is not None:
-            self._metrics.register(FrontCollector(front.statistics))
+        self._host.metrics(FrontCollector(front.statistics))
         return front
-
-    def _other_transports(self) -> list[asyncio.Transport]:
-        """Returns the connections of clients that the gRPC server does not serve itself."""
-        servers = (self._http, self._redis)
-        return [each for server in servers if server is not None for each in server.transports()]
-
-    def _listen_for_redis(self) -> RedisGateway:
-        encryption = self._encryption
-        timeout_s = self.config.timing.client_greeting_ms / 1000
-
-        def accept(bound: socket.socket, make: Callable[[], RedisConnection]) -> TlsListener:
-            assert encryption is not None
-            return TlsListener(bound, make, encryption, timeout_s)
-
-        return RedisGateway(
-            self.node,
-            self._gate,
-            self.config,
-            self._measures,
-            None if encryption is None else accept,
-        )
-
-    def _listen_for_http(self) -> HttpListener:
-        limits = self.config.limits
-        listener = HttpListener(
-            2 * limits.request_size_bytes_max,
-            limits.http_connections_max,
-            self.config.timing.http_request_ms / 1000,
-        )
-        # The HTTP address has no encryption, so with TLS it only serves metrics and probes.
-        JsonGateway(self.node, self._etcd_services, encrypted_only=self._tls_required).register(
-            listener
-        )
-        self._rest = RestGateway(
-            self.node,
-            self._gate,
-            (
-                *CONFIGURATION_ENDPOINTS,
-                *CHANGES,
-                *FlagApi(
-                    self._gate.node_of(SYSTEM), self._flags, self.config.of(FlagSettings)
-                ).endpoints(),
-                *self._webhook_api.endpoints(),
-            ),
-            names=self.config.http_names,
-            encrypted_only=self._tls_required,
-        )
-        self._rest.register(listener)
-        SpringGateway(self._rest).register(listener)
-        OfrepGateway(
-            self._gate, self._rest, self._flags, self._flag_use, self.config.of(FlagSettings)
-        ).register(listener)
-        Dashboard(
-            lambda: [member.client_address for member in self.node.members()],
-            encrypted_only=self._tls_required,
-        ).register(listener)
-        register_health(listener, self._not_ready)
-        self._metrics = register_metrics(listener)
-        self._metrics.register(NodeCollector(self.node, self._measures))
-        self._metrics.register(EtcdCollector(self.node, self._measures, self._etcd.handled))
-        return listener
 
     def _not_ready(self) -> str:
         """Returns why this member can't serve clients; empty: it can."""
         if self._stopping:
             return "it is stopping"
-        if self._health is None:
+        if not self._serving:
             return "it has not started yet"
         return "" if self.node.consensus_status.leader is not None else "it knows no leader"
 
@@ -317,41 +191,25 @@ class Server:
         Clients are served as soon as this node has caught up with the cluster; until then their connections wait.
         """
         self._grpc.bind(self.config.client_address)
-        if self._http is not None and self.config.http_address:
-            self._http.bind(*split_address(self.config.http_address))
-        if self._redis is not None:
-            self._redis.bind()
-        if self._dns is not None:
-            self._dns.bind()
+        self._host.bind()
         await self.node.start()
         return_freed_memory()  # The log that was read took as much as the state.
         self._following = asyncio.create_task(self._follow())
-        self._checks.start()
-        self._rollouts.start()
-        self._flag_use.start()
-        if self._webhooks is not None:
-            self._webhooks.start()
-        if self._refresher is not None:
-            self._refresher.start()
-        if self._http is not None:
-            await self._http.start()
-            self._sampling = asyncio.create_task(self._rest.live.run())
+        await self._host.start()
         self._opening = asyncio.create_task(self._open())
 
     async def _open(self) -> None:
         """Begins to serve clients."""
         try:
             await self._catch_up()
-            if self._dns is not None:
-                await self._dns.start()
-            if self._redis is not None:
-                await self._redis.start()
+            await self._host.open()
             await self._grpc.start()
         except Exception as error:
             self._fail(error)
             return
         self._gc_freezer.freeze(self.node.state.key_count)
-        self._health = asyncio.create_task(self._watch_health())
+        self._serving = True
+        self._health.start()
         log.info(
             "serving",
             name=self.config.name,
@@ -360,9 +218,9 @@ class Server:
             tls=_tls_mode(self.config),
             peers=self.config.peer_address,
             peer_tls=_peer_tls_mode(self.config),
-            http=self.config.http_address or ("off" if self._http is None else "as clients"),
-            redis=self.config.of(RedisSettings).redis_address or "off",
-            dns=self.config.of(DnsSettings).dns_address or "off",
+            http=self.config.http_address
+            or ("as clients" if self.config.grpc_host == "front" else "off"),
+            **{name: address or "off" for name, address in self._host.addresses()},
             data_dir=self.config.data_dir,
             members=len(self._engine.members),
         )
@@ -411,36 +269,22 @@ class Server:
         if self._opening is not None:
             self._opening.cancel()
             await asyncio.wait({self._opening})
-        await self._checks.stop()
-        await self._rollouts.stop()
-        await self._flag_use.stop()
-        if self._webhooks is not None:
-            await self._webhooks.stop()
-        if self._refresher is not None:
-            await self._refresher.stop()
+        await self._host.stop_tasks()
         if not await self.node.hand_over(HAND_OVER_SHARE * drain_s):
             log.info(
                 "no other member took over; a new leader will be elected", name=self.config.name
             )
-        if self._health is not None:
-            self._health.cancel()
+        await self._health.stop()
         self.node.drain()
-        if self._redis is not None:
-            await self._redis.stop()
-        if self._http is not None:
-            await self._http.end_streams()
+        await self._host.send_away()
         # Shortly before the time is up, the remaining writes get an error that says whether they may be applied.
         left_s = ends_at - loop.time()
         giving_up = loop.call_later(0.9 * left_s, self.node.give_up)
         await self._grpc.stop(left_s)
         giving_up.cancel()
-        if self._http is not None:
-            await self._http.stop(ends_at - loop.time())
-        if self._dns is not None:
-            await self._dns.stop(ends_at - loop.time())
-        for task in (self._following, self._sampling):
-            if task is not None:
-                task.cancel()
+        await self._host.stop(ends_at - loop.time())
+        if self._following is not None:
+            self._following.cancel()
         await self.node.stop()
         self._prover.close()
         await self._audit.close()

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import ssl
 from pathlib import Path
+from typing import NamedTuple
 
 import grpc
 import structlog
@@ -14,8 +15,16 @@ from coordinator.certificates.revocation import Revocations, read_revocations
 
 ALPN_HTTP1 = "http/1.1"
 ALPN = ("h2", ALPN_HTTP1)
+REFUSED_HOSTS_MAX = 1_000
+"""Hosts with a revoked certificate that are remembered, to log each only once."""
 
 log = structlog.get_logger()
+
+
+class _Files(NamedTuple):
+    http2: ssl.SSLContext
+    other: ssl.SSLContext
+    revocations: Revocations
 
 
 class Encryption:
@@ -40,41 +49,71 @@ class Encryption:
         self._client_authorities = client_authorities
         files = [certificate, key, *([] if client_authorities is None else [client_authorities])]
         self._current = Renewable(files, self._read_files)
+        self.renewals = 0
+        """How often changed files were taken into use. Any of the servers that share them may notice a change."""
+        self._refused_hosts: set[str] = set()
 
     @property
     def context(self) -> ssl.SSLContext:
         """For a new connection to a server that speaks HTTP/2 and HTTP/1, over TLS 1.2 or 1.3."""
-        return self._current.current[0]
+        return self._current.current.http2
+
+    @property
+    def context_without_http2(self) -> ssl.SSLContext:
+        """The same for other servers, to which clients must not speak HTTP/2."""
+        return self._current.current.other
 
     def refuses(self, transport: asyncio.BaseTransport) -> bool:
         """Returns whether the certificate of a connected client is revoked."""
-        revocations = self._current.current[1]
+        revocations = self._current.current.revocations
         encrypted = transport.get_extra_info("ssl_object") if revocations else None
-        return encrypted is not None and revocations.include(encrypted.getpeercert(True))
+        if encrypted is None or not revocations.include(encrypted.getpeercert(True)):
+            return False
+        host = str((transport.get_extra_info("peername") or "?")[0])
+        if host not in self._refused_hosts:
+            # Most clients try again and again.
+            if len(self._refused_hosts) >= REFUSED_HOSTS_MAX:
+                self._refused_hosts.clear()
+            self._refused_hosts.add(host)
+            log.warning("refused a client whose certificate is revoked", client=host)
+        return True
 
     def renew(self) -> bool:
         """Takes changed files into use; returns whether it did. The old ones stay if the new ones can't be used."""
-        return self._current.renew()
+        renewed = self._current.renew()
+        if renewed:
+            self.renewals += 1
+        return renewed
 
-    def _read_files(self) -> tuple[ssl.SSLContext, Revocations]:
+    def _read_files(self) -> _Files:
+        authorities = self._client_authorities
+        return _Files(
+            self._context(*ALPN),
+            self._context(ALPN_HTTP1),
+            Revocations() if authorities is None else read_revocations(authorities),
+        )
+
+    def _context(self, *protocols: str) -> ssl.SSLContext:
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
         context.minimum_version = ssl.TLSVersion.TLSv1_2
         # For TLS 1.2 what RFC 9113, section 9.2.2, leaves: forward secrecy and authenticated encryption.
         context.set_ciphers("ECDHE+AESGCM:ECDHE+CHACHA20")
         context.options |= ssl.OP_NO_COMPRESSION | ssl.OP_NO_RENEGOTIATION
-        context.set_alpn_protocols(list(ALPN))
-        revocations = Revocations()
+        context.set_alpn_protocols(list(protocols))
         if self._client_authorities is not None:
             load_authorities(context, self._client_authorities)
-            revocations = read_revocations(self._client_authorities)
         load_certificate(context, self._certificate, self._key)
-        return context, revocations
+        return context
 
     def credentials(self) -> grpc.ServerCredentials:
         """Returns the same for grpcio's server."""
+        seen = self.renewals
 
         def renewed() -> grpc.ServerCertificateConfiguration | None:
-            return self._configuration() if self.renew() else None
+            nonlocal seen
+            self.renew()
+            before, seen = seen, self.renewals
+            return None if before == seen else self._configuration()
 
         return grpc.dynamic_ssl_server_credentials(
             self._configuration(),
@@ -84,7 +123,7 @@ class Encryption:
 
     def _configuration(self) -> grpc.ServerCertificateConfiguration:
         authorities = self._client_authorities
-        if self._current.current[1]:
+        if self._current.current.revocations:
             log.warning(
                 "the gRPC server of grpcio accepts revoked certificates; use grpc_host front"
             )

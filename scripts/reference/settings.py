@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from coordinator.server_settings import SECTIONS
+from coordinator.server.gateways import SECTIONS
 from coordinator.settings.fields import Setting
 from coordinator.settings.load import all_settings
 from scripts.reference.markdown import inline, table

@@ -83,7 +83,10 @@ def main() -> None:
     # These are imported here because tests that use nodes need neither. The command itself imports the server only when
     # it serves.
     with quick_imports():
-        from coordinator.server import server  # noqa: F401
+        from coordinator.server import server
+
+        for gateway in server.GATEWAYS:
+            gateway.load()
 
     # So that no ended node remains as a zombie.
     signal.signal(signal.SIGCHLD, signal.SIG_IGN)

@@ -4,8 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import tempfile
-from pathlib import Path
 from unittest import mock
 
 import msgspec
@@ -13,14 +11,10 @@ from aiohttp import StreamReader, web
 from aiohttp.test_utils import make_mocked_request
 from multidict import CIMultiDict, CIMultiDictProxy
 
-from coordinator.access.gate import Gate
-from coordinator.audit.log import AuditLog
-from coordinator.catalog.catalog import Catalog
 from coordinator.gateways.rest.failures import Problem
-from coordinator.gateways.rest.gateway import RestGateway
-from coordinator.http.listener import HttpListener
 from tests.bus import Bus
 from tests.fuzz.target import LOOP, Target, pack, unpack
+from tests.hosting import Hosted, listed
 
 _SEEDS = [
     (b"PUT", b"/keys/a%2Fb%FF?session=7", b"If-None-Match", b"*", b"value"),
@@ -74,15 +68,8 @@ async def _check(content: bytes) -> None:
     method, path, name, value, body = [*unpack(content), b"", b"", b"", b"", b""][:5]
     async with contextlib.AsyncExitStack() as stack:
         bus = await stack.enter_async_context(Bus("a"))
-        node, limits = bus.nodes[0], bus.nodes[0].limits
-        folder = stack.enter_context(tempfile.TemporaryDirectory())
-        audit = AuditLog(Path(folder) / "audit.log", limits)
-        stack.push_async_callback(audit.close)
-        catalog = Catalog(node)
-        following = asyncio.create_task(catalog.run())
-        stack.callback(following.cancel)
-        gateway = RestGateway(node, Gate(node, catalog, audit))
-        gateway.register(HttpListener(1 << 20, 10, 10.0))
+        hosted = await stack.enter_async_context(Hosted(bus.nodes[0], *listed("HTTP API")))
+        (route,) = hosted.host.listener._app.router.routes()
         reader = StreamReader(mock.Mock(_reading_paused=False), 1 << 20)
         reader.feed_data(body)
         reader.feed_eof()
@@ -97,7 +84,7 @@ async def _check(content: bytes) -> None:
             # As aiohttp decodes them, which `make_mocked_request` can't encode again.
             fields = {name.decode("latin-1"): value.decode(errors="surrogateescape")}
             request._headers = CIMultiDictProxy(CIMultiDict(fields))
-        answering = asyncio.ensure_future(gateway.answer(request, gateway._respond))
+        answering = asyncio.ensure_future(route.handler(request))
         async with asyncio.timeout(REPLY_S):
             while not (await asyncio.wait({answering}, timeout=LOOK_S))[0]:
                 if "wait" in request.query or request.writer.write_headers.called:

@@ -60,7 +60,7 @@ MUTATIONS = [
     ),
     Mutation(
         "a-page-can-not-publish-over-redis",
-        "coordinator/gateways/redis/gateway.py",
+        "coordinator/gateways/redis/commands.py",
         'frozenset({b"post", b"host:"})',
         "frozenset()",
         REDIS,

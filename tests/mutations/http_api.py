@@ -10,14 +10,14 @@ TESTS = "tests/unit/gateways/rest"
 MUTATIONS = [
     Mutation(
         "pages-of-other-sites-change-nothing",
-        f"{REST}/browsers.py",
+        "coordinator/access/browsers.py",
         "    if not hmac.compare_digest(given, page_token(node).encode()):",
         "    if not given:",
         f"{TESTS}/test_access.py",
     ),
     Mutation(
         "unknown-host-names-are-refused",
-        f"{REST}/browsers.py",
+        "coordinator/access/browsers.py",
         "    if _is_private(name) or name in names:",
         "    if name:",
         f"{TESTS}/test_access.py",

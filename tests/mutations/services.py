@@ -218,9 +218,9 @@ MUTATIONS = [
     ),
     of_services(
         "dns-connections-are-limited",
-        "gateways/dns/listener",
-        "if len(self._connections) >= self._connections_max:",
-        "if False:",
+        "gateways/dns/gateway",
+        'limit="dns_tcp_connections_max"',
+        'limit="dns_forwards_max"',
         "listener",
     ),
 ]

@@ -13,7 +13,7 @@ from coordinator.checks.settings import CheckSettings
 from coordinator.config import Config, Limits, Member, Timing, parse_cluster
 from coordinator.errors import ConfigError
 from coordinator.localcluster.layout import PORTS_PER_NODE
-from coordinator.server_settings import SECTIONS
+from coordinator.server.gateways import SECTIONS
 from coordinator.settings import load as loading
 from coordinator.settings.fields import Section, address, declared, limit, parse_address
 from coordinator.settings.load import all_settings, is_loopback

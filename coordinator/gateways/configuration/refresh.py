@@ -7,7 +7,6 @@ fails, the next one repeats those of the last seconds: to refresh twice does no 
 from __future__ import annotations
 
 import asyncio
-import contextlib
 import secrets
 from collections.abc import Iterator
 
@@ -18,8 +17,8 @@ from coordinator.catalog.interface import Services
 from coordinator.checks.definitions import InvalidCheck
 from coordinator.checks.resolver import Resolver
 from coordinator.config import Config
-from coordinator.consensus.interface import Role
 from coordinator.gateways.configuration.settings import RefreshSettings
+from coordinator.gateways.interface import Background, Host
 from coordinator.gateways.webhooks.definitions import parse_url
 from coordinator.gateways.webhooks.networks import WebhookNetworks
 from coordinator.gateways.webhooks.sender import NotDelivered, Sender
@@ -27,6 +26,7 @@ from coordinator.gateways.webhooks.settings import WebhookSettings
 from coordinator.node.feed import Reload, follow_prefix
 from coordinator.node.interface import Node
 from coordinator.node.watches import MatchedBatch, Snapshot
+from coordinator.state.model import SYSTEM
 from coordinator.state.view import with_prefix
 from coordinator_client.configuration.keys import ROOT, SHARED, place_of
 
@@ -36,12 +36,16 @@ MANAGEMENT = "management"
 """The name of the port for the requests, if it is not the main one."""
 RECENT_S = 10.0
 """Changes in this time are repeated by the next leader."""
-LOOK_S = 1.0
-"""How often a node looks whether it leads now."""
 ATTEMPTS_MAX = 3
 CONCURRENT_MAX = 16
 
 log = structlog.get_logger()
+
+
+def setup(host: Host) -> None:
+    """Tells Spring programs of changes."""
+    system = host.acting_as(SYSTEM)
+    Refresher(system.node, system.catalog, host.config).register(host)
 
 
 class Refresher:
@@ -59,29 +63,27 @@ class Refresher:
         self._loop = asyncio.get_running_loop()
         self._turns = asyncio.Semaphore(CONCURRENT_MAX)
         self._sending: set[asyncio.Task[None]] = set()
-        self._main: asyncio.Task[None] | None = None
+        self._wake = asyncio.Event()
 
-    def start(self) -> None:
-        """Begins to follow the configuration."""
-        self._main = self._loop.create_task(self._run())
+    def register(self, background: Background) -> None:
+        """Registers the tasks. Every node follows the changes, as it may be the next leader."""
+        background.on_stop(self._end_requests)
+        background.task("refresh: follow the configuration", self._follow)
+        background.task("refresh: send", self._send, leader_only=True)
 
-    async def stop(self) -> None:
-        """Ends all requests. Idempotent."""
-        main, self._main = self._main, None
-        tasks = {*self._sending, *([] if main is None else [main])}
-        for task in tasks:
+    async def _end_requests(self) -> None:
+        for task in self._sending:
             task.cancel()
-        if tasks:
-            await asyncio.wait(tasks)
+        if self._sending:
+            await asyncio.wait(self._sending)
         self._resolver.close()
 
-    async def _run(self) -> None:
+    async def _follow(self) -> None:
         with follow_prefix(self._node, with_prefix(ROOT.encode())) as documents:
             while True:
-                with contextlib.suppress(TimeoutError):
-                    async with asyncio.timeout(LOOK_S):
-                        self._note(await documents.next())
-                self._tell_all()
+                self._note(await documents.next())
+                self._forget_old()
+                self._wake.set()
 
     def _note(self, update: Reload | Snapshot | list[MatchedBatch]) -> None:
         if isinstance(update, list):
@@ -94,17 +96,20 @@ class Refresher:
                 "changes of the configuration may be missed", reason="history was compacted"
             )
 
-    def _tell_all(self) -> None:
-        """Sends what is due, if this node leads."""
+    def _forget_old(self) -> None:
         oldest = self._loop.time() - RECENT_S
         self._changed = {name: at for name, at in self._changed.items() if at > oldest}
-        if self._node.consensus_status.role is not Role.LEADER or not self._changed:
-            return
-        changed, self._changed = self._changed, {}
-        for instance in self._concerned(changed):
-            task = self._loop.create_task(self._tell(instance))
-            self._sending.add(task)
-            task.add_done_callback(self._sending.discard)
+
+    async def _send(self) -> None:
+        while True:
+            self._wake.clear()
+            self._forget_old()
+            changed, self._changed = self._changed, {}
+            for instance in self._concerned(changed):
+                task = self._loop.create_task(self._tell(instance))
+                self._sending.add(task)
+                task.add_done_callback(self._sending.discard)
+            await self._wake.wait()
 
     def _concerned(self, applications: dict[str, float]) -> Iterator[Instance]:
         names = self._services.services() if SHARED in applications else applications

@@ -9,13 +9,13 @@ import re
 from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass, replace
-from functools import partial
 from typing import Any
 from urllib.parse import unquote
 
 import yaml
 from aiohttp import ETag, web
 
+from coordinator.access.browsers import HEADERS
 from coordinator.errors import RequestError, Status
 from coordinator.gateways.configuration.endpoints import profiles_in
 from coordinator.gateways.configuration.reading import (
@@ -25,10 +25,10 @@ from coordinator.gateways.configuration.reading import (
     read_entries,
 )
 from coordinator.gateways.configuration.spring_sources import PropertySource, property_sources
+from coordinator.gateways.interface import Caller, Host
 from coordinator.gateways.rest.calls import HttpCall
 from coordinator.gateways.rest.failures import failure
 from coordinator.gateways.rest.gateway import RestGateway
-from coordinator.http.listener import HttpListener
 from coordinator.rpc import invalid
 from coordinator_client.configuration.documents import Leaf, Properties, nest
 from coordinator_client.configuration.keys import DEFAULT_LABEL, FILES, Place
@@ -134,23 +134,21 @@ def _checked(name: str, text: str) -> str:
 class SpringGateway:
     """Serves everything below `/spring`."""
 
-    def __init__(self, rest: RestGateway) -> None:
-        """`rest`: finds the users of requests."""
-        self._rest = rest
-
-    def register(self, listener: HttpListener) -> None:
+    def __init__(self, host: Host) -> None:
         """Registers the routes."""
-        answer = partial(self._rest.answer, respond=self._respond)
-        listener.route("GET", PREFIX + r"{path:/[\s\S]*}", answer)
+        self._rest = host.shared(RestGateway)
+        self._rest.site.open_route("GET", f"{PREFIX}/actuator/health", self._health)
+        self._rest.site.route("GET", PREFIX + r"{path:/[\s\S]*}", self._respond)
 
-    async def _respond(self, request: web.Request) -> web.StreamResponse:
+    async def _health(self, request: web.Request) -> web.Response:
+        return web.json_response({"status": "UP"}, headers=HEADERS)
+
+    async def _respond(self, request: web.Request, caller: Caller) -> web.StreamResponse:
         path, _, _ = request.raw_path.partition("?")
         parts = [unquote(part) for part in path[path.index(PREFIX) + len(PREFIX) + 1 :].split("/")]
-        if parts == ["actuator", "health"]:
-            return web.json_response({"status": "UP"})
         if parts[-1] == "":
             parts.pop()
-        call = await self._rest.call_of(request)
+        call = self._rest.call(request, caller)
         await call.read()
         try:
             return await self._find(call, parts)

@@ -1,20 +1,17 @@
-"""The sockets of the DNS server: UDP, and TCP connections with any number of messages (RFC 7766)."""
+"""How DNS messages arrive: in datagrams, and on TCP connections with any number of messages (RFC 7766)."""
 
 from __future__ import annotations
 
 import asyncio
-import socket
 from typing import Any, cast
 
 import structlog
 
 from coordinator.catalog.instances import pack_address
-from coordinator.errors import ConfigError
 from coordinator.gateways.dns.forwarding import Forwarder
 from coordinator.gateways.dns.host_lookup import HostLookup
 from coordinator.gateways.dns.queries import QUERY_SIZE_BYTES_MAX
 from coordinator.gateways.dns.responder import HostQuery, Pending, Responder
-from coordinator.listening import listen
 
 _LENGTH_SIZE = 2
 _MAPPED = bytes(10) + b"\xff\xff"
@@ -23,62 +20,35 @@ log = structlog.get_logger()
 
 
 class Listener:
-    """Serves DNS over UDP and TCP, at all addresses of a host."""
+    """Serves DNS over UDP and TCP."""
 
     def __init__(
         self,
         responder: Responder,
         forwarder: Forwarder | None,
-        connections_max: int,
         idle_s: float,
         hosts: HostLookup | None = None,
     ) -> None:
         self._responder = responder
         self._forwarder = forwarder
         self._hosts = hosts
-        self._connections_max = connections_max
         self._idle_s = idle_s
-        self._sockets: list[socket.socket] = []
-        self._transports: list[asyncio.DatagramTransport] = []
-        self._servers: list[asyncio.Server] = []
         self._connections: set[asyncio.Task[None]] = set()
         self._stopping = False
         self._busy: set[asyncio.Task[None]] = set()
         """The tasks that are answering a query."""
 
-    def bind(self, host: str, port: int) -> int:
-        """Binds all addresses of a host; returns the port. Port 0: any free one. Raises ConfigError if it can't."""
-        try:
-            self._sockets, port = listen(host, port, socket.SOCK_STREAM, socket.SOCK_DGRAM)
-        except OSError as error:
-            reason = error.strerror or str(error)
-            raise ConfigError(f"can't listen for DNS on {host}, port {port}: {reason}") from None
-        return port
+    def datagrams(self) -> asyncio.DatagramProtocol:
+        """Returns the protocol for a UDP socket."""
+        return _Datagrams(self)
 
-    def _close_sockets(self) -> None:
-        for bound in self._sockets:
-            bound.close()
-        self._sockets.clear()
+    def connection(self) -> asyncio.Protocol:
+        """Returns the protocol for a TCP connection."""
+        return asyncio.StreamReaderProtocol(asyncio.StreamReader(), self._connected)
 
-    async def start(self) -> None:
-        """Begins to answer queries."""
-        loop = asyncio.get_running_loop()
-        while self._sockets:
-            bound = self._sockets.pop()
-            if bound.type == socket.SOCK_STREAM:
-                self._servers.append(await asyncio.start_server(self._connected, sock=bound))
-            else:
-                transport, _ = await loop.create_datagram_endpoint(
-                    lambda: _Datagrams(self), sock=bound
-                )
-                self._transports.append(transport)
-
-    async def stop(self, grace_s: float) -> None:
-        """Stops listening, and answers the remaining queries within the grace period. Idempotent."""
+    async def drain(self, grace_s: float) -> None:
+        """Takes no more queries, and answers the remaining ones within the grace period."""
         self._stopping = True
-        self._close_sockets()
-        for server in self._servers:
-            server.close()
         if self._busy:
             await asyncio.wait(set(self._busy), timeout=max(0.0, grace_s))
         left = self._connections | self._busy
@@ -86,9 +56,8 @@ class Listener:
             task.cancel()
         if left:
             await asyncio.wait(left)
-        for transport in self._transports:
-            transport.close()
-        self._transports.clear()
+        if self._hosts is not None:
+            self._hosts.close()
 
     # --- datagrams ----------------------------------------------------------------------------------
 
@@ -133,9 +102,6 @@ class Listener:
     # --- connections --------------------------------------------------------------------------------
 
     def _connected(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        if len(self._connections) >= self._connections_max:
-            writer.transport.abort()
-            return
         self._keep(asyncio.create_task(self._serve(reader, writer)), self._connections)
 
     @staticmethod

@@ -2,35 +2,31 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
-
 from coordinator.access.logins import Logins
 from coordinator.access.user_node import UserNode
-from coordinator.errors import RequestError
 from coordinator.gateways.etcd import errors
 from coordinator.gateways.etcd.auth import AuthService
 from coordinator.gateways.etcd.cluster import ClusterService
 from coordinator.gateways.etcd.election import ElectionService
 from coordinator.gateways.etcd.interceptor import Interceptor
+from coordinator.gateways.etcd.json_gateway import JsonGateway
 from coordinator.gateways.etcd.kv import KVService
 from coordinator.gateways.etcd.lease import LeaseService
 from coordinator.gateways.etcd.lock import LockService
 from coordinator.gateways.etcd.maintenance import MaintenanceService
+from coordinator.gateways.etcd.metrics import EtcdCollector
 from coordinator.gateways.etcd.watch import WatchService
+from coordinator.gateways.interface import Host
 from coordinator.node.interface import Node
-from coordinator.rpc import Call, Service
+from coordinator.rpc import Service
 
 
-def etcd_identity(identify: Callable[[Call], str]) -> Callable[[Call], str]:
-    """Returns a function that finds the user of a call, and raises etcd's errors."""
-
-    def find(call: Call) -> str:
-        try:
-            return identify(call)
-        except RequestError as error:
-            raise errors.translate(error) from None
-
-    return find
+def setup(host: Host) -> None:
+    """Serves etcd's API: over gRPC on the client port, and as JSON over HTTP."""
+    etcd = EtcdGateway(host.node, host.logins, encrypted=host.encrypted_only)
+    services = host.grpc(lambda user: etcd.services(user.node), errors.translate)
+    JsonGateway(host.node, services, encrypted_only=host.encrypted_only).register(host.http())
+    host.metrics(EtcdCollector(host.node, host.measures, etcd.handled))
 
 
 class EtcdGateway:

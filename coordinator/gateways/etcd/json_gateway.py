@@ -21,7 +21,8 @@ from coordinator.gateways.etcd.json_calls import (
 )
 from coordinator.gateways.etcd.maintenance import alarm_name
 from coordinator.gateways.etcd.versions import CLUSTER_VERSION, ETCD_VERSION
-from coordinator.http.listener import HttpListener, Route, Stopping
+from coordinator.gateways.interface import Site
+from coordinator.http.listener import Route, Stopping
 from coordinator.node.interface import Node
 from coordinator.rpc import Bidi, Service, Unary
 
@@ -115,26 +116,24 @@ class JsonGateway:
         self._services = services
         self._encrypted_only = encrypted_only
 
-    def register(self, listener: HttpListener) -> None:
-        """Registers all routes."""
+    def register(self, site: Site) -> None:
+        """Registers all routes. The services identify the user of each call."""
         for service in self._services:
             paths = PATHS[service.name]
             for method in service.methods:
                 answer = (
-                    self._unary(method)
-                    if isinstance(method, Unary)
-                    else self._stream(method, listener)
+                    self._unary(method) if isinstance(method, Unary) else self._stream(method, site)
                 )
                 if self._encrypted_only:
                     answer = _with_tls_only(answer)
                 answer = _without_web_pages(answer)
                 for path in paths[method.name]:
                     for prefix in PREFIXES:
-                        listener.route("POST", f"{prefix}/{path}", answer)
+                        site.open_route("POST", f"{prefix}/{path}", answer)
         for prefix in PREFIXES:
-            listener.route("*", prefix + "/{path:.*}", _not_found)
-        listener.route("GET", "/version", self._version)
-        listener.route("GET", "/health", self._health)
+            site.open_route("*", prefix + "/{path:.*}", _not_found)
+        site.open_route("GET", "/version", self._version)
+        site.open_route("GET", "/health", self._health)
 
     def _unary(self, method: Unary) -> Route:
         async def answer(request: web.Request) -> web.StreamResponse:
@@ -162,13 +161,13 @@ class JsonGateway:
         except TimeoutError:
             raise web.HTTPRequestTimeout from None
 
-    def _stream(self, method: Bidi, listener: HttpListener) -> Route:
+    def _stream(self, method: Bidi, site: Site) -> Route:
         size_max = self._node.limits.request_size_bytes_max * 2
 
         async def answer(request: web.Request) -> web.StreamResponse:
             stream = JsonStream(request, (method.request, method.response), size_max)
             try:
-                async with listener.until_stopped():
+                async with site.until_stopped():
                     await method.call(stream)
             except Stopping:
                 return await stream.finish(errors.stopped())

@@ -14,7 +14,7 @@ import asyncio
 import contextlib
 import hashlib
 import time
-from collections.abc import AsyncGenerator, Sequence
+from collections.abc import AsyncGenerator, Callable, Sequence
 from typing import Any
 from urllib.parse import unquote
 
@@ -24,18 +24,18 @@ from msgspec import UNSET, Struct, UnsetType
 
 from coordinator.access import tokens
 from coordinator.access.browsers import HEADERS
-from coordinator.access.gate import Gate
 from coordinator.access.user_node import UserNode
-from coordinator.access.user_streams import Identify
 from coordinator.errors import RequestError, Status
 from coordinator.gateways.flags.reader import EVERY, FlagReader, StoredFlag, key_of
 from coordinator.gateways.flags.settings import FlagSettings
 from coordinator.gateways.flags.use import UseRecorder
+from coordinator.gateways.interface import Host
 from coordinator.gateways.rest.calls import HttpCall
 from coordinator.gateways.rest.endpoints import read_document
+from coordinator.gateways.rest.failures import failure
 from coordinator.gateways.rest.gateway import RestGateway
 from coordinator.gateways.rest.server_sent_events import PING_S, event, ping, send_events
-from coordinator.http.listener import HttpListener
+from coordinator.http.listener import Route
 from coordinator.http.statuses import HTTP_STATUS
 from coordinator.node.feed import follow
 from coordinator.rpc import too_large
@@ -126,22 +126,19 @@ class OfrepGateway:
 
     def __init__(
         self,
-        gate: Gate,
-        rest: RestGateway,
+        host: Host,
         reader: FlagReader,
         use: UseRecorder,
         settings: FlagSettings,
     ) -> None:
-        self._node = gate.node_of(SYSTEM)
-        self._gate = gate
-        self._rest = rest
+        """Registers the routes."""
+        self._node = host.acting_as(SYSTEM).node
+        self._rest = host.shared(RestGateway)
         self._reader = reader
         self._use = use
         self._origins = frozenset(origin.lower() for origin in settings.flag_origins)
         self._context_bytes_max = settings.flag_context_bytes_max
-
-    def register(self, listener: HttpListener) -> None:
-        """Registers the routes."""
+        site = host.http(self._refusal)
         for method, path, respond in (
             ("POST", f"{ROOT}/evaluate/flags", self._evaluate_all),
             # Not all clients escape a slash in the name of a flag.
@@ -149,20 +146,31 @@ class OfrepGateway:
             ("GET", EVENTS, self._send_events),
             ("OPTIONS", ROOT + r"/{path:[\s\S]*}", self._allow),
         ):
-            listener.route(method, path, self._answering(respond))
+            site.open_route(method, path, self._answering(respond))
 
-    def _answering(self, respond: Any) -> Any:
+    def _answering(self, respond: Route) -> Route:
         async def answer(request: web.Request) -> web.StreamResponse:
             try:
-                response = await self._rest.answer(request, respond)
+                response = await respond(request)
             except _Failed as failed:
                 response = failed.response
-                response.headers.update(HEADERS)
             if not response.prepared:
-                response.headers.update(self._cross_origin(request))
+                response.headers.update(HEADERS | self._cross_origin(request))
             return response
 
         return answer
+
+    def _refusal(self, error: RequestError, request: web.Request) -> web.Response:
+        response = failure(error, request)
+        response.headers.update(self._cross_origin(request))
+        return response
+
+    async def _call_of(
+        self, request: web.Request, user: Callable[[], str] | None = None
+    ) -> HttpCall:
+        """Returns a request with its user; see `Site.caller_of`. Raises RequestError."""
+        caller = await self._rest.site.caller_of(request, reads=True, user=user)
+        return self._rest.call(request, caller)
 
     def _cross_origin(self, request: web.Request) -> dict[str, str]:
         """Returns the headers that let a page of another site read the response, if the operator allows that."""
@@ -195,7 +203,7 @@ class OfrepGateway:
         path = request.raw_path.partition("?")[0]
         name = unquote(path.partition("/evaluate/flags/")[2], errors="surrogateescape")
         try:
-            call = await self._rest.call_of(request, reads=True)
+            call = await self._call_of(request)
             user, attributes = await self._context(request)
             call.node.require(Range(Selector(key_of(name))))
             await self._catch_up(call)
@@ -207,7 +215,7 @@ class OfrepGateway:
 
     async def _evaluate_all(self, request: web.Request) -> web.Response:
         try:
-            call = await self._rest.call_of(request, reads=True)
+            call = await self._call_of(request)
             user, attributes = await self._context(request)
             readable = self._readable(call.node)
             await self._catch_up(call, request.query.get("flagConfigEtag", ""))
@@ -231,7 +239,7 @@ class OfrepGateway:
 
     async def _context(self, request: web.Request) -> tuple[str | None, dict[str, Any]]:
         """Returns the user and its attributes. Raises RequestError."""
-        content = await self._rest.body_of(request)
+        content = await self._rest.site.body_of(request)
         most = self._context_bytes_max
         if len(content) > most:
             raise too_large("the size of the body in bytes", len(content), most)
@@ -297,15 +305,12 @@ class OfrepGateway:
     async def _send_events(self, request: web.Request) -> web.StreamResponse:
         """Sends an event whenever flags have changed. A client that connects gets one, as it may have missed some."""
         ticket = request.query.get("ticket", "")
-        call = await self._rest.call_of(request, public=bool(ticket), reads=True)
-        identify: Identify = self._gate.identify
-        node, ends_at = call.node, float("inf")
+        call = await self._call_of(request, (lambda: self._holder(ticket)[0]) if ticket else None)
+        ends_at = float("inf")
         if ticket:
-            user, expires_s = self._holder(ticket)
-            node, identify = self._gate.node_of(user), lambda _: self._holder(ticket)[0]
-            ends_at = asyncio.get_running_loop().time() + expires_s - time.time()
-        self._readable(node)
-        events = self._events(call, node, ends_at, identify)
+            ends_at = asyncio.get_running_loop().time() + self._holder(ticket)[1] - time.time()
+        self._readable(call.node)
+        events = self._events(call.node, ends_at)
         return await send_events(call, events, self._cross_origin(request))
 
     def _holder(self, ticket: str) -> tuple[str, int]:
@@ -319,14 +324,9 @@ class OfrepGateway:
             )
         return found
 
-    async def _events(
-        self, call: HttpCall, node: UserNode, ends_at: float, identify: Identify
-    ) -> AsyncGenerator[bytes]:
+    async def _events(self, node: UserNode, ends_at: float) -> AsyncGenerator[bytes]:
         loop, revision = asyncio.get_running_loop(), self._node.state.revision
-        with (
-            self._gate.streams.checked(call, identify),
-            follow(self._node, EVERY, revision + 1) as feed,
-        ):
+        with follow(self._node, EVERY, revision + 1) as feed:
             yield _event(revision)
             ping_at = loop.time() + PING_S
             while (now := loop.time()) < ends_at:

@@ -11,7 +11,6 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import time
-from collections.abc import Awaitable, Callable
 
 import structlog
 
@@ -20,6 +19,7 @@ from coordinator.catalog.subscriptions import EVERY as EVERY_SERVICE
 from coordinator.errors import RequestError
 from coordinator.gateways.flags.changes import change_flag
 from coordinator.gateways.flags.reader import EVERY, FlagReader, StoredFlag
+from coordinator.gateways.interface import Background
 from coordinator.node.feed import follow_prefix
 from coordinator.node.interface import Node
 from coordinator_client.flags.definitions import Rollout
@@ -52,28 +52,12 @@ class RolloutRunner:
         self._crossed: dict[str, tuple[int, float]] = {}
         """For each flag with a crossed gate: its revision, and when this node noticed it."""
         self._wake = asyncio.Event()
-        self._main: list[asyncio.Task[None]] = []
 
-    def start(self) -> None:
-        """Begins to look after rollouts."""
-        parts = (self._follow_flags, self._follow_services, self._act)
-        self._main = [self._loop.create_task(self._restart_on_error(part)) for part in parts]
-
-    async def stop(self) -> None:
-        """Leaves the rollouts to other nodes. Idempotent."""
-        main, self._main = self._main, []
-        for part in main:
-            part.cancel()
-        if main:
-            await asyncio.wait(main)
-
-    async def _restart_on_error(self, part: Callable[[], Awaitable[None]]) -> None:
-        while True:
-            try:
-                await part()
-            except Exception:
-                log.exception("rollouts of feature flags failed unexpectedly and go on")
-                await asyncio.sleep(RETRY_S)
+    def register(self, background: Background) -> None:
+        """Registers the tasks."""
+        background.task("rollouts: follow flags", self._follow_flags)
+        background.task("rollouts: follow services", self._follow_services)
+        background.task("rollouts: advance", self._act)
 
     # --- what happens -------------------------------------------------------------------------------
 

@@ -8,6 +8,7 @@ import time
 import structlog
 
 from coordinator.errors import RequestError
+from coordinator.gateways.interface import Background
 from coordinator.node.interface import Node
 from coordinator.state.commands import Put, Txn, Write
 from coordinator_client.flags import use
@@ -32,21 +33,13 @@ class UseRecorder:
     def __init__(self, node: Node) -> None:
         """`node`: as its own members may use it."""
         self._node = node
-        self._task: asyncio.Task[None] | None = None
         self.evaluated: set[str] = set()
         """The flags that were evaluated since their times were last renewed."""
 
-    def start(self) -> None:
-        """Begins to renew times."""
-        self._task = asyncio.get_running_loop().create_task(self._run())
-
-    async def stop(self) -> None:
-        """Writes the remaining records, and ends. Idempotent."""
-        task, self._task = self._task, None
-        if task is not None:
-            task.cancel()
-            await asyncio.wait({task})
-            await self.record(STOP_S)
+    def register(self, background: Background) -> None:
+        """Registers the task. When the node stops, the remaining records are written."""
+        background.on_stop(lambda: self.record(STOP_S))
+        background.task("flags: record their use", self._run)
 
     async def _run(self) -> None:
         while True:

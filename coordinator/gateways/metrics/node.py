@@ -31,7 +31,6 @@ class NodeCollector(Collector):
         yield from self._histograms()
         yield self._peers()
         yield self._alarms()
-        yield self._webhooks()
 
     def _info(self) -> Metric:
         info = GaugeMetricFamily(
@@ -82,11 +81,6 @@ class NodeCollector(Collector):
                 "channel_subscriptions",
                 "Subscriptions to channels and patterns on this member.",
                 self._measures.subscriptions,
-            ),
-            (
-                "redis_connections",
-                "Connections of Redis clients.",
-                self._measures.redis_connections,
             ),
             ("proposals_open", "Proposals without an outcome so far.", node.open_proposals),
         ):
@@ -139,11 +133,6 @@ class NodeCollector(Collector):
                 "Subscribers of channels that read too slowly.",
                 measures.subscribers_cut_off,
             ),
-            (
-                "webhook_requests_failed",
-                "Requests that the target of a webhook did not accept.",
-                measures.webhook_requests_failed,
-            ),
         ):
             yield CounterMetricFamily(PREFIX + name, text, value=value)
         for name, text, label, counts in (
@@ -189,11 +178,6 @@ class NodeCollector(Collector):
                 measures.read,
             ),
             (
-                "webhook_request_duration",
-                "Time until the target of a webhook accepted a request.",
-                measures.webhook_request,
-            ),
-            (
                 "event_loop_delay",
                 "How long all work of this member is delayed, measured 20 times per second.",
                 measures.loop_delay,
@@ -211,17 +195,6 @@ class NodeCollector(Collector):
             if member.peer.id != self._node.member.id:
                 peers.add_metric([member.peer.name], float(member.connected))
         return peers
-
-    def _webhooks(self) -> Metric:
-        webhooks = GaugeMetricFamily(
-            PREFIX + "webhooks",
-            "Webhooks that this member delivers, by `state`: `active`, or `failing` if the last request failed.",
-            labels=["state"],
-        )
-        failing = sum(self._measures.webhooks.values())
-        webhooks.add_metric(["failing"], failing)
-        webhooks.add_metric(["active"], len(self._measures.webhooks) - failing)
-        return webhooks
 
     def _alarms(self) -> Metric:
         alarms = GaugeMetricFamily(

@@ -6,8 +6,9 @@ from collections import Counter
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 
+import structlog
+
 from coordinator import __version__
-from coordinator.access.logins import Logins
 from coordinator.errors import RequestError
 from coordinator.gateways.redis import replies
 from coordinator.gateways.redis.connection import Connection
@@ -37,6 +38,10 @@ _HELLO_NEEDS_LOGIN = (
 _BAD_NAME = "ERR Client names cannot contain spaces, newlines or special characters."
 DEFAULT_USER = b"default"
 """Whom a client means that sends only a password."""
+FOREIGN_COMMANDS = frozenset({b"post", b"host:"})
+"""What HTTP requests look like. A page of another site can make a browser send one, with commands in its body."""
+
+log = structlog.get_logger()
 
 Handler = Callable[["Commands", Connection, Request], None]
 
@@ -66,14 +71,19 @@ class Command:
 class Commands:
     """Carries out requests."""
 
-    def __init__(self, logins: Logins, connections: Callable[[], int]) -> None:
-        """`connections` returns how many clients are connected."""
-        self._logins = logins
-        self._connections = connections
+    def __init__(self) -> None:
+        self.clients: dict[Connection, None] = {}
+        """The open connections."""
 
     def carry_out(self, client: Connection, request: Request) -> None:
         """Carries out a request, or refuses it."""
         name = request[0].lower() if request else b""
+        if name in FOREIGN_COMMANDS:
+            log.warning(
+                "a Redis client sent an HTTP request and is cut off", client=client.caller.peer
+            )
+            client.abort()
+            return
         command = COMMANDS.get(name)
         shown = name.decode(errors="replace")
         if isinstance(command, dict):
@@ -228,7 +238,7 @@ class Commands:
         """Makes the connection like a new one."""
         client.forget_subscriptions()
         client.queued, client.protocol, client.name = None, 2, b""
-        client.log_in("")
+        client.caller.log_out()
         client.reply(replies.simple("RESET"))
 
     def select(self, client: Connection, request: Request) -> None:
@@ -260,20 +270,16 @@ class Commands:
 
     async def _log_in(self, client: Connection, user: bytes, password: bytes) -> bytes:
         """Logs a client in; returns the error if that fails."""
-        if not client.node.state.accounts.enabled:
-            # It will be on after a while, and clients have to be prepared for that.
-            client.claimed = True
-            return b""
         try:
-            token = await self._logins.login(
+            await client.caller.log_in(
                 user.decode(errors="replace"), password.decode(errors="replace")
             )
         except RequestError as error:
             if error.reason == "LOGIN_FAILED":
                 return replies.error(_WRONG_PASSWORD)
             return replies.error(f"ERR {error.message}")
-        client.forget_subscriptions()
-        client.log_in(token)
+        if client.node.state.accounts.enabled:
+            client.forget_subscriptions()
         return b""
 
     def hello(self, client: Connection, request: Request) -> None:
@@ -412,7 +418,7 @@ class Commands:
             f"uptime_in_seconds:{int(node.uptime_s)}",
             "",
             "# Clients",
-            f"connected_clients:{self._connections()}",
+            f"connected_clients:{len(self.clients)}",
             "",
             "# Persistence",
             "loading:0",

@@ -3,16 +3,15 @@
 from __future__ import annotations
 
 import asyncio
-import contextlib
 from collections import deque
-from collections.abc import Callable, Coroutine, Mapping
+from collections.abc import Callable, Coroutine
 from typing import Any, Protocol, cast
 
 import structlog
 
-from coordinator.access.user_node import UserNode, login_required
-from coordinator.config import Limits, Timing
+from coordinator.access.user_node import UserNode
 from coordinator.errors import RequestError
+from coordinator.gateways.interface import Caller
 from coordinator.gateways.redis import replies
 from coordinator.gateways.redis.requests import ProtocolError, Request, RequestReader
 from coordinator.node.channels.subscriber import Subscriber
@@ -37,21 +36,8 @@ log = structlog.get_logger()
 class Owner(Protocol):
     """What a connection needs from the gateway."""
 
-    @property
-    def limits(self) -> Limits: ...
-
-    @property
-    def timing(self) -> Timing: ...
-
-    def add(self, connection: Connection) -> bool:
-        """Counts a connection; returns False if there are too many."""
-        ...
-
-    def remove(self, connection: Connection) -> None: ...
-
-    def node_of(self, call: Connection) -> UserNode:
-        """Returns the node as the user of a connection may use it. Raises RequestError."""
-        ...
+    clients: dict[Connection, None]
+    """The open connections."""
 
     def carry_out(self, connection: Connection, request: Request) -> None:
         """Carries out a request, which has at least one string."""
@@ -69,20 +55,22 @@ class _Reply:
 
 
 class Connection(asyncio.Protocol):
-    """A client; implements `rpc.Call`, so that its user can be found."""
+    """A client."""
 
-    def __init__(self, owner: Owner, number: int) -> None:
+    def __init__(
+        self, owner: Owner, caller: Caller, number: int, string_size_bytes_max: int
+    ) -> None:
         self._owner = owner
+        self.caller = caller
         self._loop = asyncio.get_running_loop()
         self._transport: asyncio.Transport | None = None
-        self.string_size_bytes_max = owner.limits.request_size_bytes_max
+        self.string_size_bytes_max = string_size_bytes_max
         self._reader = RequestReader(self.string_size_bytes_max)
         self._replies: deque[_Reply] = deque()
         """Those that wait for one that is not known yet."""
         self._releasing = False
         """Whether `_release` is called in the next turn of the event loop."""
         self._tasks: set[asyncio.Task[bytes]] = set()
-        self._counted = False
         self._full = False
         """Whether the client has to read before it gets more."""
         self._paused = False
@@ -101,76 +89,19 @@ class Connection(asyncio.Protocol):
         self.number = number
         self.name = b""
         self.protocol = 2
-        self._login_timer: asyncio.TimerHandle | None = None
-        self._token = ""
-        """The token of the user who has logged in."""
-        self._node: UserNode | None = None
-        """The node as that user may use it; None: not known yet."""
-        self.claimed = False
-        """Whether the client has sent a password while none was needed."""
         self.queued: list[Request] | None = None
         """The requests of a transaction that has begun; None: there is none."""
         self.spoiled = False
         """Whether one of them was refused."""
         self._subscriber: Subscriber | None = None
 
-    # --- Call -----------------------------------------------------------------------------------------
-
-    @property
-    def peer(self) -> str:
-        """The client's address."""
-        address = None if self._transport is None else self._transport.get_extra_info("peername")
-        return str(address[0]) if isinstance(address, tuple) else ""
-
-    @property
-    def metadata(self) -> Mapping[str, str]:
-        return {"token": self._token} if self._token else {}
-
-    @property
-    def peer_certificate(self) -> Mapping[str, Any] | None:
-        assert self._transport is not None
-        return self._transport.get_extra_info("peercert") or None
-
-    @property
-    def deadline(self) -> float | None:
-        return None
-
     # --- asyncio.Protocol -----------------------------------------------------------------------------
-
-    @property
-    def transport(self) -> asyncio.Transport | None:
-        """None before the connection is established."""
-        return self._transport
-
-    @property
-    def connected(self) -> bool:
-        """Whether the connection is established, including TLS."""
-        return self._transport is not None
-
-    def register(self) -> bool:
-        """Counts the connection; returns False if there are too many. With TLS, this happens before the handshake."""
-        self._counted = self._owner.add(self)
-        return self._counted
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         # uvloop's transports are no subclasses of asyncio's.
         self._transport = cast("asyncio.Transport", transport)
         self._transport.set_write_buffer_limits(high=UNSENT_BYTES)
-        if not self._counted and not self.register():
-            self.end(replies.error("ERR max number of clients reached"))
-            return
-        # Until it is known who the client is, it may only send small requests.
-        self._reader.trusted = False
-        with contextlib.suppress(RequestError):
-            self.find_user()
-        if not self._reader.trusted:
-            timeout_s = self._owner.timing.client_greeting_ms / 1000
-            self._login_timer = self._loop.call_later(timeout_s, self._end_stranger)
-
-    def _end_stranger(self) -> None:
-        """Closes the connection of a client that did not log in in time: strangers must not use them all."""
-        if not self._reader.trusted:
-            self.abort()
+        self._owner.clients[self] = None
 
     def data_received(self, data: bytes) -> None:
         if self._closing:
@@ -189,9 +120,7 @@ class Connection(asyncio.Protocol):
 
     def connection_lost(self, exc: Exception | None) -> None:
         self._closing = True
-        self._owner.remove(self)
-        if self._login_timer is not None:
-            self._login_timer.cancel()
+        del self._owner.clients[self]
         if self._subscriber is not None:
             self._subscriber.close()
         for task in self._tasks:
@@ -204,6 +133,8 @@ class Connection(asyncio.Protocol):
         for _ in range(REQUESTS_PER_TURN):
             if self._waits():
                 break
+            # Until it is known who the client is, it may only send small requests.
+            self._reader.trusted = self.caller.known
             try:
                 request = self._held or self._reader.next()
             except ProtocolError as error:
@@ -257,25 +188,7 @@ class Connection(asyncio.Protocol):
     @property
     def node(self) -> UserNode:
         """The node as the client's user may use it. Raises RequestError."""
-        return self._node or self.find_user()
-
-    def find_user(self) -> UserNode:
-        """Finds out who the client is, after a log-in or a change of the users. Raises RequestError."""
-        node = self._node = self._owner.node_of(self)
-        accounts = node.state.accounts
-        known = not accounts.enabled or accounts.user(node.user) is not None
-        if self.claimed and not known:
-            # The client sent its password before it mattered, and will send it again when it connects.
-            raise login_required()
-        self._reader.trusted = known
-        return node
-
-    def log_in(self, token: str) -> None:
-        """Sets the token of the client's user; empty: it is not known any more."""
-        self._token, self._node, self.claimed = token, None, False
-        with contextlib.suppress(RequestError):
-            # Now, as it decides how large the next request may be.
-            self.find_user()
+        return self.caller.node
 
     # --- replies --------------------------------------------------------------------------------------
 
@@ -384,7 +297,7 @@ class Connection(asyncio.Protocol):
     def subscriber(self) -> Subscriber:
         """The client's subscriptions. Raises RequestError."""
         if self._subscriber is None:
-            self._subscriber = self.node.open_subscriber(self.deliver, peer=self.peer)
+            self._subscriber = self.node.open_subscriber(self.deliver, peer=self.caller.peer)
         return self._subscriber
 
     def deliver(self) -> None:

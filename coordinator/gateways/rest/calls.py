@@ -3,36 +3,30 @@
 from __future__ import annotations
 
 import asyncio
-import hashlib
-import hmac
-import secrets
 from collections.abc import Mapping
+from contextlib import AbstractAsyncContextManager
 from typing import Any
 
-from aiohttp import BasicAuth, hdrs, web
+from aiohttp import web
 from google.protobuf.message import Message
 
-from coordinator.access.gate import Gate
 from coordinator.access.user_node import UserNode
 from coordinator.api.services import services_of
-from coordinator.errors import RequestError
-from coordinator.gateways.rest.streams import Streams
-from coordinator.rpc import Unary, invalid
-
-REMEMBERED_MAX = 1_000
-"""Clients that send their password with each request, for which a token is kept."""
+from coordinator.gateways.interface import Caller, Host, Site
+from coordinator.rpc import Unary
 
 
 class UserApi:
     """The member as one user may use it."""
 
-    def __init__(self, gate: Gate, node: UserNode) -> None:
-        self.node = node
-        self.catalog = gate.catalog_of(node)
-        self.logins = gate.logins
+    def __init__(self, host: Host, name: str) -> None:
+        user = host.acting_as(name)
+        self.node = user.node
+        self.catalog = user.catalog
+        self.logins = host.logins
         self._methods = {
             f"{service.name.rpartition('.')[2]}.{method.name}": method
-            for service in services_of(gate, node)
+            for service in services_of(self.node, self.catalog, host.logins, host.audit)
             for method in service.methods
             if isinstance(method, Unary)
         }
@@ -49,22 +43,23 @@ class UserApi:
 class HttpCall:
     """One request; implements `rpc.Call`."""
 
-    def __init__(self, request: web.Request, streams: Streams, token: str = "") -> None:
-        """`token`: that of the user."""
+    def __init__(self, request: web.Request, site: Site, caller: Caller, api: UserApi) -> None:
         self.request = request
-        self.streams = streams
-        self.metadata: Mapping[str, str] = {"token": token} if token else {}
-        self.api: UserApi
+        self.caller = caller
+        self.api = api
+        self._site = site
 
     @property
     def peer(self) -> str:
-        """The client's address."""
-        return self.request.remote or ""
+        return self.caller.peer
+
+    @property
+    def metadata(self) -> Mapping[str, str]:
+        return self.caller.metadata
 
     @property
     def peer_certificate(self) -> Mapping[str, Any] | None:
-        """The client's certificate, as from `ssl.SSLSocket.getpeercert`; None: it sent none."""
-        return self.request.get_extra_info("peercert") or None
+        return self.caller.peer_certificate
 
     @property
     def deadline(self) -> float | None:
@@ -81,6 +76,10 @@ class HttpCall:
         timeout_s = self.node.timing.request_timeout_ms_default / 1000
         return asyncio.get_running_loop().time() + timeout_s
 
+    def waiting(self) -> AbstractAsyncContextManager[None]:
+        """Returns the context in which a response waits for events; see `Site.waiting`."""
+        return self._site.waiting(self.caller)
+
     async def read(self, *, local: bool = False) -> None:
         """Returns when the state can be read, linearizably unless `local`. Raises RequestError."""
         await self.node.read(local=local, min_revision=0, deadline=self.deadline_s())
@@ -88,58 +87,3 @@ class HttpCall:
     async def invoke(self, method: str, request: Message) -> Any:
         """Returns the reply of a method of the native API. Raises RequestError."""
         return await self.api.invoke(self, method, request)
-
-
-class Callers:
-    """Finds the user of each request, by a token, a password or a certificate."""
-
-    def __init__(self, gate: Gate, streams: Streams) -> None:
-        self._streams = streams
-        self._users = gate.per_user(lambda node: UserApi(gate, node))
-        # By a hash of the password, with a key that only this process has.
-        self._key = secrets.token_bytes(32)
-        self._tokens: dict[bytes, str] = {}
-
-    async def call_of(self, request: web.Request, *, public: bool) -> HttpCall:
-        """Returns the call of a request. `public`: without looking for its user. Raises RequestError."""
-        # Clients of OpenFeature may send the token as an API key.
-        header = request.headers.get(hdrs.AUTHORIZATION, "") or request.headers.get("X-API-Key", "")
-        scheme, _, credentials = header.partition(" ")
-        if public or not header:
-            call = HttpCall(request, self._streams)
-        elif scheme.lower() == "basic":
-            return await self._log_in(request, header)
-        else:
-            # The token alone is accepted, too, as by etcd's API.
-            token = credentials.strip() if scheme.lower() == "bearer" else header
-            call = HttpCall(request, self._streams, token)
-        call.api = self._users.anonymous if public else self._users.of(call)
-        return call
-
-    async def _log_in(self, request: web.Request, header: str) -> HttpCall:
-        """Returns the call of a client that sends its password."""
-        known = hmac.digest(self._key, header.encode(errors="surrogateescape"), hashlib.sha256)
-        if (token := self._tokens.get(known)) is not None:
-            call = HttpCall(request, self._streams, token)
-            try:
-                call.api = self._users.of(call)
-                return call
-            except RequestError:
-                # It has expired, or the password was changed.
-                self._tokens.pop(known, None)
-        call = HttpCall(request, self._streams)
-        call.api = self._users.anonymous
-        if call.node.state.accounts.enabled:
-            try:
-                given = BasicAuth.decode(header, encoding="utf-8")
-            except ValueError:
-                raise invalid("Authorization", "has no user and password in base64") from None
-            token = await call.api.logins.login_after_read(
-                given.login, given.password, call.deadline_s()
-            )
-            if len(self._tokens) >= REMEMBERED_MAX:
-                self._tokens.clear()
-            self._tokens[known] = token
-            call = HttpCall(request, self._streams, token)
-        call.api = self._users.of(call)
-        return call

@@ -124,7 +124,7 @@ async def _wait(call: HttpCall, key: bytes, conditions: Conditions, wait_s: int)
     async def is_news(revision: int) -> bool:
         return not _is_old(_find(call, key, 0), conditions)
 
-    start, waiting = call.node.state.revision + 1, call.streams.wait(call)
+    start, waiting = call.node.state.revision + 1, call.waiting()
     await wait_for_change(call.node, Selector(key), start, wait_s, waiting=waiting, is_news=is_news)
     return _find(call, key, 0)
 

@@ -51,7 +51,7 @@ async def send_events(
         }
     )
     try:
-        async with call.streams.wait(call):
+        async with call.waiting():
             await send_parts(call, response, _with_failure(events))
     except Stopping:
         if not response.prepared:

@@ -199,7 +199,7 @@ async def _wait(call: HttpCall, query: ServiceQuery, conditions: Conditions) -> 
         await catalog.reach(revision, call.deadline_s())
         return not conditions.known(catalog.revision_of(query.service))
 
-    keys, start, waiting = keys_of(query.service), catalog.seen + 1, call.streams.wait(call)
+    keys, start, waiting = keys_of(query.service), catalog.seen + 1, call.waiting()
     await wait_for_change(call.node, keys, start, query.wait, waiting=waiting, is_news=is_news)
 
 

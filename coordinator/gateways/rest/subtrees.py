@@ -176,7 +176,7 @@ async def _export(
     if encode is encode_csv:
         yield CSV_HEADER
     while True:
-        call.streams.check(call)
+        call.caller.check()
         query = Range(selector, revision, start_after=after)
         found = node.state.range(query, PAGE_SIZE_BYTES, counted=False)
         if isinstance(found, Failure):

@@ -140,9 +140,7 @@ async def _start(call: HttpCall, wanted: int | None) -> int:
 async def _poll(
     call: HttpCall, selector: Selector, start: int, wait_s: int, value_limit: int | None
 ) -> Poll:
-    polled = await wait_for_change(
-        call.node, selector, start, wait_s, waiting=call.streams.wait(call)
-    )
+    polled = await wait_for_change(call.node, selector, start, wait_s, waiting=call.waiting())
     found, size = list[Changes](), 0
     for matched in polled.changes:
         found += _changes(matched, value_limit)

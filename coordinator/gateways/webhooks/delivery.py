@@ -18,10 +18,10 @@ import structlog
 from coordinator.access.user_node import UserNode
 from coordinator.errors import RequestError
 from coordinator.gateways.webhooks.definitions import Progress, Webhook
+from coordinator.gateways.webhooks.metrics import WebhookMetrics
 from coordinator.gateways.webhooks.requests import Request, changes_requests, compacted_request
 from coordinator.gateways.webhooks.sender import NotDelivered, Sender
 from coordinator.gateways.webhooks.settings import WebhookSettings
-from coordinator.measures import Measures
 from coordinator.node.feed import Feed, follow
 from coordinator.state.commands import Range
 
@@ -50,7 +50,7 @@ class Delivery:
         sender: Sender,
         save: Save,
         confirmed: Callable[[], bool],
-        measures: Measures,
+        metrics: WebhookMetrics,
         settings: WebhookSettings,
     ) -> None:
         """`owner`: the node as the owner may use it. `save` returns whether the progress was written.
@@ -64,7 +64,7 @@ class Delivery:
         self._sender = sender
         self._save = save
         self._confirmed = confirmed
-        self._measures = measures
+        self._metrics = metrics
         self._save_at = 0.0
         self._loop = asyncio.get_running_loop()
 
@@ -73,14 +73,14 @@ class Delivery:
         try:
             await self._deliver()
         finally:
-            self._measures.webhooks.pop(self.webhook.id, None)
+            self._metrics.failing.pop(self.webhook.id, None)
             try:
                 await self._store()
             finally:
                 await self._sender.close()
 
     async def _deliver(self) -> None:
-        self._measures.webhooks[self.webhook.id] = bool(self._progress.error)
+        self._metrics.failing[self.webhook.id] = bool(self._progress.error)
         failures = 0
         while True:
             try:
@@ -128,7 +128,7 @@ class Delivery:
         if self._progress == self._saved:
             self._save_at = self._loop.time() + SAVE_S
         self._progress = Progress(request.revision, waiting=True)
-        self._measures.webhooks[self.webhook.id] = False
+        self._metrics.failing[self.webhook.id] = False
         if self._saved.error or self._loop.time() >= self._save_at:
             await self._store()
 
@@ -145,10 +145,10 @@ class Delivery:
             await self._note_failure(error.message)
             return False
         except NotDelivered as error:
-            self._measures.webhook_requests_failed += 1
+            self._metrics.failed += 1
             await self._note_failure(str(error))
             return False
-        self._measures.webhook_request.observe(perf_counter() - began)
+        self._metrics.accepted.observe(perf_counter() - began)
         return True
 
     def _pause_s(self, failures: int) -> float:
@@ -159,7 +159,7 @@ class Delivery:
     async def _note_failure(self, error: str) -> None:
         if not self._progress.error:
             log.warning("a webhook can't be delivered", webhook=self.webhook.id, reason=error)
-        self._measures.webhooks[self.webhook.id] = True
+        self._metrics.failing[self.webhook.id] = True
         self._progress = Progress(
             self._progress.revision,
             waiting=True,
@@ -174,7 +174,7 @@ class Delivery:
             return
         state = self._owner.state
         if self._progress.waiting or self._progress.error:
-            self._measures.webhooks[self.webhook.id] = False
+            self._metrics.failing[self.webhook.id] = False
             self._progress = Progress(feed.seen)
             await self._store()
         # Not each time that something else has changed: only before the history after the saved revision is deleted.

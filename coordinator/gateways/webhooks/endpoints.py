@@ -15,14 +15,13 @@ import msgspec
 from msgspec import UNSET, Meta, Struct, UnsetType
 
 from coordinator.access.changes import change
-from coordinator.access.gate import Gate
 from coordinator.access.user_node import UserNode
 from coordinator.audit.entries import format_time
 from coordinator.checks.assignment import unchanged
 from coordinator.checks.definitions import InvalidCheck
 from coordinator.checks.resolver import Outside, Resolver, Unreachable
-from coordinator.config import Config
 from coordinator.errors import RequestError, Status
+from coordinator.gateways.interface import Host
 from coordinator.gateways.rest.calls import HttpCall
 from coordinator.gateways.rest.endpoints import Endpoint
 from coordinator.gateways.rest.selection import select
@@ -156,12 +155,12 @@ class Deleted(Struct, kw_only=True):
 class WebhookApi:
     """The handlers of the endpoints."""
 
-    def __init__(self, gate: Gate, resolver: Resolver, config: Config) -> None:
-        self._gate = gate
-        self._node = gate.node_of(SYSTEM)
+    def __init__(self, host: Host, resolver: Resolver) -> None:
+        self._audit = host.audit
+        self._node = host.acting_as(SYSTEM).node
         self._resolver = resolver
-        self._limits = config.limits
-        self._settings = config.of(WebhookSettings)
+        self._limits = host.config.limits
+        self._settings = host.config.of(WebhookSettings)
         self._enabled = bool(self._settings.webhook_networks)
 
     def endpoints(self) -> tuple[Endpoint, ...]:
@@ -332,9 +331,7 @@ class WebhookApi:
         """Writes to the audit log where changes go. The rest of the URL may be secret."""
         target = parse_url(definition.url, self._limits).authority
         event = change(action, webhook=id, target=target, paused=str(definition.paused).lower())
-        self._gate.audit.record(
-            msgspec.structs.replace(event, user=call.node.user, client=call.peer)
-        )
+        self._audit.record(msgspec.structs.replace(event, user=call.node.user, client=call.peer))
 
 
 def _may_see(node: UserNode, webhook: Webhook) -> bool:

@@ -7,17 +7,15 @@ slot, so a node that has lost a slot without knowing it can't set a webhook back
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable
 from functools import partial
 
 import msgspec
 import structlog
 
-from coordinator.access.gate import Gate
 from coordinator.checks.assignment import SlotAssignment, slot_key, unchanged
 from coordinator.checks.resolver import Resolver
-from coordinator.config import Config
 from coordinator.errors import RequestError
+from coordinator.gateways.interface import Background, Host
 from coordinator.gateways.webhooks.definitions import (
     ALL_DEFINITIONS,
     Progress,
@@ -28,9 +26,9 @@ from coordinator.gateways.webhooks.definitions import (
     read_webhooks,
 )
 from coordinator.gateways.webhooks.delivery import Delivery
+from coordinator.gateways.webhooks.metrics import WebhookMetrics
 from coordinator.gateways.webhooks.sender import Sender
 from coordinator.gateways.webhooks.settings import WebhookSettings
-from coordinator.measures import Measures
 from coordinator.node.feed import follow_prefix
 from coordinator.state.commands import Compare, Operator, Put, Selector, Target, Txn, Write
 from coordinator.state.model import SYSTEM
@@ -38,7 +36,7 @@ from coordinator.state.results import TxnResult
 
 SAVE_TIMEOUT_S = 2.0
 STOP_S = 0.5
-"""How long a stopping node tries to save the progress of its webhooks, and then to release them."""
+"""How long a stopping node tries to save the progress of its webhooks."""
 RETRY_S = 1.0
 
 log = structlog.get_logger()
@@ -47,12 +45,13 @@ log = structlog.get_logger()
 class WebhookRunner:
     """Delivers webhooks from one node."""
 
-    def __init__(self, gate: Gate, resolver: Resolver, config: Config, measures: Measures) -> None:
-        self._gate = gate
-        self._node = gate.node_of(SYSTEM)
+    def __init__(self, host: Host, resolver: Resolver, metrics: WebhookMetrics) -> None:
+        config = host.config
+        self._host = host
+        self._node = host.acting_as(SYSTEM).node
         self._resolver = resolver
         self._settings = config.of(WebhookSettings)
-        self._measures = measures
+        self._metrics = metrics
         self._loop = asyncio.get_running_loop()
         self._assignment = SlotAssignment(
             self._node, config.timing.checks_session_ttl_ms, self._reconcile, "deliveries"
@@ -62,35 +61,22 @@ class WebhookRunner:
         self._running: dict[str, tuple[Webhook, asyncio.Task[None]]] = {}
         self._ending: dict[str, asyncio.Task[None]] = {}
         """Cancelled deliveries that still save their progress."""
-        self._main: list[asyncio.Task[None]] = []
 
-    def start(self) -> None:
-        """Begins to deliver."""
-        parts = (self._follow, self._assignment.run)
-        self._main = [self._loop.create_task(self._restart_on_error(part)) for part in parts]
+    def register(self, background: Background) -> None:
+        """Registers the tasks. When the node stops, it saves the progress, and then lets other nodes take over."""
+        background.task("webhooks: hold slots", self._assignment.run)
+        background.on_stop(self._end_deliveries)
+        background.task("webhooks: follow definitions", self._follow)
 
-    async def stop(self) -> None:
-        """Stops delivering, and lets other nodes take over. Idempotent."""
+    async def _end_deliveries(self) -> None:
         self._webhooks = {}
         self._reconcile()
         if self._ending:
             _, late = await asyncio.wait(self._ending.values(), timeout=STOP_S)
             for task in late:
                 task.cancel()
-        main, self._main = self._main, []
-        for part in main:
-            part.cancel()
-        if waiting := {*main, *self._ending.values()}:
-            await asyncio.wait(waiting, timeout=STOP_S)
-        self._resolver.close()
-
-    async def _restart_on_error(self, part: Callable[[], Awaitable[None]]) -> None:
-        while True:
-            try:
-                await part()
-            except Exception:
-                log.exception("webhooks failed unexpectedly and start again")
-                await asyncio.sleep(RETRY_S)
+            if late:
+                await asyncio.wait(late, timeout=STOP_S)
 
     async def _follow(self) -> None:
         """Notices new, changed and deleted webhooks."""
@@ -141,11 +127,11 @@ class WebhookRunner:
         return Delivery(
             webhook,
             read_progress(self._node.state, webhook),
-            self._gate.node_of(webhook.owner),
+            self._host.acting_as(webhook.owner).node,
             Sender(webhook.target, webhook.signing_key, self._resolver, timeout_s),
             self._save,
             self._assignment.confirmed,
-            self._measures,
+            self._metrics,
             self._settings,
         )
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import socket
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Sequence
 
 import structlog
 from grpc_health.v1 import health_pb2
@@ -42,12 +42,11 @@ class FrontServer:
         *,
         encryption: Encryption | None = None,
         http1: Http1Factory | None = None,
-        other_transports: Callable[[], Iterable[asyncio.Transport]] = tuple,
     ) -> None:
         """`encryption`: TLS for all connections; None: without TLS.
 
         `http1`: creates a protocol for each HTTP/1 connection, and for each HTTP/2 request that is not gRPC; None:
-        these are refused. `other_transports` returns further connections that use the same certificates.
+        these are refused.
         """
         self.statistics = Statistics()
         self._services = services
@@ -55,7 +54,7 @@ class FrontServer:
         self._timing = timing or Timing()
         self._encryption = encryption
         self._http1 = http1
-        self._other_transports = other_transports
+        self._renewals = 0 if encryption is None else encryption.renewals
         self._health = health.Health()
         names = [*(s.name for s in services if s.described), health.NAME]
         self._all_services = (
@@ -115,7 +114,7 @@ class FrontServer:
         """Checks all connections and the TLS certificate; repeats itself."""
         assert self._state is not None
         now = self._state.loop.time()
-        if self._encryption is not None and self._encryption.renew():
+        if self._renewed():
             self._close_refused(self._state)
         for connection in list(self._state.connections):
             try:
@@ -125,10 +124,17 @@ class FrontServer:
                 connection.abort()
         self._checking = self._state.loop.call_later(CHECK_INTERVAL_S, self._check_connections)
 
+    def _renewed(self) -> bool:
+        """Returns whether changed certificate files were taken into use since the last call."""
+        if self._encryption is None:
+            return False
+        self._encryption.renew()
+        before, self._renewals = self._renewals, self._encryption.renewals
+        return before != self._renewals
+
     def _close_refused(self, state: ServerState) -> None:
         """Closes connections whose certificate was revoked."""
-        transports = [connection.transport for connection in state.connections]
-        for transport in (*transports, *self._other_transports()):
+        for transport in [connection.transport for connection in state.connections]:
             if transport is not None and state.refuses(transport):
                 transport.abort()
 

@@ -40,7 +40,6 @@ CONNECTION_WINDOW_BYTES = 16 * MIB
 UNREAD_BYTES_MAX = 16 * MIB
 """Received content of a connection that its methods have not read yet; with more, the client has to wait."""
 
-REFUSED_HOSTS_MAX = 1_000
 
 log = structlog.get_logger()
 
@@ -140,8 +139,6 @@ class ServerState:
     ) -> None:
         """`http1`: serves requests that are not gRPC; None: they are refused."""
         self.encryption = encryption
-        self._refused_hosts: set[str] = set()
-        """Hosts with revoked certificates, which are in the log already."""
         self.loop = loop
         self.http1 = http1
         self.routes = routes_of(services)
@@ -165,16 +162,8 @@ class ServerState:
 
     def refuses(self, transport: asyncio.Transport | None) -> bool:
         """Returns whether a client may not use its connection, as its certificate is revoked."""
-        if transport is None or self.encryption is None or not self.encryption.refuses(transport):
-            return False
-        host = str((transport.get_extra_info("peername") or "?")[0])
-        if host not in self._refused_hosts:
-            # Most clients try again and again.
-            if len(self._refused_hosts) >= REFUSED_HOSTS_MAX:
-                self._refused_hosts.clear()
-            self._refused_hosts.add(host)
-            log.warning("refused a client whose certificate is revoked", client=host)
-        return True
+        encryption = self.encryption
+        return transport is not None and encryption is not None and encryption.refuses(transport)
 
     def begin_stopping(self) -> None:
         """Refuses new streams of messages from now on, as they would have to end at once."""

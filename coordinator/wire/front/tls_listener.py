@@ -48,8 +48,14 @@ class TlsListener:
         make_connection: Callable[[], Accepted],
         encryption: Encryption,
         timeout_s: float,
+        *,
+        http2: bool = True,
     ) -> None:
-        """`bound`: a listening socket, which is closed with this object; `timeout_s`: for each handshake."""
+        """`bound`: a listening socket, which is closed with this object; `timeout_s`: for each handshake.
+
+        `http2`: offer HTTP/2 in the handshake.
+        """
+        self._http2 = http2
         self._loop = asyncio.get_running_loop()
         self._socket = bound
         self._make_connection = make_connection
@@ -85,11 +91,13 @@ class TlsListener:
     async def _encrypt(self, accepted: socket.socket, connection: Accepted) -> None:
         accepted.setblocking(False)
         try:
-            uses_tls = self._encryption.required or await self._begins_tls(accepted)
+            encryption = self._encryption
+            uses_tls = encryption.required or await self._begins_tls(accepted)
+            context = encryption.context if self._http2 else encryption.context_without_http2
             await self._loop.connect_accepted_socket(
                 lambda: cast("asyncio.Protocol", connection),
                 accepted,
-                ssl=self._encryption.context if uses_tls else None,
+                ssl=context if uses_tls else None,
                 ssl_handshake_timeout=self._timeout_s if uses_tls else None,
             )
         except OSError:

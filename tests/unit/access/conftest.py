@@ -19,8 +19,8 @@ from coordinator.audit.entries import Event
 from coordinator.audit.files import Query
 from coordinator.audit.log import AuditLog
 from coordinator.catalog.catalog import Catalog
-from coordinator.config import Limits
-from coordinator.gateways.etcd.gateway import EtcdGateway, etcd_identity
+from coordinator.config import Config, Limits
+from coordinator.gateways.webhooks.settings import WebhookSettings
 from coordinator.state.commands import (
     AccountChange,
     AddRole,
@@ -36,6 +36,7 @@ from coordinator.state.commands import (
 from coordinator.state.model import SYSTEM, Access, Permission
 from coordinator.state.results import Failure
 from tests.bus import Bus
+from tests.hosting import Hosted, listed
 from tests.hosts import grpc_server
 
 ACCOUNTS: tuple[AccountChange, ...] = (
@@ -53,12 +54,15 @@ class Gated:
     """A member with its gRPC server; each call names its user."""
 
     def __init__(self, bus: Bus, audit_file: Path) -> None:
+        gateways = listed("etcd", "HTTP API", "configuration", "webhooks", "feature flags")
+        config = Config().having(WebhookSettings(webhook_networks=("127.0.0.0/8",)))
         self.node = bus.nodes[0]
         self.audit = AuditLog(audit_file, self.node.limits)
         self.catalog = Catalog(self.node)
         self.gate = gate = Gate(self.node, self.catalog, self.audit)
-        etcd = EtcdGateway(self.node, gate.logins)
-        self.etcd_services = gate.services(etcd.services, etcd_identity(gate.identify))
+        self.hosted = Hosted(self.node, *gateways, config=config, gate=gate)
+        """Serves HTTP if a test enters it."""
+        self.etcd_services = self.hosted.host.services
         self.services = (*native_services_for_users(gate), *self.etcd_services)
         self.server = grpc_server(self.services, Limits())
         self.channel = grpc.aio.insecure_channel(f"127.0.0.1:{self.server.bind('127.0.0.1:0')}")

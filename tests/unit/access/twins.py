@@ -19,26 +19,11 @@ import grpc
 import yarl
 from google.protobuf.json_format import MessageToDict
 
-from coordinator.checks.resolver import Resolver
-from coordinator.config import Config
-from coordinator.gateways.configuration.changes import CHANGES
-from coordinator.gateways.configuration.endpoints import ENDPOINTS as CONFIGURATION_ENDPOINTS
-from coordinator.gateways.configuration.spring import SpringGateway
 from coordinator.gateways.dns.messages import ServerInfo
 from coordinator.gateways.dns.rate_limit import ResponseRateLimit
 from coordinator.gateways.dns.responder import Responder
 from coordinator.gateways.dns.zone import Zone
-from coordinator.gateways.etcd.json_gateway import PATHS, JsonGateway
-from coordinator.gateways.flags.endpoints import FlagApi
-from coordinator.gateways.flags.ofrep import OfrepGateway
-from coordinator.gateways.flags.reader import FlagReader
-from coordinator.gateways.flags.settings import FlagSettings
-from coordinator.gateways.flags.use import UseRecorder
-from coordinator.gateways.rest.gateway import RestGateway
-from coordinator.gateways.webhooks.endpoints import WebhookApi
-from coordinator.gateways.webhooks.networks import WebhookNetworks
-from coordinator.gateways.webhooks.settings import WebhookSettings
-from coordinator.http.listener import HttpListener
+from coordinator.gateways.etcd.json_gateway import PATHS
 from coordinator.rpc import Unary
 from coordinator.state.accounts import Need, Rights
 from coordinator.state.commands import (
@@ -62,7 +47,6 @@ from tests.unit.access.conftest import Gated, running
 from tests.unit.access.user_requests import ANNS, BOBS, FOLDERS, KEYS, SERVICES, value_for
 
 USER = "ann"
-CONFIG = Config().having(WebhookSettings(webhook_networks=("127.0.0.0/8",)))
 TOTALS = {
     # Of the whole store: for monitoring, open to everyone.
     *("key_count", "state_size_bytes", "history_size_bytes", "dbSize", "dbSizeInUse"),
@@ -284,29 +268,10 @@ async def twins(chance: random.Random, folder: Path) -> AsyncIterator[Twins]:
         for name in ("one", "other"):
             (folder / name).mkdir(exist_ok=True)
             gated = await stack.enter_async_context(running(accounts, folder / name))
-            listener = HttpListener(1 << 20, 10, 10.0)
-            JsonGateway(gated.node, gated.etcd_services).register(listener)
-            resolver = Resolver(
-                WebhookNetworks(CONFIG.of(WebhookSettings).webhook_networks), "webhooks"
-            )
-            stack.callback(resolver.close)
-            webhooks = WebhookApi(gated.gate, resolver, CONFIG)
-            flags = FlagReader()
-            endpoints = (
-                *CONFIGURATION_ENDPOINTS,
-                *CHANGES,
-                *FlagApi(gated.gate.node_of(SYSTEM), flags, FlagSettings()).endpoints(),
-                *webhooks.endpoints(),
-            )
-            rest = RestGateway(gated.node, gated.gate, endpoints)
-            rest.register(listener)
-            SpringGateway(rest).register(listener)
-            use = UseRecorder(gated.gate.node_of(SYSTEM))
-            OfrepGateway(gated.gate, rest, flags, use, FlagSettings()).register(listener)
-            port = listener.bind("127.0.0.1", 0)
-            await listener.start()
-            stack.push_async_callback(listener.stop, 0)
-            web = aiohttp.ClientSession(f"http://127.0.0.1:{port}")
+            await stack.enter_async_context(gated.hosted)
+            # Background work would write keys at times that differ between the twins.
+            await gated.hosted.host.stop_tasks()
+            web = aiohttp.ClientSession(f"http://127.0.0.1:{gated.hosted.port}")
             await stack.enter_async_context(web)
             metadata = (("host", name),)
             await gated.apply(

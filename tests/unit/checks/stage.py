@@ -17,6 +17,7 @@ from coordinator.checks.runner import CheckRunner
 from coordinator.checks.settings import CheckSettings
 from coordinator.config import Config, Limits, Timing
 from coordinator.node.member import MemberNode
+from coordinator.server.tasks import Supervisor
 from coordinator.state.commands import DeleteRange, Put, Range, Selector, SessionOpen, Txn, Write
 from coordinator.state.results import Outcome, RangeResult
 from tests.bus import Bus
@@ -72,10 +73,11 @@ class Member:
     node: MemberNode
     catalog: Catalog
     runner: CheckRunner
+    tasks: Supervisor
     following: asyncio.Task[None]
 
     async def stop(self) -> None:
-        await self.runner.stop()
+        await self.tasks.stop()
         self.following.cancel()
         await asyncio.wait({self.following})
 
@@ -92,8 +94,10 @@ class Stage:
         node = self.bus.nodes[number]
         catalog = Catalog(node)
         runner = CheckRunner(node, catalog, replace(self.config, name=node.member.name))
-        runner.start()
-        member = Member(node, catalog, runner, asyncio.create_task(catalog.run()))
+        tasks = Supervisor(node)
+        runner.register(tasks)
+        tasks.start()
+        member = Member(node, catalog, runner, tasks, asyncio.create_task(catalog.run()))
         self.members.append(member)
         return member
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import re
 from collections.abc import AsyncIterator
 
@@ -9,7 +10,8 @@ import aiohttp
 import pytest
 
 from coordinator.dashboard.pages import FOLDER, TYPES, Dashboard, files
-from coordinator.http.listener import HttpListener
+from tests.bus import Bus
+from tests.hosting import Hosted, trial
 
 MEMBERS = ["10.0.0.1:2379", "db-2.internal:2379", "[::1]:2379", "10.0.0.1:2379; script-src *", ""]
 
@@ -20,22 +22,16 @@ async def client() -> AsyncIterator[aiohttp.ClientSession]:
         yield client
 
 
-class serving:
+@contextlib.asynccontextmanager
+async def serving(*, encrypted_only: bool) -> AsyncIterator[aiohttp.ClientSession]:
     """Serves the dashboard on a port of its own."""
-
-    def __init__(self, *, encrypted_only: bool) -> None:
-        self._listener = HttpListener(1, 10, 10.0)
-        Dashboard(lambda: MEMBERS, encrypted_only=encrypted_only).register(self._listener)
-
-    async def __aenter__(self) -> aiohttp.ClientSession:
-        port = self._listener.bind("127.0.0.1", 0)
-        await self._listener.start()
-        self._client = aiohttp.ClientSession(f"http://127.0.0.1:{port}")
-        return self._client
-
-    async def __aexit__(self, *error: object) -> None:
-        await self._client.close()
-        await self._listener.stop(0)
+    dashboard = Dashboard(lambda: MEMBERS, encrypted_only=encrypted_only)
+    async with (
+        Bus("a") as bus,
+        Hosted(bus.nodes[0], trial(lambda host: dashboard.register(host.http()))) as hosted,
+        aiohttp.ClientSession(f"http://127.0.0.1:{hosted.port}") as client,
+    ):
+        yield client
 
 
 async def test_page_loads_all_that_it_names(client):

@@ -6,15 +6,17 @@ import aiohttp
 
 from coordinator.http.health import register_health
 from coordinator.http.listener import HttpListener
+from tests.hosting import listening
 
 
 async def test_ready_unless_there_is_a_reason() -> None:
     why = "it knows no leader"
     listener = HttpListener(1, 10, 10.0)
     register_health(listener, lambda: why)
-    port = listener.bind("127.0.0.1", 0)
-    await listener.start()
-    async with aiohttp.ClientSession(f"http://127.0.0.1:{port}") as client:
+    async with (
+        listening(listener) as port,
+        aiohttp.ClientSession(f"http://127.0.0.1:{port}") as client,
+    ):
         async with client.get("/livez") as answer:
             assert (answer.status, await answer.text()) == (200, "ok\n")
         async with client.get("/readyz") as answer:
@@ -22,4 +24,3 @@ async def test_ready_unless_there_is_a_reason() -> None:
         why = ""
         async with client.get("/readyz") as answer:
             assert (answer.status, await answer.text()) == (200, "ok\n")
-    await listener.stop(0)

@@ -9,11 +9,10 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 
 import aiohttp
-import pytest
 from aiohttp import web
 
-from coordinator.errors import ConfigError
 from coordinator.http.listener import HttpListener
+from tests.hosting import listening
 from tests.waiting import until
 
 
@@ -53,11 +52,10 @@ async def stage(
     connections_max: int = 10, timeout_s: float = 10.0
 ) -> AsyncIterator[tuple[Stage, aiohttp.ClientSession]]:
     one = Stage(connections_max, timeout_s)
-    one.url = f"http://127.0.0.1:{one.listener.bind('127.0.0.1', 0)}"
-    await one.listener.start()
-    async with aiohttp.ClientSession(one.url) as client:
-        yield one, client
-    await one.listener.stop(0)
+    async with listening(one.listener) as port:
+        one.url = f"http://127.0.0.1:{port}"
+        async with aiohttp.ClientSession(one.url) as client:
+            yield one, client
 
 
 async def test_routes_and_errors_in_json() -> None:
@@ -147,21 +145,9 @@ async def test_requests_may_finish_within_the_grace_period() -> None:
         assert (await (await asking).text()) == "done"
         async with asyncio.timeout(5):
             await stopping
-        with pytest.raises(aiohttp.ClientConnectionError):
-            await client.get("/slow")
+        async with client.get("/slow") as refused:
+            assert refused.status == 503
         await one.listener.stop(0)
-
-
-async def test_an_address_that_can_not_be_bound() -> None:
-    async with stage() as (one, _):
-        port = int(one.url.rpartition(":")[2])
-        with pytest.raises(ConfigError, match=f"port {port}"):
-            HttpListener(1, 1, 10.0).bind("127.0.0.1", port)
-    with pytest.raises(ConfigError, match="can't listen for HTTP"):
-        HttpListener(1, 1, 10.0).bind("no.such.host.invalid", 1)
-    unused = HttpListener(1, 1, 10.0)
-    unused.bind("127.0.0.1", 0)
-    await unused.stop(0)
 
 
 async def test_a_passed_connection_is_refused_before_the_start() -> None:
@@ -172,21 +158,3 @@ async def test_a_passed_connection_is_refused_before_the_start() -> None:
     assert (await reader.read()).startswith(b"HTTP/1.1 503")
     writer.close()
     elsewhere.close()
-
-
-@pytest.mark.parametrize("bound", [True, False])
-async def test_a_passed_connection_is_served(bound: bool) -> None:
-    one = Stage()
-    if bound:
-        one.listener.bind("127.0.0.1", 0)
-    await one.listener.start()
-    try:
-        loop = asyncio.get_running_loop()
-        elsewhere = await loop.create_server(one.listener.accept, "127.0.0.1", 0)
-        reader, writer = await asyncio.open_connection(*elsewhere.sockets[0].getsockname())
-        writer.write(b"POST /echo HTTP/1.0\r\nContent-Length: 2\r\n\r\nhi")
-        assert (await reader.read()).endswith(b"\r\n\r\nhi")
-        writer.close()
-        elsewhere.close()
-    finally:
-        await one.listener.stop(0)

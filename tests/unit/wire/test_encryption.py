@@ -171,41 +171,27 @@ async def test_changed_authorities_apply_to_new_connections(
 
 
 async def test_a_revoked_certificate_is_refused(tmp_path: Path) -> None:
-    """Its open connections are closed, too, with any protocol."""
+    """Its open connections are closed, too."""
     authority = Authority(tmp_path)
     stolen, other = authority.issue("stolen"), authority.issue("other")
     encryption = Encryption(*authority.issue("localhost"), authority.file)
-    kept, handed_on = [], []
-
-    def http1() -> asyncio.Protocol:
-        class Silent(asyncio.Protocol):
-            def connection_made(self, transport: asyncio.BaseTransport) -> None:
-                handed_on.append(transport)
-
-        return Silent()
-
-    async with serving(encryption=encryption, http1=http1, other_transports=lambda: handed_on) as (
-        _,
-        _,
-        port,
-    ):
+    kept = []
+    async with serving(encryption=encryption) as (_, _, port):
         for shown in (stolen, other):
-            for protocol in ("h2", "http/1.1"):
-                context = authority.client_context(protocol, shown=shown)
-                kept.append(
-                    await asyncio.open_connection(
-                        "127.0.0.1", port, ssl=context, server_hostname="localhost"
-                    )
+            context = authority.client_context("h2", shown=shown)
+            kept.append(
+                await asyncio.open_connection(
+                    "127.0.0.1", port, ssl=context, server_hostname="localhost"
                 )
+            )
         authority.revoke(stolen[0])
         async with asyncio.timeout(10):
-            for reader, _ in kept[:2]:
+            for reader, _ in kept[:1]:
                 with contextlib.suppress(ConnectionError):
                     await reader.read()
         with pytest.raises(grpc.aio.AioRpcError):
             await call(port, authority, stolen)
         assert await call(port, authority, other)
-        assert [transport.is_closing() for transport in handed_on] == [True, False]
         for _, writer in kept:
             writer.close()
 

@@ -6,12 +6,10 @@ from pathlib import Path
 import pytest
 
 from coordinator.config import Limits
-from coordinator.gateways.configuration.changes import CHANGES
-from coordinator.gateways.configuration.endpoints import ENDPOINTS
 from tests.unit.gateways.rest.conftest import Rest, serving
 
 
 @pytest.fixture
 async def rest(tmp_path: Path) -> AsyncIterator[Rest]:
-    async with serving(tmp_path, Limits(), endpoints=(*ENDPOINTS, *CHANGES)) as rest:
+    async with serving(tmp_path, Limits()) as rest:
         yield rest

@@ -5,16 +5,15 @@ from __future__ import annotations
 import asyncio
 import json
 from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
+from contextlib import AsyncExitStack, asynccontextmanager
 
 from aiohttp import web
 
-from coordinator.catalog.catalog import Catalog
 from coordinator.config import Config
-from coordinator.gateways.configuration.refresh import Refresher
 from coordinator.gateways.configuration.settings import RefreshSettings
 from coordinator.state.commands import Put, Write
 from tests.bus import Bus
+from tests.hosting import Hosted, listed
 from tests.waiting import idle
 
 WAIT_S = 10
@@ -62,21 +61,12 @@ async def register(bus: Bus, service: str, port: int, **metadata: str) -> None:
 @asynccontextmanager
 async def refreshing(networks: tuple[str, ...]) -> AsyncIterator[Bus]:
     """Members that tell programs in these networks."""
-    async with Bus() as bus:
-        catalogs = [Catalog(node) for node in bus.nodes]
-        following = [asyncio.create_task(catalog.run()) for catalog in catalogs]
-        refreshers = [
-            Refresher(node, catalog, Config().having(RefreshSettings(refresh_networks=networks)))
-            for node, catalog in zip(bus.nodes, catalogs, strict=True)
-        ]
-        for refresher in refreshers:
-            refresher.start()
+    config = Config().having(RefreshSettings(refresh_networks=networks))
+    async with Bus() as bus, AsyncExitStack() as stack:
+        for node in bus.nodes:
+            await stack.enter_async_context(Hosted(node, *listed("refresh"), config=config))
         await bus.settle()
         yield bus
-        for refresher in refreshers:
-            await refresher.stop()
-        for task in following:
-            task.cancel()
 
 
 async def test_programs_of_a_changed_application_are_informed() -> None:

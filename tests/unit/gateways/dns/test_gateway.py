@@ -3,17 +3,15 @@
 from __future__ import annotations
 
 import asyncio
-import contextlib
 
 import dns.asyncquery
 import dns.message
 
-from coordinator.catalog.catalog import Catalog
 from coordinator.config import Config
-from coordinator.gateways.dns.gateway import DnsGateway
 from coordinator.gateways.dns.settings import DnsSettings
 from coordinator.state.commands import Put, Write
 from tests.bus import Bus
+from tests.hosting import Hosted, listed
 from tests.ports import find_free_ports
 from tests.unit.gateways.dns.stage import code, query, texts
 
@@ -35,18 +33,14 @@ async def test_settings_are_applied() -> None:
     async with Bus() as bus:
         bus.addresses.update({2: "10.0.0.2:2379", 3: "0.0.0.0:2379"})
         node = bus.nodes[0]
-        catalog = Catalog(node)
-        gateway = DnsGateway(node, catalog, config)
-        gateway.bind()
-        task = asyncio.create_task(catalog.run())
-        await gateway.start()
+        hosted = Hosted(node, *listed("DNS"), config=config)
 
         async def ask(name: str, type: str) -> dns.message.Message:
             port = int(address.rpartition(":")[2])
             return await dns.asyncquery.udp(query(name, type), "127.0.0.1", 5, port)
 
-        try:
-            await catalog.wait_ready()
+        async with hosted:
+            await hosted.catalog.wait_ready()
             assert code(await ask("pay.service.sd.example.", "A")) == "NXDOMAIN"
             value = b'{"address": "10.0.0.7", "port": 80}'
             put = Write(Put(b"/services/pay/instances/a", value))
@@ -62,8 +56,3 @@ async def test_settings_are_applied() -> None:
                 "host names and wildcard addresses are no DNS server addresses"
             )
             assert code(await ask("pay.service.coordinator.", "A")) == "REFUSED"
-        finally:
-            task.cancel()
-            with contextlib.suppress(asyncio.CancelledError):
-                await task
-            await gateway.stop(0.1)

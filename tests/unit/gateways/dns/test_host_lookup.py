@@ -12,7 +12,7 @@ from coordinator.checks.resolver import Address
 from coordinator.gateways.dns.host_lookup import HostLookup
 from coordinator.gateways.dns.listener import Listener
 from tests.unit.gateways.dns.stage import Stock, code, make_responder, texts
-from tests.unit.gateways.dns.test_listener import tcp, udp
+from tests.unit.gateways.dns.test_listener import serving, tcp, udp
 
 DB = "db.service.coordinator."
 KNOWN = {
@@ -42,18 +42,13 @@ async def test_host_names_are_resolved_to_address_records() -> None:
     for host in (*KNOWN, "none.example"):
         stock.add("db", host, host)
     hosts = HostLookup(5, 10)
-    listener = Listener(make_responder(stock, looks_up_hosts=True), None, 10, 5, hosts)
-    port = listener.bind("127.0.0.1", 0)
-    await listener.start()
-    try:
+    listener = Listener(make_responder(stock, looks_up_hosts=True), None, 5, hosts)
+    async with serving(listener) as port:
         for ask in (udp, tcp):
             assert sorted(texts((await ask(port, DB, "A")).answer)) == ["A 10.0.0.1", "A 10.0.0.2"]
             assert texts((await ask(port, DB, "AAAA")).answer) == ["AAAA 2001:db8::1"]
         stock.add("gone", "a", "none.example")
         assert code(await udp(port, "gone.service.coordinator.", "A")) == "SERVFAIL"
-    finally:
-        await listener.stop(1)
-        hosts.close()
 
 
 async def test_a_slow_name_delays_no_other(slow: threading.Event) -> None:

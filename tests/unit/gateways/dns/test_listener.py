@@ -12,10 +12,16 @@ import dns.asyncquery
 import dns.message
 import pytest
 
+from coordinator.config import Config
 from coordinator.errors import ConfigError
 from coordinator.gateways.dns import listener as module
 from coordinator.gateways.dns.forwarding import Forwarder
+from coordinator.gateways.dns.gateway import register
 from coordinator.gateways.dns.listener import Listener
+from coordinator.gateways.dns.settings import DnsSettings
+from tests.bus import Bus
+from tests.hosting import Hosted, listed, trial
+from tests.ports import find_free_ports
 from tests.unit.gateways.dns.stage import Stock, code, make_responder, query, texts
 from tests.unit.gateways.dns.test_forwarding import Resolver, respond
 from tests.waiting import until
@@ -31,6 +37,16 @@ def stocked(count: int) -> Stock:
 
 
 @contextlib.asynccontextmanager
+async def serving(listener: Listener, connections_max: int = 10) -> AsyncIterator[int]:
+    """Serves DNS with a listener; yields the port."""
+    (port,) = find_free_ports(1)
+    settings = DnsSettings(dns_address=f"127.0.0.1:{port}", dns_tcp_connections_max=connections_max)
+    gateway = trial(lambda host: register(host, listener), DnsSettings)
+    async with Bus("a") as bus, Hosted(bus.nodes[0], gateway, config=Config().having(settings)):
+        yield port
+
+
+@contextlib.asynccontextmanager
 async def listening(
     count: int = 3,
     *,
@@ -39,14 +55,9 @@ async def listening(
     idle_s: float = 20.0,
 ) -> AsyncIterator[tuple[Listener, int]]:
     responder = make_responder(stocked(count), recursive=forwarder is not None)
-    listener = Listener(responder, forwarder, connections_max, idle_s)
-    port = listener.bind("127.0.0.1", 0)
-    await listener.start()
-    try:
+    listener = Listener(responder, forwarder, idle_s)
+    async with serving(listener, connections_max) as port:
         yield listener, port
-    finally:
-        await listener.stop(1.0)
-        await listener.stop(1.0)
 
 
 async def udp(port: int, *asked: Any) -> dns.message.Message:
@@ -158,7 +169,7 @@ async def test_pending_queries_are_cancelled_at_the_end() -> None:
     async with listening(forwarder=Forwarder([resolver.address], 60.0, 10)) as (listener, port):
         tasks = [asyncio.create_task(ask(port, "example.com.", "A")) for ask in (udp, tcp)]
         await until(lambda: len(resolver.asked) >= 2, 5)
-        await listener.stop(0.05)
+        await listener.drain(0.05)
         assert not listener._busy and not listener._connections
         with pytest.raises(EOFError):
             await tasks[1]
@@ -196,12 +207,10 @@ async def test_an_address_in_use_is_a_config_error(kind: socket.SocketKind) -> N
         taken.bind(("127.0.0.1", 0))
         if kind == socket.SOCK_STREAM:
             taken.listen()
-        listener = Listener(make_responder(stocked(1)), None, 1, 1.0)
+        config = Config().having(DnsSettings(dns_address=f"127.0.0.1:{taken.getsockname()[1]}"))
         with pytest.raises(ConfigError, match="can't listen for DNS"):
-            listener.bind("127.0.0.1", taken.getsockname()[1])
-        await listener.stop(0)
-    with pytest.raises(ConfigError, match="can't listen for DNS"):
-        listener.bind("no such host", 5353)
+            async with Bus("a") as bus, Hosted(bus.nodes[0], *listed("DNS"), config=config):
+                pass
 
 
 def test_ipv4_clients_of_ipv6_sockets_are_ipv4_clients() -> None:

@@ -17,21 +17,24 @@ from coordinator.gateways.etcd import json_gateway
 from coordinator.gateways.etcd.json_calls import to_json
 from coordinator.gateways.etcd.json_gateway import PATHS, JsonGateway
 from coordinator.gateways.etcd.versions import ETCD_VERSION
-from coordinator.http.listener import HttpListener
 from coordinator.node.interface import Alarm, AlarmKind
+from tests.hosting import Hosted, trial
 from tests.unit.gateways.etcd.conftest import Etcd
 from tests.waiting import forever, until
 
 
+def hosting(etcd: Etcd, **options: bool) -> Hosted:
+    gateway = JsonGateway(etcd.node, etcd.services, **options)
+    return Hosted(etcd.node, trial(lambda host: gateway.register(host.http())))
+
+
 @pytest.fixture
 async def web(etcd: Etcd) -> AsyncIterator[aiohttp.ClientSession]:
-    listener = HttpListener(1 << 20, 10, 10.0)
-    JsonGateway(etcd.node, etcd.services).register(listener)
-    port = listener.bind("127.0.0.1", 0)
-    await listener.start()
-    async with aiohttp.ClientSession(f"http://127.0.0.1:{port}") as client:
+    async with (
+        hosting(etcd) as hosted,
+        aiohttp.ClientSession(f"http://127.0.0.1:{hosted.port}") as client,
+    ):
         yield client
-    await listener.stop(0)
 
 
 async def post(web: aiohttp.ClientSession, path: str, **fields: Any) -> tuple[int, Any]:
@@ -62,7 +65,7 @@ async def test_calls(web: aiohttp.ClientSession) -> None:
     assert (await post(web, "/v3/auth/enable"))[0] == 400
     async with web.post("/v3/auth/user/list") as answer:
         assert answer.status == 200 and "header" in await answer.json()
-    async with web.post("/v3/kv/put", data=io.BytesIO(b"x" * (2 << 20))) as answer:
+    async with web.post("/v3/kv/put", data=io.BytesIO(b"x" * (4 << 20))) as answer:
         assert answer.status == 400
         assert (await answer.json())["message"] == "etcdserver: request is too large"
     async with web.post("/v3/kv/range", data=b"nonsense") as answer:
@@ -104,17 +107,15 @@ async def test_unknown_paths_get_plain_text(
 
 
 async def test_with_tls_keys_are_not_served_without_it(etcd: Etcd) -> None:
-    listener = HttpListener(1 << 20, 10, 10.0)
-    JsonGateway(etcd.node, etcd.services, encrypted_only=True).register(listener)
-    port = listener.bind("127.0.0.1", 0)
-    await listener.start()
-    async with aiohttp.ClientSession(f"http://127.0.0.1:{port}") as client:
+    async with (
+        hosting(etcd, encrypted_only=True) as hosted,
+        aiohttp.ClientSession(f"http://127.0.0.1:{hosted.port}") as client,
+    ):
         for path in ("/v3/kv/put", "/v3beta/watch", "/v3/maintenance/snapshot"):
             status, answer = await post(client, path, key="Zm9v")
             assert status == 403 and "use https" in answer["message"]
         async with client.get("/health") as answer:
             assert answer.status == 200
-    await listener.stop(0)
     assert etcd.node.state.revision == 1
 
 
@@ -141,6 +142,8 @@ async def test_a_header_requires_a_leader(etcd: Etcd, web: aiohttp.ClientSession
 async def test_a_watch_sends_a_line_for_each_response(
     etcd: Etcd, web: aiohttp.ClientSession
 ) -> None:
+    await etcd.bus.settle()
+    others = etcd.node.watch_count
     body = json.dumps({"create_request": {"key": "Zm9v"}})
     answer = await web.post("/v3/watch", data=body)
     assert (await line(answer))["result"]["created"] is True
@@ -148,20 +151,19 @@ async def test_a_watch_sends_a_line_for_each_response(
     (event,) = (await line(answer))["result"]["events"]
     assert event["kv"]["value"] == "YmFy"
     answer.close()
-    await until(lambda: not etcd.node.watch_count, 5)
+    await until(lambda: etcd.node.watch_count == others, 5)
 
 
 async def test_a_stream_ends_with_an_error_when_the_server_stops(etcd: Etcd) -> None:
-    listener = HttpListener(1 << 20, 10, 10.0)
-    JsonGateway(etcd.node, etcd.services).register(listener)
-    port = listener.bind("127.0.0.1", 0)
-    await listener.start()
-    async with aiohttp.ClientSession(f"http://127.0.0.1:{port}") as client:
+    async with (
+        hosting(etcd) as hosted,
+        aiohttp.ClientSession(f"http://127.0.0.1:{hosted.port}") as client,
+    ):
         body = json.dumps({"create_request": {"key": "Zm9v"}})
         answer = await client.post("/v3/watch", data=body)
         assert (await line(answer))["result"]["created"] is True
         async with asyncio.timeout(5):
-            await listener.stop(60)
+            await hosted.host.stop(60)
         assert await line(answer) == {
             "error": {
                 "grpc_code": 14,

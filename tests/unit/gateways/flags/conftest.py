@@ -13,18 +13,14 @@ import aiohttp
 import pytest
 
 from coordinator.access import tokens
-from coordinator.access.gate import Gate
 from coordinator.audit.log import AuditLog
-from coordinator.catalog.catalog import Catalog
-from coordinator.config import Limits
-from coordinator.gateways.flags.endpoints import FlagApi
-from coordinator.gateways.flags.ofrep import OfrepGateway
-from coordinator.gateways.flags.reader import FlagReader
+from coordinator.config import Config, Limits
+from coordinator.gateways.flags.gateway import serve_flags
 from coordinator.gateways.flags.rollouts import RolloutRunner
 from coordinator.gateways.flags.settings import FlagSettings
 from coordinator.gateways.flags.use import UseRecorder
-from coordinator.gateways.rest.gateway import RestGateway
-from coordinator.http.listener import HttpListener
+from coordinator.gateways.interface import Host
+from coordinator.server.tasks import Supervisor
 from coordinator.state.commands import (
     AddRole,
     AddUser,
@@ -40,6 +36,7 @@ from coordinator.state.commands import (
 from coordinator.state.model import SYSTEM, Access, Permission
 from coordinator.state.results import Failure
 from tests.bus import Bus
+from tests.hosting import Hosted, trial
 from tests.unit.access.conftest import ACCOUNTS
 from tests.waiting import idle
 
@@ -60,24 +57,21 @@ class Stage:
     def __init__(self, bus: Bus, limits: Limits, folder: Path, settings: FlagSettings) -> None:
         self.bus = bus
         self.audit = AuditLog(folder / "audit.log", limits)
-        self.listeners = []
-        self.ports = []
-        self.catalogs = [Catalog(node) for node in bus.nodes]
         self.runners = []
+        """The tasks for the rollouts of each member."""
         self.uses: list[UseRecorder] = []
-        for node, catalog in zip(bus.nodes, self.catalogs, strict=True):
-            gate, flags = Gate(node, catalog, self.audit), FlagReader()
-            self.runners.append(RolloutRunner(gate.node_of(SYSTEM), catalog, flags))
-            listener = HttpListener(2 * limits.request_size_bytes_max, 100, 10.0)
-            rest = RestGateway(
-                node, gate, FlagApi(gate.node_of(SYSTEM), flags, settings).endpoints()
-            )
-            rest.register(listener)
-            self.uses.append(UseRecorder(gate.node_of(SYSTEM)))
-            OfrepGateway(gate, rest, flags, self.uses[-1], settings).register(listener)
-            self.listeners.append(listener)
-            self.ports.append(listener.bind("127.0.0.1", 0))
+        gateway, config = trial(self._setup, FlagSettings), Config().having(settings)
+        self.hosted = [Hosted(node, gateway, config=config, audit=self.audit) for node in bus.nodes]
+        self.ports = [each.port for each in self.hosted]
+        self.catalogs = [each.catalog for each in self.hosted]
         self.http: aiohttp.ClientSession
+
+    def _setup(self, host: Host) -> None:
+        reader, use = serve_flags(host)
+        self.uses.append(use)
+        system = host.acting_as(SYSTEM)
+        self.runners.append(Supervisor(host.node))
+        RolloutRunner(system.node, system.catalog, reader).register(self.runners[-1])
 
     def url(self, path: str, node: int = 0) -> str:
         return f"http://127.0.0.1:{self.ports[node]}{path}"
@@ -151,19 +145,14 @@ async def open_stage(
     async with Bus(members, limits) as bus:
         stage = Stage(bus, limits, folder, FlagSettings(flag_origins=(SHOP,), **settings))
         await stage.propose(UseVersion(2))
-        for listener in stage.listeners:
-            await listener.start()
-        following = [asyncio.create_task(catalog.run()) for catalog in stage.catalogs]
-        for runner in stage.runners if rollouts else ():
-            runner.start()
-        async with aiohttp.ClientSession() as stage.http:
-            yield stage
-        for runner in stage.runners:
-            await runner.stop()
-        for task in following:
-            task.cancel()
-        for listener in stage.listeners:
-            await listener.stop(0)
+        async with contextlib.AsyncExitStack() as stack:
+            for hosted, runner in zip(stage.hosted, stage.runners, strict=True):
+                await stack.enter_async_context(hosted)
+                if rollouts:
+                    runner.start()
+                    stack.push_async_callback(runner.stop)
+            async with aiohttp.ClientSession() as stage.http:
+                yield stage
         await stage.audit.close()
 
 

@@ -12,16 +12,14 @@ from typing import Any, Self
 
 import pytest
 
-from coordinator.access.gate import Gate
 from coordinator.audit.log import AuditLog
-from coordinator.catalog.catalog import Catalog
 from coordinator.config import Config, Limits, Timing
-from coordinator.gateways.redis.gateway import RedisGateway
 from coordinator.gateways.redis.settings import RedisSettings
 from coordinator.state.commands import AccountChange, ChangeAccounts, UseVersion
 from coordinator.state.model import SYSTEM
 from coordinator.state.results import Failure
 from tests.bus import Bus
+from tests.hosting import Hosted, listed
 from tests.ports import find_free_ports
 
 WAIT_S = 10
@@ -80,13 +78,19 @@ class Members:
     def __init__(self, bus: Bus, folder: Path, limits: Limits, **settings) -> None:
         self.bus = bus
         self.ports = find_free_ports(2)
-        self.gateways = []
+        self.hosted = []
         for node, port in zip(bus.nodes, self.ports, strict=True):
-            gate = Gate(node, Catalog(node), AuditLog(folder / f"audit{port}.log", limits))
             config = Config(limits=limits).having(
                 RedisSettings(redis_address=f"127.0.0.1:{port}", **settings)
             )
-            self.gateways.append(RedisGateway(node, gate, config, node.measures))
+            self.hosted.append(
+                Hosted(
+                    node,
+                    *listed("Redis clients"),
+                    config=config,
+                    audit=AuditLog(folder / f"audit{port}.log", limits),
+                )
+            )
 
     def talk(self, member: int = 0) -> Talk:
         """Returns a connection to a member."""
@@ -109,14 +113,8 @@ async def serving(
         members = Members(bus, folder, limits, **settings)
         deadline = asyncio.get_running_loop().time() + 5
         await bus.nodes[0].propose(UseVersion(2), deadline)
-        for gateway in members.gateways:
-            gateway.bind()
-            await gateway.start()
-        try:
+        async with members.hosted[0], members.hosted[1]:
             yield members
-        finally:
-            for gateway in members.gateways:
-                await gateway.stop()
 
 
 @pytest.fixture

@@ -13,17 +13,14 @@ import aiohttp
 import pytest
 from yarl import URL
 
-from coordinator.access.gate import Gate
 from coordinator.audit.log import AuditLog
-from coordinator.catalog.catalog import Catalog
-from coordinator.config import Limits, Timing
-from coordinator.gateways.configuration.spring import SpringGateway
+from coordinator.config import Config, Limits, Timing
 from coordinator.gateways.rest.gateway import RestGateway
-from coordinator.http.listener import HttpListener
 from coordinator.state.commands import AccountChange, ChangeAccounts, UseVersion
 from coordinator.state.model import SYSTEM
 from coordinator.state.results import Failure
 from tests.bus import Bus
+from tests.hosting import Hosted, listed
 
 SMALL = Limits(
     request_size_bytes_max=10_000,
@@ -52,19 +49,20 @@ class Reply:
 class Rest:
     """The member and its client."""
 
-    def __init__(self, bus: Bus, limits: Limits, folder: Path, **options: Any) -> None:
+    def __init__(self, bus: Bus, folder: Path, names=(), encryption=None) -> None:
         self.bus = bus
         self.node = bus.nodes[1]
-        self.audit = AuditLog(folder / "audit.log", limits)
-        self.catalog = Catalog(self.node)
-        self.gate = Gate(self.node, self.catalog, self.audit)
-        self.listener = HttpListener(
-            2 * limits.request_size_bytes_max, limits.http_connections_max, 10.0
+        self.audit = AuditLog(folder / "audit.log", self.node.limits)
+        self.hosted = Hosted(
+            self.node,
+            *listed("HTTP API", "configuration"),
+            config=Config(http_names=names),
+            audit=self.audit,
+            encryption=encryption,
         )
-        self.gateway = RestGateway(self.node, self.gate, **options)
-        self.gateway.register(self.listener)
-        SpringGateway(self.gateway).register(self.listener)
-        self.port = self.listener.bind("127.0.0.1", 0)
+        self.catalog, self.gate, self.port = self.hosted.catalog, self.hosted.gate, self.hosted.port
+        self.listener = self.hosted.host.listener
+        self.gateway = self.hosted.host.shared(RestGateway)
         self.client: aiohttp.ClientSession
 
     def url(self, path: str) -> URL:
@@ -125,15 +123,11 @@ async def serving(
     folder: Path, limits: Limits, timing: Timing | None = None, **options: Any
 ) -> AsyncIterator[Rest]:
     async with Bus("ab", limits, timing) as bus:
-        rest = Rest(bus, limits, folder, **options)
+        rest = Rest(bus, folder, **options)
         deadline = asyncio.get_running_loop().time() + 5
         await rest.node.propose(UseVersion(2), deadline)
-        following = asyncio.create_task(rest.catalog.run())
-        await rest.listener.start()
-        async with aiohttp.ClientSession() as rest.client:
+        async with rest.hosted, aiohttp.ClientSession() as rest.client:
             yield rest
-        await rest.listener.stop(0)
-        following.cancel()
         await rest.audit.close()
 
 

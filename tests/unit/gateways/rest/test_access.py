@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import base64
 from pathlib import Path
+from unittest.mock import Mock
 
 import aiohttp
 import pytest
@@ -108,6 +109,8 @@ async def test_a_stream_ends_with_the_rights_of_its_user(rest: Rest) -> None:
         await change(rest, ChangePassword("ann", await rest.gate.logins.hash("new")))
         for events in (password_changed, too):
             name, problem = await events.next()
+            while name in ("election", "sample"):
+                name, problem = await events.next()
             assert (name, problem["reason"]) == ("failed", "INVALID_TOKEN")
             assert await events.next() == ("", None)
     token = f"Bearer {tokens.issue(rest.node.state.accounts, 'ann', 60_000)}"
@@ -188,7 +191,7 @@ async def test_browsers_may_not_use_unknown_host_names(
 
 
 async def test_with_tls_nothing_is_served_without_it(tmp_path: Path) -> None:
-    async with serving(tmp_path, Limits(), encrypted_only=True) as rest:
+    async with serving(tmp_path, Limits(), encryption=Mock(required=True, renewals=0)) as rest:
         refused = await rest.put("/keys/a", b"")
         assert (refused.status, refused.reason) == (403, "UNENCRYPTED")
 

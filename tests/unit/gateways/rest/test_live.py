@@ -2,9 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
-import contextlib
-
 import pytest
 
 from coordinator.gateways.rest.live import latency_of
@@ -23,7 +20,6 @@ async def test_the_cluster(rest: Rest) -> None:
 
 
 async def test_samples_and_elections(rest: Rest) -> None:
-    running = asyncio.create_task(rest.gateway.live.run())
     async with rest.events("/cluster/live") as events:
         name, past = await events.next()
         assert name == "start" and past["samples"] == []
@@ -40,9 +36,6 @@ async def test_samples_and_elections(rest: Rest) -> None:
         assert found["sample"]["revision"] == 2
     async with rest.events("/cluster/live") as events:
         assert len((await events.next())[1]["samples"]) >= 2
-    running.cancel()
-    with contextlib.suppress(asyncio.CancelledError):
-        await running
 
 
 def test_latency_of_the_writes_between_two_samples() -> None:

@@ -14,17 +14,17 @@ import pytest
 from aiohttp import web
 
 from coordinator.access import tokens
-from coordinator.access.gate import Gate
 from coordinator.audit.log import AuditLog
-from coordinator.catalog.catalog import Catalog
 from coordinator.checks.resolver import Resolver
 from coordinator.config import Config
+from coordinator.gateways.interface import Host
 from coordinator.gateways.rest.gateway import RestGateway
 from coordinator.gateways.webhooks.endpoints import WebhookApi
+from coordinator.gateways.webhooks.metrics import WebhookMetrics
 from coordinator.gateways.webhooks.networks import WebhookNetworks
 from coordinator.gateways.webhooks.runner import WebhookRunner
 from coordinator.gateways.webhooks.settings import WebhookSettings
-from coordinator.http.listener import HttpListener
+from coordinator.server.tasks import Supervisor
 from coordinator.state.commands import (
     AccountChange,
     ChangeAccounts,
@@ -36,6 +36,7 @@ from coordinator.state.commands import (
 from coordinator.state.model import SYSTEM
 from coordinator.state.results import Failure
 from tests.bus import Bus
+from tests.hosting import Hosted, trial
 from tests.unit.access.conftest import ACCOUNTS
 from tests.waiting import idle, until
 
@@ -99,6 +100,16 @@ async def open_target(host: str = "127.0.0.1", port: int = 0) -> AsyncIterator[T
         await runner.cleanup()
 
 
+class Runner(Supervisor):
+    """Delivers webhooks on a member; it can be stopped and replaced."""
+
+    def __init__(self, host: Host, resolver: Resolver, metrics: WebhookMetrics) -> None:
+        super().__init__(host.node)
+        self.on_stop(resolver.close)
+        self.webhooks = WebhookRunner(host, resolver, metrics)
+        self.webhooks.register(self)
+
+
 class Stage:
     """Members, which deliver webhooks."""
 
@@ -106,12 +117,12 @@ class Stage:
         self.bus = bus
         self.config = config
         self.audit = AuditLog(folder / "audit.log", config.limits)
-        self.gates = [Gate(node, Catalog(node), self.audit) for node in bus.nodes]
+        api = trial(self._serve_api, WebhookSettings)
+        self.hosted = [Hosted(node, api, config=config, audit=self.audit) for node in bus.nodes]
+        self.gates = [each.gate for each in self.hosted]
+        self.metrics = [WebhookMetrics() for _ in bus.nodes]
         self.runners = [self.make_runner(number) for number in range(len(bus.nodes))]
-        self.listener = HttpListener(1 << 20, 100, 10.0)
-        api = WebhookApi(self.gates[0], self.make_resolver(), config)
-        RestGateway(bus.nodes[0], self.gates[0], api.endpoints()).register(self.listener)
-        self.port = self.listener.bind("127.0.0.1", 0)
+        self.port = self.hosted[0].port
         self.http: aiohttp.ClientSession
 
     def make_resolver(self) -> Resolver:
@@ -119,9 +130,11 @@ class Stage:
             WebhookNetworks(self.config.of(WebhookSettings).webhook_networks), "webhooks"
         )
 
-    def make_runner(self, number: int) -> WebhookRunner:
-        node = self.bus.nodes[number]
-        return WebhookRunner(self.gates[number], self.make_resolver(), self.config, node.measures)
+    def _serve_api(self, host: Host) -> None:
+        host.shared(RestGateway).add(WebhookApi(host, self.make_resolver()).endpoints())
+
+    def make_runner(self, number: int) -> Runner:
+        return Runner(self.hosted[number].host, self.make_resolver(), self.metrics[number])
 
     async def ask(self, method: str, path: str, body: Any = None, **headers: str) -> Any:
         """Returns the JSON of a reply."""
@@ -141,9 +154,7 @@ class Stage:
 
     async def wait_accepted(self, count: int) -> None:
         """Waits until the members know that this many requests were accepted."""
-        await until(
-            lambda: sum(node.measures.webhook_request.count for node in self.bus.nodes) >= count
-        )
+        await until(lambda: sum(each.accepted.count for each in self.metrics) >= count)
 
     async def wait_state(self, id: str, state: str) -> Any:
         async with asyncio.timeout(10):
@@ -186,12 +197,10 @@ async def open_stage(
         stage = Stage(bus, config, folder)
         for runner in stage.runners:
             runner.start()
-        await stage.listener.start()
         try:
-            async with aiohttp.ClientSession() as stage.http:
+            async with stage.hosted[0], aiohttp.ClientSession() as stage.http:
                 yield stage
         finally:
-            await stage.listener.stop(0)
             for runner in stage.runners:
                 await runner.stop()
             await stage.audit.close()

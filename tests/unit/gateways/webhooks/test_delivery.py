@@ -77,9 +77,7 @@ async def test_another_member_continues_where_one_stopped(tmp_path: Path, target
         await stage.create(target)
         await stage.put("/a/1", "1")
         await stage.wait_accepted(1)
-        at_work = next(
-            r for r, n in zip(stage.runners, stage.bus.nodes, strict=True) if n.measures.webhooks
-        )
+        at_work = next(r for r, m in zip(stage.runners, stage.metrics, strict=True) if m.failing)
         # A stopping member saves its progress, so nothing is repeated.
         await at_work.stop()
         await stage.put("/a/2", "2")
@@ -90,11 +88,11 @@ async def test_after_a_crash_only_the_last_requests_are_repeated(
     tmp_path: Path, target: Target
 ) -> None:
     async with open_stage(tmp_path) as stage:
+        runner = stage.runners[0]
+        runner.webhooks._save = lambda *_: asyncio.sleep(0, False)  # as if it crashed before saving
         await stage.create(target)
         await stage.put("/a/1", "1")
         await target.wait_values("1")
-        runner = stage.runners[0]
-        runner._save = lambda *_: asyncio.sleep(0, False)  # as if it crashed before saving
         await runner.stop()
         stage.runners[0] = stage.make_runner(0)
         stage.runners[0].start()
@@ -185,10 +183,10 @@ async def test_rights_are_checked_again_before_a_request_is_repeated(
             await idle(0.01)
     target.bodies.clear()
     target.answer = target.accept
-    attempts = stage.bus.nodes[0].measures.webhook_requests_failed
+    attempts = stage.metrics[0].failed
     await idle(0.05)  # Pauses between attempts are a millisecond here.
     assert not target.bodies
-    assert stage.bus.nodes[0].measures.webhook_requests_failed == attempts
+    assert stage.metrics[0].failed == attempts
 
 
 async def test_a_key_that_a_user_wrote_has_the_rights_of_that_user(
@@ -232,10 +230,10 @@ async def test_a_deleted_webhook_leaves_nothing_behind(stage: Stage, target: Tar
     id = await stage.create(target)
     await stage.put("/a/1", "1")
     await target.wait_values("1")
-    assert stage.bus.nodes[0].measures.webhooks == {id: False}
+    assert stage.metrics[0].failing == {id: False}
     await stage.ask("DELETE", f"/{id}")
     node = stage.bus.nodes[0]
-    await until(lambda: not node.measures.webhooks)
+    await until(lambda: not stage.metrics[0].failing)
     await stage.put("/a/1", "2")
     assert node.state.get(progress_key(id)) is None and target.values() == ["1"]
     # Without webhooks, the members assign no slots.

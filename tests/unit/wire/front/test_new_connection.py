@@ -88,7 +88,6 @@ async def both(**options: Any) -> AsyncIterator[tuple[server.FrontServer, int]]:
     listener = HttpListener(1_000_000, 2, 5.0)
     listener.route("GET", "/hello", hello)
     listener.route("POST", "/hello", hello)
-    listener.bind("127.0.0.1", 0)
     await listener.start()
     try:
         async with serving(http1=listener.accept, **options) as (front, _, port):

@@ -1,0 +1,289 @@
+"""What a gateway is, and what the host does for it.
+
+A gateway serves a protocol or a feature. It declares its settings, and its `setup` registers endpoints, tasks and
+metrics with the host. The host binds addresses, encrypts, limits connections, identifies clients, restarts tasks and
+stops everything in order, so a gateway can't forget any of it. A gateway never gets the node itself, only a `UserNode`,
+which checks the rights of one user.
+
+`coordinator serve --help` needs this module, so it imports the rest only for type checks.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from importlib import import_module
+from typing import TYPE_CHECKING, Any, Protocol, TypeVar
+
+if TYPE_CHECKING:
+    import asyncio
+    from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
+    from contextlib import AbstractAsyncContextManager
+
+    from aiohttp import web
+    from prometheus_client.core import Metric
+    from prometheus_client.registry import Collector
+
+    from coordinator.access.logins import Logins
+    from coordinator.access.user_catalog import UserCatalog
+    from coordinator.access.user_node import UserNode
+    from coordinator.audit.log import AuditLog
+    from coordinator.config import Config
+    from coordinator.errors import RequestError
+    from coordinator.measures import Measures
+    from coordinator.rpc import Service
+
+    ErrorFormat = Callable[[RequestError, web.Request], web.StreamResponse]
+    """Returns the response for a request that was refused."""
+
+SharedT = TypeVar("SharedT")
+
+
+@dataclass(frozen=True)
+class Gateway:
+    """An entry in the list of gateways, `server/gateways.py`."""
+
+    name: str
+    """For messages."""
+    setup: str | Callable[[Host], None]
+    """The function that registers the gateway with the host, or the name of a module that has it as `setup`."""
+    settings: type[Any] | None = None
+    """A dataclass of settings; see `settings/fields.py`."""
+    switch: str = ""
+    """The setting that turns the gateway on when it has a value; empty: it is always on."""
+
+    def is_on(self, config: Config) -> bool:
+        """Returns whether a node with this configuration runs the gateway."""
+        if self.settings is None or not self.switch:
+            return True
+        return bool(getattr(config.of(self.settings), self.switch))
+
+    def load(self) -> Callable[[Host], None]:
+        """Imports the gateway's code, and returns its `setup`."""
+        return import_module(self.setup).setup if isinstance(self.setup, str) else self.setup
+
+
+class User(Protocol):
+    """The member as one user may use it."""
+
+    @property
+    def node(self) -> UserNode: ...
+
+    @property
+    def catalog(self) -> UserCatalog:
+        """The services that the user may see."""
+        ...
+
+
+class Caller(User, Protocol):
+    """The client of a TCP connection or of an HTTP request; implements `rpc.Call`.
+
+    Its user is the one who logged in, or else the one in its certificate. `node` and `catalog` raise RequestError if
+    this node does not serve the client at all. Ask for them for each request, as they change with a log-in.
+    """
+
+    @property
+    def peer(self) -> str:
+        """The client's IP address."""
+        ...
+
+    @property
+    def port(self) -> int:
+        """The client's port."""
+        ...
+
+    @property
+    def metadata(self) -> Mapping[str, str]: ...
+
+    @property
+    def peer_certificate(self) -> Mapping[str, Any] | None: ...
+
+    @property
+    def deadline(self) -> float | None: ...
+
+    @property
+    def known(self) -> bool:
+        """Whether the client is one of the users, or authentication is off. Accept only small requests from others."""
+        ...
+
+    async def log_in(self, user: str, password: str) -> None:
+        """Makes the client act as a user. Raises RequestError, with the reason LOGIN_FAILED for a wrong password.
+
+        While authentication is off, any password is accepted, and the connection ends when it is turned on.
+        """
+        ...
+
+    def log_out(self) -> None:
+        """Undoes `log_in`."""
+        ...
+
+    def check(self) -> None:
+        """Raises RequestError if the client's credentials have become invalid: for the steps of a long request."""
+        ...
+
+
+class Site(Protocol):
+    """The routes of a gateway on an HTTP server. Paths are patterns of aiohttp; the method `*` stands for all."""
+
+    def route(
+        self,
+        method: str,
+        path: str,
+        handler: Callable[[web.Request, Caller], Awaitable[web.StreamResponse]],
+    ) -> None:
+        """Registers a handler, which gets the result of `caller_of` and may raise RequestError."""
+        ...
+
+    def open_route(
+        self,
+        method: str,
+        path: str,
+        handler: Callable[[web.Request], Awaitable[web.StreamResponse]],
+    ) -> None:
+        """Registers a handler that serves no data of users, or that calls `caller_of` itself."""
+        ...
+
+    async def caller_of(
+        self, request: web.Request, *, reads: bool = False, user: Callable[[], str] | None = None
+    ) -> Caller:
+        """Returns the client of a request, by its token, password or certificate.
+
+        Raises RequestError if these are not valid, if the request lacks TLS where that is required, or if a page of
+        another site may have made a browser send it. `reads`: the request changes nothing, whatever its method is, so
+        any page may send it. `user`: for credentials of the gateway's own. It returns their user or raises
+        RequestError, and is called again when the accounts change.
+        """
+        ...
+
+    async def body_of(self, request: web.Request) -> bytes:
+        """Returns the body of a request. Raises RequestError if it is too large or takes too long."""
+        ...
+
+    def waiting(self, caller: Caller) -> AbstractAsyncContextManager[None]:
+        """Returns a context for a long poll or a stream. Their number is limited, so that connections are left.
+
+        Raises RequestError in the block when the caller's credentials become invalid; includes `until_stopped`.
+        """
+        ...
+
+    def until_stopped(self) -> AbstractAsyncContextManager[None]:
+        """Returns a context that raises `http.listener.Stopping` in its block when the node stops."""
+        ...
+
+
+class Background(Protocol):
+    """Runs the background work of a gateway.
+
+    When the node stops, tasks are cancelled and callbacks are called in the reverse order of their registration. That
+    is before the node gives up its leadership, so they can still write.
+    """
+
+    def task(
+        self, name: str, run: Callable[[], Awaitable[None]], *, leader_only: bool = False
+    ) -> None:
+        """Runs a task from the start of the node. If it fails or returns, it is started again after a pause.
+
+        `leader_only`: it runs while this member leads. Two members may briefly both believe that they do.
+        """
+        ...
+
+    def on_stop(self, callback: Callable[[], Awaitable[None] | None]) -> None:
+        """Registers what to do when the node stops."""
+        ...
+
+
+class Host(Background, Protocol):
+    """What the `setup` of a gateway gets.
+
+    Addresses and limits are given by the names of the gateway's settings. An address must be declared with `address`,
+    so that the `insecure` rule covers it, and is encrypted if it is declared with `tls=True`. A limit of connections
+    must be declared with `descriptors=True`, so that the process has enough file descriptors. Clients are served as
+    soon as the member has caught up with the cluster.
+    """
+
+    @property
+    def config(self) -> Config: ...
+
+    @property
+    def node(self) -> UserNode:
+        """The node without a user, for what everybody may know: limits, members, the revision."""
+        ...
+
+    @property
+    def encrypted_only(self) -> bool:
+        """Whether clients must use TLS."""
+        ...
+
+    @property
+    def logins(self) -> Logins:
+        """For protocols that hand out tokens or set passwords; others use `Caller.log_in`."""
+        ...
+
+    @property
+    def audit(self) -> AuditLog: ...
+
+    @property
+    def measures(self) -> Measures: ...
+
+    def acting_as(self, user: str) -> User:
+        """Returns the member for work that no client has asked for; `SYSTEM` may do everything."""
+        ...
+
+    def tcp(
+        self,
+        address: str,
+        accept: Callable[[Caller], asyncio.Protocol],
+        *,
+        limit: str,
+        refusal: bytes = b"",
+        log_in: bool = True,
+        drain: Callable[[float], Awaitable[None]] | None = None,
+    ) -> None:
+        """Serves each connection to an address with the protocol that `accept` returns.
+
+        Connections beyond `limit` get `refusal` and are closed. A connection is also closed if its client is not
+        `known` after `client_greeting_ms`, or its credentials become invalid; `log_in=False` turns that off, for
+        protocols without log-in. When the node stops, connections are closed early, so that clients go to another node.
+        With `drain`, they are closed last, after it was called with the seconds that are left to finish requests.
+        """
+        ...
+
+    def udp(self, address: str, make: Callable[[], asyncio.DatagramProtocol]) -> None:
+        """Serves datagrams to an address, with one protocol for each socket."""
+        ...
+
+    def http(
+        self,
+        errors: ErrorFormat | None = None,
+        *,
+        address: str = "",
+        limit: str = "",
+        token_of: Callable[[web.Request], str] | None = None,
+    ) -> Site:
+        """Returns a site on the client port and `http_address`, or else on an `address` of its own, with a `limit`.
+
+        `token_of`: returns the token of a request, for protocols that don't only use the header Authorization.
+        """
+        ...
+
+    def grpc(
+        self,
+        build: Callable[[User], Sequence[Service]],
+        errors: Callable[[RequestError], RequestError],
+    ) -> Sequence[Service]:
+        """Adds services to the client port; `build` makes them for each user, and `errors` translates refusals.
+
+        Returns the services as clients reach them, which identify the user of each call.
+        """
+        ...
+
+    def metrics(self, collector: Collector) -> None:
+        """Adds to `/metrics`."""
+        ...
+
+    def collect(self) -> Iterable[Metric]:
+        """Returns the current metrics of the host and of all gateways."""
+        ...
+
+    def shared(self, make: Callable[[Host], SharedT]) -> SharedT:
+        """Returns the one result of `make` on this node: for what several gateways build on."""
+        ...

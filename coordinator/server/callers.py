@@ -1,0 +1,122 @@
+"""Who the client of a TCP connection or of an HTTP request is."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass
+from typing import Any
+
+from coordinator.access.gate import Gate
+from coordinator.access.user_catalog import UserCatalog
+from coordinator.access.user_node import UserNode, login_required
+from coordinator.errors import RequestError
+from coordinator.rpc import Call
+
+CATCH_UP_S = 1.0
+"""How long a log-in waits to learn of changed accounts. Then it uses those that this member knows, so that clients can
+log in without a majority. If the password turns out to be outdated, they are cut off."""
+
+ExtraInfo = Callable[[str], Any]
+"""`get_extra_info` of a transport or a request."""
+
+
+@dataclass(frozen=True)
+class NamedUser:
+    """Implements `User`."""
+
+    node: UserNode
+    catalog: UserCatalog
+
+
+class Client:
+    """Implements `Caller`."""
+
+    deadline: float | None = None
+
+    def __init__(
+        self,
+        gate: Gate,
+        extra_info: ExtraInfo,
+        *,
+        token: str = "",
+        user: Callable[[], str] | None = None,
+        changed: Callable[[], None] = lambda: None,
+    ) -> None:
+        """`user`: see `Site.caller_of`. `changed`: called after a log-in or log-out."""
+        self._gate = gate
+        self._extra_info = extra_info
+        self._token = token
+        self._user = user
+        self._changed = changed
+        address = extra_info("peername")
+        self.peer, self.port = address[:2] if isinstance(address, tuple) else ("", 0)
+        self._node: UserNode | None = None
+        """None: the client is not identified yet, or is refused."""
+        self._claimed = False
+        """Whether the client has sent a password while none was needed."""
+        self.known = False
+
+    @property
+    def metadata(self) -> Mapping[str, str]:
+        return {"token": self._token} if self._token else {}
+
+    @property
+    def peer_certificate(self) -> Mapping[str, Any] | None:
+        return self._extra_info("peercert") or None
+
+    @property
+    def node(self) -> UserNode:
+        return self._node or self.identify()
+
+    @property
+    def catalog(self) -> UserCatalog:
+        return self._gate.catalog_of(self.node)
+
+    def user_of(self, call: Call) -> str:
+        """Returns the name of the client's user; empty: it has none. Raises RequestError."""
+        return self._gate.identify(call) if self._user is None else self._user()
+
+    def check(self) -> None:
+        self.user_of(self)
+
+    def identify(self) -> UserNode:
+        """Finds out who the client is now. Raises RequestError if it is refused, or has lost its user."""
+        was_known, self.known, self._node = self.known, False, None
+        node = self._gate.node_of(self.user_of(self))
+        accounts = node.state.accounts
+        known = not accounts.enabled or accounts.user(node.user) is not None
+        if not known and (self._claimed or (was_known and node.user)):
+            # Its password or certificate was never checked against this user; it will be when the client connects.
+            raise login_required()
+        self.known, self._node = known, node
+        return node
+
+    async def log_in(self, user: str, password: str) -> None:
+        node = self.node
+        if not node.state.accounts.enabled:
+            self._claimed = True
+            return
+        self._gate.logins.check_size(password)
+        if node.consensus_status.leader is not None:
+            deadline = asyncio.get_running_loop().time() + CATCH_UP_S
+            with contextlib.suppress(RequestError):
+                await node.read(local=False, min_revision=0, deadline=deadline)
+        self._use(await self._gate.logins.login(user, password))
+
+    async def resume(self, user: str, password: str) -> None:
+        """Like `log_in`, for clients that send their password with each request: only the first one is a log-in."""
+        if token := self._gate.logins.last_token(user, password):
+            self._use(token)
+        else:
+            await self.log_in(user, password)
+
+    def log_out(self) -> None:
+        self._use("")
+
+    def _use(self, token: str) -> None:
+        self._token, self._claimed, self.known = token, False, False
+        with contextlib.suppress(RequestError):
+            self.identify()
+        self._changed()

@@ -1,0 +1,28 @@
+"""The list of all gateways. It imports only their settings; the code of each is imported if it is turned on."""
+
+from coordinator.checks.settings import CheckSettings
+from coordinator.gateways.configuration.settings import RefreshSettings
+from coordinator.gateways.dns.settings import DnsSettings
+from coordinator.gateways.flags.settings import FlagSettings
+from coordinator.gateways.interface import Gateway
+from coordinator.gateways.redis.settings import RedisSettings
+from coordinator.gateways.webhooks.settings import WebhookSettings
+
+GATEWAYS = (
+    Gateway("etcd", "coordinator.gateways.etcd.gateway"),
+    Gateway("HTTP API", "coordinator.gateways.rest.gateway"),
+    Gateway("dashboard", "coordinator.dashboard.pages"),
+    Gateway("metrics", "coordinator.gateways.metrics.gateway"),
+    Gateway("Redis clients", "coordinator.gateways.redis.gateway", RedisSettings, "redis_address"),
+    Gateway("DNS", "coordinator.gateways.dns.gateway", DnsSettings, "dns_address"),
+    Gateway("configuration", "coordinator.gateways.configuration.gateway"),
+    Gateway("health checks", "coordinator.checks.runner", CheckSettings),
+    Gateway("webhooks", "coordinator.gateways.webhooks.gateway", WebhookSettings),
+    Gateway("feature flags", "coordinator.gateways.flags.gateway", FlagSettings),
+    Gateway(
+        "refresh", "coordinator.gateways.configuration.refresh", RefreshSettings, "refresh_networks"
+    ),
+)
+
+SECTIONS = tuple(gateway.settings for gateway in GATEWAYS if gateway.settings is not None)
+"""The settings of all gateways."""

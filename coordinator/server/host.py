@@ -1,0 +1,288 @@
+"""Runs the gateways of a node: `gateways/interface.py` says what they may rely on."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable, Iterator, Sequence
+from typing import TYPE_CHECKING, Any
+
+from aiohttp import web
+from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, Metric
+from prometheus_client.registry import Collector
+
+from coordinator.access.gate import Gate
+from coordinator.access.user_node import UserNode
+from coordinator.config import Config
+from coordinator.errors import RequestError
+from coordinator.gateways.interface import Caller, Gateway, Host, SharedT, Site, User
+from coordinator.http.listener import HttpListener
+from coordinator.measures import Measures
+from coordinator.rpc import Call, Service
+from coordinator.server.callers import NamedUser
+from coordinator.server.ports import TcpEndpoint, TcpPort, UdpPort
+from coordinator.server.sites import HttpServer, HttpSite
+from coordinator.server.tasks import Supervisor
+from coordinator.settings.fields import Setting, declared
+from coordinator.wire.encryption import Encryption
+
+if TYPE_CHECKING:
+    from coordinator.gateways.interface import ErrorFormat
+
+HTTP_ADDRESS = "http_address"
+REVOCATION_CHECK_S = 1.0
+"""How often the certificate files are checked for changes."""
+
+
+class NodeHost:
+    """Implements `Host`.
+
+    A node calls `bind`, `start` and `open` in this order, and stops with `stop_tasks`, `send_away` and `stop`.
+    """
+
+    def __init__(
+        self,
+        gate: Gate,
+        config: Config,
+        gateways: Sequence[Gateway],
+        measures: Measures,
+        encryption: Encryption | None = None,
+    ) -> None:
+        """Sets up those of the gateways that are turned on. `encryption`: the TLS settings for clients."""
+        self.config = config
+        self.node = gate.node_of("")
+        self.encrypted_only = encryption is not None and encryption.required
+        self.logins = gate.logins
+        self.audit = gate.audit
+        self.measures = measures
+        self.services: list[Service] = []
+        """The gRPC services of the gateways."""
+        self._gate = gate
+        self._encryption = encryption
+        self._settings = {
+            setting.name: (setting, getattr(config.of(gateway.settings), setting.name))
+            for gateway in gateways
+            if gateway.settings is not None
+            for setting in declared(gateway.settings)
+        }
+        self._tasks = Supervisor(self.node)
+        self.task = self._tasks.task
+        self.on_stop = self._tasks.on_stop
+        self._tcp: dict[str, TcpPort] = {}
+        self._udp: list[UdpPort] = []
+        self._http = {HTTP_ADDRESS: self._http_server(config.limits.http_connections_max)}
+        """By the names of their addresses."""
+        self._collectors: list[Collector] = []
+        self._shared: dict[object, Any] = {}
+        self._revocation_check: asyncio.TimerHandle | None = None
+        self.node.on_accounts_change(self._accounts_changed)
+        if config.http_address:
+            # It has no encryption, so with TLS it only serves metrics and probes.
+            endpoint = self._http[HTTP_ADDRESS].endpoint("HTTP", config.http_address)
+            self._add_tcp(HTTP_ADDRESS, endpoint, tls=False)
+        for gateway in gateways:
+            if gateway.is_on(config):
+                self._purpose = gateway.name
+                gateway.load()(self)
+
+    # --- for gateways ---------------------------------------------------------------------------------
+
+    def acting_as(self, user: str) -> User:
+        return self._user(self._gate.node_of(user))
+
+    def _user(self, node: UserNode) -> User:
+        return NamedUser(node, self._gate.catalog_of(node))
+
+    def tcp(
+        self,
+        address: str,
+        accept: Callable[[Caller], asyncio.Protocol],
+        *,
+        limit: str,
+        refusal: bytes = b"",
+        log_in: bool = True,
+        drain: Callable[[float], Awaitable[None]] | None = None,
+    ) -> None:
+        where, tls = self._address(address)
+        most = self._limit(limit)
+        endpoint = TcpEndpoint(self._purpose, where, accept, most, refusal, log_in, drain)
+        self._add_tcp(address, endpoint, tls=tls)
+
+    def _add_tcp(self, name: str, endpoint: TcpEndpoint, *, tls: bool) -> None:
+        if name in self._tcp:
+            raise ValueError(f"{name} is registered twice")
+        if endpoint.address:
+            greeting_s = self.config.timing.client_greeting_ms / 1000
+            encryption = self._encryption if tls else None
+            self._tcp[name] = TcpPort(endpoint, self._gate, encryption, greeting_s)
+
+    def udp(self, address: str, make: Callable[[], asyncio.DatagramProtocol]) -> None:
+        where, tls = self._address(address)
+        if tls:
+            raise ValueError(f"{address} is declared with tls=True, but datagrams have no TLS")
+        if where:
+            self._udp.append(UdpPort(self._purpose, where, make))
+
+    def http(
+        self,
+        errors: ErrorFormat | None = None,
+        *,
+        address: str = "",
+        limit: str = "",
+        token_of: Callable[[web.Request], str] | None = None,
+    ) -> Site:
+        address = address or HTTP_ADDRESS
+        if address not in self._http:
+            where, tls = self._address(address)
+            server = self._http[address] = self._http_server(self._limit(limit))
+            self._add_tcp(address, server.endpoint(self._purpose, where), tls=tls)
+        return HttpSite(self._http[address], errors, token_of)
+
+    def _http_server(self, connections_max: int) -> HttpServer:
+        return HttpServer(
+            self._gate, self.config, connections_max, encrypted_only=self.encrypted_only
+        )
+
+    def grpc(
+        self,
+        build: Callable[[User], Sequence[Service]],
+        errors: Callable[[RequestError], RequestError],
+    ) -> Sequence[Service]:
+        identify = self._gate.identify
+
+        def user_of(call: Call) -> str:
+            try:
+                return identify(call)
+            except RequestError as error:
+                raise errors(error) from None
+
+        services = self._gate.services(lambda node: build(self._user(node)), user_of)
+        self.services += services
+        return services
+
+    def metrics(self, collector: Collector) -> None:
+        self._collectors.append(collector)
+
+    def collect(self) -> Iterator[Metric]:
+        yield GaugeMetricFamily(
+            "coordinator_http_connections",
+            "Connections of HTTP/1 clients.",
+            value=self.listener.connection_count,
+        )
+        for name, _ in self.addresses():
+            port = self._tcp.get(f"{name}_address")
+            yield GaugeMetricFamily(
+                f"coordinator_{name}_connections",
+                f"TCP connections to `{name}_address`.",
+                value=0 if port is None else len(port.connections),
+            )
+        failures = CounterMetricFamily(
+            "coordinator_task_failures",
+            "How often background work failed unexpectedly and was started again, by `task`.",
+            labels=["task"],
+        )
+        for task, count in sorted(self._tasks.failures.items()):
+            failures.add_metric([task], count)
+        yield failures
+        for collector in self._collectors:
+            yield from collector.collect()
+
+    def shared(self, make: Callable[[Host], SharedT]) -> SharedT:
+        if make not in self._shared:
+            self._shared[make] = make(self)
+        found: SharedT = self._shared[make]
+        return found
+
+    def _declared(self, name: str) -> tuple[Setting, Any]:
+        if name not in self._settings:
+            raise ValueError(f"{name!r} is not among the settings of the gateways")
+        return self._settings[name]
+
+    def _address(self, name: str) -> tuple[str, bool]:
+        """Returns the value of a setting to which the `insecure` rule was applied, and whether the rule assumed TLS."""
+        setting, value = self._declared(name)
+        if setting.listening is None or not name.endswith("_address"):
+            raise ValueError(f"{name} must be declared with address(), and end with _address")
+        return value, setting.listening.tls
+
+    def _limit(self, name: str) -> int:
+        """Returns the value of a limit for which the process has enough file descriptors."""
+        setting, value = self._declared(name)
+        if not setting.descriptors:
+            raise ValueError(f"{name} must be declared with limit(..., descriptors=True)")
+        return int(value)
+
+    # --- for the node ---------------------------------------------------------------------------------
+
+    @property
+    def listener(self) -> HttpListener:
+        """The HTTP server of the client port and of `http_address`."""
+        return self._http[HTTP_ADDRESS].listener
+
+    def addresses(self) -> Iterator[tuple[str, str]]:
+        """Yields the addresses of all gateways: the name without `_address`, and the value."""
+        for name, (setting, value) in self._settings.items():
+            if setting.listening is not None:
+                yield name.removesuffix("_address"), value
+
+    def _ports(self) -> list[TcpPort | UdpPort]:
+        return [*self._tcp.values(), *self._udp]
+
+    def bind(self) -> None:
+        """Binds all addresses; connections wait until they are served. Raises ConfigError."""
+        for port in self._ports():
+            port.bind()
+
+    async def start(self) -> None:
+        """Starts the tasks, and serves `http_address`: probes and metrics are needed while the member catches up."""
+        self._tasks.start()
+        for server in self._http.values():
+            await server.listener.start()
+        if HTTP_ADDRESS in self._tcp:
+            await self._tcp[HTTP_ADDRESS].start()
+        if self._encryption is not None:
+            self._close_revoked(self._encryption, self._encryption.renewals)
+
+    async def open(self) -> None:
+        """Begins to serve the addresses of the gateways."""
+        for port in self._ports():
+            await port.start()
+
+    def _accounts_changed(self) -> None:
+        for port in self._tcp.values():
+            port.accounts_changed()
+
+    def _close_revoked(self, encryption: Encryption, seen: int) -> None:
+        """Closes connections whose certificate was revoked; repeats itself. `seen`: see `Encryption.renewals`."""
+        encryption.renew()
+        self._revocation_check = asyncio.get_running_loop().call_later(
+            REVOCATION_CHECK_S, self._close_revoked, encryption, encryption.renewals
+        )
+        if encryption.renewals != seen:
+            # The gRPC server passes HTTP/1 connections on to the listener.
+            servers: list[HttpListener | TcpPort] = [self.listener, *self._tcp.values()]
+            for server in servers:
+                for transport in filter(encryption.refuses, server.transports()):
+                    transport.abort()
+
+    async def stop_tasks(self) -> None:
+        """Ends the background work, while the member can still write. Idempotent."""
+        await self._tasks.stop()
+
+    async def send_away(self) -> None:
+        """Ends lasting connections and streams, so that their clients go to other nodes. Idempotent."""
+        for port in self._tcp.values():
+            if port.endpoint.drain is None:
+                await port.stop(0)
+        await asyncio.gather(*(server.listener.end_streams() for server in self._http.values()))
+
+    async def stop(self, grace_s: float) -> None:
+        """Lets requests finish for a limited time, and closes everything. Idempotent."""
+        await self.stop_tasks()
+        await asyncio.gather(*(port.stop(grace_s) for port in self._tcp.values()))
+        for name, server in self._http.items():
+            if name not in self._tcp:
+                await server.listener.stop(grace_s)
+        for port in self._udp:
+            port.close()
+        if self._revocation_check is not None:
+            self._revocation_check.cancel()

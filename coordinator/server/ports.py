@@ -1,0 +1,251 @@
+"""The sockets of gateways: binding, TLS, and what happens to every connection before and while a gateway serves it."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import socket
+import sys
+from collections.abc import Awaitable, Callable
+from dataclasses import dataclass
+from typing import cast
+
+from coordinator.access.gate import Gate
+from coordinator.errors import ConfigError, RequestError
+from coordinator.gateways.interface import Caller
+from coordinator.listening import listen
+from coordinator.naming import split_address
+from coordinator.rpc import CLIENT
+from coordinator.server.callers import Client
+from coordinator.wire.encryption import Encryption
+from coordinator.wire.front.tls_listener import TlsListener
+
+BACKLOG = 1024
+"""How many connections the system queues until they are accepted."""
+if sys.platform == "darwin":
+    _KEEP_IDLE = socket.TCP_KEEPALIVE
+else:
+    _KEEP_IDLE = socket.TCP_KEEPIDLE
+KEEPALIVE = ((_KEEP_IDLE, 60), (socket.TCP_KEEPINTVL, 10), (socket.TCP_KEEPCNT, 3))
+"""A client whose machine has disappeared is noticed after 90 seconds."""
+
+
+def _bind(purpose: str, address: str, kind: socket.SocketKind) -> list[socket.socket]:
+    """Returns a socket for each IP address of a host. Raises ConfigError."""
+    try:
+        return listen(*split_address(address), kind, backlog=BACKLOG)[0]
+    except OSError as error:
+        reason = error.strerror or str(error)
+        raise ConfigError(f"can't listen for {purpose} on {address}: {reason}") from None
+
+
+class UdpPort:
+    """An address for datagrams."""
+
+    def __init__(
+        self, purpose: str, address: str, make: Callable[[], asyncio.DatagramProtocol]
+    ) -> None:
+        self._purpose = purpose
+        self._address = address
+        self._make = make
+        self._open: list[socket.socket | asyncio.BaseTransport] = []
+
+    def bind(self) -> None:
+        """Binds the address. Raises ConfigError."""
+        self._open += _bind(self._purpose, self._address, socket.SOCK_DGRAM)
+
+    async def start(self) -> None:
+        """Begins to serve."""
+        loop = asyncio.get_running_loop()
+        for place, bound in enumerate(self._open):
+            assert isinstance(bound, socket.socket)
+            self._open[place], _ = await loop.create_datagram_endpoint(self._make, sock=bound)
+
+    def close(self) -> None:
+        """Closes the sockets. Idempotent."""
+        while self._open:
+            self._open.pop().close()
+
+
+@dataclass(frozen=True)
+class TcpEndpoint:
+    """What a gateway has registered; see `Host.tcp`."""
+
+    purpose: str
+    address: str
+    accept: Callable[[Caller], asyncio.Protocol]
+    connections_max: int
+    refusal: bytes
+    log_in: bool
+    drain: Callable[[float], Awaitable[None]] | None
+
+
+class TcpPort:
+    """An address for connections."""
+
+    def __init__(
+        self, endpoint: TcpEndpoint, gate: Gate, encryption: Encryption | None, greeting_s: float
+    ) -> None:
+        """`greeting_s`: how long a client may take for the TLS handshake, and then to log in."""
+        self.endpoint = endpoint
+        self.gate = gate
+        self.encryption = encryption
+        self.greeting_s = greeting_s
+        self.connections: dict[_Connection, None] = {}
+        """The open ones, including those in their handshake."""
+        self.stopped = False
+        self._sockets: list[socket.socket] = []
+        self._servers: list[asyncio.Server | TlsListener] = []
+
+    def bind(self) -> None:
+        """Binds the address. Raises ConfigError."""
+        self._sockets = _bind(self.endpoint.purpose, self.endpoint.address, socket.SOCK_STREAM)
+
+    async def start(self) -> None:
+        """Begins to serve."""
+        loop = asyncio.get_running_loop()
+        while self._sockets:
+            bound = self._sockets.pop()
+            # Accepted connections inherit this.
+            bound.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
+            for option, value in KEEPALIVE:
+                bound.setsockopt(socket.IPPROTO_TCP, option, value)
+            self._servers.append(
+                await loop.create_server(self._make, sock=bound, backlog=BACKLOG)
+                if self.encryption is None
+                else TlsListener(bound, self._make, self.encryption, self.greeting_s, http2=False)
+            )
+
+    def _make(self) -> _Connection:
+        return _Connection(self)
+
+    def transports(self) -> list[asyncio.Transport]:
+        """Returns those of the established connections."""
+        return [each.transport for each in self.connections if each.transport is not None]
+
+    def accounts_changed(self) -> None:
+        """Identifies the clients again, and cuts off those whose credentials are not valid any more."""
+        if self.endpoint.log_in:
+            for connection in list(self.connections):
+                connection.identify_again()
+
+    async def stop(self, grace_s: float) -> None:
+        """Stops listening, lets the gateway finish its requests, and closes all connections. Idempotent."""
+        if self.stopped:
+            return
+        self.stopped = True
+        servers, self._servers = self._servers, []
+        for server in servers:
+            if isinstance(server, TlsListener):
+                server.stop_accepting()
+        await asyncio.sleep(0)  # See `TlsListener.close`.
+        for server in servers:
+            server.close()
+        while self._sockets:
+            self._sockets.pop().close()
+        if self.endpoint.drain is not None:
+            await self.endpoint.drain(grace_s)
+        for transport in self.transports():
+            transport.abort()
+
+
+class _Connection(asyncio.Protocol):
+    """Stands between a transport and the protocol of a gateway.
+
+    It sets `CLIENT` in each callback, so that the audit log has the client's address in all work that follows from it.
+    """
+
+    def __init__(self, port: TcpPort) -> None:
+        self._port = port
+        self.transport: asyncio.Transport | None = None
+        self._protocol = _UNSERVED
+        self._client: Client | None = None
+        self._peer = ""
+        self._login_timer: asyncio.TimerHandle | None = None
+
+    @property
+    def connected(self) -> bool:
+        """Whether the connection is established, including TLS."""
+        return self.transport is not None
+
+    def register(self) -> bool:
+        """Counts the connection; returns False if there are too many. With TLS, this happens before the handshake."""
+        port = self._port
+        if self not in port.connections and len(port.connections) >= port.endpoint.connections_max:
+            return False
+        port.connections[self] = None
+        return True
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        # uvloop's transports are no subclasses of asyncio's.
+        self.transport = transport = cast("asyncio.Transport", transport)
+        port = self._port
+        if port.stopped or (port.encryption and port.encryption.refuses(transport)):
+            transport.abort()
+            return
+        if not self.register():
+            transport.write(port.endpoint.refusal)
+            transport.close()
+            return
+        client = Client(port.gate, transport.get_extra_info, changed=self._await_login)
+        self._client, self._peer = client, client.peer
+        CLIENT.set(self._peer)
+        if port.endpoint.log_in:
+            # A client that is refused learns why in the reply to its first request.
+            with contextlib.suppress(RequestError):
+                client.identify()
+            self._await_login()
+        try:
+            self._protocol = port.endpoint.accept(client)
+            self._protocol.connection_made(transport)
+        except Exception:
+            transport.abort()
+            raise
+
+    def identify_again(self) -> None:
+        """Closes the connection if the credentials of its client are not valid any more."""
+        if self._client is None or self.transport is None:
+            return
+        try:
+            self._client.identify()
+        except RequestError:
+            self.transport.abort()
+        else:
+            self._await_login()
+
+    def _await_login(self) -> None:
+        """Limits the time for which a client may be unknown: strangers must not use up the connections."""
+        if self._client is None or self._client.known or not self._port.endpoint.log_in:
+            if self._login_timer is not None:
+                self._login_timer.cancel()
+                self._login_timer = None
+        elif self._login_timer is None and self.transport is not None:
+            loop = asyncio.get_running_loop()
+            self._login_timer = loop.call_later(self._port.greeting_s, self.transport.abort)
+
+    def data_received(self, data: bytes) -> None:
+        CLIENT.set(self._peer)
+        self._protocol.data_received(data)
+
+    def eof_received(self) -> bool | None:
+        CLIENT.set(self._peer)
+        return self._protocol.eof_received()
+
+    def pause_writing(self) -> None:
+        self._protocol.pause_writing()
+
+    def resume_writing(self) -> None:
+        CLIENT.set(self._peer)
+        self._protocol.resume_writing()
+
+    def connection_lost(self, exc: Exception | None) -> None:
+        self._port.connections.pop(self, None)
+        self._client = None
+        self._await_login()
+        protocol, self._protocol = self._protocol, _UNSERVED
+        CLIENT.set(self._peer)
+        protocol.connection_lost(exc)
+
+
+_UNSERVED = asyncio.Protocol()
+"""Ignores everything."""

@@ -1,0 +1,192 @@
+"""What every HTTP gateway needs: who sends a request, whether that is allowed, and limits for bodies and long polls."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator, Awaitable, Callable
+from contextlib import AbstractAsyncContextManager, asynccontextmanager
+from typing import TYPE_CHECKING
+
+from aiohttp import BasicAuth, hdrs, web
+
+from coordinator.access.browsers import HEADERS, check_name, check_page
+from coordinator.access.gate import Gate
+from coordinator.config import Config
+from coordinator.errors import RequestError, Status
+from coordinator.gateways.interface import Caller
+from coordinator.http.listener import REFUSAL, HttpListener, Route, Stopping
+from coordinator.http.statuses import HTTP_STATUS
+from coordinator.rpc import CLIENT, invalid, stopping, too_large
+from coordinator.server.callers import Client
+from coordinator.server.ports import TcpEndpoint
+
+if TYPE_CHECKING:
+    from coordinator.gateways.interface import ErrorFormat
+
+WAITING_SHARE = 0.8
+"""The share of all connections that may wait for events."""
+
+
+class HttpServer:
+    """An HTTP server, which several sites may share."""
+
+    def __init__(
+        self, gate: Gate, config: Config, connections_max: int, *, encrypted_only: bool
+    ) -> None:
+        """`encrypted_only`: serve no data of users without TLS."""
+        self.gate = gate
+        self.node = gate.node_of("")
+        self.names = tuple(name.lower() for name in config.http_names)
+        self.encrypted_only = encrypted_only
+        self.timeout_s = config.timing.http_request_ms / 1000
+        self.listener = HttpListener(
+            2 * config.limits.request_size_bytes_max, connections_max, self.timeout_s
+        )
+        self.waiting_max = max(int(connections_max * WAITING_SHARE), 1)
+        self.waiting = 0
+        """Responses that wait for events."""
+        self._connections_max = connections_max
+
+    def endpoint(self, purpose: str, address: str) -> TcpEndpoint:
+        """Returns an address of this server. Its clients log in with each request, and not with the connection."""
+        return TcpEndpoint(
+            purpose,
+            address,
+            lambda _: self.listener.accept(),
+            self._connections_max,
+            REFUSAL,
+            log_in=False,
+            drain=self.listener.stop,
+        )
+
+
+def _as_text(error: RequestError, request: web.Request) -> web.Response:
+    return web.Response(text=f"{error.message}\n", status=HTTP_STATUS[error.status])
+
+
+class HttpSite:
+    """Implements `Site`."""
+
+    def __init__(
+        self,
+        server: HttpServer,
+        errors: ErrorFormat | None,
+        token_of: Callable[[web.Request], str] | None,
+    ) -> None:
+        self._server = server
+        self._errors = errors or _as_text
+        self._token_of = token_of
+
+    def route(
+        self,
+        method: str,
+        path: str,
+        handler: Callable[[web.Request, Caller], Awaitable[web.StreamResponse]],
+    ) -> None:
+        async def answer(request: web.Request) -> web.StreamResponse:
+            response = await handler(request, await self.caller_of(request))
+            return _protected(response)
+
+        self.open_route(method, path, answer)
+
+    def open_route(self, method: str, path: str, handler: Route) -> None:
+        async def answer(request: web.Request) -> web.StreamResponse:
+            CLIENT.set(request.remote or "")
+            try:
+                return await handler(request)
+            except Stopping:
+                return _protected(self._errors(stopping(), request))
+            except RequestError as error:
+                return _protected(self._errors(error, request))
+
+        self._server.listener.route(method, path, answer)
+
+    async def caller_of(
+        self, request: web.Request, *, reads: bool = False, user: Callable[[], str] | None = None
+    ) -> Caller:
+        self._check(request, reads=reads)
+        gate = self._server.gate
+        header = "" if user is not None else self._credentials(request)
+        scheme, _, credentials = header.partition(" ")
+        if scheme.lower() == "basic":
+            client = Client(gate, request.get_extra_info)
+            if self._server.node.state.accounts.enabled:
+                try:
+                    given = BasicAuth.decode(header, encoding="utf-8")
+                except ValueError:
+                    raise invalid("Authorization", "has no user and password in base64") from None
+                await client.resume(given.login, given.password)
+                return client
+        else:
+            # The token alone is accepted, too, as by etcd's API.
+            token = credentials.strip() if scheme.lower() == "bearer" else header
+            client = Client(gate, request.get_extra_info, token=token, user=user)
+        client.identify()
+        return client
+
+    def _credentials(self, request: web.Request) -> str:
+        if self._token_of is not None and (token := self._token_of(request)):
+            return f"Bearer {token}"
+        return request.headers.get(hdrs.AUTHORIZATION, "")
+
+    def _check(self, request: web.Request, *, reads: bool) -> None:
+        """Raises RequestError for a request that its connection or its sender does not allow."""
+        server = self._server
+        if not request.secure:
+            if server.encrypted_only:
+                raise RequestError(
+                    Status.PERMISSION_DENIED,
+                    "UNENCRYPTED",
+                    "connections are encrypted here: use https and the address for clients",
+                    {"applied": "no"},
+                )
+            check_name(server.node, request.headers, server.names)
+        check_page(server.node, "GET" if reads else request.method, request.headers)
+
+    async def body_of(self, request: web.Request) -> bytes:
+        timeout_s = self._server.timeout_s
+        try:
+            async with asyncio.timeout(timeout_s):
+                return await request.read()
+        except TimeoutError:
+            raise RequestError(
+                Status.ABORTED,
+                "TOO_SLOW",
+                f"the body did not arrive within {timeout_s:g} seconds",
+                {"applied": "no"},
+            ) from None
+        except web.HTTPRequestEntityTooLarge:
+            size = request.content_length or request.client_max_size + 1
+            raise too_large(
+                "the size of the body in bytes", size, request.client_max_size
+            ) from None
+
+    @asynccontextmanager
+    async def waiting(self, caller: Caller) -> AsyncIterator[None]:
+        assert isinstance(caller, Client)
+        server = self._server
+        if server.waiting >= server.waiting_max:
+            raise RequestError(
+                Status.RESOURCE_EXHAUSTED,
+                "TOO_MANY_STREAMS",
+                f"{server.waiting} clients of this node are waiting for events; try another node",
+                {"limit": str(server.waiting_max), "applied": "no"},
+            )
+        server.waiting += 1
+        try:
+            async with self.until_stopped():
+                with server.gate.streams.checked(caller, caller.user_of):
+                    yield
+        finally:
+            server.waiting -= 1
+
+    def until_stopped(self) -> AbstractAsyncContextManager[None]:
+        return self._server.listener.until_stopped()
+
+
+def _protected(response: web.StreamResponse) -> web.StreamResponse:
+    """Adds the headers that keep a browser from running a response, unless it has its own."""
+    if not response.prepared:
+        for name, value in HEADERS.items():
+            response.headers.setdefault(name, value)
+    return response

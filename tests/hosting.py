@@ -1,0 +1,92 @@
+"""Runs gateways on a member of a `Bus`, with the real host but without the rest of a server."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import tempfile
+from collections.abc import AsyncIterator, Callable
+from dataclasses import replace
+from pathlib import Path
+from typing import Self
+
+from coordinator.access.gate import Gate
+from coordinator.audit.log import AuditLog
+from coordinator.catalog.catalog import Catalog
+from coordinator.config import Config
+from coordinator.gateways.interface import Gateway, Host
+from coordinator.http.listener import HttpListener
+from coordinator.node.member import MemberNode
+from coordinator.server.gateways import GATEWAYS
+from coordinator.server.host import NodeHost
+from coordinator.settings.fields import Section
+from coordinator.wire.encryption import Encryption
+from tests.ports import find_free_ports
+
+
+def listed(*names: str) -> list[Gateway]:
+    """Returns gateways of the server by their names."""
+    return [next(each for each in GATEWAYS if each.name == name) for name in names]
+
+
+def trial(setup: Callable[[Host], object], settings: type[Section] | None = None) -> Gateway:
+    """Returns a gateway that a test sets up itself."""
+    return Gateway("a test", setup, settings)  # type: ignore[arg-type]  # the result is ignored
+
+
+class Hosted:
+    """The host of a member. Its HTTP server listens at `port`."""
+
+    def __init__(
+        self,
+        node: MemberNode,
+        *gateways: Gateway,
+        config: Config | None = None,
+        audit: AuditLog | None = None,
+        gate: Gate | None = None,
+        encryption: Encryption | None = None,
+    ) -> None:
+        """The limits and timing of the node replace those in `config`. With a `gate`, the caller runs the catalog."""
+        self._cleanup = contextlib.AsyncExitStack()
+        if gate is None and audit is None:
+            folder = self._cleanup.enter_context(tempfile.TemporaryDirectory())
+            audit = AuditLog(Path(folder) / "audit.log", node.limits)
+            self._cleanup.push_async_callback(audit.close)
+        self._runs_catalog = gate is None
+        if gate is None:
+            assert audit is not None
+            self.catalog = Catalog(node)
+            gate = Gate(node, self.catalog, audit)
+        self.gate = gate
+        (self.port,) = find_free_ports(1)
+        config = replace(config or Config(), http_address=f"127.0.0.1:{self.port}")
+        config = config.having(node.limits, node.timing)
+        self.host = NodeHost(gate, config, gateways, node.measures, encryption)
+
+    async def __aenter__(self) -> Self:
+        if self._runs_catalog:
+            self._cleanup.callback(asyncio.create_task(self.catalog.run()).cancel)
+        self._cleanup.push_async_callback(self.host.stop, 0)
+        try:
+            self.host.bind()
+            await self.host.start()
+            await self.host.open()
+        except BaseException:
+            await self._cleanup.aclose()
+            raise
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        await self._cleanup.aclose()
+
+
+@contextlib.asynccontextmanager
+async def listening(listener: HttpListener) -> AsyncIterator[int]:
+    """Serves an HTTP listener alone; yields its port."""
+    await listener.start()
+    server = await asyncio.get_running_loop().create_server(listener.accept, "127.0.0.1", 0)
+    try:
+        yield server.sockets[0].getsockname()[1]
+    finally:
+        server.close()
+        await listener.stop(0)
