@@ -127,11 +127,6 @@ class Catalog:
         names = self.services() if service == EVERY else (service,)
         return tuple(self.service(name) for name in names)
 
-    @property
-    def has_subscriptions(self) -> bool:
-        """Whether there are subscriptions."""
-        return self._subscriptions.active
-
     def subscribe(self, service: str) -> Subscription:
         """Subscribes to a service, or to EVERY. The caller has to `unsubscribe`."""
         return self._subscriptions.subscribe(service, self._node.limits.watch_backlog_batches_max)

@@ -122,11 +122,6 @@ class Subscriptions:
     def __init__(self) -> None:
         self._subscriptions: dict[str, dict[Subscription, None]] = {}
 
-    @property
-    def active(self) -> bool:
-        """Whether there are subscriptions."""
-        return bool(self._subscriptions)
-
     def subscribe(self, service: str, backlog_max: int) -> Subscription:
         """Subscribes to a service, or to EVERY. The caller has to `unsubscribe`.
 

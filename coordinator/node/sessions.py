@@ -79,11 +79,6 @@ class SessionExpirer:
         self._timer: asyncio.TimerHandle | None = None
         """Runs if a deadline is due before the next regular check."""
 
-    @property
-    def open_term(self) -> int:
-        """The term in which this member records keep-alives; 0: none."""
-        return self._term
-
     def term_opened(self, term: int) -> None:
         """Called after applying a LeaderElected: starts all deadlines if it is from this member, else drops them."""
         status = self._consensus.status

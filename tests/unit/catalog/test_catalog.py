@@ -247,4 +247,4 @@ async def test_subscribers_start_again_with_the_catalog() -> None:
         assert subscription.take() is None, "no remaining event reports the deletion"
         assert [i.id for group in catalog.snapshot("pay") for i in group] == ["b", "c"]
         catalog.unsubscribe(subscription)
-        assert not catalog.has_subscriptions
+        assert not catalog._subscriptions._subscriptions

@@ -93,7 +93,7 @@ async def test_a_deposed_leader_ends_no_session(bus: Bus) -> None:
     await bus.settle()
     await bus.nodes[1].propose(SessionExpire(term, (8,)), soon())
     assert bus.nodes[0].state.session(8) is not None
-    assert stale.open_term == 0
+    assert stale._term == 0
 
 
 async def test_no_keep_alive_is_confirmed_before_the_term_is_opened(bus: Bus) -> None:
@@ -151,9 +151,9 @@ async def test_the_opening_of_an_earlier_term_starts_no_deadlines(bus: Bus) -> N
     bus.elect(1)
     expirer = bus.nodes[0]._expirer
     expirer.term_opened(bus.term - 1)
-    assert expirer.open_term == 0
+    assert expirer._term == 0
     expirer.term_opened(bus.term)
-    assert expirer.open_term == bus.term
+    assert expirer._term == bus.term
 
 
 async def test_a_keep_alive_counts_from_its_arrival_not_from_its_confirmation(bus: Bus) -> None:

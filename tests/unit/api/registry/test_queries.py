@@ -262,7 +262,7 @@ async def test_a_watch_sends_a_snapshot_and_then_changes(api: Api) -> None:
     await deregister(api, "c")
     assert content(await stream.read()) == [(REMOVED, "c", common_pb2.CAUSE_DEREGISTERED)]
     stream.cancel()
-    await until(lambda: not api.catalog.has_subscriptions)
+    await until(lambda: not api.catalog._subscriptions._subscriptions)
 
 
 async def test_a_watch_of_an_unknown_service_begins_with_an_empty_snapshot(api: Api) -> None:
