@@ -67,6 +67,8 @@ def read_lines(content: bytes) -> Iterator[tuple[int, Line | None]]:
         text = decode(content)
     except InvalidDocument as error:
         raise invalid(f"line {error.line}", error.reason) from None
+    if not text.strip():
+        raise invalid("the body", "is empty")
     if header := _HEADER.match(text):
         yield from _read_csv(text[header.end() :], header[1], header[0].count("\n"))
         return
@@ -86,7 +88,7 @@ def _read_csv(text: str, delimiter: str, skipped: int) -> Iterator[tuple[int, Li
         names = [name.strip().lower() for name in next(rows)]
         while not names[-1]:
             names.pop()
-        if len(set(names) & set(COLUMNS)) < len(names) or not set(names) & set(COLUMNS[2:]):
+        if len(set(names) & set(COLUMNS)) < len(names) or "value" not in names:
             raise csv.Error(f"the columns are not {', '.join(COLUMNS)}")
         number = skipped + rows.line_num + 1
         for row in rows:

@@ -269,8 +269,6 @@ async def _parse(node: Node, content: bytes, prefix: bytes, *, complete: bool) -
         except RequestError as error:
             raise in_line(number, error) from None
         puts.append(Put(key, value))
-    if not puts and total is None:
-        raise invalid("the body", "is empty")
     if total != len(puts) and (complete or total is not None):
         raise invalid(
             "the last line",

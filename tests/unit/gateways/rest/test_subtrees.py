@@ -180,6 +180,8 @@ FRAGILE = {
 
 @pytest.mark.parametrize("format", ["json", "csv"])
 async def test_every_export_is_imported_however_it_was_saved(rest, format):
+    nothing = (await rest.get(f"/export?format={format}")).body
+    assert (await rest.ask("POST", "/import", nothing)).json["written"] == 0
     await write(rest, FRAGILE)
     before = (await rest.get("/export")).body
     text = (await rest.get(f"/export?format={format}")).body.decode().replace("\r\n", "\n")
@@ -194,6 +196,7 @@ async def test_tables_of_spreadsheets_are_imported_or_refused_by_line(rest):
     for body, error in (
         (b'key,value\n/a,"1\n2"\n/b,1,2\n', "line 4: there are 3 cells, not 2"),
         (b'key,value\n/a,1\n/b,"open\n', "line 3: unexpected end"),
+        (b"key,value_base64\n/a,\n", "line 1: the columns are not"),
         (b"key,valeu\n/a,1\n", "line 1: the columns are not"),
         (b"key,value\n/a,1\n,2\n", "line 3: key"),
         (b"key,value\n/a,\xe9\n", "line 2: the byte 0xe9"),
