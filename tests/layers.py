@@ -57,7 +57,7 @@ PACKAGES = {
     ),
     "schemas": allow(
         "errors state.commands state.schemas",
-        "jsonschema_rs msgspec coordinator_client.configuration",
+        "msgspec coordinator_client.configuration",
     ),
     "audit": allow(
         "errors config state.commands state.view",
@@ -172,7 +172,9 @@ COMPOSITION = ("cli", "__main__", "")
 
 CLIENT_PACKAGES = {
     "cli": allow("coordinator_client", "click msgspec rich"),
-    "configuration": allow("coordinator_client", "dotenv javaproperties msgspec yaml"),
+    "configuration": allow(
+        "coordinator_client", "dotenv javaproperties jsonschema_rs msgspec yaml"
+    ),
     "flags": allow(
         "coordinator_client.configuration coordinator_client.files coordinator_client.flags "
         "coordinator_client.validation",

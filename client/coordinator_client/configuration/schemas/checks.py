@@ -8,12 +8,12 @@ from typing import Any, NamedTuple
 
 import jsonschema_rs
 
-from coordinator.schemas.shapes import shape_of_schema
 from coordinator_client.configuration.binder import Binder
 from coordinator_client.configuration.documents import TEXT_FORMATS, read_document, read_properties
 from coordinator_client.configuration.keys import Place, place_of
 from coordinator_client.configuration.merged import Merged
 from coordinator_client.configuration.rollouts import NEXT, read_next
+from coordinator_client.configuration.schemas.shapes import shape_of_schema
 from coordinator_client.configuration.sources import Source
 from coordinator_client.configuration.text import InvalidDocument, decode
 from coordinator_client.configuration.yaml_text import scalar

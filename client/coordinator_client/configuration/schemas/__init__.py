@@ -1,0 +1,1 @@
+"""Checks documents against JSON Schemas, for nodes and for `coordctl config push`. Needs jsonschema-rs."""
