@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import codecs
 import logging
 import os
 import re
@@ -167,7 +168,8 @@ def _read(file: File) -> bytes:
         raise InvalidArgument(f"{validation.shown(file)} is not the name of a file")
     try:
         with open(file, "rb") as opened:
-            return opened.read()
+            # OpenSSL skips a byte-order mark, but gRPC does not.
+            return opened.read().removeprefix(codecs.BOM_UTF8)
     except (OSError, ValueError) as error:
         reason = getattr(error, "strerror", None) or str(error)
         raise InvalidArgument(f"can't read {_name(file)}: {reason}") from None

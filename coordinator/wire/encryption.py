@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import codecs
 import ssl
 from pathlib import Path
 from typing import NamedTuple
@@ -128,6 +129,11 @@ class Encryption:
                 "the gRPC server of grpcio accepts revoked certificates; use grpc_host front"
             )
         return grpc.ssl_server_certificate_configuration(
-            [(self._key.read_bytes(), self._certificate.read_bytes())],
-            None if authorities is None else authorities.read_bytes(),
+            [(_read_pem(self._key), _read_pem(self._certificate))],
+            None if authorities is None else _read_pem(authorities),
         )
+
+
+def _read_pem(file: Path) -> bytes:
+    # OpenSSL skips a byte-order mark, but gRPC does not.
+    return file.read_bytes().removeprefix(codecs.BOM_UTF8)

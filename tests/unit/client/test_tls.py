@@ -11,7 +11,7 @@ import pytest
 import coordinator_client
 from coordinator_client import InvalidArgument, Tls, aio
 from coordinator_client.calls import CHANNEL_OPTIONS
-from coordinator_client.tls import explain, is_distrust, secured
+from coordinator_client.tls import _read, explain, is_distrust, secured
 from tests.certificates import Authority, needs_openssl
 
 CONNECTING = "failed to connect to all addresses; last error: UNKNOWN: ipv4:127.0.0.1:2379: "
@@ -104,3 +104,8 @@ def test_failures_are_explained(why: str, explanation: str, distrust: bool) -> N
 def test_other_failures_are_unchanged() -> None:
     for message in ("", "too large", f"{CONNECTING}Connection refused"):
         assert explain(message) == message
+
+
+def test_grpc_gets_files_without_a_byte_order_mark(tmp_path):
+    (tmp_path / "ca.pem").write_bytes(b"\xef\xbb\xbf-----BEGIN")
+    assert _read(tmp_path / "ca.pem") == b"-----BEGIN"
