@@ -15,6 +15,27 @@ def of_flags(name: str, module: str, old: str, new: str, test: str) -> Mutation:
 
 
 MUTATIONS = [
+    Mutation(
+        "a-push-overwrites-no-concurrent-change",
+        "client/coordinator_client/cli/config_files/commands.py",
+        ".when(*unchanged)",
+        "",
+        "tests/unit/cli/test_config_files.py",
+    ),
+    Mutation(
+        "a-pull-stays-in-its-folder",
+        "client/coordinator_client/cli/config_files/layout.py",
+        "application = _encode(place.application)",
+        "application = place.application",
+        "tests/unit/cli/test_config_files.py::test_every_document_gets_a_path_of_its_own_within_the_folder",
+    ),
+    Mutation(
+        "a-backup-is-private",
+        "client/coordinator_client/files/private.py",
+        "0o600",
+        "0o644",
+        "tests/unit/client/test_snapshots.py",
+    ),
     of_flags(
         "a-step-of-a-rollout-is-taken-once",
         "changes",

@@ -17,6 +17,7 @@ from coordinator_client.cli import (
     services,
     sessions,
 )
+from coordinator_client.cli.config_files.commands import pull, push
 from coordinator_client.cli.options import ErrorExits, prefer_own, shared_options
 
 
@@ -30,6 +31,9 @@ def root() -> None:
     changed), 5 outcome unknown (the write may or may not have been applied).
     """
 
+
+config.config.add_command(push)
+config.config.add_command(pull)
 
 for command in (config_history.history, config_history.diff, config_history.rollback):
     config.config.add_command(command)

@@ -2,15 +2,19 @@
 
 from __future__ import annotations
 
+import contextlib
+from dataclasses import replace
 from pathlib import Path
 from typing import Any, BinaryIO
 
 import click
 
-from coordinator_client import Client, Delete, InvalidArgument, Key, KeyValue, Put
+from coordinator_client import Client, Delete, InvalidArgument, Key, KeyValue, PermissionDenied, Put
 from coordinator_client.cli import arguments, output
+from coordinator_client.cli.config_files import review
+from coordinator_client.cli.config_files.stored import SCHEMAS
 from coordinator_client.cli.options import EXIT_FAILED, options, print_error, shared_options
-from coordinator_client.configuration.documents import FORMATS, read_properties
+from coordinator_client.configuration.documents import FORMATS
 from coordinator_client.configuration.keys import (
     DEFAULT_LABEL,
     DEFAULT_PROFILE,
@@ -27,9 +31,6 @@ from coordinator_client.configuration.rollouts import NEXT, NextVersion, Program
 from coordinator_client.configuration.sources import Request, find_sources
 from coordinator_client.configuration.text import InvalidDocument, decode
 from coordinator_client.validation import json_object
-
-SCHEMAS = "/system/schemas"
-"""The key of a schema is this, followed by that of the document."""
 
 
 def _profile_option(command: Any) -> Any:
@@ -191,15 +192,21 @@ def _written(key: str, revision: int) -> None:
         printer.line(f"{output.key(key.encode())}  revision {revision}")
 
 
-def _read_file(file: BinaryIO, format: str | None) -> tuple[str, str]:
-    """Returns the format and the text of a document, however it was saved. Raises InvalidArgument."""
-    format = format or Path(file.name).suffix[1:].lower()
-    if format not in FORMATS:
+def _read_file(file: BinaryIO, place: Place) -> tuple[Place, str]:
+    """Returns the place of a document, with its format, and its text, however it was saved. Raises InvalidArgument."""
+    place = replace(place, format=place.format or Path(file.name).name.rpartition(".")[2].lower())
+    if place.format not in FORMATS:
         raise click.UsageError(f"the format is unknown: add --format {'|'.join(FORMATS)}")
-    content = file.read()
     try:
-        read_properties(format, content)
-        return format, decode(content, latin_1=format == "properties")
+        return place, review.checked(place, file.read())
+    except InvalidDocument as error:
+        raise InvalidArgument(f"{file.name}: {error}") from None
+
+
+def _read_schema(file: BinaryIO) -> str:
+    """Returns the text of a schema, however it was saved. Raises InvalidArgument."""
+    try:
+        return decode(file.read())
     except InvalidDocument as error:
         raise InvalidArgument(f"{file.name}: {error}") from None
 
@@ -217,11 +224,20 @@ _format_option = click.option(
 @_format_option
 @shared_options
 def put(application: str, file: BinaryIO, profile: str, label: str, format: str | None) -> None:
-    """Writes a document. A file that can't be read is refused, and line ends and encodings are made uniform."""
-    format, text = _read_file(file, format)
-    key = Place(application, profile, label, format).key
+    """Writes a document. A file that can't be read is refused, and line ends and encodings are made uniform.
+
+    Warns if another document of the profile hides its values, or if an empty file replaces a document.
+    """
+    place, text = _read_file(file, Place(application, profile, label, format or ""))
+    entries = {}
     with options().connect() as client:
-        _written(key, client.put(key, text).revision)
+        # A user may be allowed to write without reading.
+        with contextlib.suppress(PermissionDenied):
+            entries = {kv.key: kv.value for kv in _read(client, application)}
+        _written(place.key, client.put(place.key, text).revision)
+    key = place.key.encode()
+    for warning in review.warnings(place, entries.get(key), entries | {key: text.encode()}):
+        review.warn(warning)
 
 
 def _find_document(client: Client, application: str, profile: str, label: str) -> KeyValue:
@@ -256,7 +272,7 @@ def schema(application: str, file: BinaryIO | None, profile: str, label: str, de
         if file is None:
             _written(key, client.delete(key).revision)
         else:
-            _written(key, client.put(key, _read_file(file, "json")[1]).revision)
+            _written(key, client.put(key, _read_schema(file)).revision)
 
 
 @config.command()
@@ -299,7 +315,7 @@ def rollout(
         if file is not None:
             place = place_of(document.key)
             assert place is not None
-            following = NextVersion(_read_file(file, place.format)[1])
+            following = NextVersion(_read_file(file, place)[1])
         if following is None:
             raise click.UsageError("there is no next version yet: give its FILE")
         following = following.changed(percent, instances or None)

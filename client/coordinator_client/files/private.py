@@ -28,20 +28,22 @@ def create(path: Path) -> BinaryIO:
     return open(path, "xb", opener=lambda name, flags: os.open(name, flags, 0o600))
 
 
-def replace(path: Path, content: bytes) -> None:
-    """Writes a file atomically and durably. Raises OSError."""
+def replace(path: Path, content: bytes, *, durable: bool = True) -> None:
+    """Writes a file atomically; if `durable`, it is on disk afterwards. Raises OSError."""
     number, name = tempfile.mkstemp(prefix=f".{path.name}.", suffix=SUFFIX, dir=path.parent)
     try:
         with open(number, "wb") as file:
             file.write(content)
-            file.flush()
-            os.fsync(number)
+            if durable:
+                file.flush()
+                os.fsync(number)
         os.replace(name, path)
     except BaseException:
         with contextlib.suppress(OSError):
             os.unlink(name)
         raise
-    _sync_folder(path.parent)
+    if durable:
+        _sync_folder(path.parent)
 
 
 def _sync_folder(folder: Path) -> None:

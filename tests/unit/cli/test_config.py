@@ -20,6 +20,7 @@ def found(**documents: str) -> RangeResult:
 
 def test_put_normalises_files(coordctl: Coordctl, tmp_path: Path) -> None:
     coordctl.client.answers["put"] = PutResult(b"", 7)
+    coordctl.client.answers["range"] = found()
     file = tmp_path / "orders.YAML"
     file.write_bytes("name: Zoë\r\nport: 1\r\n".encode("utf-16"))
     done = coordctl.run("config", "put", "orders", str(file), "-p", "prod")

@@ -1,0 +1,235 @@
+"""`coordctl config push` and `pull` against nodes in this process, and the names of their files."""
+
+from __future__ import annotations
+
+import json
+import os
+from pathlib import PurePosixPath
+
+import pytest
+from click.testing import CliRunner
+from hypothesis import given, settings
+from hypothesis import strategies as st
+
+import coordinator_client
+from coordinator_client.cli.commands import root
+from coordinator_client.cli.config_files import commands
+from coordinator_client.cli.config_files.layout import Match, match_files, name_files
+from coordinator_client.cli.options import Options
+from coordinator_client.configuration.keys import Place
+from tests.unit.client.stage import StageThread
+
+
+@pytest.fixture(scope="module")
+def stage():
+    with StageThread() as stage:
+        yield stage
+
+
+@pytest.fixture
+def client(stage, monkeypatch):
+    def connect(options):
+        return coordinator_client.connect(stage.addresses, numbered_writes=False)
+
+    monkeypatch.setattr(Options, "connect", connect)
+    with connect(None) as client:
+        yield client
+        client.delete("/config/", prefix=True)
+
+
+def run(*arguments, code=0):
+    done = CliRunner(catch_exceptions=False).invoke(root, ["config", *map(str, arguments)])
+    assert done.exit_code == code, done.output
+    return done
+
+
+def fill(folder, files):
+    for name, content in files.items():
+        (folder / name).parent.mkdir(parents=True, exist_ok=True)
+        (folder / name).write_bytes(content if isinstance(content, bytes) else content.encode())
+    return folder
+
+
+def stored(client):
+    return {
+        kv.name.removeprefix("/config/"): kv.text
+        for kv in client.range_all("/config/", prefix=True)
+    }
+
+
+@pytest.mark.parametrize(
+    "expected",
+    [
+        {"application.yml": "application default", "orders-prod.yml": "orders prod"},
+        {
+            "order-service.yml": "order-service default ?",
+            "order-service-eu.yml": "order-service eu ?",
+        },
+        {"order-service-prod.yml": "order-service prod"},
+        {"a.yml": "a default", "a-api.yml": "a-api default", "a-api-dev.yml": "a-api dev"},
+        {"application-eu-west.yml": "application eu-west", "a-b-eu-west.yml": "a-b eu-west"},
+        {"a.yml": "a default", "a-eu-prod.yml": "a eu-prod ?"},
+        {
+            "a-b/application-c-d.yml": "a-b c-d",
+            "a-b/a-b-e.yml": "a-b e",
+            "a-b/prod.yml": "a-b prod",
+        },
+        {"team/orders.yml": "orders default", "config/application.yml": "application default"},
+        {"prod/orders.yml": "orders prod", "orders/dev/application.yml": "orders dev"},
+    ],
+)
+def test_names_of_files_are_read_as_people_mean_them(expected):
+    found = match_files({PurePosixPath(name): () for name in expected}, (), "main")
+    assert expected == {
+        str(path): f"{each.place.application} {each.place.profile}{' ?' * each.guessed}"
+        for path, each in found.items()
+    }
+
+
+WORDS = st.sampled_from(
+    ["a", "b", "prod", "application", "config", "default", "..", "/", "%41", ".schema", "", "\\"]
+)
+NAMES = st.lists(WORDS, min_size=1, max_size=3).map("-".join).filter(bool)
+
+
+@settings(derandomize=True, deadline=None, max_examples=200)
+@given(st.sets(st.builds(Place, NAMES, NAMES, st.just("main"), st.just("yml")), max_size=6))
+def test_every_document_gets_a_path_of_its_own_within_the_folder(places):
+    paths = name_files(places, {}, places, "main")
+    for known in ((), places):
+        found = match_files(dict.fromkeys(paths.values(), ()), known, "main")
+        assert {place: found[path] for place, path in paths.items()} == {
+            each: Match(each) for each in places
+        }
+    for path in paths.values():
+        assert not path.is_absolute() and not any(part.startswith(".") for part in path.parts)
+
+
+def test_a_repository_is_pushed_in_one_revision(client, tmp_path):
+    files = {f"app{number}.yml": "a: 1" for number in range(150)}
+    others = {".git/x.json": "{", "README.md": "", "docker-compose.yml": "", "ci/x.yml": "["}
+    fill(tmp_path, files | others | {"orders-prod.YML": "name: Zoë\r\n".encode("utf-16")})
+    done = run("push", tmp_path, "--exclude", "ci/", "--dry-run")
+    assert "+name: Zoë" in done.stdout and not stored(client)
+    assert done.stderr == "coordctl: warning: docker-compose.yml is skipped: it is no document\n"
+    result = json.loads(run("push", tmp_path, "--exclude", "ci", "-o", "json").stdout)
+    kvs = list(client.range_all("/config/", prefix=True))
+    assert len(kvs) == 151 and {kv.mod_revision for kv in kvs} == {result["revision"]}
+    assert stored(client)["orders/prod.yml"] == "name: Zoë\n"
+    assert run("push", tmp_path, "--exclude", "ci").stdout == "nothing to change\n"
+
+
+def test_all_invalid_files_are_named_and_nothing_is_written(client, tmp_path):
+    fill(tmp_path, {"a.yml": "a: 1", "b.yml": "a: 1\na: 2", "c.json": "{\n\n}}"})
+    errors = run("push", tmp_path, code=2).stderr
+    assert "b.yml: line 2" in errors and "c.json: line 3" in errors
+    fill(tmp_path, {"a/application.yml": ""})
+    assert "are both /config/a/default.yml" in run("push", tmp_path, code=2).stderr
+    assert not stored(client)
+
+
+@pytest.mark.parametrize("key", ["a/default.yml", "b/default.yml", "c/default.yml", "a/old.yml"])
+def test_a_push_fails_if_a_document_changes_meanwhile(client, tmp_path, monkeypatch, key):
+    run("push", fill(tmp_path, {"a.yml": "a: 1", "b.yml": "a: 1"}))
+    client.put("/config/a/old.yml", "a: 1")
+    expected = stored(client) | {key: "by: another"}
+    monkeypatch.setattr(commands, "_review", lambda *_: client.put(f"/config/{key}", "by: another"))
+    fill(tmp_path, {"a.yml": "a: 2", "c.yml": "a: 2"})
+    assert "at the same time" in run("push", tmp_path, "--prune", code=1).stderr
+    assert stored(client) == expected
+
+
+def test_prune_deletes_only_what_the_folder_is_about(client, tmp_path):
+    kept = {"a/default.yml", "a/default/port", "a/default@next.yml", "a/dev.yml"}
+    for key in (*kept, "a/prod.yml", "a/prod.yml+next", "b/default.yml", "c/default.yml"):
+        client.put(f"/config/{key}", "a: 1")
+    assert "no documents" in run("push", tmp_path, "--prune", "--all", code=2).stderr
+    fill(tmp_path, {"a.yml": "a: 1", "a-dev.yml": "a: 2"})
+    pruning = ("push", tmp_path, "--prune", "--exclude", "*-dev.yml")
+    assert "not pruned, as they have no file at all: b, c" in run(*pruning).stderr
+    assert stored(client).keys() == kept | {"b/default.yml", "c/default.yml"}
+    run(*pruning, "--application", "b")
+    assert stored(client).keys() == kept | {"c/default.yml"}
+    run(*pruning, "--all")
+    assert stored(client).keys() == kept
+
+
+def test_a_file_can_say_which_application_it_is_for(client, tmp_path):
+    fill(
+        tmp_path,
+        {"a.yml": "", "a-b.yml": "spring.application.name: a-b", "a-c.yml": "", "a-d.yml": ""},
+    )
+    assert (
+        "a-d.yml is taken for the application a"
+        in run("push", tmp_path, "--application", "a-c").stderr
+    )
+    assert stored(client).keys() == {
+        "a/default.yml",
+        "a-b/default.yml",
+        "a-c/default.yml",
+        "a/d.yml",
+    }
+    assert run("push", tmp_path).output == "nothing to change\n"
+
+
+def test_pull_then_push_changes_nothing(client, tmp_path):
+    documents = (
+        "a/b.yml",
+        "a-b/default.yml",
+        "../default.yml",
+        "..%2F..%2Fx/..%2Fy.json",
+        "x.schema/default.json",
+        "package/default.json",
+    )
+    for key in documents:
+        client.put(f"/config/{key}", '{"a":\r\n1}')
+    client.put("/config/broken/default.yml", "a: [")
+    client.put("/config/a/default/files/../../x", "")
+    before, folder = stored(client), tmp_path / "deep" / "settings"
+    assert "files/../../x is left out" in run("pull", folder).stderr
+    files = [path for path in tmp_path.rglob("*") if path.is_file()]
+    assert len(files) == 7 and all(path.is_relative_to(folder) for path in files)
+    assert {path.stat().st_mode & 0o777 for path in files} == {0o600}
+    assert run("push", folder, "--prune", "--all").stdout == "nothing to change\n"
+    assert run("pull", folder).stdout == "nothing to change\n"
+    client.delete("/config/", prefix=True)
+    run("push", folder, "--exclude", "broken.yml")
+    assert stored(client) == {key: before[key].replace("\r", "") for key in documents}
+
+
+def test_pull_keeps_the_layout_of_a_checkout(client, tmp_path):
+    run("push", fill(tmp_path, {"team/a.yml": "a: 1", "b.yml": "a: 1\r\n", "c.yml": ""}))
+    client.put("/config/a/default.yml", "a: 2")
+    client.delete("/config/c/default.yml")
+    assert "c.yml has no document" in run("pull", tmp_path, "--dry-run").stderr
+    assert (tmp_path / "team/a.yml").read_text() == "a: 1"
+    run("pull", tmp_path, "--prune")
+    files = {str(path.relative_to(tmp_path)): path.read_bytes() for path in tmp_path.rglob("*.yml")}
+    assert files == {"team/a.yml": b"a: 2", "b.yml": b"a: 1\r\n"}
+    assert (tmp_path / "team/a.yml").stat().st_mode & 0o777 == 0o600
+
+
+def test_pull_follows_no_link_out_of_the_folder(client, tmp_path):
+    folder = fill(tmp_path / "settings", {"README.md": ""})
+    os.symlink(tmp_path, folder / "a-b")
+    client.put("/config/a-b/default.yml", "a: 1")
+    client.put("/config/a/default.yml", "a: 1")
+    assert "leads out of the folder" in run("pull", folder, code=1).stderr
+    assert not list(tmp_path.rglob("*.yml"))
+
+
+@pytest.mark.parametrize("command", ["put", "push"])
+def test_hidden_values_and_empty_files_get_a_warning(client, tmp_path, command):
+    def write(text):
+        file = fill(tmp_path, {"a.yaml": text}) / "a.yaml"
+        return (run("put", "a", file) if command == "put" else run("push", tmp_path)).stderr
+
+    client.put("/config/a/default.yml", "max-size: 1")
+    client.put("/config/a/default/port", "1")
+    client.put("/config/a/prod.yml", "colour: red")
+    assert write("colour: blue\n---\ncolour: green") == ""
+    assert write("maxSize: 2\nport: 2").splitlines() == [
+        "coordctl: warning: /config/a/default.yaml: /config/a/default.yml hides maxSize",
+        "coordctl: warning: /config/a/default.yaml: the single values below /config/a/default/ hide port",
+    ]
+    assert "an empty file replaces this document" in write("# nothing\n")
