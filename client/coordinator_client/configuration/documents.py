@@ -7,13 +7,11 @@ from __future__ import annotations
 
 import datetime
 import io
-import json
 import re
 import tomllib
-from collections import Counter
 from collections.abc import Callable, Iterable, Mapping
 from functools import lru_cache
-from typing import Any, NoReturn
+from typing import Any
 
 from coordinator_client.configuration.names import Kind, Step, Steps, join, make_name, steps_of
 from coordinator_client.configuration.text import InvalidDocument, decode
@@ -28,6 +26,7 @@ from coordinator_client.configuration.values import (
 )
 from coordinator_client.configuration.values import Leaf as Leaf
 from coordinator_client.configuration.values import Properties as Properties
+from coordinator_client.files.json_text import read_json
 
 PARSED_MAX = 64
 """Parsed documents that are kept: many requests, or many clients of a process, read the same."""
@@ -49,26 +48,8 @@ def _fractions(as_written: bool) -> Callable[[str], Any]:
 
 
 def _read_json(content: bytes, as_written: bool) -> list[Value]:
-    def build(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
-        found = dict(pairs)
-        if len(found) < len(pairs):
-            name = Counter(name for name, _ in pairs).most_common(1)[0][0]
-            raise InvalidDocument(f"the key {name} is there twice")
-        return found
-
-    def refuse(name: str) -> NoReturn:
-        raise InvalidDocument(f"{name} is no value in JSON")
-
     text = decode(content)
-    if not text.strip():
-        return []
-    try:
-        fraction = _fractions(as_written)
-        return [
-            json.loads(text, object_pairs_hook=build, parse_constant=refuse, parse_float=fraction)
-        ]
-    except json.JSONDecodeError as error:
-        raise InvalidDocument(f"{error.msg}, at column {error.colno}", error.lineno) from None
+    return [read_json(text, _fractions(as_written))] if text.strip() else []
 
 
 def _read_toml(content: bytes, as_written: bool) -> list[Value]:

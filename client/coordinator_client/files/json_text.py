@@ -6,6 +6,7 @@ import json
 import math
 import re
 from collections import Counter
+from collections.abc import Callable
 from typing import Any, NoReturn
 
 from coordinator_client.configuration.text import InvalidDocument, decode
@@ -24,16 +25,19 @@ def as_utf8(content: bytes) -> bytes:
     return content if start.isascii() and 0 not in start else decode(content).encode()
 
 
-def read_json(text: str) -> Any:
-    """Returns the value of a text from `decode`. Raises InvalidDocument, which names the line or the key."""
+def read_json(text: str, fraction: Callable[[str], Any] | None = None) -> Any:
+    """Returns the value of a text from `decode`. Raises InvalidDocument, which names the line or the key.
+
+    `fraction`: makes the values of numbers that are not whole; by default, finite floats.
+    """
     try:
         return json.loads(
-            text, object_pairs_hook=_object, parse_constant=_refuse, parse_float=_finite
+            text, object_pairs_hook=_object, parse_constant=_refuse, parse_float=fraction or _finite
         )
     except json.JSONDecodeError as error:
         raise InvalidDocument(f"{error.msg}, at column {error.colno}", error.lineno) from None
     except RecursionError:
-        raise InvalidDocument("values are nested too deeply") from None
+        raise InvalidDocument("values nest deeper than can be read") from None
     except _NoNumber as error:
         (word,) = error.args
         start = next((each.start() for each in _WORDS.finditer(text) if each[0] == word), 0)
