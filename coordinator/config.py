@@ -101,6 +101,16 @@ class Limits(Section):
     history_size_bytes_max: int = limit(
         256 * MIB, "Size of history, including old versions of keys; older revisions are compacted."
     )
+    archive_versions_min: int = limit(
+        100,
+        "Earlier versions that are kept of each document and flag, however old they are.",
+        least=0,
+    )
+    archive_size_bytes_max: int = limit(
+        256 * MIB,
+        "Size of the earlier versions of all documents and flags; above it, the application that takes the most "
+        "loses its oldest ones.",
+    )
     state_size_bytes_max: int = limit(
         2 * GIB, "Size of the whole state; above it, writes that add data are refused."
     )
@@ -218,6 +228,11 @@ class Timing(Section):
     )
     history_age_ms_max: int = timing(
         86_400_000, "Older history is compacted; 0: no limit on age.", least=0
+    )
+    archive_age_ms_min: int = timing(
+        30 * 86_400_000,
+        "How long a version of a document or flag is kept after it was replaced, however many follow it.",
+        least=0,
     )
     digest_check_ms: int = timing(
         30_000,

@@ -32,7 +32,7 @@ NODE = (
 
 GATEWAY = (
     "errors config naming rpc gateways.interface gateways.kit http.statuses access.user_node access.user_catalog "
-    f"catalog node.messages state.accounts state.view {NODE}"
+    f"catalog node.messages state.accounts state.past state.view {NODE}"
 )
 """What every gateway may import."""
 
@@ -64,7 +64,7 @@ PACKAGES = {
         "msgspec structlog coordinator_client.printing",
     ),
     "access": allow(
-        "errors config rpc audit catalog certificates.names node.messages state.accounts state.view "
+        "errors config rpc audit catalog certificates.names node.messages state.accounts state.past state.view "
         f"{NODE}",
         "argon2 msgspec",
     ),
@@ -78,7 +78,7 @@ PACKAGES = {
     ),
     "api": allow(
         "errors config rpc protobuf naming access audit catalog checks.definitions node.expiry node.messages "
-        f"state.view {NODE}",
+        f"state.past state.view {NODE}",
         "coordinator_client.pb coordinator_client.service_rules google.protobuf structlog",
     ),
     "wire.front": allow(

@@ -60,6 +60,7 @@ from coordinator.state.commands import (
     unhandled,
 )
 from coordinator.state.model import Access, Batch, Cause, KeyValue, Session
+from coordinator.state.past import Change
 from coordinator.state.results import Failure, Outcome, RangeResult, TxnResult
 
 ValueT = TypeVar("ValueT")
@@ -474,10 +475,15 @@ class UserState:
         return self._node.state.get(key)
 
     def range(
-        self, query: Range, size_bytes_max: int | None = None, *, counted: bool = True
+        self,
+        query: Range,
+        size_bytes_max: int | None = None,
+        *,
+        counted: bool = True,
+        archived: bool = False,
     ) -> RangeResult | Failure:
         self._user.require(query)
-        return self._node.state.range(query, size_bytes_max, counted=counted)
+        return self._node.state.range(query, size_bytes_max, counted=counted, archived=archived)
 
     def evaluate(self, txn: Txn) -> TxnResult | Failure:
         self._user.require(txn)
@@ -486,6 +492,10 @@ class UserState:
     def versions_of(self, key: bytes) -> list[tuple[KeyValue, Cause]]:
         self._require_key(key)
         return self._node.state.versions_of(key)
+
+    def changes(self, selector: Selector, before: int = 0) -> Iterator[Change] | Failure:
+        self._user.require(Range(selector))
+        return self._node.state.changes(selector, before)
 
     def deletions(self, selector: Selector, limit: int) -> list[tuple[KeyValue, Cause]]:
         self._user.require(Range(selector))
@@ -559,6 +569,10 @@ class UserState:
     @property
     def size_bytes(self) -> int:
         return self._node.state.size_bytes
+
+    @property
+    def archive_size_bytes(self) -> int:
+        return self._node.state.archive_size_bytes
 
     @property
     def history_size_bytes(self) -> int:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable, Iterator
 from functools import partial
+from itertools import groupby, starmap
 from typing import Any, Generic, NamedTuple, TypeVar
 
 from coordinator.api import render
@@ -30,6 +31,7 @@ from coordinator.rpc import (
 )
 from coordinator.state.commands import Compact, Put, Range, Txn, Write
 from coordinator.state.model import KeyValue
+from coordinator.state.past import is_archived, revision_of
 from coordinator.state.results import (
     DeleteResult,
     Failure,
@@ -134,7 +136,7 @@ class KVService:
     def _finish_range(self, read: _Read[Range]) -> Message | LargeReply:
         node = self._node
         size_max = node.limits.range_reply_size_bytes_max
-        result = node.state.range(read.query, size_bytes_max=size_max)
+        result = node.state.range(read.query, size_bytes_max=size_max, archived=True)
         if isinstance(result, Failure):
             raise error_of(result)
         if len(result.kvs) < CACHED_KEYS_MIN:
@@ -215,25 +217,32 @@ class KVService:
         return kv_pb2.CompactResponse(header=render.header(self._node, outcome.revision))
 
     async def history(self, call: Call, request: kv_pb2.HistoryRequest) -> kv_pb2.HistoryResponse:
-        """Returns the versions of a key, the newest first."""
+        """Returns the versions of a key, or of documents or flags with a prefix, the newest first."""
         node = self._node
         if request.limit < 0 or request.before_revision < 0:
             raise invalid("limit", "and before_revision must not be negative")
-        key = self._convert.selector("key", Selector(key=request.key)).key
+        if request.prefix:
+            selector = self._convert.selector("prefix", Selector(key=request.prefix, prefix=True))
+            if request.key or not is_archived(selector):
+                raise invalid("prefix", "must begin with /config/ or /flags/, and excludes key")
+        else:
+            selector = self._convert.selector("key", Selector(key=request.key))
         await node.read(local=request.local, min_revision=0, deadline=self._deadline(call))
+        changes = node.state.changes(selector, request.before_revision)
+        if isinstance(changes, Failure):
+            raise error_of(changes)
         response = kv_pb2.HistoryResponse(header=render.header(node, local=request.local))
         size = 0
-        for kv, cause in reversed(node.state.versions_of(key)):
-            if request.before_revision and kv.mod_revision >= request.before_revision:
-                continue
-            size += len(kv.key) + len(kv.value) + VERSION_OVERHEAD_BYTES
+        for _, of_revision in groupby(changes, revision_of):
+            versions = list(of_revision)
+            size += sum(len(kv.key) + len(kv.value) + VERSION_OVERHEAD_BYTES for kv, _ in versions)
             count = len(response.versions)
-            if count == request.limit > 0 or (
+            if count >= request.limit > 0 or (
                 count and size > node.limits.range_reply_size_bytes_max
             ):
                 response.more = True
                 break
-            response.versions.append(render.key_version(kv, cause))
+            response.versions.extend(starmap(render.key_version, versions))
         return response
 
     def _offer(self, call: Call, command: Write | Compact) -> asyncio.Future[Outcome]:

@@ -52,14 +52,17 @@ REGULAR: Final = b"\x00"
 NO_OP: Final = b"\x01"
 MEMBERS: Final = b"\x02"
 REGULAR_2: Final = b"\x03"
+REGULAR_3: Final = b"\x04"
 """First byte of an entry's content: an entry of the application, a leader's no-op, or a configuration.
 
-REGULAR_2 is an entry of the application, too. A member stops when it receives an entry of a kind that its program does
-not know, so programs that don't know version 2 of the application can't ignore such an entry and diverge.
+REGULAR_2 and REGULAR_3 are entries of the application, too. A member stops when it receives an entry of a kind that its
+program does not know, so programs that don't know that version of the application can't ignore the entry and diverge.
 """
-KINDS: Final = (REGULAR, NO_OP, MEMBERS, REGULAR_2)
-APPLICATION_KINDS: Final = (REGULAR, REGULAR_2)
+KINDS: Final = (REGULAR, NO_OP, MEMBERS, REGULAR_2, REGULAR_3)
+APPLICATION_KINDS: Final = (REGULAR, REGULAR_2, REGULAR_3)
 """By the version of the application, from 1 on."""
+_FORMATS: Final = dict(zip(APPLICATION_KINDS, FORMAT_VERSIONS, strict=True))
+"""The format of the files that may contain an entry of each kind."""
 
 
 class Entry(msgspec.Struct, frozen=True, gc=False):
@@ -205,8 +208,7 @@ class Journal:
         self._record(_ENTRY, index, term, content)
 
     def _note_kind(self, content: bytes) -> None:
-        if content[:1] == REGULAR_2:
-            self._format = FORMAT_VERSIONS[1]
+        self._format = max(self._format, _FORMATS.get(content[:1], 0))
 
     def cut(self, index: int) -> None:
         """Drops the entry at `index` and all later ones."""

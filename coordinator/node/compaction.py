@@ -74,7 +74,8 @@ class Compaction:
     def _beyond_limits(self) -> int | None:
         state, limits = self._state, self._limits
         revisions_max = limits.history_revisions_max
-        size_max = min(limits.history_size_bytes_max, self._room_for_history())
+        room = room_for(state, limits, state.size_bytes - state.history_size_bytes)
+        size_max = min(limits.history_size_bytes_max, room)
         revisions = state.revision - state.compacted_revision
         if (
             revisions <= revisions_max + revisions_max // SLACK
@@ -83,9 +84,10 @@ class Compaction:
             return None
         return state.revision_to_compact(revisions_max, size_max)
 
-    def _room_for_history(self) -> int:
-        state, quota = self._state, self._limits.state_size_bytes_max
-        if state.size_bytes <= CROWDED_SHARE * quota:
-            return quota
-        rest = state.size_bytes - state.history_size_bytes
-        return int(max(LEAST_SHARE * quota, EASED_SHARE * quota - rest))
+
+def room_for(state: StateMachine, limits: Limits, rest_size_bytes: int) -> int:
+    """Returns the size that the quota leaves for history or the archive, beside a rest that can't be dropped."""
+    quota = limits.state_size_bytes_max
+    if state.size_bytes <= CROWDED_SHARE * quota:
+        return quota
+    return int(max(LEAST_SHARE * quota, EASED_SHARE * quota - rest_size_bytes))

@@ -19,6 +19,7 @@ from coordinator.node.watches import Allows, WatchStream
 from coordinator.state.accounts import Accounts
 from coordinator.state.commands import ClientCommand, Range, RequestId, Selector, Txn
 from coordinator.state.model import Batch, Cause, KeyValue, Session
+from coordinator.state.past import Change
 from coordinator.state.results import Failure, Outcome, RangeResult, TxnResult
 
 ValueT = TypeVar("ValueT")
@@ -87,6 +88,9 @@ class State(Protocol):
     def history_size_bytes(self) -> int: ...
 
     @property
+    def archive_size_bytes(self) -> int: ...
+
+    @property
     def hash_of_keys(self) -> int: ...
 
     @property
@@ -100,12 +104,19 @@ class State(Protocol):
     def get(self, key: bytes) -> KeyValue | None: ...
 
     def range(
-        self, query: Range, size_bytes_max: int | None = None, *, counted: bool = True
+        self,
+        query: Range,
+        size_bytes_max: int | None = None,
+        *,
+        counted: bool = True,
+        archived: bool = False,
     ) -> RangeResult | Failure: ...
 
     def evaluate(self, txn: Txn) -> TxnResult | Failure: ...
 
     def versions_of(self, key: bytes) -> list[tuple[KeyValue, Cause]]: ...
+
+    def changes(self, selector: Selector, before: int = 0) -> Iterator[Change] | Failure: ...
 
     def deletions(self, selector: Selector, limit: int) -> list[tuple[KeyValue, Cause]]: ...
 

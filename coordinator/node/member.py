@@ -58,6 +58,7 @@ from coordinator.node.messages import (
 from coordinator.node.progress import ProgressReports
 from coordinator.node.proposals import Proposals
 from coordinator.node.raised_alarms import RaisedAlarms
+from coordinator.node.retention import Retention
 from coordinator.node.revision_waiters import RevisionWaiters
 from coordinator.node.scrubbing import Scrubbing
 from coordinator.node.sessions import SessionExpirer
@@ -145,6 +146,7 @@ class MemberNode:
         self._state_version: StateVersion
         self._snapshot_downloads: SnapshotDownloads
         self._compaction: Compaction
+        self._retention: Retention
         self._integrity: Integrity
         self._space: Space
         self._channels: ChannelHub
@@ -160,7 +162,7 @@ class MemberNode:
             me,
             limits,
             self._refuses_growth,
-            lambda: state.version >= 2,
+            lambda: state.version,
             self.measures,
             None if (prove := self._prove) is None else lambda write: prove(write, state.get),
         )
@@ -168,6 +170,7 @@ class MemberNode:
             consensus, state, timing, self._offer_own, self._policy, self.measures
         )
         self._compaction = Compaction(consensus, state, limits, timing, self._offer_own)
+        self._retention = Retention(consensus, state, limits, timing, self._offer_own)
         self._integrity = Integrity(consensus, state, me, timing, self._offer_own, self._fail)
         self._keep_alives = KeepAlives(consensus, self._expirer)
         self._administration = Administration(consensus, me, timing)
@@ -273,6 +276,7 @@ class MemberNode:
         self._proposals.expire(now)
         self._expirer.check()
         self._compaction.check(now)
+        self._retention.check(now)
         self._integrity.check(now)
         self._state_version.check(now)
         if self.state.untidy:

@@ -91,18 +91,18 @@ class Proposals:
         member_id: int,
         limits: Limits,
         no_space: Callable[[], str] = str,
-        timed: Callable[[], bool] = bool,
+        version: Callable[[], int] = lambda: 1,
         measures: Measures | None = None,
         prove: Prove | None = None,
     ) -> None:
         """`no_space` returns the reason why nothing can be added to the state now; empty if there is none.
 
-        `timed` returns whether all members can read entries with a time. `prove`: None if there are no schemas.
+        `version` returns the version of the state that the cluster uses. `prove`: None if there are no schemas.
         """
         self._prove = prove
         self._proving: set[asyncio.Task[None]] = set()
         self._no_space = no_space
-        self._timed = timed
+        self._version = version
         self._measures = measures or Measures()
         self._consensus = consensus
         self._member_id = member_id
@@ -226,9 +226,9 @@ class Proposals:
 
     def _append_entry(self, proposals: list[bytes]) -> int | None:
         """Appends an entry to the log; returns None if this member does not lead any more."""
-        if self._timed():
+        if (version := self._version()) >= 2:
             entry = encode_bundle(proposals, time.time_ns() // 1_000_000)
-            return self._consensus.propose(entry, version=2)
+            return self._consensus.propose(entry, version)
         return self._consensus.propose(encode_bundle(proposals))
 
     def _take(self) -> tuple[list[_Pending], list[tuple[int, int, bytes]]]:

@@ -44,6 +44,8 @@ class StateReport(msgspec.Struct, frozen=True):
     key_count: int
     session_count: int
     digest: str
+    archive_size_bytes: int = 0
+    """Of the earlier versions of documents and flags."""
 
 
 class SnapshotReport(msgspec.Struct, frozen=True, kw_only=True):
@@ -285,6 +287,7 @@ def _snapshot_report(
             machine.key_count,
             machine.session_count,
             machine.digest(),
+            machine.archive_size_bytes,
         )
     return SnapshotReport(
         file=snapshot.name,

@@ -95,3 +95,5 @@ def _state_lines(state: StateReport) -> Iterator[str]:
         f"{state.compacted_revision}"
     )
     yield f"          {state.key_count} keys, {state.session_count} sessions, digest {state.digest}"
+    if state.archive_size_bytes:
+        yield f"          {state.archive_size_bytes} bytes of earlier versions of documents and flags"

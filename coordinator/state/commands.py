@@ -256,6 +256,15 @@ class UseVersion(msgspec.Struct, frozen=True, array_like=True, tag="uv"):
     version: int
 
 
+class TrimArchive(msgspec.Struct, frozen=True, array_like=True, tag="ta"):
+    """Drops records of the archive (`archive.py`). Those that it does not have are ignored."""
+
+    revisions: tuple[tuple[bytes, int], ...]
+    """Keys, each with the revision up to which its versions are dropped."""
+    groups: tuple[bytes, ...] = ()
+    """Groups whose gaps then merge into the gap of all keys."""
+
+
 class SetAlarm(msgspec.Struct, frozen=True, array_like=True, tag="al"):
     """Raises an alarm, or clears it."""
 
@@ -361,7 +370,7 @@ class ChangeAccounts(msgspec.Struct, frozen=True, array_like=True, tag="ac"):
 
 ClientCommand = Write | Compact | SessionOpen | SessionClose | SetAlarm | ChangeAccounts
 """What may be proposed for a client, if it has the rights."""
-LeaderCommand = SessionExpire | LeaderElected | DigestCheck | UseVersion
+LeaderCommand = SessionExpire | LeaderElected | DigestCheck | UseVersion | TrimArchive
 """What only the leader proposes, of its own accord. No user may, not even root."""
 Command = ClientCommand | LeaderCommand
 

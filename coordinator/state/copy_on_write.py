@@ -88,6 +88,10 @@ class CopyOnWriteMap(Generic[Key, Value]):
         """Yields the values of greater keys, ascending by the key. The map must not change meanwhile."""
         return map(self._values.__getitem__, self._keys.irange(key, None, (False, False)))
 
+    def between(self, low: Key, high: Key) -> Iterator[Value]:
+        """Yields the values of the keys within [low, high), like `above`."""
+        return map(self._values.__getitem__, self._keys.irange(low, high, (True, False)))
+
     def keys_after(self, key: Key | None, limit: int) -> list[Key]:
         """Returns at most `limit` keys, ascending, that are greater than `key`; None: from the first key on."""
         return list(islice(self._keys.irange(key, None, (False, False)), limit))

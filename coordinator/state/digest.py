@@ -10,6 +10,7 @@ chooses its records for it could make two states with equal sums.
     results     every result of a numbered write, and the number up to which each session acknowledged results
     counters    the next sequence number of every parent
     accounts    every user and role
+    archive     every archived version and every gap; since version 3 of the state
 
 A size is the bytes of keys, values and encoded records, plus RECORD_OVERHEAD_BYTES for each record:
 
@@ -18,6 +19,8 @@ A size is the bytes of keys, values and encoded records, plus RECORD_OVERHEAD_BY
     session, result, user,
     role                    encoded + overhead
     counter                 parent + overhead
+    archived version        key + value + twice the overhead
+    gap of the archive      name + overhead
 
 Old versions are those that events replaced or deleted. Events and old versions count until history is compacted.
 """
@@ -30,7 +33,7 @@ from typing import NamedTuple
 import msgspec
 import xxhash
 
-from coordinator.state.model import Event, Head, KeyValue, Stamp
+from coordinator.state.model import ARCHIVE_VERSION, Event, Head, KeyValue, Stamp
 
 RECORD_OVERHEAD_BYTES = 256
 """About the memory that a record of any kind takes beyond its bytes. Part of the state: must never change."""
@@ -54,11 +57,14 @@ class DigestParts(NamedTuple):
     results: int
     counters: int
     accounts: int
+    archive: int
     size_bytes: int
 
     def digest(self, head: Head) -> str:
         """Returns a hash of these parts and the values of the whole state: 128 bits, in hexadecimal."""
-        sums = [(sum & _MASK).to_bytes(16, "big") for sum in self[:-1]]
+        # Members of earlier releases have no archive, and must get the same digest.
+        parts = self[:-1] if head.version >= ARCHIVE_VERSION else self[:-2]
+        sums = [(sum & _MASK).to_bytes(16, "big") for sum in parts]
         return xxhash.xxh3_128_hexdigest(encode((head, self.size_bytes, sums)))
 
 

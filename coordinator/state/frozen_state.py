@@ -10,6 +10,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from coordinator.state.accounts import Accounts
+from coordinator.state.archive import Archive, FrozenArchive
 from coordinator.state.keyspace import Keyspace
 from coordinator.state.model import Batch, Head, KeyValue
 from coordinator.state.sessions import Sessions
@@ -23,11 +24,17 @@ class FrozenState:
     """The state when this object was made. Must be released; its iterators must not be used after that."""
 
     def __init__(
-        self, head: Head, keyspace: Keyspace, sessions: Sessions, accounts: Accounts
+        self,
+        head: Head,
+        keyspace: Keyspace,
+        sessions: Sessions,
+        accounts: Accounts,
+        archive: Archive,
     ) -> None:
         self.head = head
         self.sessions = sessions.freeze(PAGE_RECORDS_MAX)
         self.accounts = accounts.freeze(PAGE_RECORDS_MAX)
+        self.archive = FrozenArchive(archive, PAGE_RECORDS_MAX, PAGE_SIZE_BYTES)
         self._counters = keyspace.counters.freeze()
         self._keyspace: Keyspace | None = keyspace
         self._base = keyspace.pin()
@@ -39,6 +46,7 @@ class FrozenState:
             self._keyspace.counters.release(self._counters)
             self.sessions.release()
             self.accounts.release()
+            self.archive.release()
             self._keyspace = None
 
     def counters(self) -> Iterator[list[tuple[bytes, int]]]:

@@ -19,7 +19,7 @@ from __future__ import annotations
 from bisect import bisect_right
 from collections.abc import Iterator, Sequence
 from heapq import merge, nlargest
-from itertools import islice
+from itertools import chain, islice
 from operator import attrgetter
 from typing import Any
 
@@ -113,6 +113,12 @@ class Keyspace:
         for key in stale:
             self._free_versions(key, horizon)
         return count
+
+    def live_or_deleted(self, low: bytes, high: bytes | None) -> Iterator[bytes]:
+        """Yields the keys within the bounds that are live, then those that were deleted and are not freed yet."""
+        return chain(
+            *(keys.irange(low, high, (True, False)) for keys in (self._index, self._deleted))
+        )
 
     def keys_of(self, session: int) -> tuple[bytes, ...]:
         """Returns the keys that a session owns, ascending."""

@@ -11,6 +11,7 @@ import msgspec
 
 from coordinator.state import commands, schemas, snapshot
 from coordinator.state.accounts import DENIED, Accounts, may_use, sessions_of
+from coordinator.state.archive import ROOTS, Archive
 from coordinator.state.commands import (
     ChangeAccounts,
     Command,
@@ -26,6 +27,7 @@ from coordinator.state.commands import (
     SessionExpire,
     SessionOpen,
     SetAlarm,
+    TrimArchive,
     Txn,
     UseVersion,
     Write,
@@ -35,6 +37,7 @@ from coordinator.state.digest import DigestParts
 from coordinator.state.frozen_state import FrozenState
 from coordinator.state.keyspace import Keyspace, parent_of
 from coordinator.state.model import (
+    ARCHIVE_VERSION,
     SYSTEM,
     VERSION,
     Batch,
@@ -45,6 +48,7 @@ from coordinator.state.model import (
     Session,
     Stamp,
 )
+from coordinator.state.past import Change, Past, is_archived
 from coordinator.state.replaced_states import ReplacedStates
 from coordinator.state.results import (
     Applied,
@@ -75,6 +79,8 @@ OLD_VERSION = Failure(
     Code.OLD_VERSION,
     "users and roles can be used when all members run a release that knows them; some do not, or are not running",
 )
+_SPECIAL = (*ROOTS, schemas.SCHEMAS)
+"""What keys begin with that are archived, or may need a proof."""
 
 
 class StateMachine:
@@ -94,6 +100,8 @@ class StateMachine:
         self._applied = Applied([], [], [], [])
         self.accounts = Accounts()
         """The users and roles. To be changed by commands only."""
+        self.archive = Archive()
+        """Earlier versions of documents and flags. To be changed by commands only."""
         # By session: the author who may write all its keys, and the revision of the accounts at which that was checked.
         self._writable_sessions: dict[int, tuple[str, int]] = {}
 
@@ -157,6 +165,10 @@ class StateMachine:
         return self._keyspace.history_size_bytes
 
     @property
+    def archive_size_bytes(self) -> int:
+        return self.archive.size_bytes
+
+    @property
     def unfreed_size_bytes(self) -> int:
         """The size of compacted history that `tidy` has not freed, or can't free during a capture or scrub.
 
@@ -167,7 +179,12 @@ class StateMachine:
     @property
     def size_bytes(self) -> int:
         """The size of the state; see `digest.py`. The same on every member, whatever memory it has freed."""
-        return self._keyspace.size_bytes + self._sessions.size_bytes + self.accounts.size_bytes
+        return (
+            self._keyspace.size_bytes
+            + self._sessions.size_bytes
+            + self.accounts.size_bytes
+            + self.archive.size_bytes
+        )
 
     def revision_to_compact(self, revisions_max: int, size_bytes_max: int) -> int | None:
         """Returns the lowest revision to compact to, to bring history within these limits; None if it is.
@@ -186,14 +203,29 @@ class StateMachine:
         return self._keyspace.get(key)
 
     def range(
-        self, query: Range, size_bytes_max: int | None = None, *, counted: bool = True
+        self,
+        query: Range,
+        size_bytes_max: int | None = None,
+        *,
+        counted: bool = True,
+        archived: bool = False,
     ) -> RangeResult | Failure:
         """Reads keys; returns a Failure if history does not have the requested revision.
 
         With `size_bytes_max` the result ends, with `more` set, before its items take more than that in a message (see
-        `view.size_of`); at least one item is returned. `counted`: see `read_range`.
+        `view.size_of`); at least one item is returned. `counted`: see `read_range`. `archived`: documents and flags at
+        a compacted revision are read from the archive.
         """
         view = self._keyspace.at(query.revision)
+        if (
+            isinstance(view, Failure)
+            and view.code is Code.COMPACTED
+            and archived
+            and query.revision > 0
+            and self._version >= ARCHIVE_VERSION
+            and is_archived(query.selector)
+        ):
+            view = self._past().at(query.selector, query.revision)
         if isinstance(view, Failure):
             return view
         if size_bytes_max and view is self._keyspace and view.live_size_bytes <= size_bytes_max:
@@ -217,11 +249,18 @@ class StateMachine:
         return self._keyspace.batches(first_revision, limit)
 
     def versions_of(self, key: bytes) -> list[tuple[KeyValue, Cause]]:
-        """Returns the readable versions of a key, ascending by revision.
+        """Returns the versions of a key in history and in the archive, ascending by revision.
 
         A delete is a version with the number 0, and has a cause.
         """
-        return [(kv, self._cause_of(kv)) for kv in self._keyspace.versions_of(key)]
+        return list(self._past().changes_of(key, self.revision + 1))[::-1]
+
+    def changes(self, selector: Selector, before: int = 0) -> Iterator[Change] | Failure:
+        """Returns the versions of one key or of archived keys, as `versions_of` does, but the newest first.
+
+        `before`: only those before this revision; 0: all. Must be consumed before the next `apply`.
+        """
+        return self._past().changes(selector, before or self.revision + 1)
 
     def deletions(self, selector: Selector, limit: int) -> list[tuple[KeyValue, Cause]]:
         """Returns the last deletes of keys that have not been written again, the newest first.
@@ -229,14 +268,11 @@ class StateMachine:
         Those of compacted history are missing. Takes time for each such key, whatever the limit.
         """
         found = self._keyspace.deletions(*bounds(selector), limit)
-        return [(kv, self._cause_of(kv)) for kv in found]
+        past = self._past()
+        return [(kv, past.cause_of(kv)) for kv in found]
 
-    def _cause_of(self, kv: KeyValue) -> Cause:
-        if kv.version:
-            return Cause.NONE
-        batches = self._keyspace.batches(kv.mod_revision, 1)
-        events = () if isinstance(batches, Failure) else batches[0].events
-        return next((event.cause for event in events if event.key == kv.key), Cause.NONE)
+    def _past(self) -> Past:
+        return Past(self._keyspace, self.archive)
 
     def session(self, id: int) -> Session | None:
         return self._sessions.get(id)
@@ -267,7 +303,7 @@ class StateMachine:
 
     def freeze(self) -> FrozenState:
         """Returns the current state, to be read in pages. Keeps memory until it is released."""
-        return FrozenState(self.head, self._keyspace, self._sessions, self.accounts)
+        return FrozenState(self.head, self._keyspace, self._sessions, self.accounts, self.archive)
 
     @property
     def head(self) -> Head:
@@ -300,8 +336,8 @@ class StateMachine:
 
         Quick, as `tidy` frees the old state later.
         """
-        self._replaced.add(self._keyspace, self._sessions, self.accounts)
-        head, self._keyspace, self._sessions, self.accounts = prepared.take()
+        self._replaced.add(self._keyspace, self._sessions, self.accounts, self.archive)
+        head, self._keyspace, self._sessions, self.accounts, self.archive = prepared.take()
         self._cluster_id, self._leader_term = head.cluster_id, head.leader_term
         self._version, self._time_ms = head.version, head.time_ms
         self.alarms = head.alarms
@@ -325,6 +361,7 @@ class StateMachine:
             sessions.hash_of_results,
             keyspace.hash_of_counters,
             self.accounts.hash,
+            self.archive.hash,
             self.size_bytes,
         )
 
@@ -479,13 +516,28 @@ class StateMachine:
         if isinstance(command, ChangeAccounts):
             return self.accounts.change(command.change)
         if isinstance(command, UseVersion):
-            self._version = max(self._version, min(command.version, VERSION))
-            return Done()
+            return self._use_version(command)
+        if isinstance(command, TrimArchive):
+            return self._trim(command)
         if isinstance(command, SetAlarm):
             return self._set_alarm(command)
         if isinstance(command, LeaderElected):
             return self._elect(command)
         return unhandled(command, UNDECODABLE)
+
+    def _use_version(self, command: UseVersion) -> Result:
+        version = max(self._version, min(command.version, VERSION))
+        if self._version < ARCHIVE_VERSION <= version:
+            self.archive.begin(self._keyspace)
+        self._version = version
+        return Done()
+
+    def _trim(self, command: TrimArchive) -> Result:
+        for key, revision in command.revisions:
+            self.archive.drop(key, revision)
+        for group in command.groups:
+            self.archive.drop_gap(group)
+        return Done()
 
     def _stamp_of(self, author: str) -> Stamp | None:
         """Returns the stamp of a change that is made now; the changes of an entry by one author share it."""
@@ -502,10 +554,11 @@ class StateMachine:
         result: Result
         checks = self._version >= schemas.VERSION
         put = put_with_compare(op) if isinstance(op, Txn) else op
+        ordinary = isinstance(put, Put) and not put.key.startswith(_SPECIAL)
         if (
             isinstance(put, Put)
             and not put.sequence
-            and not (checks and schemas.may_need_proof(put.key, self._keyspace.get))
+            and (ordinary or not (checks and schemas.may_need_proof(put.key, self._keyspace.get)))
         ):
             if isinstance(op, Txn):
                 result, batch = run_put_with_compare(
@@ -527,7 +580,13 @@ class StateMachine:
             batch = None if isinstance(result, Failure) else transaction.commit()
         if batch is not None:
             self._applied.batches.append(batch)
+            if not ordinary:
+                self._record(batch)
         return result
+
+    def _record(self, batch: Batch) -> None:
+        if self._version >= ARCHIVE_VERSION:
+            self.archive.record(batch)
 
     def _open(self, command: SessionOpen) -> Result:
         if command.id <= 0:
@@ -569,7 +628,9 @@ class StateMachine:
             if heir.id not in self._sessions:
                 self._open(SessionOpen(heir.id, heir.ttl_ms, None, heir.metadata, SYSTEM))
         if end.events:
-            self._applied.batches.append(self._keyspace.commit(end.events, stamp))
+            batch = self._keyspace.commit(end.events, stamp)
+            self._applied.batches.append(batch)
+            self._record(batch)
         self._applied.ended.append(id)
         self._writable_sessions.pop(id, None)
         return SessionResult(self._sessions.end(id), end.deleted)
@@ -596,6 +657,8 @@ def _too_early(command: Command, version: int) -> Failure | None:
         return OLD_VERSION if version < 2 else None
     if isinstance(command, SetAlarm):
         return UNDECODABLE if version < 2 else None
+    if isinstance(command, TrimArchive):
+        return UNDECODABLE if version < ARCHIVE_VERSION else None
     return unhandled(command, UNDECODABLE)
 
 

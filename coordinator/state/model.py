@@ -6,16 +6,18 @@ import enum
 
 import msgspec
 
-VERSION = 2
+VERSION = 3
 """The newest version of the state that this program knows. It decides what commands and snapshots may contain:
 
 1. keys, sessions, results and counters;
-2. users and roles, who changed a key and when, alarms that operators raise, and schemas of documents.
+2. users and roles, who changed a key and when, alarms that operators raise, and schemas of documents;
+3. the archive of earlier versions of documents and flags.
 
 A cluster uses a version when all its members know it. From then on, older programs can't take part: they stop when they
 receive an entry that requires the version (`Consensus.propose`), and refuse files with such entries.
 """
-
+ARCHIVE_VERSION = 3
+"""The version of the state from which on there is an archive."""
 
 SYSTEM = "\0system"
 """The author of what members write by themselves, such as results of health checks. No user can have this name."""

@@ -1,9 +1,9 @@
 """Converts the state of one cluster to the initial state of a new one, when a backup or a last survivor is restored.
 
-Keys, sessions and results of numbered writes stay. The new cluster gets its id when it elects its first leader. History
-is dropped, and the revision is raised beyond any that a client of the old cluster can have seen. So a watch that
-resumes at an old revision ends with an error that it was compacted, and no client mistakes a change of the new cluster
-for one of the old.
+Keys, the archive, sessions and results of numbered writes stay. The new cluster gets its id when it elects its first
+leader. History is dropped, and the revision is raised beyond any that a client of the old cluster can have seen. So a
+watch that resumes at an old revision ends with an error that it was compacted, and no client mistakes a change of the
+new cluster for one of the old.
 """
 
 from __future__ import annotations
@@ -12,9 +12,10 @@ from collections.abc import Iterable, Iterator
 
 import msgspec
 
+from coordinator.state.archive import Gap, Scope
 from coordinator.state.commands import Compact, encode_bundle, encode_command, encode_proposal
 from coordinator.state.machine import StateMachine
-from coordinator.state.model import Head
+from coordinator.state.model import ARCHIVE_VERSION, Head
 from coordinator.state.snapshot import MAGIC, Section
 
 REVISION_MAX = 1 << 62
@@ -31,6 +32,8 @@ def as_new_cluster(machine: StateMachine, revision_bump: int) -> Iterator[bytes]
         raise ValueError(f"revision {machine.revision} can't be raised by {revision_bump}")
     compact = encode_command(Compact(machine.revision))
     machine.apply(encode_bundle([encode_proposal(0, 0, compact)]))
+    if machine.version >= ARCHIVE_VERSION:
+        machine.archive.add_gap(Gap(Scope.RESTORE, b"", machine.revision + 1, revision))
     head = msgspec.structs.replace(
         machine.head, revision=revision, compacted_revision=revision, cluster_id=0
     )

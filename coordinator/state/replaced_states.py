@@ -7,6 +7,7 @@ from typing import Any
 from sortedcontainers import SortedList
 
 from coordinator.state.accounts import Accounts
+from coordinator.state.archive import Archive
 from coordinator.state.keyspace import Keyspace
 from coordinator.state.sessions import Sessions
 
@@ -15,10 +16,12 @@ class ReplacedStates:
     """Replaced states that are not freed yet. Captures and scrubs that began before may still read them."""
 
     def __init__(self) -> None:
-        self._states: list[tuple[Keyspace, Sessions, Accounts]] = []
+        self._states: list[tuple[Keyspace, Sessions, Accounts, Archive]] = []
 
-    def add(self, keyspace: Keyspace, sessions: Sessions, accounts: Accounts) -> None:
-        self._states.append((keyspace, sessions, accounts))
+    def add(
+        self, keyspace: Keyspace, sessions: Sessions, accounts: Accounts, archive: Archive
+    ) -> None:
+        self._states.append((keyspace, sessions, accounts, archive))
 
     @property
     def can_free(self) -> bool:

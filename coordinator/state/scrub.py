@@ -6,11 +6,12 @@ what was applied, because of a flipped bit or a mistake in the code. A scrub run
 
 from __future__ import annotations
 
-from collections.abc import Generator, Iterator
+from collections.abc import Generator, Iterator, Sequence
 
 import msgspec
 
 from coordinator.state.accounts import size_of_account
+from coordinator.state.archive import Gap, OldVersion
 from coordinator.state.digest import (
     RECORD_OVERHEAD_BYTES,
     DigestParts,
@@ -71,8 +72,10 @@ class Scrub:
         self._state.release()
 
     def _finish(self) -> None:
-        keys, history, sessions, results, counters, accounts = self._found
-        found = DigestParts(keys, history, sessions, results, counters, accounts, self._size)
+        keys, history, sessions, results, counters, accounts, archive = self._found
+        found = DigestParts(
+            keys, history, sessions, results, counters, accounts, archive, self._size
+        )
         damaged = [
             name
             for name, one, other in zip(DigestParts._fields, self._kept, found, strict=True)
@@ -89,6 +92,7 @@ class Scrub:
             self._results(),
             self._counters(),
             self._accounts(),
+            self._archive(),
         ):
             self._found.append((yield from part))
 
@@ -164,3 +168,17 @@ class Scrub:
                 self._size += size_of_account(record)
             yield PAGE_RECORDS_MAX
         return sum
+
+    def _archive(self) -> Step:
+        sum = 0
+        for versions in self._state.archive.versions():
+            sum += self._archived(versions)
+            yield PAGE_RECORDS_MAX
+        for gaps in self._state.archive.gaps():
+            sum += self._archived(gaps)
+            yield PAGE_RECORDS_MAX
+        return sum
+
+    def _archived(self, records: Sequence[OldVersion | Gap]) -> int:
+        self._size += sum(record.size_bytes for record in records)
+        return sum(map(hash_of, records))

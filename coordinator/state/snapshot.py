@@ -29,9 +29,11 @@ import msgspec
 
 from coordinator.errors import DamageError
 from coordinator.state.accounts import Accounts
+from coordinator.state.archive import ROOTS, Archive, Gap, OldVersion
 from coordinator.state.frozen_state import PAGE_RECORDS_MAX, PAGE_SIZE_BYTES, FrozenState
 from coordinator.state.keyspace import FIRST_REVISION, Keyspace
 from coordinator.state.model import (
+    ARCHIVE_VERSION,
     VERSION,
     Batch,
     Cause,
@@ -65,6 +67,8 @@ class Section(enum.IntEnum):
     CHANGES = 5
     USERS = 7
     ROLES = 8
+    ARCHIVE = 9
+    GAPS = 10
     END = 6
 
 
@@ -111,6 +115,8 @@ class End(msgspec.Struct, frozen=True, array_like=True):
     changes: int
     users: int = 0
     roles: int = 0
+    archive: int = 0
+    gaps: int = 0
 
 
 # --- writing ------------------------------------------------------------------------------------
@@ -128,6 +134,8 @@ COUNTED = (
     Section.CHANGES,
     Section.USERS,
     Section.ROLES,
+    Section.ARCHIVE,
+    Section.GAPS,
 )
 """In the order of the fields of `End`."""
 
@@ -187,6 +195,10 @@ def _parts(state: FrozenState) -> Iterator[Part]:
         yield partial(writer.add, Section.USERS, users)
     for roles in state.accounts.roles():
         yield partial(writer.add, Section.ROLES, roles)
+    for versions in state.archive.versions():
+        yield partial(writer.add, Section.ARCHIVE, versions)
+    for gaps in state.archive.gaps():
+        yield partial(writer.add, Section.GAPS, gaps)
     yield writer.end
 
 
@@ -265,6 +277,7 @@ class _Writer:
         self._frame: list[msgspec.Raw] = []
         self._frame_size = 0
         self._counts = dict.fromkeys(Section, 0)
+        self._counted = COUNTED if version >= ARCHIVE_VERSION else COUNTED[:-2]
 
     def add(self, section: Section, records: Iterable[object]) -> bytes:
         """Encodes more records of a section; returns the next finished frames (see `drain`)."""
@@ -285,8 +298,7 @@ class _Writer:
     def end(self) -> bytes:
         """Ends the stream; returns the rest of it."""
         self._close()
-        counts = (self._counts[section] for section in COUNTED)
-        self._add(Section.END, (End(*counts),))
+        self._add(Section.END, ([self._counts[section] for section in self._counted],))
         self._close()
         return self._take(len(self._written))
 
@@ -321,23 +333,21 @@ _RECORDS: dict[Section, msgspec.msgpack.Decoder[Any]] = {
     Section.END: msgspec.msgpack.Decoder(list[End]),
     Section.USERS: msgspec.msgpack.Decoder(list[User]),
     Section.ROLES: msgspec.msgpack.Decoder(list[Role]),
+    Section.ARCHIVE: msgspec.msgpack.Decoder(list[OldVersion]),
+    Section.GAPS: msgspec.msgpack.Decoder(list[Gap]),
 }
+
+
+StateParts = tuple[Head, Keyspace, Sessions, Accounts, Archive]
 
 
 class Prepared:
     """A state that was built from a snapshot beside the current one, for `StateMachine.restore`."""
 
-    def __init__(
-        self, head: Head, keyspace: Keyspace, sessions: Sessions, accounts: Accounts
-    ) -> None:
-        self._parts: tuple[Head, Keyspace, Sessions, Accounts] | None = (
-            head,
-            keyspace,
-            sessions,
-            accounts,
-        )
+    def __init__(self, parts: StateParts) -> None:
+        self._parts: StateParts | None = parts
 
-    def take(self) -> tuple[Head, Keyspace, Sessions, Accounts]:
+    def take(self) -> StateParts:
         """Returns the parts. Works only once, as two state machines must not share them."""
         assert self._parts is not None, "the prepared state was used already"
         parts, self._parts = self._parts, None
@@ -419,6 +429,7 @@ class _Restoration:
             max(head.compacted_revision, FIRST_REVISION), head.compacted_revision
         )
         self._accounts = Accounts(head.auth_enabled, head.auth_revision, head.auth_secret)
+        self._archive = Archive()
 
     def run(self, records: _Records) -> Prepared:
         counts = (
@@ -429,13 +440,19 @@ class _Restoration:
             self._take_changes(records.of(Section.CHANGES)),
             self._take_accounts(records.of(Section.USERS)),
             self._take_accounts(records.of(Section.ROLES)),
+            self._take_archive(records.of(Section.ARCHIVE)),
+            self._take_gaps(records.of(Section.GAPS)),
         )
         _require(list(records.of(Section.END)) == [End(*counts)], "its sections are not complete")
         _require(records.exhausted, "there is more data after its end")
         _require(self._keyspace.revision == self._head.revision, "its history has a gap")
         for owner in self._keyspace.owners():
             _require(owner in self._sessions, "a key's session does not exist")
-        return Prepared(self._head, self._keyspace, self._sessions, self._accounts)
+        _require(
+            self._head.version >= ARCHIVE_VERSION or not self._archive.size_bytes,
+            "its version has no archive",
+        )
+        return Prepared((self._head, self._keyspace, self._sessions, self._accounts, self._archive))
 
     def _take_sessions(self, records: Iterator[SessionRecord]) -> int:
         count = last = 0
@@ -515,6 +532,39 @@ class _Restoration:
             count += 1
             self._accounts.load(record)
         return count
+
+    def _take_archive(self, records: Iterator[OldVersion]) -> int:
+        count = 0
+        last = (b"", 0)
+        while versions := list(islice(records, FRAME_RECORDS_MAX)):
+            for version in versions:
+                kv, live = version.kv, self._keyspace.get(version.kv.key)
+                _require((kv.key, kv.mod_revision) >= last, "its archive is out of order")
+                newest = self._head.revision if live is None else live.mod_revision
+                _require(
+                    kv.key.startswith(ROOTS)
+                    and FIRST_REVISION < kv.create_revision <= kv.mod_revision
+                    and kv.mod_revision < version.end_revision <= newest
+                    and kv.version >= 1
+                    and kv.session >= 0,
+                    "an archived version is out of bounds",
+                )
+                last = (kv.key, version.end_revision)
+            self._archive.add(versions)
+            count += len(versions)
+        return count
+
+    def _take_gaps(self, records: Iterator[Gap]) -> int:
+        last = b""
+        for gap in records:
+            _require(
+                FIRST_REVISION <= gap.first_revision < gap.end_revision <= self._head.revision,
+                "a gap of its archive is out of bounds",
+            )
+            _require(gap.place > last, "the gaps of its archive are out of order")
+            last = gap.place
+            self._archive.add_gap(gap)
+        return len(self._archive.gaps)
 
     def _event(self, change: Change, stamp: Stamp | None) -> Event:
         key = change.key

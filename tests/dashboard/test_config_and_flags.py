@@ -32,6 +32,7 @@ def test_configuration_is_compared_and_rolled_back(page, client):
     row.get_by_text("orders-prod.yaml").wait_for()
     client.put("/config/orders/default.yaml", "port: 81\nworkers: 4\n")
     page.get_by_role("row").filter(has_text="port").get_by_text("81").wait_for()
+    client.compact(client.put("/busy", "").revision)
     page.get_by_role("button", name="History").click()
     page.locator(".added").get_by_text("port: 81").wait_for()
     page.get_by_role("button", name=f"Roll back to revision {old}").click()

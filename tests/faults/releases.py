@@ -9,6 +9,8 @@ from pathlib import Path
 TOP = Path(__file__).parents[2]
 FIRST = "8f49266"
 """The first release. It supports version 1 of the state."""
+SECOND = "12f9a23"
+"""The second release. It supports version 2 of the state."""
 
 
 def unpack(commit: str, folder: Path) -> Path | None:

@@ -1,4 +1,4 @@
-"""Upgrading a cluster of the first release while clients use it."""
+"""Upgrading a cluster of an earlier release while clients use it."""
 
 from __future__ import annotations
 
@@ -8,16 +8,20 @@ import pytest
 
 from tests.certificates import needs_openssl
 from tests.faults import releases
-from tests.faults.upgrade import mix, upgrade
+from tests.faults.upgrade import mix, mix_with_equal_digests, reopen, upgrade, upgrade_to_archive
+
+
+def source_of(commit: str, folder: Path) -> Path:
+    source = releases.unpack(commit, folder / commit)
+    if source is None:
+        pytest.skip(f"the history does not contain {commit}")
+    return source
 
 
 @pytest.fixture(scope="module")
 def old(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """The source of the first release."""
-    source = releases.unpack(releases.FIRST, tmp_path_factory.mktemp("releases") / "first")
-    if source is None:
-        pytest.skip(f"the history does not contain {releases.FIRST}")
-    return source
+    return source_of(releases.FIRST, tmp_path_factory.mktemp("releases"))
 
 
 @needs_openssl
@@ -33,3 +37,22 @@ async def test_mixed_releases_work_until_all_members_are_upgraded(
     tmp_path: Path, old: Path
 ) -> None:
     await mix(tmp_path / "fleet", old)
+
+
+@pytest.mark.full
+@pytest.mark.timeout(300)
+async def test_the_archive_begins_when_all_members_are_upgraded(tmp_path: Path) -> None:
+    assert not await upgrade_to_archive(tmp_path / "fleet", source_of(releases.SECOND, tmp_path))
+
+
+@pytest.mark.full
+@pytest.mark.timeout(300)
+async def test_members_of_the_second_release_keep_the_same_state(tmp_path: Path) -> None:
+    await mix_with_equal_digests(tmp_path / "fleet", source_of(releases.SECOND, tmp_path))
+
+
+@pytest.mark.full
+@pytest.mark.timeout(300)
+@pytest.mark.parametrize("commit", [releases.FIRST, releases.SECOND])
+async def test_folders_and_backups_of_a_release_open_whole(tmp_path: Path, commit: str) -> None:
+    await reopen(tmp_path / "fleet", source_of(commit, tmp_path))

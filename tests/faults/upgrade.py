@@ -1,6 +1,7 @@
-"""Upgrades clusters from the first release, node by node, with clients of both; also mixes releases, and downgrades.
+"""Upgrades clusters of earlier releases, node by node, with clients of both; also mixes releases, and downgrades.
 
-The upgrade also enables TLS between members. It is optional at first, as members of the first release don't use it.
+The upgrade from the first release also enables TLS between members. It is optional at first, as members of that
+release don't use it.
 
     python -m tests.faults.upgrade
 """
@@ -8,12 +9,17 @@ The upgrade also enables TLS between members. It is optional at first, as member
 from __future__ import annotations
 
 import asyncio
+import os
+import re
+import shutil
 import sys
 import tempfile
 from pathlib import Path
 
+import aiohttp
 import grpc
 import grpc.aio
+import pytest
 
 from coordinator_client import aio
 from coordinator_client.pb import auth_pb2, kv_pb2
@@ -30,6 +36,8 @@ SMALL_JOURNAL = {"COORDINATOR_LIMITS_JOURNAL_SIZE_BYTES_MAX": str(1 << 20)}
 ENTRIES = 1800
 """More than a leader keeps after a snapshot, and more than its journal holds."""
 SNAPSHOT_INSTALLED = "took over the leader's snapshot"
+COORDCTL = "from coordinator_client.cli import main; main()"
+DOCUMENT = "/config/orders/default.yaml"
 OLD_MEMBERS = "when all members run a release that knows them"
 
 
@@ -229,14 +237,140 @@ async def mix(folder: Path, old: Path) -> None:
         await fleet.wait_digests_equal()
 
 
+async def wait_for_version(fleet: Fleet) -> None:
+    """Waits until every node uses the version of the state that has an archive."""
+    async with asyncio.timeout(TIMEOUT_S), aio.connect(fleet.endpoints) as client:
+        for number in fleet.numbers:
+            while not await archive_size_bytes(fleet.endpoints[number - 1]):
+                await client.put("/flags/probe", "")
+
+
+async def archive_size_bytes(endpoint: str) -> float:
+    async with aiohttp.request("GET", f"http://{endpoint}/metrics") as reply:
+        found = re.search(r"^coordinator_archive_size_bytes (.*)$", await reply.text(), re.M)
+    return float(found[1])
+
+
+async def texts_of(client: aio.Client, key: str) -> list[str]:
+    return [version.kv.text for version in await client.history(key)]
+
+
+async def upgrade_to_archive(folder: Path, old: Path) -> list[str]:
+    """Upgrades from the second release. Returns the failures."""
+    failures: list[str] = []
+    async with Fleet(folder, 3, proxied=False) as fleet, aio.connect(fleet.endpoints) as client:
+        fleet.sources = dict.fromkeys(fleet.numbers, old)
+        await fleet.start()
+        await fleet.wait_leader()
+        lost = (await client.put(DOCUMENT, "lost")).revision
+        await client.put(DOCUMENT, "0")
+        await fill(fleet)
+        async with (
+            client_program("new", fleet.endpoints, failures),
+            client_program("old", fleet.endpoints, failures, releases.environment(old)),
+        ):
+            for number in fleet.numbers:
+                written = await client.put(DOCUMENT, str(number))
+                await fleet.stop(number)
+                del fleet.sources[number]
+                await fleet.start(number)
+                await fleet.wait_leader()
+                # First a new leader with two old followers, then an old leader with two new followers.
+                await lead(fleet, 1 if number == 1 else 3)
+                await asyncio.sleep(SETTLE_S)
+                if fleet.sources and await archive_size_bytes(fleet.endpoints[0]):
+                    failures.append(f"there is an archive with {len(fleet.sources)} old members")
+        await wait_for_version(fleet)
+        await client.compact((await client.put("/busy", "")).revision)
+        assert await texts_of(client, DOCUMENT) == ["3", "2", "1", "0"]
+        assert (await client.get(DOCUMENT, revision=written.revision - 1)).text == "2"
+        with pytest.raises(aio.Compacted, match="no longer kept"):
+            await client.get(DOCUMENT, revision=lost)
+        await fleet.wait_digests_equal()
+        failures += fleet.ended
+
+        await fleet.stop(3)
+        fleet.sources[3] = old
+        assert "start the version of the program that wrote it" in await refused(fleet, 3)
+    return failures
+
+
+async def mix_with_equal_digests(folder: Path, old: Path) -> None:
+    """Members of this release and the second one send each other snapshots, and keep the same state."""
+    async with Fleet(folder, 3, proxied=False, environment=SMALL_JOURNAL) as fleet:
+        fleet.sources = {2: old, 3: old}
+        await fleet.start()
+        await fleet.wait_leader()
+        for leader, behind in ((1, 3), (2, 1)):
+            await lead(fleet, leader)
+            async with aio.connect(fleet.endpoints) as client:
+                await client.put(DOCUMENT, str(leader))
+            await miss_entries(fleet, behind)
+            await fleet.wait_digests_equal()
+
+
+async def run(*arguments: object, source: Path | None = None) -> None:
+    """Runs Python with the programs of this release, or of the one in `source`."""
+    environment = os.environ | ({} if source is None else releases.environment(source))
+    program = await asyncio.create_subprocess_exec(
+        sys.executable, "-P", *map(str, arguments), env=environment
+    )
+    assert await program.wait() == 0, arguments
+
+
+async def reopen(folder: Path, old: Path) -> None:
+    """The data folder and the backup of an earlier release open whole. Then a backup carries the archive."""
+
+    async def content(client: aio.Client) -> list[aio.KeyValue]:
+        return [kv async for kv in client.range_all("", prefix=True) if "probe" not in kv.name]
+
+    async with (
+        Fleet(folder, 1, proxied=False, environment=SMALL_JOURNAL) as fleet,
+        aio.connect(fleet.endpoints, numbered_writes=False) as client,
+    ):
+        (node,) = fleet.nodes
+        save = ("-c", COORDCTL, "--endpoints", fleet.endpoints[0], "snapshot", "save")
+        fleet.sources = {1: old}
+        await fleet.start()
+        await fleet.wait_leader()
+        await fill(fleet)
+        for number in range(3):
+            await client.put(DOCUMENT, str(number))
+            await client.put(f"/large/{number}", b"x" * 600_000)  # so that there is a snapshot
+        expected = await content(client)
+        await run(*save, folder / "old.backup", source=old)
+        await fleet.stop(1)
+        del fleet.sources[1]
+        await fleet.start()
+        await fleet.wait_leader()
+        await wait_for_version(fleet)
+        await client.compact((await client.put("/probe", "")).revision)
+        assert await content(client) == expected
+        assert await texts_of(client, DOCUMENT) == ["2", "1", "0"]
+        await run(*save, folder / "new.backup")
+
+        for backup, versions in (("old.backup", ["2"]), ("new.backup", ["2", "1", "0"])):
+            await fleet.stop(1)
+            shutil.rmtree(node.data_dir)
+            place = ("--data-dir", node.data_dir, "--name", node.name, "--peer-address", node.peer)
+            await run("-m", "coordinator", "restore", folder / backup, *place)
+            await fleet.start()
+            async with aio.connect(fleet.endpoints, timeout_s=TIMEOUT_S) as restored:
+                assert await content(restored) == expected
+                assert await texts_of(restored, DOCUMENT) == versions
+
+
 def main() -> int:
     with tempfile.TemporaryDirectory(prefix="upgrade-") as folder:
         old = releases.unpack(releases.FIRST, Path(folder) / "old")
-        if old is None:
-            print(f"the history does not contain {releases.FIRST}")
+        second = releases.unpack(releases.SECOND, Path(folder) / "second")
+        if old is None or second is None:
+            print(f"the history does not contain {releases.FIRST} and {releases.SECOND}")
             return 1
         failures = asyncio.run(upgrade(Path(folder) / "upgraded", old))
         asyncio.run(mix(Path(folder) / "mixed", old))
+        failures += asyncio.run(upgrade_to_archive(Path(folder) / "archived", second))
+        asyncio.run(mix_with_equal_digests(Path(folder) / "equal", second))
     for failure in failures[:20]:
         print(f"  {failure}")
     return int(bool(failures))

@@ -353,4 +353,42 @@ UPKEEP = [
     ),
 ]
 
-MUTATIONS = [*PROPOSALS, *SESSIONS, *WATCHES, *UPKEEP]
+ARCHIVE = [
+    of_state(
+        "a-dropped-version-is-not-taken-for-absent",
+        "past",
+        "is not None and gap.covers(revision):\n                return",
+        "is not None and False:\n                return",
+        "archive",
+    ),
+    of_state(
+        "a-forgotten-document-leaves-a-gap",
+        "archive",
+        "self.add_gap(Gap(scope, name, gap.first_revision, gap.end_revision))",
+        "pass",
+        "archive",
+    ),
+    of_state(
+        "no-archive-beside-older-members",
+        "machine",
+        "if self._version >= ARCHIVE_VERSION:",
+        "if True:",
+        "archive",
+    ),
+    of_node(
+        "recent-versions-are-kept",
+        "retention",
+        "version.end_stamp.time_ms > oldest_ms",
+        "False",
+        "retention",
+    ),
+    of_node(
+        "the-largest-loses-versions-first",
+        "retention",
+        "negative_size + record.size_bytes",
+        "0",
+        "retention",
+    ),
+]
+
+MUTATIONS = [*PROPOSALS, *SESSIONS, *WATCHES, *UPKEEP, *ARCHIVE]

@@ -24,8 +24,8 @@ MUTATIONS = [
     Mutation(
         "a-compare-and-set-needs-a-proof",
         "coordinator/state/machine.py",
-        "            and not (checks and ",
-        "            and not (checks and isinstance(op, Put) and ",
+        "            and (ordinary or not (checks and ",
+        "            and (ordinary or not (checks and isinstance(op, Put) and ",
         ENFORCEMENT,
     ),
     Mutation(

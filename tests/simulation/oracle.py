@@ -13,10 +13,18 @@ from coordinator.config import Limits, Timing
 from coordinator.consensus.interface import ConsensusStatus, Peer, Role
 from coordinator.node.expiry import ExpiryPolicy, is_system
 from coordinator.node.member import MemberNode
-from coordinator.state.commands import SessionExpire, decode_bundle, decode_command, decode_proposal
+from coordinator.state.archive import FLAGS
+from coordinator.state.commands import (
+    Range,
+    SessionExpire,
+    decode_bundle,
+    decode_command,
+    decode_proposal,
+)
 from coordinator.state.machine import StateMachine
-from coordinator.state.model import Batch
-from coordinator.state.results import Applied
+from coordinator.state.model import Batch, KeyValue
+from coordinator.state.results import Applied, Failure
+from coordinator.state.view import with_prefix
 from tests.simulation.history import SessionStory, Truth
 from tests.simulation.loop import SimLoop
 
@@ -108,6 +116,19 @@ class Oracle:
         self._tell(applied, _expired_by(entry, term) if applied.ended else set())
         if index % DIGEST_EVERY == 0:
             self._digests[index] = self.machine.digest()
+            self._check_archive()
+
+    def _check_archive(self) -> None:
+        """Compares what the archive says about earlier revisions with the complete history. It may refuse, not err."""
+        flags: dict[bytes, KeyValue | None] = {}
+        for batch in self.batches[: max(self.machine.compacted_revision - 1, 0)]:
+            changed = {event.key: event.kv for event in batch.events if event.key.startswith(FLAGS)}
+            if not changed:
+                continue
+            flags |= changed
+            found = self.machine.range(Range(with_prefix(FLAGS), batch.revision), archived=True)
+            if not isinstance(found, Failure) and {*found.kvs} != {*flags.values()} - {None}:
+                self.violations.append(f"the archive is wrong about revision {batch.revision}")
 
     def _tell(self, applied: Applied, expired: set[int]) -> None:
         """Updates the records of sessions. One entry may end a session and open it again, or open and end it."""

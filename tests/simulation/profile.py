@@ -79,6 +79,7 @@ class Profile:
             heartbeat_ms=self.heartbeat_ms,
             election_timeout_ms_min=self.election_timeout_ms_min,
             election_timeout_ms_max=self.election_timeout_ms_max,
+            archive_age_ms_min=1_000,
             guard_window_ms=self.ttl_ms if self.guarded else 0,
         )
 
@@ -86,6 +87,8 @@ class Profile:
     def limits(self) -> Limits:
         return Limits(
             history_revisions_max=self.history_revisions_max,
+            archive_versions_min=2,
+            archive_size_bytes_max=12 * KIB,
             watch_backlog_batches_max=20,
             guard_share_percent=20,
             guard_instances_min=1,

@@ -96,7 +96,7 @@ class Scenario:
         ]
         self.watches = [
             Watch(prefix, self._caller(f"watch {prefix!r}"), self.history, settled=settled)
-            for prefix, settled in ((b"r/", False), (b"c/", True), (b"e/", False))
+            for prefix, settled in ((b"/flags/", False), (b"c/", True), (b"e/", False))
         ]
         self._calm_since = 0.0
 
@@ -166,7 +166,7 @@ class Scenario:
     async def _write_through(self, host: Host, value: bytes) -> bool:
         if host.life is None or host.node is None or not host.up:
             return False
-        record = WriteRecord(b"r/progress", value, self.loop.now, attempts=1)
+        record = WriteRecord(b"/flags/progress", value, self.loop.now, attempts=1)
         self.history.writes.append(record)
         task = host.life.spawn(propose(host.node, Write(Put(record.key, value))))
         await wait_for_answer(host.life, task, 2 * REQUEST_S)

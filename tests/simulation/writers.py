@@ -91,7 +91,7 @@ class Writer:
     # Writes.
 
     async def _put(self) -> None:
-        key, value = b"r/%d" % self._chance.randrange(5), self._value()
+        key, value = b"/flags/%d" % self._chance.randrange(5), self._value()
         await self.attempt(self._record(key, value), Write(Put(key, value)))
 
     async def _append(self) -> None:
@@ -102,7 +102,7 @@ class Writer:
             record.key = outcome.result.key
 
     async def _delete(self) -> None:
-        key = b"r/%d" % self._chance.randrange(5)
+        key = b"/flags/%d" % self._chance.randrange(5)
         await self.attempt(self._record(key, None), Write(DeleteRange(Selector(key), prev_kv=True)))
 
     async def _count_up(self) -> None:
@@ -209,13 +209,13 @@ class Writer:
 
     async def _read(self) -> None:
         await self.read(
-            self._chance.choice((b"r/", b"c/", b"n/", b"q/")), local=False, min_revision=0
+            self._chance.choice((b"/flags/", b"c/", b"n/", b"q/")), local=False, min_revision=0
         )
 
     async def _read_local(self) -> None:
         minimum = self._seen if self._chance.random() < 0.3 else 0
         await self.read(
-            self._chance.choice((b"r/", b"c/", b"n/")), local=True, min_revision=minimum
+            self._chance.choice((b"/flags/", b"c/", b"n/")), local=True, min_revision=minimum
         )
 
     async def read(

@@ -189,18 +189,25 @@ class KeySpace(io.LoopBound):
         self,
         key: str | bytes,
         *,
+        prefix: bool = False,
         limit: int = 0,
         before_revision: int = 0,
         local: bool = False,
         timeout_s: float | None = None,
     ) -> tuple[model.KeyVersion, ...]:
-        """Returns the versions of a key since the last compaction, the newest first: who changed it, when, and to what.
+        """Returns the versions of a key, the newest first: who changed it, when, and to what.
+
+        They reach back to the last compaction; those of configuration documents and flags as far as the archive keeps
+        them. `prefix`: of all keys that begin like this, below /config/ or /flags/; `limit` is then exceeded to return
+        all changes of the last revision.
 
         `limit`: at most so many; 0: all. `before_revision`: only versions before this revision, to continue after the
         last one of an earlier call.
         """
+        name, many = selector(key).key, validation.flag(prefix, "prefix")
         request = kv_pb2.HistoryRequest(
-            key=selector(key).key,
+            key=b"" if many else name,
+            prefix=name if many else b"",
             limit=validation.whole(limit, "limit"),
             before_revision=validation.whole(before_revision, "before_revision"),
             local=validation.flag(local, "local"),
@@ -209,7 +216,7 @@ class KeySpace(io.LoopBound):
         while True:
             reply = self._connection.call(calls.HISTORY, request, safe=True, timeout_s=timeout_s)
             found += map(calls.key_version, reply.versions)
-            if not reply.more or not reply.versions or len(found) == limit > 0:
+            if not reply.more or not reply.versions or len(found) >= limit > 0:
                 return tuple(found)
             request.before_revision = found[-1].kv.mod_revision
             request.limit = limit - len(found) if limit else 0

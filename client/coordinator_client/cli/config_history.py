@@ -4,11 +4,22 @@ from __future__ import annotations
 
 import os
 from collections.abc import Iterable, Iterator
-from itertools import pairwise
+from itertools import groupby, pairwise
 
 import click
 
-from coordinator_client import Client, Delete, EventBatch, Key, KeyValue, Put
+from coordinator_client import (
+    Client,
+    Delete,
+    Event,
+    EventBatch,
+    EventType,
+    InvalidArgument,
+    Key,
+    KeyValue,
+    KeyVersion,
+    Put,
+)
 from coordinator_client.cli import arguments, output
 from coordinator_client.cli.config import check_unchanged
 from coordinator_client.cli.options import options, shared_options
@@ -18,8 +29,27 @@ from coordinator_client.configuration.keys import ROOT, prefix_of
 HISTORY_TIMEOUT_S = 30.0
 
 
-def _read(client: Client, application: str, revision: int = 0) -> tuple[KeyValue, ...]:
-    return client.range(prefix_of(application), prefix=True, revision=revision).kvs
+_document_option = click.option(
+    "--document", type=arguments.key, metavar="KEY", help="Only this document."
+)
+
+
+def _read(
+    client: Client, application: str, document: bytes | None, revision: int = 0
+) -> tuple[KeyValue, ...]:
+    """Returns all keys of an application, or one document. Raises Compacted if a version is no longer kept."""
+    key, prefix = document or prefix_of(application), document is None
+    found = client.range(key, prefix=prefix, revision=revision)
+    if not found.more:
+        return found.kvs
+    return tuple(client.range_all(key, prefix=prefix, revision=revision or found.revision))
+
+
+def _check_document(application: str, document: bytes | None) -> None:
+    if document is not None and not document.startswith(prefix_of(application).encode()):
+        raise click.UsageError(
+            f"--document must be a key that begins with {prefix_of(application)}"
+        )
 
 
 def _entries(kvs: Iterable[KeyValue]) -> dict[bytes, bytes]:
@@ -27,7 +57,24 @@ def _entries(kvs: Iterable[KeyValue]) -> dict[bytes, bytes]:
 
 
 def _batches(client: Client, application: str) -> Iterator[EventBatch]:
-    """Yields all changes since the last compaction."""
+    """Yields all changes that are kept, the oldest first."""
+    try:
+        versions = client.history(prefix_of(application), prefix=True)
+    except InvalidArgument:
+        yield from _watched_batches(client, application)
+        return
+    ordered = sorted(versions, key=lambda version: (version.kv.mod_revision, version.kv.key))
+    for revision, group in groupby(ordered, lambda version: version.kv.mod_revision):
+        yield EventBatch(revision, tuple(map(_event, group)))
+
+
+def _event(version: KeyVersion) -> Event:
+    kind = EventType.DELETE if version.deleted else EventType.PUT
+    return Event(kind, version.kv, None, version.cause, version.author, version.time)
+
+
+def _watched_batches(client: Client, application: str) -> Iterator[EventBatch]:
+    """Yields all changes since the last compaction, from a node whose release has no history of a prefix."""
     status = client.status()
     start = status.compacted_revision + 1
     with client.watch(
@@ -71,13 +118,15 @@ def history(application: str) -> None:
 @click.argument("application", type=arguments.text)
 @click.argument("before", type=arguments.number)
 @click.argument("after", type=arguments.number, default=0)
+@_document_option
 @shared_options
-def diff(application: str, before: int, after: int) -> None:
+def diff(application: str, before: int, after: int, document: bytes | None) -> None:
     """Prints what differs between two revisions; without AFTER, between a revision and now."""
+    _check_document(application, document)
     with options().connect() as client:
         found = differences(
-            _entries(_read(client, application, before)),
-            _entries(_read(client, application, after)),
+            _entries(_read(client, application, document, before)),
+            _entries(_read(client, application, document, after)),
         )
     printer = options().printer
     if printer.as_json:
@@ -111,26 +160,26 @@ class _Rollback(click.Command):
 @click.command(cls=_Rollback)
 @click.argument("application", type=arguments.text)
 @click.argument("revision", type=arguments.number)
-@click.option("--document", type=arguments.key, metavar="KEY", help="Only this document.")
+@_document_option
 @shared_options
 def rollback(application: str, revision: int, document: bytes | None) -> None:
-    """Restores an application as it was at a revision, in one transaction."""
-    if document is not None and not document.startswith(prefix_of(application).encode()):
-        raise click.UsageError(
-            f"--document must be a key that begins with {prefix_of(application)}"
-        )
+    """Restores an application as it was at a revision, in one transaction.
+
+    Changes nothing, and exits with 1, if a version of that revision is no longer kept.
+    """
+    _check_document(application, document)
     with options().connect() as client:
-        now = _read(client, application)
-        changes = differences(_entries(now), _entries(_read(client, application, revision)))
-        if document is not None:
-            changes = {name: values for name, values in changes.items() if name == document}
+        now = _read(client, application, document)
+        changes = differences(
+            _entries(now), _entries(_read(client, application, document, revision))
+        )
         operations = [
             Delete(name) if value is None else Put(name, value)
             for name, (_, value) in changes.items()
         ]
         known = {kv.key: kv.mod_revision for kv in now}
         same = [Key(name).mod_revision == known.get(name, 0) for name in changes]
-        done = client.txn().when(*same).then(*operations).commit()
+        done = client.txn().when(*same).then(*operations).commit(bulk=True)
     check_unchanged(done.succeeded)
     printer = options().printer
     if printer.as_json:

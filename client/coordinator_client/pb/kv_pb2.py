@@ -25,7 +25,7 @@ _sym_db = _symbol_database.Default()
 from coordinator_client.pb import common_pb2 as coordinator__client_dot_pb_dot_common__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x1e\x63oordinator_client/pb/kv.proto\x12\x0e\x63oordinator.v1\x1a\"coordinator_client/pb/common.proto\"T\n\x0eHistoryRequest\x12\x0b\n\x03key\x18\x01 \x01(\x0c\x12\r\n\x05limit\x18\x02 \x01(\x03\x12\x17\n\x0f\x62\x65\x66ore_revision\x18\x03 \x01(\x03\x12\r\n\x05local\x18\x04 \x01(\x08\"}\n\x0fHistoryResponse\x12.\n\x06header\x18\x01 \x01(\x0b\x32\x1e.coordinator.v1.ResponseHeader\x12,\n\x08versions\x18\x02 \x03(\x0b\x32\x1a.coordinator.v1.KeyVersion\x12\x0c\n\x04more\x18\x03 \x01(\x08\"\x8a\x01\n\nKeyVersion\x12$\n\x02kv\x18\x01 \x01(\x0b\x32\x18.coordinator.v1.KeyValue\x12\x0f\n\x07\x64\x65leted\x18\x02 \x01(\x08\x12$\n\x05\x63\x61use\x18\x03 \x01(\x0e\x32\x15.coordinator.v1.Cause\x12\x0e\n\x06\x61uthor\x18\x04 \x01(\t\x12\x0f\n\x07time_ms\x18\x05 \x01(\x03\"\xe0\x01\n\x0cRangeRequest\x12*\n\x08selector\x18\x01 \x01(\x0b\x32\x18.coordinator.v1.Selector\x12\x10\n\x08revision\x18\x02 \x01(\x03\x12\r\n\x05limit\x18\x03 \x01(\x03\x12\x11\n\tkeys_only\x18\x04 \x01(\x08\x12\x12\n\ncount_only\x18\x05 \x01(\x08\x12\x11\n\tdelimiter\x18\x06 \x01(\x0c\x12\r\n\x05local\x18\x07 \x01(\x08\x12\x14\n\x0cmin_revision\x18\x08 \x01(\x03\x12\x13\n\x0bstart_after\x18\t \x01(\x0c\x12\x0f\n\x07\x63olumns\x18\n \x01(\x08\"\xc2\x01\n\rRangeResponse\x12.\n\x06header\x18\x01 \x01(\x0b\x32\x1e.coordinator.v1.ResponseHeader\x12%\n\x03kvs\x18\x02 \x03(\x0b\x32\x18.coordinator.v1.KeyValue\x12\x10\n\x08\x63hildren\x18\x03 \x03(\x0c\x12\x0c\n\x04more\x18\x04 \x01(\x08\x12\r\n\x05\x63ount\x18\x05 \x01(\x03\x12+\n\x07\x63olumns\x18\x06 \x01(\x0b\x32\x1a.coordinator.v1.KeyColumns\"\x7f\n\nKeyColumns\x12\x0c\n\x04keys\x18\x01 \x03(\x0c\x12\x0e\n\x06values\x18\x02 \x03(\x0c\x12\x18\n\x10\x63reate_revisions\x18\x03 \x03(\x03\x12\x15\n\rmod_revisions\x18\x04 \x03(\x03\x12\x10\n\x08versions\x18\x05 \x03(\x03\x12\x10\n\x08sessions\x18\x06 \x03(\x03\"\x88\x01\n\nPutRequest\x12\x0b\n\x03key\x18\x01 \x01(\x0c\x12\r\n\x05value\x18\x02 \x01(\x0c\x12\x0f\n\x07session\x18\x03 \x01(\x03\x12\x0f\n\x07prev_kv\x18\x04 \x01(\x08\x12\x10\n\x08sequence\x18\x05 \x01(\x08\x12*\n\x07request\x18\x06 \x01(\x0b\x32\x19.coordinator.v1.RequestId\"u\n\x0bPutResponse\x12.\n\x06header\x18\x01 \x01(\x0b\x32\x1e.coordinator.v1.ResponseHeader\x12\x0b\n\x03key\x18\x02 \x01(\x0c\x12)\n\x07prev_kv\x18\x03 \x01(\x0b\x32\x18.coordinator.v1.KeyValue\"}\n\x12\x44\x65leteRangeRequest\x12*\n\x08selector\x18\x01 \x01(\x0b\x32\x18.coordinator.v1.Selector\x12\x0f\n\x07prev_kv\x18\x02 \x01(\x08\x12*\n\x07request\x18\x03 \x01(\x0b\x32\x19.coordinator.v1.RequestId\"\x82\x01\n\x13\x44\x65leteRangeResponse\x12.\n\x06header\x18\x01 \x01(\x0b\x32\x1e.coordinator.v1.ResponseHeader\x12\x0f\n\x07\x64\x65leted\x18\x02 \x01(\x03\x12*\n\x08prev_kvs\x18\x03 \x03(\x0b\x32\x18.coordinator.v1.KeyValue\"\xd5\x02\n\x07\x43ompare\x12*\n\x08selector\x18\x01 \x01(\x0b\x32\x18.coordinator.v1.Selector\x12\x32\n\x08operator\x18\x02 \x01(\x0e\x32 .coordinator.v1.Compare.Operator\x12\x0f\n\x05value\x18\x03 \x01(\x0cH\x00\x12\x11\n\x07version\x18\x04 \x01(\x03H\x00\x12\x19\n\x0f\x63reate_revision\x18\x05 \x01(\x03H\x00\x12\x16\n\x0cmod_revision\x18\x06 \x01(\x03H\x00\x12\x11\n\x07session\x18\x07 \x01(\x03H\x00\x12\x10\n\x06\x65xists\x18\x08 \x01(\x08H\x00\"d\n\x08Operator\x12\t\n\x05\x45QUAL\x10\x00\x12\r\n\tNOT_EQUAL\x10\x01\x12\x08\n\x04LESS\x10\x02\x12\x11\n\rLESS_OR_EQUAL\x10\x03\x12\x0b\n\x07GREATER\x10\x04\x12\x14\n\x10GREATER_OR_EQUAL\x10\x05\x42\x08\n\x06target\"\xd7\x01\n\tRequestOp\x12-\n\x05range\x18\x01 \x01(\x0b\x32\x1c.coordinator.v1.RangeRequestH\x00\x12)\n\x03put\x18\x02 \x01(\x0b\x32\x1a.coordinator.v1.PutRequestH\x00\x12:\n\x0c\x64\x65lete_range\x18\x03 \x01(\x0b\x32\".coordinator.v1.DeleteRangeRequestH\x00\x12)\n\x03txn\x18\x04 \x01(\x0b\x32\x1a.coordinator.v1.TxnRequestH\x00\x42\t\n\x07request\"\xdd\x01\n\nResponseOp\x12.\n\x05range\x18\x01 \x01(\x0b\x32\x1d.coordinator.v1.RangeResponseH\x00\x12*\n\x03put\x18\x02 \x01(\x0b\x32\x1b.coordinator.v1.PutResponseH\x00\x12;\n\x0c\x64\x65lete_range\x18\x03 \x01(\x0b\x32#.coordinator.v1.DeleteRangeResponseH\x00\x12*\n\x03txn\x18\x04 \x01(\x0b\x32\x1b.coordinator.v1.TxnResponseH\x00\x42\n\n\x08response\"\xd8\x01\n\nTxnRequest\x12)\n\x08\x63ompares\x18\x01 \x03(\x0b\x32\x17.coordinator.v1.Compare\x12*\n\x07success\x18\x02 \x03(\x0b\x32\x19.coordinator.v1.RequestOp\x12*\n\x07\x66\x61ilure\x18\x03 \x03(\x0b\x32\x19.coordinator.v1.RequestOp\x12*\n\x07request\x18\x04 \x01(\x0b\x32\x19.coordinator.v1.RequestId\x12\r\n\x05local\x18\x05 \x01(\x08\x12\x0c\n\x04\x62ulk\x18\x06 \x01(\x08\"\x7f\n\x0bTxnResponse\x12.\n\x06header\x18\x01 \x01(\x0b\x32\x1e.coordinator.v1.ResponseHeader\x12\x11\n\tsucceeded\x18\x02 \x01(\x08\x12-\n\tresponses\x18\x03 \x03(\x0b\x32\x1a.coordinator.v1.ResponseOp\"N\n\x0e\x43ompactRequest\x12\x10\n\x08revision\x18\x01 \x01(\x03\x12*\n\x07request\x18\x02 \x01(\x0b\x32\x19.coordinator.v1.RequestId\"A\n\x0f\x43ompactResponse\x12.\n\x06header\x18\x01 \x01(\x0b\x32\x1e.coordinator.v1.ResponseHeader2\xba\x03\n\x02KV\x12\x44\n\x05Range\x12\x1c.coordinator.v1.RangeRequest\x1a\x1d.coordinator.v1.RangeResponse\x12>\n\x03Put\x12\x1a.coordinator.v1.PutRequest\x1a\x1b.coordinator.v1.PutResponse\x12V\n\x0b\x44\x65leteRange\x12\".coordinator.v1.DeleteRangeRequest\x1a#.coordinator.v1.DeleteRangeResponse\x12>\n\x03Txn\x12\x1a.coordinator.v1.TxnRequest\x1a\x1b.coordinator.v1.TxnResponse\x12J\n\x07\x43ompact\x12\x1e.coordinator.v1.CompactRequest\x1a\x1f.coordinator.v1.CompactResponse\x12J\n\x07History\x12\x1e.coordinator.v1.HistoryRequest\x1a\x1f.coordinator.v1.HistoryResponseb\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x1e\x63oordinator_client/pb/kv.proto\x12\x0e\x63oordinator.v1\x1a\"coordinator_client/pb/common.proto\"d\n\x0eHistoryRequest\x12\x0b\n\x03key\x18\x01 \x01(\x0c\x12\r\n\x05limit\x18\x02 \x01(\x03\x12\x17\n\x0f\x62\x65\x66ore_revision\x18\x03 \x01(\x03\x12\r\n\x05local\x18\x04 \x01(\x08\x12\x0e\n\x06prefix\x18\x05 \x01(\x0c\"}\n\x0fHistoryResponse\x12.\n\x06header\x18\x01 \x01(\x0b\x32\x1e.coordinator.v1.ResponseHeader\x12,\n\x08versions\x18\x02 \x03(\x0b\x32\x1a.coordinator.v1.KeyVersion\x12\x0c\n\x04more\x18\x03 \x01(\x08\"\x8a\x01\n\nKeyVersion\x12$\n\x02kv\x18\x01 \x01(\x0b\x32\x18.coordinator.v1.KeyValue\x12\x0f\n\x07\x64\x65leted\x18\x02 \x01(\x08\x12$\n\x05\x63\x61use\x18\x03 \x01(\x0e\x32\x15.coordinator.v1.Cause\x12\x0e\n\x06\x61uthor\x18\x04 \x01(\t\x12\x0f\n\x07time_ms\x18\x05 \x01(\x03\"\xe0\x01\n\x0cRangeRequest\x12*\n\x08selector\x18\x01 \x01(\x0b\x32\x18.coordinator.v1.Selector\x12\x10\n\x08revision\x18\x02 \x01(\x03\x12\r\n\x05limit\x18\x03 \x01(\x03\x12\x11\n\tkeys_only\x18\x04 \x01(\x08\x12\x12\n\ncount_only\x18\x05 \x01(\x08\x12\x11\n\tdelimiter\x18\x06 \x01(\x0c\x12\r\n\x05local\x18\x07 \x01(\x08\x12\x14\n\x0cmin_revision\x18\x08 \x01(\x03\x12\x13\n\x0bstart_after\x18\t \x01(\x0c\x12\x0f\n\x07\x63olumns\x18\n \x01(\x08\"\xc2\x01\n\rRangeResponse\x12.\n\x06header\x18\x01 \x01(\x0b\x32\x1e.coordinator.v1.ResponseHeader\x12%\n\x03kvs\x18\x02 \x03(\x0b\x32\x18.coordinator.v1.KeyValue\x12\x10\n\x08\x63hildren\x18\x03 \x03(\x0c\x12\x0c\n\x04more\x18\x04 \x01(\x08\x12\r\n\x05\x63ount\x18\x05 \x01(\x03\x12+\n\x07\x63olumns\x18\x06 \x01(\x0b\x32\x1a.coordinator.v1.KeyColumns\"\x7f\n\nKeyColumns\x12\x0c\n\x04keys\x18\x01 \x03(\x0c\x12\x0e\n\x06values\x18\x02 \x03(\x0c\x12\x18\n\x10\x63reate_revisions\x18\x03 \x03(\x03\x12\x15\n\rmod_revisions\x18\x04 \x03(\x03\x12\x10\n\x08versions\x18\x05 \x03(\x03\x12\x10\n\x08sessions\x18\x06 \x03(\x03\"\x88\x01\n\nPutRequest\x12\x0b\n\x03key\x18\x01 \x01(\x0c\x12\r\n\x05value\x18\x02 \x01(\x0c\x12\x0f\n\x07session\x18\x03 \x01(\x03\x12\x0f\n\x07prev_kv\x18\x04 \x01(\x08\x12\x10\n\x08sequence\x18\x05 \x01(\x08\x12*\n\x07request\x18\x06 \x01(\x0b\x32\x19.coordinator.v1.RequestId\"u\n\x0bPutResponse\x12.\n\x06header\x18\x01 \x01(\x0b\x32\x1e.coordinator.v1.ResponseHeader\x12\x0b\n\x03key\x18\x02 \x01(\x0c\x12)\n\x07prev_kv\x18\x03 \x01(\x0b\x32\x18.coordinator.v1.KeyValue\"}\n\x12\x44\x65leteRangeRequest\x12*\n\x08selector\x18\x01 \x01(\x0b\x32\x18.coordinator.v1.Selector\x12\x0f\n\x07prev_kv\x18\x02 \x01(\x08\x12*\n\x07request\x18\x03 \x01(\x0b\x32\x19.coordinator.v1.RequestId\"\x82\x01\n\x13\x44\x65leteRangeResponse\x12.\n\x06header\x18\x01 \x01(\x0b\x32\x1e.coordinator.v1.ResponseHeader\x12\x0f\n\x07\x64\x65leted\x18\x02 \x01(\x03\x12*\n\x08prev_kvs\x18\x03 \x03(\x0b\x32\x18.coordinator.v1.KeyValue\"\xd5\x02\n\x07\x43ompare\x12*\n\x08selector\x18\x01 \x01(\x0b\x32\x18.coordinator.v1.Selector\x12\x32\n\x08operator\x18\x02 \x01(\x0e\x32 .coordinator.v1.Compare.Operator\x12\x0f\n\x05value\x18\x03 \x01(\x0cH\x00\x12\x11\n\x07version\x18\x04 \x01(\x03H\x00\x12\x19\n\x0f\x63reate_revision\x18\x05 \x01(\x03H\x00\x12\x16\n\x0cmod_revision\x18\x06 \x01(\x03H\x00\x12\x11\n\x07session\x18\x07 \x01(\x03H\x00\x12\x10\n\x06\x65xists\x18\x08 \x01(\x08H\x00\"d\n\x08Operator\x12\t\n\x05\x45QUAL\x10\x00\x12\r\n\tNOT_EQUAL\x10\x01\x12\x08\n\x04LESS\x10\x02\x12\x11\n\rLESS_OR_EQUAL\x10\x03\x12\x0b\n\x07GREATER\x10\x04\x12\x14\n\x10GREATER_OR_EQUAL\x10\x05\x42\x08\n\x06target\"\xd7\x01\n\tRequestOp\x12-\n\x05range\x18\x01 \x01(\x0b\x32\x1c.coordinator.v1.RangeRequestH\x00\x12)\n\x03put\x18\x02 \x01(\x0b\x32\x1a.coordinator.v1.PutRequestH\x00\x12:\n\x0c\x64\x65lete_range\x18\x03 \x01(\x0b\x32\".coordinator.v1.DeleteRangeRequestH\x00\x12)\n\x03txn\x18\x04 \x01(\x0b\x32\x1a.coordinator.v1.TxnRequestH\x00\x42\t\n\x07request\"\xdd\x01\n\nResponseOp\x12.\n\x05range\x18\x01 \x01(\x0b\x32\x1d.coordinator.v1.RangeResponseH\x00\x12*\n\x03put\x18\x02 \x01(\x0b\x32\x1b.coordinator.v1.PutResponseH\x00\x12;\n\x0c\x64\x65lete_range\x18\x03 \x01(\x0b\x32#.coordinator.v1.DeleteRangeResponseH\x00\x12*\n\x03txn\x18\x04 \x01(\x0b\x32\x1b.coordinator.v1.TxnResponseH\x00\x42\n\n\x08response\"\xd8\x01\n\nTxnRequest\x12)\n\x08\x63ompares\x18\x01 \x03(\x0b\x32\x17.coordinator.v1.Compare\x12*\n\x07success\x18\x02 \x03(\x0b\x32\x19.coordinator.v1.RequestOp\x12*\n\x07\x66\x61ilure\x18\x03 \x03(\x0b\x32\x19.coordinator.v1.RequestOp\x12*\n\x07request\x18\x04 \x01(\x0b\x32\x19.coordinator.v1.RequestId\x12\r\n\x05local\x18\x05 \x01(\x08\x12\x0c\n\x04\x62ulk\x18\x06 \x01(\x08\"\x7f\n\x0bTxnResponse\x12.\n\x06header\x18\x01 \x01(\x0b\x32\x1e.coordinator.v1.ResponseHeader\x12\x11\n\tsucceeded\x18\x02 \x01(\x08\x12-\n\tresponses\x18\x03 \x03(\x0b\x32\x1a.coordinator.v1.ResponseOp\"N\n\x0e\x43ompactRequest\x12\x10\n\x08revision\x18\x01 \x01(\x03\x12*\n\x07request\x18\x02 \x01(\x0b\x32\x19.coordinator.v1.RequestId\"A\n\x0f\x43ompactResponse\x12.\n\x06header\x18\x01 \x01(\x0b\x32\x1e.coordinator.v1.ResponseHeader2\xba\x03\n\x02KV\x12\x44\n\x05Range\x12\x1c.coordinator.v1.RangeRequest\x1a\x1d.coordinator.v1.RangeResponse\x12>\n\x03Put\x12\x1a.coordinator.v1.PutRequest\x1a\x1b.coordinator.v1.PutResponse\x12V\n\x0b\x44\x65leteRange\x12\".coordinator.v1.DeleteRangeRequest\x1a#.coordinator.v1.DeleteRangeResponse\x12>\n\x03Txn\x12\x1a.coordinator.v1.TxnRequest\x1a\x1b.coordinator.v1.TxnResponse\x12J\n\x07\x43ompact\x12\x1e.coordinator.v1.CompactRequest\x1a\x1f.coordinator.v1.CompactResponse\x12J\n\x07History\x12\x1e.coordinator.v1.HistoryRequest\x1a\x1f.coordinator.v1.HistoryResponseb\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -33,41 +33,41 @@ _builder.BuildTopDescriptorsAndMessages(DESCRIPTOR, 'coordinator_client.pb.kv_pb
 if not _descriptor._USE_C_DESCRIPTORS:
   DESCRIPTOR._loaded_options = None
   _globals['_HISTORYREQUEST']._serialized_start=86
-  _globals['_HISTORYREQUEST']._serialized_end=170
-  _globals['_HISTORYRESPONSE']._serialized_start=172
-  _globals['_HISTORYRESPONSE']._serialized_end=297
-  _globals['_KEYVERSION']._serialized_start=300
-  _globals['_KEYVERSION']._serialized_end=438
-  _globals['_RANGEREQUEST']._serialized_start=441
-  _globals['_RANGEREQUEST']._serialized_end=665
-  _globals['_RANGERESPONSE']._serialized_start=668
-  _globals['_RANGERESPONSE']._serialized_end=862
-  _globals['_KEYCOLUMNS']._serialized_start=864
-  _globals['_KEYCOLUMNS']._serialized_end=991
-  _globals['_PUTREQUEST']._serialized_start=994
-  _globals['_PUTREQUEST']._serialized_end=1130
-  _globals['_PUTRESPONSE']._serialized_start=1132
-  _globals['_PUTRESPONSE']._serialized_end=1249
-  _globals['_DELETERANGEREQUEST']._serialized_start=1251
-  _globals['_DELETERANGEREQUEST']._serialized_end=1376
-  _globals['_DELETERANGERESPONSE']._serialized_start=1379
-  _globals['_DELETERANGERESPONSE']._serialized_end=1509
-  _globals['_COMPARE']._serialized_start=1512
-  _globals['_COMPARE']._serialized_end=1853
-  _globals['_COMPARE_OPERATOR']._serialized_start=1743
-  _globals['_COMPARE_OPERATOR']._serialized_end=1843
-  _globals['_REQUESTOP']._serialized_start=1856
-  _globals['_REQUESTOP']._serialized_end=2071
-  _globals['_RESPONSEOP']._serialized_start=2074
-  _globals['_RESPONSEOP']._serialized_end=2295
-  _globals['_TXNREQUEST']._serialized_start=2298
-  _globals['_TXNREQUEST']._serialized_end=2514
-  _globals['_TXNRESPONSE']._serialized_start=2516
-  _globals['_TXNRESPONSE']._serialized_end=2643
-  _globals['_COMPACTREQUEST']._serialized_start=2645
-  _globals['_COMPACTREQUEST']._serialized_end=2723
-  _globals['_COMPACTRESPONSE']._serialized_start=2725
-  _globals['_COMPACTRESPONSE']._serialized_end=2790
-  _globals['_KV']._serialized_start=2793
-  _globals['_KV']._serialized_end=3235
+  _globals['_HISTORYREQUEST']._serialized_end=186
+  _globals['_HISTORYRESPONSE']._serialized_start=188
+  _globals['_HISTORYRESPONSE']._serialized_end=313
+  _globals['_KEYVERSION']._serialized_start=316
+  _globals['_KEYVERSION']._serialized_end=454
+  _globals['_RANGEREQUEST']._serialized_start=457
+  _globals['_RANGEREQUEST']._serialized_end=681
+  _globals['_RANGERESPONSE']._serialized_start=684
+  _globals['_RANGERESPONSE']._serialized_end=878
+  _globals['_KEYCOLUMNS']._serialized_start=880
+  _globals['_KEYCOLUMNS']._serialized_end=1007
+  _globals['_PUTREQUEST']._serialized_start=1010
+  _globals['_PUTREQUEST']._serialized_end=1146
+  _globals['_PUTRESPONSE']._serialized_start=1148
+  _globals['_PUTRESPONSE']._serialized_end=1265
+  _globals['_DELETERANGEREQUEST']._serialized_start=1267
+  _globals['_DELETERANGEREQUEST']._serialized_end=1392
+  _globals['_DELETERANGERESPONSE']._serialized_start=1395
+  _globals['_DELETERANGERESPONSE']._serialized_end=1525
+  _globals['_COMPARE']._serialized_start=1528
+  _globals['_COMPARE']._serialized_end=1869
+  _globals['_COMPARE_OPERATOR']._serialized_start=1759
+  _globals['_COMPARE_OPERATOR']._serialized_end=1859
+  _globals['_REQUESTOP']._serialized_start=1872
+  _globals['_REQUESTOP']._serialized_end=2087
+  _globals['_RESPONSEOP']._serialized_start=2090
+  _globals['_RESPONSEOP']._serialized_end=2311
+  _globals['_TXNREQUEST']._serialized_start=2314
+  _globals['_TXNREQUEST']._serialized_end=2530
+  _globals['_TXNRESPONSE']._serialized_start=2532
+  _globals['_TXNRESPONSE']._serialized_end=2659
+  _globals['_COMPACTREQUEST']._serialized_start=2661
+  _globals['_COMPACTREQUEST']._serialized_end=2739
+  _globals['_COMPACTRESPONSE']._serialized_start=2741
+  _globals['_COMPACTRESPONSE']._serialized_end=2806
+  _globals['_KV']._serialized_start=2809
+  _globals['_KV']._serialized_end=3251
 # @@protoc_insertion_point(module_scope)

@@ -9,16 +9,18 @@ from typing import ClassVar as _ClassVar, Optional as _Optional, Union as _Union
 DESCRIPTOR: _descriptor.FileDescriptor
 
 class HistoryRequest(_message.Message):
-    __slots__ = ("key", "limit", "before_revision", "local")
+    __slots__ = ("key", "limit", "before_revision", "local", "prefix")
     KEY_FIELD_NUMBER: _ClassVar[int]
     LIMIT_FIELD_NUMBER: _ClassVar[int]
     BEFORE_REVISION_FIELD_NUMBER: _ClassVar[int]
     LOCAL_FIELD_NUMBER: _ClassVar[int]
+    PREFIX_FIELD_NUMBER: _ClassVar[int]
     key: bytes
     limit: int
     before_revision: int
     local: bool
-    def __init__(self, key: _Optional[bytes] = ..., limit: _Optional[int] = ..., before_revision: _Optional[int] = ..., local: bool = ...) -> None: ...
+    prefix: bytes
+    def __init__(self, key: _Optional[bytes] = ..., limit: _Optional[int] = ..., before_revision: _Optional[int] = ..., local: bool = ..., prefix: _Optional[bytes] = ...) -> None: ...
 
 class HistoryResponse(_message.Message):
     __slots__ = ("header", "versions", "more")

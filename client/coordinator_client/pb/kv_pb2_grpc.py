@@ -109,7 +109,8 @@ class KVServicer(object):
         raise NotImplementedError('Method not implemented!')
 
     def History(self, request, context):
-        """Returns the versions of one key since the last compaction: what it was, who changed it, and when.
+        """Returns the versions of a key: what it was, who changed it, and when. They reach back to the last compaction; those
+        of configuration documents and flags as far as the archive keeps them.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')

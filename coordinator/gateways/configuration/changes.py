@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from itertools import groupby, islice
 from typing import Annotated
 
 import msgspec
@@ -22,6 +23,7 @@ from coordinator.gateways.rest.many_keys import (
     unchanged,
 )
 from coordinator.gateways.rest.values import Revision, signature, text_of
+from coordinator.node.failures import error_of
 from coordinator.node.interface import Node
 from coordinator.rpc import invalid
 from coordinator.state.commands import (
@@ -33,6 +35,8 @@ from coordinator.state.commands import (
     Target,
 )
 from coordinator.state.model import KeyValue
+from coordinator.state.past import KEYS_MAX, revision_of
+from coordinator.state.results import Failure
 from coordinator.state.view import with_prefix
 from coordinator_client.configuration.changes import differences
 from coordinator_client.configuration.documents import read_properties
@@ -81,7 +85,7 @@ class Change(Struct, kw_only=True):
 
 
 class Changes(Struct, kw_only=True):
-    """The changes of an application since the last compaction, the newest first."""
+    """The changes of an application that are kept, the newest first. Fewer than the limit if they are large."""
 
     changes: list[Change]
 
@@ -89,21 +93,22 @@ class Changes(Struct, kw_only=True):
 async def read_history(call: HttpCall, query: HistoryQuery) -> Changes:
     """Returns who changed the configuration of an application, when, and what."""
     await call.read()
-    state, selector = call.node.state, _selector(query.application, UNSET)
-    keys = {kv.key for kv in read_all(call.node, selector)}
-    keys |= {kv.key for kv, _ in state.deletions(selector, call.node.limits.import_keys_max)}
-    found: dict[int, Change] = {}
-    for key in sorted(keys):
-        for kv, _ in state.versions_of(key):
-            if query.before and kv.mod_revision >= query.before:
-                continue
-            if (change := found.get(kv.mod_revision)) is None:
-                change = found[kv.mod_revision] = Change(revision=kv.mod_revision, keys=[])
-                change.author, change.time = signature(kv.stamp)
-            name = key.decode(errors="backslashreplace")
-            change.keys.append(ChangedKey(key=name, deleted=not kv.version))
-    newest = sorted(found.values(), key=lambda change: -change.revision)
-    return Changes(changes=newest[: query.limit])
+    changes = call.node.state.changes(_selector(query.application, UNSET), query.before)
+    if isinstance(changes, Failure):
+        raise error_of(changes)
+    found = []
+    keys_left = KEYS_MAX
+    for revision, of_revision in islice(groupby(changes, revision_of), query.limit):
+        kvs = [kv for kv, _ in of_revision]
+        keys = [
+            ChangedKey(key=kv.key.decode(errors="backslashreplace"), deleted=not kv.version)
+            for kv in kvs
+        ]
+        author, time = signature(kvs[0].stamp)
+        found.append(Change(revision=revision, time=time, author=author, keys=keys))
+        if (keys_left := keys_left - len(keys)) <= 0:
+            break
+    return Changes(changes=found)
 
 
 class DifferenceQuery(Struct, kw_only=True):

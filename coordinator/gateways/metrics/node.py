@@ -70,6 +70,11 @@ class NodeCollector(Collector):
                 node.limits.state_size_bytes_max,
             ),
             ("history_size_bytes", "Size of history.", state.history_size_bytes),
+            (
+                "archive_size_bytes",
+                "Size of the earlier versions of documents and flags.",
+                state.archive_size_bytes,
+            ),
             ("sessions", "Open sessions of the cluster.", state.session_count),
             ("watches", "Watches on this member.", node.watch_count),
             (

@@ -46,7 +46,7 @@ class Version(Struct, kw_only=True):
 
 
 class History(Struct, kw_only=True):
-    """The versions of a key since the last compaction, the newest first."""
+    """The versions of a key that are kept, the newest first."""
 
     versions: list[Version]
     next: HasNext | UnsetType = UNSET

@@ -105,7 +105,7 @@ async def read_key(call: HttpCall, query: Read) -> web.Response:
 
 
 def _find(call: HttpCall, key: bytes, revision: int) -> KeyValue | None:
-    result = call.node.state.range(Range(Selector(key), revision=revision))
+    result = call.node.state.range(Range(Selector(key), revision=revision), archived=True)
     if isinstance(result, Failure):
         raise error_of(result)
     return result.kvs[0] if result.kvs else None

@@ -30,7 +30,7 @@ OPERATION_OVERHEAD_BYTES = 100
 def read_all(node: Node, selector: Selector, revision: int = 0) -> tuple[KeyValue, ...]:
     """Returns keys of a transaction. Raises RequestError if there are too many."""
     limit = node.limits.import_keys_max
-    result = node.state.range(Range(selector, revision, limit), counted=False)
+    result = node.state.range(Range(selector, revision, limit), counted=False, archived=True)
     if isinstance(result, Failure):
         raise error_of(result)
     if result.more:

@@ -132,7 +132,7 @@ def _size_max(node: Node) -> int:
 def _read(
     node: Node, query: Range, size_max: int | None = None, *, counted: bool = False
 ) -> RangeResult:
-    result = node.state.range(query, size_max, counted=counted)
+    result = node.state.range(query, size_max, counted=counted, archived=True)
     if isinstance(result, Failure):
         raise error_of(result)
     return result

@@ -26,6 +26,7 @@ from coordinator.state.commands import (
     LeaderCommand,
     LeaderElected,
     SessionExpire,
+    TrimArchive,
     UseVersion,
 )
 from coordinator.state.machine import StateMachine
@@ -40,7 +41,13 @@ CHECKS = {
     "coordinator/node/space.py": {"grows"},
     "coordinator/state/machine.py": {"_too_early", "_request_of", "_allows", "_change"},
 }
-OF_THE_LEADER = [SessionExpire(1, (7,)), LeaderElected(9, 1), DigestCheck(1), UseVersion(2)]
+OF_THE_LEADER = [
+    SessionExpire(1, (7,)),
+    LeaderElected(9, 1),
+    DigestCheck(1),
+    UseVersion(2),
+    TrimArchive(()),
+]
 
 interpreted = pytest.mark.skipif(
     not machine.__file__.endswith(".py"), reason="mypyc does not compile a forgotten case"

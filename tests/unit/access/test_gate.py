@@ -51,6 +51,8 @@ NATIVE = {
     "put": ("KV/Put", kv_pb2.PutRequest(key=b"/b/1")),
     "sequence": ("KV/Put", kv_pb2.PutRequest(key=b"/a", sequence=True)),
     "delete": ("KV/DeleteRange", kv_pb2.DeleteRangeRequest(selector=ONE)),
+    "history of a prefix": ("KV/History", kv_pb2.HistoryRequest(prefix=b"/config/b/")),
+    "archive": ("KV/Range", kv_pb2.RangeRequest(selector={"key": b"/config/b/1"}, revision=1)),
     "history": ("KV/History", kv_pb2.HistoryRequest(key=b"/b/1")),
     "compact": ("KV/Compact", kv_pb2.CompactRequest(revision=1)),
     "txn, success": ("KV/Txn", kv_pb2.TxnRequest(success=[GET])),

@@ -9,7 +9,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from coordinator.consensus import segments
-from coordinator.consensus.journal import _RECORD, REGULAR, REGULAR_2, Entry, Journal
+from coordinator.consensus.journal import _RECORD, REGULAR, REGULAR_2, REGULAR_3, Entry, Journal
 from coordinator.errors import DamageError, FatalError
 from tests.unit.consensus.faults import Crash, FaultDisk
 
@@ -360,8 +360,9 @@ def test_files_are_removed_once_their_entries_are_dropped() -> None:
     assert reopen(disk).first_index == 95
 
 
+@pytest.mark.parametrize(("kind", "known"), [(REGULAR_2, (2,)), (REGULAR_3, (2, 3))])
 def test_programs_that_do_not_know_an_entry_refuse_its_file(
-    monkeypatch: pytest.MonkeyPatch,
+    monkeypatch: pytest.MonkeyPatch, kind: bytes, known: tuple[int, ...]
 ) -> None:
     disk = FaultDisk()
     journal = reopen(disk)
@@ -371,12 +372,12 @@ def test_programs_that_do_not_know_an_entry_refuse_its_file(
         old.setattr(segments, "FORMAT_VERSIONS", (2,))
         assert reopen(disk).last_index == 1
     for index in (2, 3):
-        journal.append(REGULAR_2 + b"new", index, 1)
+        journal.append(kind + b"new", index, 1)
         journal.sync()
         journal = reopen(disk)
         assert [entry.index for entry in journal.entries] == list(range(1, index + 1))
         with monkeypatch.context() as old:
-            old.setattr(segments, "FORMAT_VERSIONS", (2,))
+            old.setattr(segments, "FORMAT_VERSIONS", known)
             with pytest.raises(DamageError, match="start the version of the program that wrote it"):
                 reopen(disk)
 

@@ -36,7 +36,7 @@ async def test_the_version_is_raised_automatically() -> None:
         # Members that do not know the version must not have the entry that raised it, nor any later one.
         raised = next(i for i, (_, entry) in enumerate(bus.log) if b"uv" in entry)
         assert set(bus.versions[:raised]) == {1}
-        assert bus.versions[raised] == VERSION and set(bus.versions[raised + 1 :]) == {2}
+        assert bus.versions[raised] == VERSION and set(bus.versions[raised + 1 :]) == {VERSION}
 
 
 async def test_the_version_is_not_raised_while_a_member_is_old(

@@ -67,12 +67,16 @@ def test_every_field_of_a_result_changes_its_hash() -> None:
 
 
 def test_every_part_changes_the_digest() -> None:
-    parts = DigestParts(1, 2, 3, 4, 5, 6, 7)
-    head = Head(7, 8, 0, 0)
-    digests = {parts.digest(head), parts.digest(Head(8, 7, 0, 0)), parts.digest(Head(7, 8, 0, 1))}
+    parts = DigestParts(1, 2, 3, 4, 5, 6, 7, 8)
+    head = Head(7, 8, 0, 0, 3)
+    digests = {
+        parts.digest(head),
+        parts.digest(Head(8, 7, 0, 0, 3)),
+        parts.digest(Head(7, 8, 0, 1, 3)),
+    }
     digests |= {parts._replace(**{name: 9}).digest(head) for name in DigestParts._fields}
     digests.add(parts._replace(keys=2, history=1).digest(head))
-    assert len(digests) == 11
+    assert len(digests) == 12
     assert {len(digest) for digest in digests} == {32}
     # A difference of sums can be negative; it counts like the equal sum modulo 2^128.
     assert parts._replace(keys=1 - (1 << 128)).digest(head) == parts.digest(head)

@@ -4,6 +4,7 @@ import pytest
 
 from coordinator.state import frozen_state
 from coordinator.state.accounts import Accounts
+from coordinator.state.archive import Archive
 from coordinator.state.commands import Compact, DeleteRange, Put, Selector, Write
 from coordinator.state.frozen_state import FrozenState
 from coordinator.state.keyspace import Keyspace
@@ -30,7 +31,11 @@ def keyspace() -> Keyspace:
 
 def freeze(keyspace: Keyspace) -> FrozenState:
     return FrozenState(
-        Head(keyspace.revision, keyspace.compacted_revision, 0, 0), keyspace, Sessions(), Accounts()
+        Head(keyspace.revision, keyspace.compacted_revision, 0, 0),
+        keyspace,
+        Sessions(),
+        Accounts(),
+        Archive(),
     )
 
 

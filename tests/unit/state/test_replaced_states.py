@@ -12,6 +12,7 @@ from coordinator.state.commands import (
     RequestId,
     Selector,
     SessionOpen,
+    TrimArchive,
     UseVersion,
     Write,
 )
@@ -32,7 +33,9 @@ def machine() -> StateMachine:
                 *(Write(Put(b"%d" % n, b"")) for n in range(9)),
                 Write(DeleteRange(Selector(b"3"))),
                 Write(Put(b"4", b"new")),
-                UseVersion(2),
+                UseVersion(3),
+                *(Write(Put(b"/flags/a", b"")) for _ in range(3)),
+                TrimArchive(((b"/flags/a", 22),)),
                 ChangeAccounts(AddUser("ann")),
                 ChangeAccounts(AddRole("ops")),
             ]
@@ -44,7 +47,7 @@ def machine() -> StateMachine:
 def test_a_replaced_state_is_freed_in_steps(machine: StateMachine) -> None:
     replaced = ReplacedStates()
     assert not replaced.can_free and not replaced.free(1)
-    parts = (machine._keyspace, machine._sessions, machine.accounts)
+    parts = (machine._keyspace, machine._sessions, machine.accounts, machine.archive)
     replaced.add(*parts)
     containers = [container for part in parts for container in part.containers()]
     records = sum(map(len, containers))

@@ -24,6 +24,7 @@ from coordinator.state.commands import (
     Selector,
     SessionClose,
     SessionOpen,
+    TrimArchive,
     UseVersion,
     Write,
 )
@@ -249,6 +250,16 @@ def falsify(found: dict[Section, list[Any]]) -> Iterator[tuple[str, dict[Section
     users = found[Section.USERS]
     yield "users or roles are out of order", changed(Section.USERS, users[::-1])
     yield "complete", changed(Section.USERS, users[1:])
+    archive, gaps = found[Section.ARCHIVE], found[Section.GAPS]
+    (kv, end, *rest), *newer = archive
+    yield "archive is out of order", changed(Section.ARCHIVE, archive[::-1])
+    yield "archive is out of order", changed(Section.ARCHIVE, [archive[0], *archive])
+    yield "archived version", changed(Section.ARCHIVE, [[kv, end + 1, *rest], *newer])
+    yield "archived version", changed(Section.ARCHIVE, [[[b"a", *kv[1:]], end, *rest]])
+    yield "complete", changed(Section.ARCHIVE, newer)
+    yield "gaps of its archive are out of order", changed(Section.GAPS, gaps[::-1])
+    yield "gap of its archive is out of bounds", changed(Section.GAPS, [[0, b"a", 5, 5]])
+    yield "has no archive", changed(Section.HEAD, [[*head[:4], 2, *head[5:]]])
     yield "complete", changed(Section.END, [[0, 0, 0, 0, 0]])
     yield "complete", changed(Section.END, [])
     yield "complete", changed(Section.END, found[Section.END] * 2)
@@ -257,6 +268,8 @@ def falsify(found: dict[Section, list[Any]]) -> Iterator[tuple[str, dict[Section
 
 
 def test_impossible_snapshots_are_refused(machine: StateMachine) -> None:
+    puts = [Write(Put(key, b"")) for key in (b"/flags/a", b"/flags/b") for _ in range(3)]
+    machine.apply(bundle([UseVersion(3), *puts, TrimArchive(((b"/flags/a", 8),))]))
     found = sections(machine)
     StateMachine.prepare([join(found)])
     assert all(found.values()), "a section has no case"

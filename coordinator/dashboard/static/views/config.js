@@ -410,7 +410,7 @@ export class ConfigView extends SplitView {
                     class: "small",
                     disabled: !writable,
                     "aria-label": `Roll back to revision ${revision}`,
-                    onclick: () => this.#rollBack(revision),
+                    onclick: () => this.#rollBack(revision, changes[index - 1].revision - 1),
                   },
                   "Roll back",
                 ),
@@ -439,11 +439,21 @@ export class ConfigView extends SplitView {
     this.draw();
   }
 
-  /** Shows what would change, and makes all documents what they were at a revision. */
-  async #rollBack(revision) {
+  /**
+   * Shows what would change, and makes all documents what they were at a revision. If they are not
+   * all known at that one, offers `last`: the last revision before the next change.
+   */
+  async #rollBack(revision, last) {
     await attempt(async () => {
       const path = pathOf(this.name);
-      const { differences } = await read(`${path}/diff`, { from: revision });
+      const compare = () => read(`${path}/diff`, { from: revision });
+      let gap = "";
+      const { differences } = await compare().catch((error) => {
+        if (!error.isGap) throw error;
+        gap = `Revision ${number(revision)} is not kept in full. This is the last one before the next change.`;
+        revision = last;
+        return compare();
+      });
       if (!differences.length) {
         notify("The configuration is the same as it was then.");
         return;
@@ -456,6 +466,7 @@ export class ConfigView extends SplitView {
       const answer = await showDialog(
         `Roll back to revision ${number(revision)}?`,
         (close) => [
+          gap ? h("p", null, gap) : null,
           h("p", null, "This changes ", counted(turned.length, "document"), ", in one step:"),
           h("div", null, showDifferences(turned)),
           h(

@@ -5,8 +5,12 @@ from __future__ import annotations
 import json
 from typing import Any
 
+import pytest
+
+from coordinator.state.commands import Command, Compact, TrimArchive
 from coordinator_client.configuration.keys import faults_of
 from tests.unit.gateways.rest.conftest import Rest
+from tests.unit.state.workload import bundle
 
 KEY = "/config/orders/default.yaml"
 
@@ -15,16 +19,24 @@ async def write(rest: Rest, key: str, text: str) -> int:
     return int((await rest.put(f"/keys{key}", text.encode())).json["revision"])
 
 
+async def commit(rest: Rest, command: Command) -> None:
+    rest.bus.append(bundle([command]))
+    await rest.bus.settle()
+
+
 async def settings(rest: Rest, parameters: str = "") -> Any:
     return (await rest.get(f"/config/orders/merged{parameters}")).json["settings"]
 
 
-async def test_history_and_rollback(rest: Rest) -> None:
+@pytest.mark.parametrize("compacted", [False, True])
+async def test_history_and_rollback(rest: Rest, compacted: bool) -> None:
     first = await write(rest, KEY, "a: 1")
     await write(rest, "/config/orders/prod.yaml", "b: 1")
     await write(rest, "/config/other/default.yaml", "c: 1")
     await write(rest, KEY, "a: 2")
     last = (await rest.ask("DELETE", "/keys/config/orders/prod.yaml")).json["revision"]
+    if compacted:
+        await commit(rest, Compact(last))
 
     changes = (await rest.get("/config/orders/history")).json["changes"]
     assert [(change["revision"], change["keys"]) for change in changes] == [
@@ -52,6 +64,22 @@ async def test_history_and_rollback(rest: Rest) -> None:
     assert (await rest.ask("POST", "/config/orders/rollback", {"revision": 10**6})).status == 400
     wrong = {"revision": first, "key": "/config/other/default.yaml"}
     assert (await rest.ask("POST", "/config/orders/rollback", wrong)).status == 400
+
+
+async def test_a_version_that_is_not_kept_is_never_guessed(rest: Rest) -> None:
+    first, second, third = [await write(rest, KEY, f"a: {number}") for number in (1, 2, 3)]
+    await commit(rest, Compact(third))
+    await commit(rest, TrimArchive(((KEY.encode(), first),)))
+    for refused in (
+        await rest.get(f"/config/orders/diff?from={first}"),
+        await rest.ask("POST", "/config/orders/rollback", {"revision": first}),
+        await rest.get(f"/keys{KEY}?revision={first}"),
+    ):
+        assert refused.reason == "COMPACTED" and b"no longer kept" in refused.body
+    assert await settings(rest) == {"a": 3}
+    assert (await rest.get(f"/keys{KEY}?revision={second}")).body == b"a: 2"
+    versions = (await rest.get(f"/history?key={KEY}")).json["versions"]
+    assert [version["value"] for version in versions] == ["a: 3", "a: 2"]
 
 
 async def test_a_rollout_goes_to_some_and_then_to_all(rest: Rest) -> None:
