@@ -16,7 +16,7 @@ from scripts.reference.markdown import inline, listing, paragraphs, table
 
 PACKAGE = "coordinator_client"
 FURTHER_MODULES = (f"{PACKAGE}.openfeature", f"{PACKAGE}.testing")
-SIGNATURE_WIDTH_MAX = 88
+SIGNATURE_WIDTH_MAX = 76
 INTERNAL = re.compile(
     r"\w+\.(restart_in_child|check_open|forget|wake|message|fields|(from|to)_\w+|for_default)"
     r"|\w*Changes\.add|Balancer\.note|Node\.(configure|check)|Session\.(check_alive|declare_lost)"

@@ -46,6 +46,11 @@ def on_files(files: Files, config: Any) -> Files:
     return Files([*theme, *(File(name, str(ROOT), config.site_dir, False) for name in names)])
 
 
-def on_page_markdown(markdown: str, **_: Any) -> str:
-    """Removes the words after the language of a code block, which are for tests/test_docs.py."""
+def on_page_markdown(markdown: str, page: Any, **_: Any) -> str:
+    """Removes the words after the language of a code block, which are for tests/test_docs.py.
+
+    Also ranks the pages for users above those for developers in the search.
+    """
+    for_users = re.match(r"docs/(?!develop/)", page.file.src_uri)
+    page.meta["search"] = {"boost": 1 if for_users else 0.1}
     return re.sub(r"^( *```\w+) .*$", r"\1", markdown, flags=re.MULTILINE)

@@ -22,8 +22,11 @@ theme:
     - {media: "(prefers-color-scheme: dark)", scheme: slate}
 extra_css: [scripts/site/style.css]
 
+plugins:
+  - search: {pipeline: [stopWordFilter, trimmer]}
+
 markdown_extensions:
-  - pymdownx.highlight
+  - pymdownx.highlight: {pygments_lang_class: true}
   - pymdownx.superfences
   - toc:
       permalink: true
