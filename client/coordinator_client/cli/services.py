@@ -67,11 +67,23 @@ STYLES = {ChangeType.ADDED: "green", ChangeType.CHANGED: "yellow", ChangeType.RE
     help="Seconds to list the instance as draining before it is deregistered.",
 )
 @click.option(
-    "--metadata", type=arguments.text, multiple=True, callback=arguments.pairs, metavar="NAME=VALUE"
+    "--metadata",
+    type=arguments.text,
+    multiple=True,
+    callback=arguments.pairs,
+    metavar="NAME=VALUE",
+    help="Metadata for callers. May be given several times.",
 )
-@click.option("--tag", type=arguments.text, multiple=True)
-@click.option("--zone", type=arguments.text)
-@click.option("--version", "instance_version", type=arguments.text)
+@click.option(
+    "--tag",
+    type=arguments.text,
+    multiple=True,
+    help="A tag that callers can filter by. May be given several times.",
+)
+@click.option("--zone", type=arguments.text, help="Where the instance runs.")
+@click.option(
+    "--version", "instance_version", type=arguments.text, help="Version of the instance's software."
+)
 @click.option(
     "--check-http",
     type=arguments.text,
