@@ -37,6 +37,10 @@ class Message(Protocol):
     def ByteSize(self) -> int: ...
 
 
+ENDED_BY_SERVER = "ended by the server"
+"""The message with which a method is cancelled if the server ends its call although the client may be alive."""
+
+
 class Call(Protocol):
     """One call of one client."""
 

@@ -241,6 +241,12 @@ class Stream(Generic[Request, Reply]):
             self._ended = self._ended or event
         raise CallFailed(self._ended)
 
+    def finish(self) -> None:
+        """Lets the node know that no more messages come, and drops unsent ones. It then answers and ends the stream."""
+        self._outgoing.clear()
+        if not self._over:
+            self._stream.finish()
+
     def cancel(self) -> None:
         """Ends the stream; a waiting `next` raises CallFailed."""
         if not self._over:

@@ -252,6 +252,13 @@ class Stream(Generic[Request, Reply]):
                 self._stream.resume()
             return self._messages.popleft()
 
+    def finish(self) -> None:
+        """Lets the node know that no more messages come, and drops unsent ones. It then answers and ends the stream."""
+        with self._changed:
+            self._outgoing.clear()
+            if self._ended is None:
+                self._stream.finish()
+
     def cancel(self) -> None:
         """Ends the stream; a waiting `next` raises CallFailed."""
         with self._changed:

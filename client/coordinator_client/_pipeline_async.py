@@ -8,6 +8,7 @@ from collections.abc import Callable
 import grpc
 from google.protobuf.message import Message
 
+from coordinator_client.clock import LAST_LOOK_S, overslept
 from coordinator_client.failures import CallFailed, Failure
 from coordinator_client.pipelining import (
     ENDED,
@@ -61,7 +62,7 @@ class Pipeline:
         call = PipelinedCall(kind, request, deadline_s, waiter, safe=safe)
         self._calls.add(call, now_s)
         if self._silence is None:
-            self._silence = self._loop.call_later(SILENCE_S, self._check_silence)
+            self._silence = self._loop.call_later(SILENCE_S, self._check_silence, now_s + SILENCE_S)
         if self._timer is None or self._timer.when() > deadline_s:
             self._set_timer(deadline_s)
         if self._calls.enough:
@@ -80,26 +81,38 @@ class Pipeline:
     def _set_timer(self, deadline_s: float) -> None:
         if self._timer is not None:
             self._timer.cancel()
-        self._timer = self._loop.call_at(deadline_s, self._late)
+        self._timer = self._loop.call_at(deadline_s, self._check_deadlines, deadline_s)
 
-    def _late(self) -> None:
+    def _check_deadlines(self, due_s: float) -> None:
+        now_s = self._loop.time()
+        if overslept(due_s, now_s):
+            self._timer = self._loop.call_at(now_s + LAST_LOOK_S, self._late, now_s)
+        else:
+            self._late(now_s)
+
+    def _late(self, until_s: float) -> None:
+        """Lets the calls fail whose deadline is not after `until_s`."""
         self._timer = None
-        for call in self._calls.late(self._loop.time()):
+        for call in self._calls.late(until_s):
             _tell(call, call.late())
         deadline_s = self._calls.next_deadline_s()
         if deadline_s is not None:
             self._set_timer(deadline_s)
 
-    def _check_silence(self) -> None:
-        """Calls `note_silence` if the node has not answered for some time."""
+    def _check_silence(self, due_s: float | None) -> None:
+        """Calls `note_silence` if the node has not answered for some time. `due_s`: None in a last look."""
         self._silence = None
         if not self._calls:
             return
-        left_s = SILENCE_S - self._calls.silent_s(self._loop.time())
+        now_s = self._loop.time()
+        if due_s is not None and overslept(due_s, now_s):
+            self._silence = self._loop.call_later(LAST_LOOK_S, self._check_silence, None)
+            return
+        left_s = SILENCE_S - self._calls.silent_s(now_s)
         if left_s <= 0:
             self._note_silence()
             left_s = SILENCE_S / 2
-        self._silence = self._loop.call_later(left_s, self._check_silence)
+        self._silence = self._loop.call_later(left_s, self._check_silence, now_s + left_s)
 
     def give_up(self) -> None:
         """Lets all calls fail that can be repeated on another node."""

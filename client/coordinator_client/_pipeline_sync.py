@@ -8,6 +8,7 @@ from collections.abc import Callable
 import grpc
 from google.protobuf.message import Message
 
+from coordinator_client.clock import LAST_LOOK_S, overslept
 from coordinator_client.failures import CallFailed, Failure
 from coordinator_client.pipelining import (
     ENDED,
@@ -112,8 +113,11 @@ class Pipeline:
         self, waiter: _Waiter, deadline_s: float, wait: Callable[[float], object]
     ) -> Message | Failure | None:
         """Returns the answer; None if it does not arrive in time. `wait` waits for any news, for some seconds."""
-        while (answer := waiter.answer) is None and (left_s := deadline_s - self._now_s()) > 0:
-            wait(min(left_s, SILENCE_S))
+        while (answer := waiter.answer) is None and (now_s := self._now_s()) < deadline_s:
+            wait_s = min(deadline_s - now_s, SILENCE_S)
+            wait(wait_s)
+            if waiter.answer is None and overslept(now_s + wait_s, self._now_s()):
+                wait(LAST_LOOK_S)
             if waiter.answer is None and self._calls.silent_s(self._now_s()) >= SILENCE_S:
                 self._note_silence()
         return answer

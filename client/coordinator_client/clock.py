@@ -1,8 +1,15 @@
-"""The clock of the client."""
+"""The clock of the client, and timeouts that don't take a pause of this program for the silence of a node.
+
+A program is paused while its event loop is blocked, while another thread holds the GIL, and after SIGSTOP. Afterwards
+its timers are overdue, although the answers that they wait for may only have to be read.
+"""
 
 from __future__ import annotations
 
 import time
+
+LAST_LOOK_S = 0.05
+"""How long a wait goes on if its time ran out during a pause, so that what has arrived is read."""
 
 _CLOCK: int | None = getattr(time, "CLOCK_BOOTTIME", None)
 
@@ -10,3 +17,37 @@ _CLOCK: int | None = getattr(time, "CLOCK_BOOTTIME", None)
 def now_s() -> float:
     """Returns the time of a monotonic clock that, on Linux, also counts while the machine is suspended."""
     return time.monotonic() if _CLOCK is None else time.clock_gettime(_CLOCK)
+
+
+def overslept(due_s: float, now_s: float) -> bool:
+    """Returns whether a time is noticed so late that this program was paused."""
+    return now_s - due_s > LAST_LOOK_S
+
+
+class Patience:
+    """How long a node may be silent, counted while this program runs. All times are in seconds, on one clock.
+
+    The caller waits in parts, as long as `wait_s` says. A pause of any length only counts as one part.
+    """
+
+    __slots__ = ("_asked_s", "_extended", "_left_s", "_part_s")
+
+    PARTS = 8
+    RESOLUTION_S = 0.001
+    """That of timers."""
+
+    def __init__(self, timeout_s: float, now_s: float) -> None:
+        self._left_s = timeout_s
+        self._part_s = timeout_s / self.PARTS
+        self._asked_s = now_s
+        self._extended = False
+
+    def wait_s(self, now_s: float) -> float:
+        """Returns how long to wait before asking again; 0: the node has been silent for too long."""
+        passed_s, self._asked_s = now_s - self._asked_s, now_s
+        paused = passed_s > self._part_s + min(self._part_s, LAST_LOOK_S)
+        had_time = self._left_s >= self.RESOLUTION_S
+        self._left_s -= self._part_s if paused else passed_s
+        if self._left_s < self.RESOLUTION_S and paused and had_time and not self._extended:
+            self._left_s, self._extended = LAST_LOOK_S, True
+        return 0.0 if self._left_s < self.RESOLUTION_S else min(self._left_s, self._part_s)

@@ -6,7 +6,7 @@ ends first: a program that stops working when its session is lost stops before t
 With a TTL of 9 s: sent at 3.0 s, confirmed at 3.4 s, the session certainly lives until 12.0 s.
 
 The next keep-alive is due after a third of the TTL, here at 6.0 s. The message then also contains the sessions whose
-last keep-alive is at least 1.5 s old, so the sessions of a program are soon entry alive together, however they were
+last keep-alive is at least 1.5 s old, so the sessions of a program are soon kept alive together, however they were
 opened. The first keep-alive of a session with a disconnect grace is sent alone, so that opening many sessions does not
 look at all of them each time.
 """
@@ -18,6 +18,7 @@ import math
 from collections import deque
 from collections.abc import Sequence
 
+from coordinator_client.clock import LAST_LOOK_S, Patience, overslept
 from coordinator_client.pb import session_pb2
 
 EARLY_SHARE = 1 / 6
@@ -59,6 +60,11 @@ class Lifetime:
         """Until when the session certainly lives."""
         return self._confirmed_s + self.ttl_s
 
+    @property
+    def ends_at_best_s(self) -> float:
+        """Until when it lives if the last keep-alive is confirmed."""
+        return self._sent_s + self.ttl_s
+
     def remaining_s(self, now_s: float) -> float:
         """How long the session still certainly lives; 0 when that time is over."""
         return max(0.0, self.ends_s - now_s)
@@ -71,34 +77,44 @@ class Lifetime:
 class _Entry:
     """One session."""
 
-    __slots__ = ("due_s", "life", "pending", "queued_s", "untied")
+    __slots__ = ("due_s", "last_look_s", "life", "pending", "queued_s", "repeat", "tied", "untied")
 
-    def __init__(self, life: Lifetime, due_s: float, untied: bool) -> None:
+    def __init__(self, life: Lifetime, due_s: float, tied: bool) -> None:
         self.life = life
         self.due_s = due_s
         """When the next keep-alive is due."""
         self.pending = False
         """Whether a keep-alive was sent and not answered yet."""
-        self.untied = untied
+        self.last_look_s = 0.0
+        """If its TTL passed during a pause of the program: until when the answer to that keep-alive may be read."""
+        self.repeat = False
+        """Whether another keep-alive is due as soon as that one is answered."""
+        self.tied = tied
+        self.untied = tied
         """Whether the first keep-alive, which ties the session to its stream, is still to be sent at once and alone."""
         self.queued_s = math.inf
         """The time of its valid entry in the heap."""
 
     @property
+    def lost_s(self) -> float:
+        """When the session is lost without an answer."""
+        return max(self.life.ends_s, self.last_look_s)
+
+    @property
     def next_s(self) -> float:
         """When something has to be done for the session."""
-        return self.life.ends_s if self.pending else min(self.due_s, self.life.ends_s)
+        return self.lost_s if self.pending else min(self.due_s, self.life.ends_s)
 
 
 class _Request:
     """A message that was not answered yet."""
 
-    __slots__ = ("deadline_s", "ids", "sent_s")
+    __slots__ = ("ids", "patience", "sent_s")
 
-    def __init__(self, ids: list[int], sent_s: float, deadline_s: float) -> None:
+    def __init__(self, ids: list[int], sent_s: float, timeout_s: float) -> None:
         self.ids = ids
         self.sent_s = sent_s
-        self.deadline_s = deadline_s
+        self.patience = Patience(timeout_s, sent_s)
 
 
 class KeepAliveSchedule:
@@ -174,7 +190,7 @@ class KeepAliveSchedule:
         for session_id, entry in list(self._ready.items()):
             if not entry.pending and entry.due_s <= now_s:
                 due.append((session_id, entry))
-            elif entry.life.ends_s > now_s:
+            elif entry.lost_s > now_s:
                 self._requeue(session_id, entry)
         if not all(entry.untied for _, entry in due):
             due = [
@@ -187,12 +203,12 @@ class KeepAliveSchedule:
         timeout_s = math.inf
         for session_id, entry in due:
             life = entry.life
-            entry.pending, entry.untied = True, False
+            entry.pending, entry.untied, entry.repeat = True, False, False
             life.sent(now_s)
             timeout_s = min(timeout_s, life.answer_timeout_s, life.remaining_s(now_s))
             self._requeue(session_id, entry)
         ids = [session_id for session_id, _ in due]
-        self._requests.append(_Request(ids, now_s, now_s + timeout_s))
+        self._requests.append(_Request(ids, now_s, timeout_s))
         return ids
 
     def answered(
@@ -208,21 +224,28 @@ class KeepAliveSchedule:
             entry = self._entries.get(session_id)
             if entry is None:
                 continue
-            entry.pending = False
+            entry.pending, entry.last_look_s = False, 0.0
             result = by_id.get(session_id)
             if result is None:
                 entry.due_s = now_s + entry.life.pause_s
             elif result.alive:
                 entry.life.confirmed(request.sent_s, result.ttl_ms / 1000)
-                entry.due_s = now_s + entry.life.until_next_s(now_s)
+                entry.due_s = now_s + (0 if entry.repeat else entry.life.until_next_s(now_s))
             else:
                 ended.append(session_id)
             self._requeue(session_id, entry)
         return ended
 
     def late(self, now_s: float) -> bool:
-        """Whether an answer is overdue."""
-        return any(request.deadline_s <= now_s for request in self._requests)
+        """Whether an answer is overdue. Pauses of the program don't count."""
+        return any(not request.patience.wait_s(now_s) for request in self._requests)
+
+    def tie_again(self, now_s: float) -> None:
+        """Called when an earlier stream may have renewed the sessions last, which tied them to that one."""
+        for session_id, entry in self._entries.items():
+            if entry.tied:
+                entry.due_s, entry.repeat = min(entry.due_s, now_s), True
+                self._queue(session_id, entry)
 
     def failed(self, now_s: float) -> None:
         """Called when the stream has ended. All sessions need a keep-alive on another stream at once.
@@ -234,19 +257,24 @@ class KeepAliveSchedule:
         self._ready.clear()
         for session_id, entry in self._entries.items():
             entry.due_s = now_s + (entry.life.pause_s if entry.pending else 0)
-            entry.pending = False
+            entry.pending, entry.last_look_s = False, 0.0
             entry.queued_s = math.inf
             self._queue(session_id, entry)
 
     def expired(self, now_s: float) -> list[int]:
         """Returns the sessions that no node confirmed within their TTL."""
         self._collect_ready(now_s)
-        return [i for i, entry in self._ready.items() if entry.life.ends_s <= now_s]
+        for entry in self._ready.values():
+            life = entry.life
+            unread = entry.pending and overslept(life.ends_s, now_s) and life.ends_at_best_s > now_s
+            if unread and not entry.last_look_s:
+                entry.last_look_s = now_s + LAST_LOOK_S
+        return [i for i, entry in self._ready.items() if entry.lost_s <= now_s]
 
     def wait_s(self, now_s: float) -> float | None:
         """Returns in how many seconds something has to be done; None: not before an answer arrives."""
         if self._ready:
             return 0.0
-        next_s = min((r.deadline_s for r in self._requests), default=math.inf)
-        next_s = min(next_s, self._next_s())
-        return None if next_s == math.inf else max(0.0, next_s - now_s)
+        wait_s = min((r.patience.wait_s(now_s) for r in self._requests), default=math.inf)
+        wait_s = min(wait_s, self._next_s() - now_s)
+        return None if wait_s == math.inf else max(0.0, wait_s)

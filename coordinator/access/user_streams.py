@@ -12,7 +12,7 @@ from typing import Any
 
 from coordinator.errors import RequestError, permission_denied
 from coordinator.node.interface import Node
-from coordinator.rpc import Call, DrainingStream
+from coordinator.rpc import ENDED_BY_SERVER, Call, DrainingStream
 
 Identify = Callable[[Call], str]
 """Returns the user of a call, or raises RequestError."""
@@ -67,7 +67,7 @@ class UserStreams:
         def cancel(error: RequestError) -> None:
             nonlocal reason
             reason = error
-            task.cancel()
+            task.cancel(ENDED_BY_SERVER)
 
         stream = _OpenStream(call, identify, end or cancel)
         user = self._users.get(name)

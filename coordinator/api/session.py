@@ -11,6 +11,7 @@ from coordinator.node.client_sessions import close_session, list_sessions, open_
 from coordinator.node.interface import Node
 from coordinator.node.requests import fit
 from coordinator.rpc import (
+    ENDED_BY_SERVER,
     Bidi,
     Call,
     Service,
@@ -88,8 +89,9 @@ class SessionService:
                 await self._renew(stream, request, attachments)
             # A broken connection first looks like the end of the stream; only then is the call cancelled.
             await asyncio.sleep(BROKEN_AFTER_S)
-        except asyncio.CancelledError:
-            self._node.connection_lost(attachments)
+        except asyncio.CancelledError as cancelled:
+            if ENDED_BY_SERVER not in cancelled.args:
+                self._node.connection_lost(attachments)
             raise
 
     async def _renew(

@@ -11,7 +11,6 @@ from collections.abc import Sequence
 from coordinator.consensus.interface import Consensus, Role
 from coordinator.errors import RequestError, Status
 from coordinator.node.messages import (
-    ConnectionLost,
     KeepAlive,
     KeepAliveReply,
     Renewal,
@@ -148,16 +147,6 @@ class KeepAlives:
         finally:
             del self._asked[number]
         return renewals if renewals is None or len(renewals) == len(ids) else None
-
-    def connection_lost(self, attachments: Sequence[tuple[int, int]]) -> None:
-        """Reports broken streams to the leader, once. If the report is lost, the TTL applies."""
-        status = self._consensus.status
-        if status.role is Role.LEADER:
-            self._expirer.connection_lost(attachments)
-        elif status.leader is not None:
-            for start in range(0, len(attachments), IDS_MAX):
-                part = tuple(attachments[start : start + IDS_MAX])
-                self._consensus.send(status.leader, encode_message(ConnectionLost(part)))
 
     # --- messages ---------------------------------------------------------------------------------
 

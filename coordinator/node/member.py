@@ -23,6 +23,7 @@ from coordinator.consensus.interface import (
 from coordinator.errors import FatalError, RequestError, Status
 from coordinator.measures import Measures
 from coordinator.node.administration import Administration
+from coordinator.node.attachments import Attachments
 from coordinator.node.barriers import Barriers
 from coordinator.node.channels.exchange import CHANNELS_VERSION
 from coordinator.node.channels.hub import ChannelHub
@@ -141,6 +142,7 @@ class MemberNode:
         self._proposals: Proposals
         self._expirer: SessionExpirer
         self._keep_alives: KeepAlives
+        self._attachments: Attachments
         self._administration: Administration
         self._progress: ProgressReports
         self._state_version: StateVersion
@@ -173,6 +175,7 @@ class MemberNode:
         self._retention = Retention(consensus, state, limits, timing, self._offer_own)
         self._integrity = Integrity(consensus, state, me, timing, self._offer_own, self._fail)
         self._keep_alives = KeepAlives(consensus, self._expirer)
+        self._attachments = Attachments(consensus, state, self._expirer)
         self._administration = Administration(consensus, me, timing)
         self._progress = ProgressReports(consensus, me, self._figures)
         self._state_version = StateVersion(consensus, state, me)
@@ -185,7 +188,7 @@ class MemberNode:
             Refused: lambda _, message: self._proposals.refused(message),
             KeepAlive: self._keep_alives.asked,
             KeepAliveReply: lambda _, message: self._keep_alives.answered(message),
-            ConnectionLost: lambda _, message: self._expirer.connection_lost(message.attachments),
+            ConnectionLost: lambda _, message: self._attachments.reported(message),
             ChangeMembers: self._administration.change_asked,
             Transfer: self._administration.transfer_asked,
             AdministrationReply: self._administration.answered,
@@ -367,12 +370,19 @@ class MemberNode:
     ) -> Sequence[Renewal]:
         if attachments is None:
             attachments = [NOT_ATTACHED] * len(ids)
-        return await self._keep_alives.keep_alive(ids, attachments, deadline)
+        try:
+            renewals = await self._keep_alives.keep_alive(ids, attachments, deadline)
+        except asyncio.CancelledError:
+            # A live client may have given up on this member for lack of a leader: the next one must not hear of it.
+            self._attachments.forget(ids)
+            raise
+        self._attachments.renewed(zip(ids, (each.attachment for each in renewals), strict=True))
+        return renewals
 
     def connection_lost(self, attachments: Mapping[int, int]) -> None:
         # If this member ended the stream, because it stops, the client is alive and connects to another one.
         if not self._draining:
-            self._keep_alives.connection_lost(list(attachments.items()))
+            self._attachments.broke(list(attachments.items()))
 
     async def change_members(self, change: MemberChange, *, force: bool, deadline: float) -> None:
         await self._administration.change_members(change, force, deadline)
@@ -456,11 +466,13 @@ class MemberNode:
             self._accounts_changed()
         if applied.elected is not None:
             self._expirer.term_opened(applied.elected)
+            self._attachments.term_opened()
             self._barriers.leader_known()
         if applied.opened or applied.ended:
             self.measures.sessions_opened += len(applied.opened)
             self.measures.sessions_ended += len(applied.ended)
             self._expirer.applied(applied.opened, applied.ended)
+            self._attachments.forget(applied.ended)
         if applied.check is not None:
             self._integrity.checked(index, applied.check)
         self._proposals.applied(term, applied.outcomes)

@@ -74,6 +74,8 @@ class ConnectionLost(msgspec.Struct, frozen=True, array_like=True, tag="l"):
     """Reports broken streams of clients, as pairs of a session and the number of its stream."""
 
     attachments: tuple[tuple[int, int], ...]
+    open: tuple[tuple[int, int], ...] = ()
+    """For a new leader: the streams that have not broken. Members of earlier releases ignore it."""
 
 
 class ChangeMembers(msgspec.Struct, frozen=True, array_like=True, tag="m"):

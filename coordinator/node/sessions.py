@@ -321,6 +321,19 @@ class SessionExpirer:
             numbers.append(max(number, 0))
         return numbers
 
+    def still_attached(self, attachments: Iterable[tuple[int, int]]) -> None:
+        """Takes open streams that an earlier leader numbered, so that the end of older ones has no effect."""
+        if not self._term:
+            return
+        for session_id, number in attachments:
+            session = self._state.session(session_id)
+            if session is None or number <= self._attachments.get(session_id, 0):
+                continue
+            self._attachments[session_id] = number
+            if session_id in self._lost and session_id not in self._ending:
+                self._lost.discard(session_id)
+                self._start(session, self._loop.time())
+
     def connection_lost(self, attachments: Iterable[tuple[int, int]]) -> None:
         """Applies the disconnect grace of sessions whose stream broke, if they have one and no newer stream."""
         if not self._term:
@@ -331,10 +344,11 @@ class SessionExpirer:
             if (
                 session is None
                 or session.disconnect_grace_ms is None
-                or self._attachments.get(session_id) != number
+                or number < self._attachments.get(session_id, 1)
                 or session_id in self._ending
             ):
                 continue
+            self._attachments[session_id] = number
             deadline = now + session.disconnect_grace_ms / 1000
             if deadline < self._deadlines[session_id]:
                 self._deadlines[session_id] = deadline

@@ -6,6 +6,12 @@ from tests.mutations.mutation import Mutation
 
 CALLS = "tests/unit/client/transport/test_grpc_connection.py"
 SOCKETS = "tests/unit/client/transport/test_http2_transports.py"
+PAUSES = "tests/simulation/test_paused_clients.py"
+
+
+def of_client(name: str, module: str, old: str, new: str, tests: str) -> Mutation:
+    """A mutation of `client/coordinator_client/`, and the tests that must detect it."""
+    return Mutation(name, f"client/coordinator_client/{module}.py", old, new, tests)
 
 
 def of_transport(name: str, module: str, old: str, new: str, tests: str) -> Mutation:
@@ -14,6 +20,41 @@ def of_transport(name: str, module: str, old: str, new: str, tests: str) -> Muta
 
 
 MUTATIONS = [
+    of_client(
+        "leaving-a-node-is-no-crash",
+        "_async/keepalive",
+        "stream.finish()",
+        "stream.cancel()",
+        PAUSES,
+    ),
+    of_client(
+        "a-crash-is-noticed-while-the-client-changes-nodes",
+        "_async/keepalive",
+        "self._schedule.tie_again(io.now_s())",
+        "pass",
+        PAUSES,
+    ),
+    of_client(
+        "a-pause-is-not-the-silence-of-a-node",
+        "clock",
+        "self._part_s if paused else passed_s",
+        "passed_s",
+        "tests/unit/client/test_clock.py",
+    ),
+    of_client(
+        "answers-are-read-before-a-session-is-lost",
+        "keepalive_schedule",
+        "if unread and not entry.last_look_s:",
+        "if False:",
+        PAUSES,
+    ),
+    of_client(
+        "a-transaction-is-one-change-of-settings",
+        "_async/joint_keys",
+        "part.state_at(revision) for part",
+        "part.state_at(part.revision) for part",
+        "tests/unit/client/test_joint_keys.py",
+    ),
     of_transport(
         "no-call-is-sent-to-a-node-that-does-not-answer",
         "grpc_connection",
@@ -31,8 +72,8 @@ MUTATIONS = [
     of_transport(
         "a-node-that-does-not-answer-a-ping-is-left",
         "grpc_connection",
-        "        if self._overdue:\n            return None\n",
-        "",
+        "return now + wait_s if wait_s else None",
+        "return now + 1",
         CALLS,
     ),
     of_transport(

@@ -180,8 +180,22 @@ SESSIONS = [
     of_node(
         "reports-of-the-newest-stream-only",
         "sessions",
-        "or self._attachments.get(session_id) != number\n",
+        "or number < self._attachments.get(session_id, 1)\n",
         "\n",
+        "sessions",
+    ),
+    of_node(
+        "a-new-leader-learns-of-open-streams",
+        "attachments",
+        "        self._expirer.still_attached(message.open)\n",
+        "",
+        "sessions",
+    ),
+    of_node(
+        "a-crash-during-an-election-is-reported",
+        "attachments",
+        "                self._broken.append((now, (session_id, number)))\n",
+        "",
         "sessions",
     ),
     of_node(

@@ -13,6 +13,7 @@ from coordinator_client import calls, errors, forks
 from coordinator_client._async.connection import Connection
 from coordinator_client._async.deadline import Deadline
 from coordinator_client.channel_messages import ChannelMessage, read_messages
+from coordinator_client.clock import Patience
 from coordinator_client.failures import Backoff, CallFailed, Decision, Failure, decide, error_of
 from coordinator_client.pb import channel_pb2
 
@@ -44,8 +45,8 @@ class Subscription(io.LoopBound):
         """None while it looks for a node."""
         self._confirmed = False
         """Whether the node has subscribed."""
-        self._confirm_by_s = 0.0
-        """When another node is tried, if this one has not subscribed by then."""
+        self._patience = Patience(0.0, 0.0)
+        """How long the node may still take to subscribe before another one is tried."""
         self._messages: deque[ChannelMessage] = deque()
         self._backoff = Backoff(len(connection.endpoints))
         self._login_number = 0
@@ -148,10 +149,10 @@ class Subscription(io.LoopBound):
             stream = self._stream or self._subscribe()
             timeout_s = deadline.left_s()
             if not self._confirmed:
-                timeout_s = deadline.limit_s(max(0.0, self._confirm_by_s - io.now_s()))
+                timeout_s = deadline.limit_s(self._patience.wait_s(io.now_s()))
             response = await stream.next(timeout_s)
         except TimeoutError:
-            if not self._confirmed and io.now_s() >= self._confirm_by_s:
+            if not self._confirmed and not self._patience.wait_s(io.now_s()):
                 await self._leave(endpoint, deadline)
             return not deadline.passed
         except CallFailed as failed:
@@ -177,7 +178,7 @@ class Subscription(io.LoopBound):
             self._end()
             raise errors.Closed("the subscription is closed")
         stream.send(self._request)
-        self._confirm_by_s = io.now_s() + self._confirm_timeout_s
+        self._patience = Patience(self._confirm_timeout_s, io.now_s())
         return stream
 
     async def _handle_failure(self, endpoint: str, failed: CallFailed, deadline: Deadline) -> bool:

@@ -10,7 +10,9 @@ from coordinator_client import calls, errors, forks
 from coordinator_client._async.connection import Connection
 from coordinator_client._async.single_flight import SingleFlight
 from coordinator_client._async.writes import Writes
+from coordinator_client.calls import Reply, Request
 from coordinator_client.checks import CheckResult, result_json
+from coordinator_client.clock import Patience
 from coordinator_client.compares import selector
 from coordinator_client.failures import Backoff, CallFailed
 from coordinator_client.operations import Put
@@ -131,7 +133,7 @@ class CheckReporter:
             stream = connection.open_stream(calls.SESSION_KEEP_ALIVE)
             try:
                 stream.send(session_pb2.SessionKeepAliveRequest(ids=[self._session]))
-                reply = await stream.next(min(left_s, ANSWER_TIMEOUT_S))
+                reply = await _answer_of(stream, min(left_s, ANSWER_TIMEOUT_S))
             except (CallFailed, TimeoutError):
                 connection.leave(stream.endpoint)
                 await connection.pause(min(backoff.next_s(), max(0.0, deadline_s - io.now_s())))
@@ -145,3 +147,12 @@ class CheckReporter:
                 connection.shun(stream.endpoint)
                 continue
             return any(result.id == self._session and result.alive for result in reply.results)
+
+
+async def _answer_of(stream: io.Stream[Request, Reply], timeout_s: float) -> Reply:
+    """Like `Stream.next`, but pauses of the program don't count."""
+    patience = Patience(timeout_s, io.now_s())
+    while wait_s := patience.wait_s(io.now_s()):
+        with contextlib.suppress(TimeoutError):
+            return await stream.next(wait_s)
+    return await stream.next(0)

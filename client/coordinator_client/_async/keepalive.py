@@ -1,7 +1,13 @@
-"""Keeps the sessions of a client alive: many share one stream, which moves to another node when its node fails."""
+"""Keeps the sessions of a client alive: many share one stream, which moves to another node when its node fails.
+
+To a node, a cancelled stream looks like a crash, and starts the disconnect grace of its sessions. So a stream that is
+left is ended regularly, and the one that the sessions are tied to only after another one has taken them over: then a
+real crash is also noticed in between.
+"""
 
 from __future__ import annotations
 
+from collections import deque
 from collections.abc import Callable
 from typing import Protocol
 
@@ -18,6 +24,9 @@ from coordinator_client.pb import session_pb2
 
 SESSIONS_MAX = 1_000
 """Sessions on one stream; for more, a client opens another stream."""
+
+ENDING_MAX = 16
+"""Streams that were left, and that their nodes have not ended yet; with more, the oldest is cancelled."""
 
 CLUSTER_REPLACED = "its cluster was recreated or restored from a backup"
 """Why a session is lost."""
@@ -66,6 +75,10 @@ class KeepAlive:
         self._refusal = ""
         """Why the cluster refused the last stream, if it did; the reason when sessions are lost for it."""
         self._stream: _Stream | None = None
+        self._confirmed: _Stream | None = None
+        """The last stream that was answered, as long as it is open."""
+        self._ending: deque[_Stream] = deque()
+        """Streams that were left, and that their nodes have not ended yet."""
         self._mailbox = io.Mailbox[_Message]()
         self._worker = io.Worker(self._run, "coordinator-keep-alive")
 
@@ -124,14 +137,24 @@ class KeepAlive:
 
     async def _run(self) -> None:
         while not self._ended:
-            wait_s = self._do_due_work()
+            # Answers that have arrived come first: they may be those that seem overdue.
+            wait_s = 0.0 if len(self._mailbox) else self._do_due_work()
             try:
                 stream, message = await self._mailbox.next(wait_s)
             except TimeoutError:
                 continue
-            if stream is not None and stream is self._stream and message is not None:
+            if stream is None or message is None:
+                continue
+            if stream is self._stream:
                 await self._receive(stream, message)
+            else:
+                self._receive_late(stream, message)
         self._drop_stream()
+        self._confirm(None)
+        if self._nodes.closed:
+            # The program gives up its sessions, so they get their disconnect grace.
+            for stream in self._ending:
+                stream.cancel()
 
     def _do_due_work(self) -> float | None:
         """Sends what is due, and reports lost sessions; returns how many seconds until there is more to do."""
@@ -187,14 +210,25 @@ class KeepAlive:
             refused = message.code is grpc.StatusCode.UNAUTHENTICATED
             self._refusal = message.message if refused else ""
             self._leave_node(now_s)
+            self._forget(stream)
             return
         self._refusal = ""
         if message.header.cluster_id not in (0, self.cluster_id) and self.cluster_id:
             await self._change_cluster(stream.endpoint, message.header.cluster_id)
             return
+        self._confirm(stream)
         with self._mutex:
             ended = self._schedule.answered(message.results, now_s)
         self._lose(ended, "it expired or was closed by someone else")
+
+    def _receive_late(
+        self, stream: _Stream, message: session_pb2.SessionKeepAliveResponse | Failure
+    ) -> None:
+        """Handles news of a stream that was left. Its last keep-alive may have overtaken that of the current one."""
+        if isinstance(message, Failure):
+            self._forget(stream)
+        with self._mutex:
+            self._schedule.tie_again(io.now_s())
 
     async def _change_cluster(self, endpoint: str, cluster_id: int) -> None:
         """Deals with a response of another cluster, whose sessions with the same ids are other sessions."""
@@ -218,8 +252,27 @@ class KeepAlive:
 
     def _drop_stream(self) -> None:
         stream, self._stream = self._stream, None
-        if stream is not None:
-            stream.cancel()
+        if stream is not None and stream is not self._confirmed:
+            self._finish(stream)
+
+    def _confirm(self, stream: _Stream | None) -> None:
+        """Notes which stream the sessions are tied to now, and ends the previous one."""
+        before, self._confirmed = self._confirmed, stream
+        if before is not None and before is not stream:
+            self._finish(before)
+
+    def _finish(self, stream: _Stream) -> None:
+        stream.finish()
+        self._ending.append(stream)
+        if len(self._ending) > ENDING_MAX:
+            self._ending.popleft().cancel()
+
+    def _forget(self, stream: _Stream) -> None:
+        """Called when a stream has ended."""
+        if stream is self._confirmed:
+            self._confirmed = None
+        elif stream in self._ending:
+            self._ending.remove(stream)
 
     def _lose(self, ids: list[int], reason: str) -> None:
         for session_id in ids:

@@ -14,6 +14,7 @@ from coordinator_client import calls, errors, forks
 from coordinator_client._sync.connection import Connection
 from coordinator_client._sync.deadline import Deadline
 from coordinator_client.channel_messages import ChannelMessage, read_messages
+from coordinator_client.clock import Patience
 from coordinator_client.failures import Backoff, CallFailed, Decision, Failure, decide, error_of
 from coordinator_client.pb import channel_pb2
 
@@ -45,8 +46,8 @@ class Subscription(io.LoopBound):
         """None while it looks for a node."""
         self._confirmed = False
         """Whether the node has subscribed."""
-        self._confirm_by_s = 0.0
-        """When another node is tried, if this one has not subscribed by then."""
+        self._patience = Patience(0.0, 0.0)
+        """How long the node may still take to subscribe before another one is tried."""
         self._messages: deque[ChannelMessage] = deque()
         self._backoff = Backoff(len(connection.endpoints))
         self._login_number = 0
@@ -149,10 +150,10 @@ class Subscription(io.LoopBound):
             stream = self._stream or self._subscribe()
             timeout_s = deadline.left_s()
             if not self._confirmed:
-                timeout_s = deadline.limit_s(max(0.0, self._confirm_by_s - io.now_s()))
+                timeout_s = deadline.limit_s(self._patience.wait_s(io.now_s()))
             response = stream.next(timeout_s)
         except TimeoutError:
-            if not self._confirmed and io.now_s() >= self._confirm_by_s:
+            if not self._confirmed and not self._patience.wait_s(io.now_s()):
                 self._leave(endpoint, deadline)
             return not deadline.passed
         except CallFailed as failed:
@@ -178,7 +179,7 @@ class Subscription(io.LoopBound):
             self._end()
             raise errors.Closed("the subscription is closed")
         stream.send(self._request)
-        self._confirm_by_s = io.now_s() + self._confirm_timeout_s
+        self._patience = Patience(self._confirm_timeout_s, io.now_s())
         return stream
 
     def _handle_failure(self, endpoint: str, failed: CallFailed, deadline: Deadline) -> bool:

@@ -11,7 +11,9 @@ from coordinator_client import calls, errors, forks
 from coordinator_client._sync.connection import Connection
 from coordinator_client._sync.single_flight import SingleFlight
 from coordinator_client._sync.writes import Writes
+from coordinator_client.calls import Reply, Request
 from coordinator_client.checks import CheckResult, result_json
+from coordinator_client.clock import Patience
 from coordinator_client.compares import selector
 from coordinator_client.failures import Backoff, CallFailed
 from coordinator_client.operations import Put
@@ -132,7 +134,7 @@ class CheckReporter:
             stream = connection.open_stream(calls.SESSION_KEEP_ALIVE)
             try:
                 stream.send(session_pb2.SessionKeepAliveRequest(ids=[self._session]))
-                reply = stream.next(min(left_s, ANSWER_TIMEOUT_S))
+                reply = _answer_of(stream, min(left_s, ANSWER_TIMEOUT_S))
             except (CallFailed, TimeoutError):
                 connection.leave(stream.endpoint)
                 connection.pause(min(backoff.next_s(), max(0.0, deadline_s - io.now_s())))
@@ -146,3 +148,12 @@ class CheckReporter:
                 connection.shun(stream.endpoint)
                 continue
             return any(result.id == self._session and result.alive for result in reply.results)
+
+
+def _answer_of(stream: io.Stream[Request, Reply], timeout_s: float) -> Reply:
+    """Like `Stream.next`, but pauses of the program don't count."""
+    patience = Patience(timeout_s, io.now_s())
+    while wait_s := patience.wait_s(io.now_s()):
+        with contextlib.suppress(TimeoutError):
+            return stream.next(wait_s)
+    return stream.next(0)

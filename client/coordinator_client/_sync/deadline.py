@@ -5,23 +5,36 @@ from __future__ import annotations
 
 from coordinator_client import _io_sync as io
 from coordinator_client import validation
+from coordinator_client.clock import LAST_LOOK_S, overslept
 
 
 class Deadline:
-    """A point in time, some seconds after it was made; with None for the timeout there is no limit."""
+    """A point in time, some seconds after it was made; with None for the timeout there is no limit.
+
+    If it passes while the program is paused, a moment is added to read what has arrived meanwhile.
+    """
 
     def __init__(self, timeout_s: float | None) -> None:
         """Raises InvalidArgument if `timeout_s` is negative or not a number."""
         self._at_s = None if timeout_s is None else io.now_s() + validation.wait(timeout_s)
+        self._final = not timeout_s
+        """Whether no moment is added any more."""
 
     @property
     def passed(self) -> bool:
         """Whether no time is left."""
-        return self._at_s is not None and io.now_s() >= self._at_s
+        return self.left_s() == 0
 
     def left_s(self) -> float | None:
         """Returns how many seconds are left, 0 once it has passed; None: there is no limit."""
-        return None if self._at_s is None else max(0.0, self._at_s - io.now_s())
+        if self._at_s is None:
+            return None
+        now_s = io.now_s()
+        if now_s >= self._at_s and not self._final:
+            self._final = True
+            if overslept(self._at_s, now_s):
+                self._at_s = now_s + LAST_LOOK_S
+        return max(0.0, self._at_s - now_s)
 
     def limit_s(self, wait_s: float) -> float:
         """Returns `wait_s`, or what is left if that is less."""

@@ -14,6 +14,7 @@ from coordinator_client import errors, forks
 from coordinator_client._sync.connection import Connection
 from coordinator_client._sync.deadline import Deadline
 from coordinator_client._sync.watch_stream import Lagged, Subscription
+from coordinator_client.clock import Patience
 from coordinator_client.compares import describe
 from coordinator_client.failures import Backoff, CallFailed, Decision, Failure, decide, error_of
 from coordinator_client.model import EventBatch
@@ -48,8 +49,8 @@ class Watch(io.LoopBound):
         """None while it looks for a node."""
         self._closed = io.Flag()
         self._backoff = Backoff(len(connection.endpoints))
-        self._created_by_s = 0.0
-        """When another node is tried, if this one has not started the watch by then."""
+        self._patience = Patience(0.0, 0.0)
+        """How long the node may still take to start the watch before another one is tried."""
         self._ask_cluster_at_s = 0.0
         """When to ask which cluster the node serves, if it has not started the watch by then."""
         self._last_failure: tuple[str, Failure] | None = None
@@ -214,8 +215,9 @@ class Watch(io.LoopBound):
         timeout_s = deadline.left_s()
         starting = not self._cursor.created
         if starting:
-            next_check_s = min(self._created_by_s, self._ask_cluster_at_s)
-            timeout_s = deadline.limit_s(max(0.0, next_check_s - io.now_s()))
+            now_s = io.now_s()
+            wait_s = min(self._patience.wait_s(now_s), self._ask_cluster_at_s - now_s)
+            timeout_s = deadline.limit_s(max(0.0, wait_s))
         try:
             self._cursor.receive(subscription.next(timeout_s))
             if starting and self._cursor.created:
@@ -225,7 +227,7 @@ class Watch(io.LoopBound):
                 self._search = None
                 self._note_served()
         except TimeoutError:
-            if not self._cursor.created and io.now_s() >= self._created_by_s:
+            if not self._cursor.created and not self._patience.wait_s(io.now_s()):
                 subscription.abandon()
                 self._leave_node(subscription.endpoint)
             elif not self._cursor.created and io.now_s() >= self._ask_cluster_at_s:
@@ -315,7 +317,7 @@ class Watch(io.LoopBound):
             raise errors.Closed("the watch is closed")
         subscription.begin(self._cursor.request())
         now_s = io.now_s()
-        self._created_by_s = now_s + self._create_timeout_s
+        self._patience = Patience(self._create_timeout_s, now_s)
         self._ask_cluster_at_s = now_s + SILENCE_S if self._cursor.cluster_id else math.inf
         return subscription
 

@@ -8,6 +8,7 @@ from typing import Final, Protocol
 import grpc
 
 from coordinator_client.calls import MESSAGE_SIZE_BYTES_MAX
+from coordinator_client.clock import Patience
 from coordinator_client.failures import CODES, Failure
 from coordinator_client.http2 import (
     ClientConnection,
@@ -53,8 +54,6 @@ SILENCE_S = 4.0
 ANSWER_S = 3.0
 """How long the node may then take to send anything."""
 PING = b"are-you?"
-LAST_LOOK_S = 0.05
-"""How long to look once more after that: the answer may be there, and this program was busy with other things."""
 ATTEMPTS_MAX = 3
 """How often a unary call is made if nodes or proxies refuse it because they close their connections."""
 INCOMPLETE = Failure(grpc.StatusCode.INTERNAL, "the node ended the call within a message")
@@ -177,9 +176,8 @@ class GrpcConnection:
         """Whether the node has ended the connection because it gets too many PINGs."""
         self._silence_s = silence_s
         self._heard_at = now
-        self._pinged_at: float | None = None
-        self._overdue = False
-        """Whether only the last look is left."""
+        self._ping: Patience | None = None
+        """Set while a PING is not answered."""
 
     @property
     def idle(self) -> bool:
@@ -253,7 +251,7 @@ class GrpcConnection:
     def receive(self, data: bytes, now: float) -> list[Delivery]:
         """Handles received bytes."""
         self._heard_at = now
-        self._pinged_at = None
+        self._ping = None
         deliveries: list[Delivery] = []
         calls = self._calls
         for event in self.http2.receive(data, now):
@@ -355,16 +353,10 @@ class GrpcConnection:
 
     def check(self, now: float) -> float | None:
         """Sends a PING if the node is silent. Returns when to check again; None: it did not answer the last one."""
-        if self._pinged_at is None:
+        if self._ping is None:
             if now < self._heard_at + self._silence_s:
                 return self._heard_at + self._silence_s
-            self._pinged_at = now
-            self._overdue = False
+            self._ping = Patience(ANSWER_S, now)
             self.http2.ping(PING)
-        silent_at = self._pinged_at + ANSWER_S
-        if now < silent_at:
-            return silent_at
-        if self._overdue:
-            return None
-        self._overdue = True
-        return now + LAST_LOOK_S
+        wait_s = self._ping.wait_s(now)
+        return now + wait_s if wait_s else None

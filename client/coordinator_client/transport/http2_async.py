@@ -9,6 +9,7 @@ import threading
 from typing import cast
 
 from coordinator_client import forks
+from coordinator_client.clock import LAST_LOOK_S, Patience, overslept
 from coordinator_client.failures import CANCELED, CallFailed, Failure
 from coordinator_client.http2.messages import message_prefix
 from coordinator_client.tls import Secured
@@ -72,7 +73,7 @@ class Link(asyncio.Protocol):
             self._end(error.failure)
             return
         self._address = peer_of(connected)
-        self._timer = self._loop.call_later(CONNECT_TIMEOUT_S, self._connect_late)
+        self._await_settings(Patience(CONNECT_TIMEOUT_S, self._loop.time()))
         try:
             if secured is None:
                 await self._loop.create_connection(lambda: self, sock=connected)
@@ -82,7 +83,6 @@ class Link(asyncio.Protocol):
                     sock=connected,
                     ssl=secured.context.get(),
                     server_hostname=self._destination.server_name,
-                    ssl_handshake_timeout=CONNECT_TIMEOUT_S,
                 )
         except OSError as error:
             self._end(self._lost(reason_of(error)))
@@ -94,8 +94,12 @@ class Link(asyncio.Protocol):
     def _lost(self, why: str) -> Failure:
         return self._destination.lost(why, self._address, ready=self._ready)
 
-    def _connect_late(self) -> None:
-        self._abort(self._lost(TIMED_OUT))
+    def _await_settings(self, patience: Patience) -> None:
+        """Ends the connection if the handshake of TLS and the node's SETTINGS take too long."""
+        if wait_s := patience.wait_s(self._loop.time()):
+            self._timer = self._loop.call_later(wait_s, self._await_settings, patience)
+        else:
+            self._abort(self._lost(TIMED_OUT))
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self._transport = cast(asyncio.Transport, transport)  # That of uvloop does not say so.
@@ -277,9 +281,13 @@ class _Answer:
         if not self.future.done():
             self.future.set_result(failure or (NO_REPLY if self.reply is None else self.reply))
 
-    def late(self) -> None:
-        """Called at the deadline."""
-        self.end(LATE)
+    def late(self, deadline: float) -> None:
+        """Called at the deadline, or after it if the program was paused."""
+        loop = self.future.get_loop()
+        if overslept(deadline, loop.time()):
+            loop.call_later(LAST_LOOK_S, self.end, LATE)
+        else:
+            self.end(LATE)
 
 
 class Http2Transport:
@@ -330,7 +338,7 @@ class Http2Transport:
         result: bytes | Failure = REFUSED
         for _ in range(ATTEMPTS_MAX):
             answer = _Answer(loop)
-            timer = loop.call_at(deadline, answer.late)
+            timer = loop.call_at(deadline, answer.late, deadline)
             call = GrpcCall(head, answer, message_prefix(len(request)) + request)
             self.start(call)
             try:

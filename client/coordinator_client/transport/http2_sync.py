@@ -10,6 +10,7 @@ import time
 import weakref
 
 from coordinator_client import forks
+from coordinator_client.clock import LAST_LOOK_S, Patience, overslept
 from coordinator_client.failures import CANCELED, CallFailed, Failure
 from coordinator_client.http2.messages import message_prefix
 from coordinator_client.tls import Secured
@@ -227,7 +228,7 @@ class Link:
         except NotConnected as error:
             self._end(error.failure)
             return
-        deadline = time.monotonic() + CONNECT_TIMEOUT_S
+        patience = Patience(CONNECT_TIMEOUT_S, time.monotonic())
         try:
             poller = poller_for(connected)
         except OSError as error:  # This process has too many open files.
@@ -235,7 +236,7 @@ class Link:
             self._end(self._lost(reason_of(error)))
             return
         try:
-            self._serve(poller, deadline)
+            self._serve(poller, patience)
         except Exception as error:
             self._fail(error)
         finally:
@@ -243,13 +244,12 @@ class Link:
                 poller.close()
                 connected.close()
 
-    def _serve(self, poller: Poller, deadline: float) -> None:
-        """Serves the connection until it ends; raises OSError."""
+    def _serve(self, poller: Poller, patience: Patience) -> None:
+        """Serves the connection until it ends; raises OSError. `patience`: for the node's SETTINGS."""
         secured = self._destination.secured
         if secured is not None:
             self._tls = TlsEngine(secured.context.get(), self._destination.server_name)
-            shake_hands(poller.socket, self._tls, deadline)
-        self._check_at = deadline
+            shake_hands(poller.socket, self._tls, patience)
         with self._lock:
             if self._failure is not None or self._owner() is None:
                 return
@@ -269,7 +269,7 @@ class Link:
                 finally:
                     self._receiving.release()
             if time.monotonic() >= self._check_at:
-                self._check(time.monotonic())
+                self._check(time.monotonic(), patience)
 
     def _receive(self, poller: Poller) -> None:
         """Receives once. The caller holds `_receiving`."""
@@ -325,10 +325,12 @@ class Link:
             self._watch(poller)
         deliver(deliveries)
 
-    def _check(self, now: float) -> None:
+    def _check(self, now: float, patience: Patience) -> None:
         """Ends a connection without SETTINGS or signs of life."""
         if not self._ready:
-            self._end(self._lost(TIMED_OUT))
+            self._check_at = now + (wait_s := patience.wait_s(now))
+            if not wait_s:
+                self._end(self._lost(TIMED_OUT))
             return
         with self._lock:
             check_at = self._grpc.check(now)
@@ -390,17 +392,26 @@ def hang_up(poller: Poller) -> None:
         poller.socket.shutdown(socket.SHUT_RDWR)
 
 
-def shake_hands(connected: socket.socket, tls: TlsEngine, deadline: float) -> None:
+def shake_hands(connected: socket.socket, tls: TlsEngine, patience: Patience) -> None:
     """Does a TLS handshake; raises OSError."""
     data = b""
     while not tls.handshake(data):
-        connected.settimeout(max(0.001, deadline - time.monotonic()))
+        connected.settimeout(CONNECT_TIMEOUT_S)
         connected.sendall(tls.take())
-        data = connected.recv(RECEIVE_SIZE_BYTES)
+        data = _receive_in_time(connected, patience)
         if not data:
             raise ConnectionError
     connected.sendall(tls.take())
     connected.setblocking(False)
+
+
+def _receive_in_time(connected: socket.socket, patience: Patience) -> bytes:
+    """Raises OSError."""
+    while wait_s := patience.wait_s(time.monotonic()):
+        connected.settimeout(wait_s)
+        with contextlib.suppress(TimeoutError):
+            return connected.recv(RECEIVE_SIZE_BYTES)
+    raise TimeoutError
 
 
 class _Answer:
@@ -425,9 +436,11 @@ class _Answer:
         self.result = failure or (NO_REPLY if self.reply is None else self.reply)
         self._answered.release()
 
-    def wait(self, timeout_s: float) -> bytes | Failure:
+    def wait(self, deadline: float) -> bytes | Failure:
         """Returns the reply, or why there is none."""
-        self._answered.acquire(timeout=min(max(0.0, timeout_s), threading.TIMEOUT_MAX))
+        timeout_s = min(max(0.0, deadline - time.monotonic()), threading.TIMEOUT_MAX)
+        if not self._answered.acquire(timeout=timeout_s) and overslept(deadline, time.monotonic()):
+            self._answered.acquire(timeout=LAST_LOOK_S)
         return self.result
 
 
@@ -491,7 +504,7 @@ class Http2Transport:
             call = GrpcCall(head, answer, message_prefix(len(request)) + request)
             self.start(call)
             try:
-                result = answer.wait(deadline - time.monotonic())
+                result = answer.wait(deadline)
             finally:
                 if not call.over:
                     call.cancel()

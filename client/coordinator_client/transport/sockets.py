@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import errno
+import math
 import os
 import selectors
 import socket
@@ -13,6 +14,7 @@ from collections.abc import Mapping
 
 import grpc
 
+from coordinator_client.clock import Patience
 from coordinator_client.failures import Failure
 
 CONNECT_TIMEOUT_S = 1.0
@@ -101,7 +103,7 @@ class _Race:
     """Attempts to connect to several addresses, of which the fastest counts."""
 
     def __init__(self) -> None:
-        self._ends_at = time.monotonic() + CONNECT_TIMEOUT_S
+        self._patience = Patience(CONNECT_TIMEOUT_S, time.monotonic())
         self._selector = selectors.DefaultSelector()
         self._open: dict[socket.socket, str] = {}
         """Attempts in progress, with their addresses."""
@@ -147,8 +149,11 @@ class _Race:
 
     def wait(self, timeout_s: float) -> bool:
         """Waits for one of the attempts; returns whether there is a connection."""
-        until = min(time.monotonic() + timeout_s, self._ends_at)
-        while self._open and (left_s := until - time.monotonic()) > 0:
+        until = time.monotonic() + timeout_s
+        while self._open:
+            now = time.monotonic()
+            if (left_s := min(until - now, self._patience.wait_s(now))) <= 0:
+                break
             for key, _ in self._selector.select(left_s):
                 attempt = key.fileobj
                 assert isinstance(attempt, socket.socket)
@@ -159,7 +164,7 @@ class _Race:
 
     def result(self) -> socket.socket:
         """Waits for the attempts that are left; raises NotConnected if all have failed."""
-        if self._connected is None and not self.wait(CONNECT_TIMEOUT_S):
+        if self._connected is None and not self.wait(math.inf):
             for name in self._open.values():
                 self._error = not_connected(name, TIMED_OUT)
             assert self._error is not None

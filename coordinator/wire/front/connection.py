@@ -15,7 +15,7 @@ import structlog
 from coordinator.config import MIB
 from coordinator.errors import RequestError, Status
 from coordinator.protobuf import parts_of
-from coordinator.rpc import LargeReply, Message, stopping
+from coordinator.rpc import ENDED_BY_SERVER, LargeReply, Message, stopping
 from coordinator.wire.common import INTERNAL_MESSAGE, only_request_error
 from coordinator.wire.front.http1_bridge import Exchange
 from coordinator.wire.front.liveness import LivenessMonitor, Verdict
@@ -589,6 +589,10 @@ class FrontConnection(asyncio.Protocol):
             self.schedule_flush()
         elif verdict is Verdict.SILENT:
             self.server.statistics.connections_silent += 1
+            for call in self.calls.values():
+                # The client may only be paused.
+                if type(call) is StreamCall and call.task is not None:
+                    call.task.cancel(ENDED_BY_SERVER)
             self._transport.abort()
         elif verdict is Verdict.STALLED:
             self._abort_stalled()

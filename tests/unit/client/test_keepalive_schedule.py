@@ -42,11 +42,13 @@ def test_sessions_soon_share_messages() -> None:
 def test_the_timeout_of_a_message_depends_on_its_most_urgent_session() -> None:
     schedule = KeepAliveSchedule()
     schedule.add(1, Lifetime(60, 0), 0)
-    assert schedule.due(0) == [1] and schedule.wait_s(0) == 2.0
+    assert schedule.due(0) == [1] and not schedule.late(0.25)
     schedule.add(2, Lifetime(1, 0.5), 0.5)
     assert schedule.due(0.5) == [2]  # it does not wait for the reply to the other one
-    assert not schedule.late(0.6) and schedule.wait_s(0.6) is not None
-    assert schedule.late(0.701)
+    now_s = 0.5
+    while not schedule.late(now_s):
+        now_s += schedule.wait_s(now_s)
+    assert now_s == pytest.approx(0.7)
     schedule.failed(0.701)
     assert not schedule.late(5) and schedule.due(0.701) == []
     assert schedule.due(0.76) == [1, 2]

@@ -127,6 +127,17 @@ async def test_a_password_changed_elsewhere_ends_a_clients_work(
             await ann.get("/a/1")
 
 
+async def test_a_stream_that_the_cluster_ends_is_no_crash(
+    guarded: Stage, root: aio.Client, ann: aio.Client
+) -> None:
+    async with ann.session(1, disconnect_grace=0) as session, root.watch("/a/1") as watch:
+        await session.put("/a/1")
+        await watch.next(WAIT_S)
+        await root.change_password("ann", "other")
+        (event,) = (await watch.next(WAIT_S)).events
+        assert event.cause is coordinator_client.Cause.SESSION_EXPIRED
+
+
 async def test_a_client_that_changes_its_own_password_continues(
     guarded: Stage, root: aio.Client
 ) -> None:

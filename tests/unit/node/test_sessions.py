@@ -281,14 +281,48 @@ async def test_a_late_report_of_an_old_stream_is_ignored(bus: Bus) -> None:
     assert await attached(bus, 2, newer) == newer
 
 
-async def test_a_report_from_before_a_change_of_leader_is_ignored(bus: Bus) -> None:
+@pytest.mark.parametrize("moment", ["before", "during", "after"])
+@pytest.mark.parametrize("leader", [2, 3])
+async def test_a_crash_around_an_election_starts_the_grace(
+    bus: Bus, moment: str, leader: int
+) -> None:
     number = await graceful(bus)
-    bus.elect(2)
+    await bus.nodes[0].propose(Write(Put(b"/e", b"", session=7)), soon())
+    for now_it_is, then in (("before", None), ("during", leader), ("after", leader)):
+        if now_it_is == moment:
+            bus.nodes[1].connection_lost({7: number})
+        if now_it_is != "after":
+            bus.elect(then)
+        await bus.settle()
+    await wait_until_ended(bus, 7, 5.0)
+    assert await cause(bus) is Cause.CONNECTION_LOST
+
+
+@pytest.mark.parametrize("leader", [1, 2, 3])
+@pytest.mark.parametrize("before", [True, False])
+async def test_a_new_leader_ignores_the_end_of_an_older_stream(
+    bus: Bus, leader: int, before: bool
+) -> None:
+    older = await graceful(bus)
+    await attached(bus, 2, 0)
+    if before:
+        bus.nodes[1].connection_lost({7: older})
+    bus.elect(leader)
     await bus.settle()
-    bus.nodes[1].connection_lost({7: number})
+    bus.nodes[1].connection_lost({7: older})
     await asyncio.sleep(0.5)
     assert bus.nodes[0].state.session(7) is not None
-    assert await attached(bus, 1, number) > number
+
+
+async def test_a_client_that_gave_up_during_an_election_has_not_crashed(bus: Bus) -> None:
+    number = await graceful(bus)
+    bus.elect(None)
+    with pytest.raises(TimeoutError):
+        await asyncio.wait_for(attached(bus, 1, number), 0.01)
+    bus.nodes[1].connection_lost({7: number})
+    bus.elect(3)
+    await asyncio.sleep(0.5)
+    assert bus.nodes[0].state.session(7) is not None
 
 
 async def test_without_a_grace_or_a_stream_the_ttl_applies(bus: Bus) -> None:

@@ -21,7 +21,6 @@ from coordinator_client.http2 import (
 from coordinator_client.http2.messages import message_prefix
 from coordinator_client.transport.grpc_connection import (
     ANSWER_S,
-    LAST_LOOK_S,
     LIMITS,
     SILENCE_S,
     GrpcCall,
@@ -296,16 +295,27 @@ def test_a_silent_server_is_pinged_and_then_abandoned() -> None:
     pair = Pair()
     pair.exchange()
     assert pair.client.check(1.0) == SILENCE_S
-    assert pair.client.check(SILENCE_S) == SILENCE_S + ANSWER_S
+    assert pair.client.check(SILENCE_S) < SILENCE_S + ANSWER_S
     pair.now = SILENCE_S + 1
     pair.exchange()
     assert pair.client.check(SILENCE_S + ANSWER_S) == 2 * SILENCE_S + 1
-    assert pair.client.check(20.0) == 20.0 + ANSWER_S
-    late = 25.0 + ANSWER_S
-    assert pair.client.check(late) == late + LAST_LOOK_S, (
-        "this program was busy: its answer may be there"
-    )
-    assert pair.client.check(late + LAST_LOOK_S) is None
+    now = 20.0
+    while (check_at := pair.client.check(now)) is not None:
+        now = check_at
+        assert now < 60
+    assert now == pytest.approx(20.0 + ANSWER_S)
+
+
+def test_a_pause_of_the_program_is_not_the_silence_of_the_server() -> None:
+    pair = Pair()
+    pair.exchange()
+    assert pair.client.check(SILENCE_S) is not None
+    pair.now = 1000.0
+    assert pair.client.check(pair.now) is not None
+    assert pair.client.check(pair.now + 1) is not None
+    pair.now += 1
+    pair.exchange()
+    assert pair.client.check(pair.now) == pair.now + SILENCE_S
 
 
 def test_a_server_that_wants_fewer_pings() -> None:
