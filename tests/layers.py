@@ -25,7 +25,7 @@ def allow(own: str, third_party: str, banned_stdlib: str = "") -> Allowed:
 
 NODE = (
     "node.interface node.snapshot_downloads node.watches node.channels consensus.interface "
-    "node.client_sessions node.progress node.requests node.failures node.feed node.numbered_writes "
+    "node.client_sessions node.key_history node.progress node.requests node.failures node.feed node.numbered_writes "
     "state.commands state.model state.results"
 )
 """The interface of a node, and the modules whose types it uses."""
@@ -98,23 +98,23 @@ PACKAGES = {
         "aiohttp google.protobuf prometheus_client structlog xxhash",
     ),
     "gateways.flags": allow(
-        f"http access api audit.entries gateways.rest {GATEWAY}",
+        f"http access audit.entries gateways.rest {GATEWAY}",
         "aiohttp msgspec structlog coordinator_client.flags",
     ),
     "gateways.kit": allow(NODE, ""),
     "gateways.metrics": allow(f"measures {GATEWAY}", "aiohttp prometheus_client"),
     "gateways.redis": allow(GATEWAY, "structlog"),
     "gateways.rest": allow(
-        f"measures http access api audit.entries {GATEWAY}",
-        "aiohttp google.protobuf msgspec coordinator_client.pb coordinator_client.service_rules "
+        f"measures http access audit.entries {GATEWAY}",
+        "aiohttp msgspec coordinator_client.service_rules "
         "coordinator_client.configuration.text coordinator_client.files.json_text",
     ),
     "gateways.configuration": allow(
-        f"http access api checks gateways.rest gateways.webhooks state.schemas {GATEWAY}",
+        f"http access checks gateways.rest gateways.webhooks state.schemas {GATEWAY}",
         "aiohttp msgspec structlog yaml coordinator_client.configuration",
     ),
     "gateways.webhooks": allow(
-        f"measures access api audit.entries checks gateways.metrics gateways.rest {GATEWAY}",
+        f"measures access audit.entries checks gateways.metrics gateways.rest {GATEWAY}",
         "aiohttp msgspec prometheus_client structlog yarl",
     ),
     "gateways": allow(GATEWAY, "aiohttp msgspec prometheus_client structlog"),

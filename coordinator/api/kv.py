@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable, Iterator
 from functools import partial
-from itertools import groupby, starmap
 from typing import Any, Generic, NamedTuple, TypeVar
 
 from coordinator.api import render
@@ -13,6 +12,7 @@ from coordinator.api.convert import Converter
 from coordinator.api.encoded_keys import EncodedKeyCache
 from coordinator.node.failures import error_of
 from coordinator.node.interface import Node
+from coordinator.node.key_history import list_versions
 from coordinator.node.numbered_writes import check_window
 from coordinator.node.requests import check_reply, writes
 from coordinator.protobuf import PartlyEncoded
@@ -31,7 +31,7 @@ from coordinator.rpc import (
 )
 from coordinator.state.commands import Compact, Put, Range, Txn, Write
 from coordinator.state.model import KeyValue
-from coordinator.state.past import is_archived, revision_of
+from coordinator.state.past import is_archived
 from coordinator.state.results import (
     DeleteResult,
     Failure,
@@ -53,9 +53,6 @@ CACHED_KEYS_MIN = 2
 
 COLUMNS_KEYS_MIN = 32
 """Fewer keys are not sent in columns, because these are encoded for whole runs of neighbouring keys."""
-
-VERSION_OVERHEAD_BYTES = 100
-"""About what a version takes in a reply besides its key and value."""
 
 QueryT = TypeVar("QueryT", Range, Txn)
 
@@ -228,22 +225,12 @@ class KVService:
         else:
             selector = self._convert.selector("key", Selector(key=request.key))
         await node.read(local=request.local, min_revision=0, deadline=self._deadline(call))
-        changes = node.state.changes(selector, request.before_revision)
-        if isinstance(changes, Failure):
-            raise error_of(changes)
-        response = kv_pb2.HistoryResponse(header=render.header(node, local=request.local))
-        size = 0
-        for _, of_revision in groupby(changes, revision_of):
-            versions = list(of_revision)
-            size += sum(len(kv.key) + len(kv.value) + VERSION_OVERHEAD_BYTES for kv, _ in versions)
-            count = len(response.versions)
-            if count >= request.limit > 0 or (
-                count and size > node.limits.range_reply_size_bytes_max
-            ):
-                response.more = True
-                break
-            response.versions.extend(starmap(render.key_version, versions))
-        return response
+        versions, more = list_versions(node, selector, request.before_revision, request.limit)
+        return kv_pb2.HistoryResponse(
+            header=render.header(node, local=request.local),
+            versions=[render.key_version(kv, cause) for kv, cause in versions],
+            more=more,
+        )
 
     def _offer(self, call: Call, command: Write | Compact) -> asyncio.Future[Outcome]:
         check_window(self._node, command.request)

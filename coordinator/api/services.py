@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from coordinator.access.gate import Gate
-from coordinator.access.logins import Logins
 from coordinator.access.user_node import UserNode
 from coordinator.api.auth import AuthService
 from coordinator.api.channels import ChannelService
@@ -14,7 +13,6 @@ from coordinator.api.pipeline import PipelineService
 from coordinator.api.registry.service import RegistryService
 from coordinator.api.session import SessionService
 from coordinator.api.watch import WatchService
-from coordinator.audit.log import AuditLog
 from coordinator.catalog.interface import Services
 from coordinator.node.interface import Node
 from coordinator.rpc import Service
@@ -42,18 +40,7 @@ def native_services_for_users(gate: Gate) -> tuple[Service, ...]:
     def build(node: UserNode) -> list[Service]:
         nonlocal encoded_keys
         encoded_keys = encoded_keys or EncodedKeyCache(node.limits.encodings_size_bytes_max)
-        return services_of(node, gate.catalog_of(node), gate.logins, gate.audit, encoded_keys)
+        services = native_services(node, gate.catalog_of(node), encoded_keys)
+        return [*services, AuthService(node, gate.logins, gate.audit).service()]
 
     return gate.services(build)
-
-
-def services_of(
-    node: UserNode,
-    catalog: Services,
-    logins: Logins,
-    audit: AuditLog,
-    encoded_keys: EncodedKeyCache | None = None,
-) -> list[Service]:
-    """Returns the services that a member offers to one user."""
-    services = native_services(node, catalog, encoded_keys)
-    return [*services, AuthService(node, logins, audit).service()]

@@ -1,4 +1,4 @@
 """The HTTP API: keys, changes and services for `curl`, scripts and web pages (docs/guides/http.md).
 
-It translates requests to the native API and to the node of their user, and has no rules of its own about keys.
+It calls the same functions as the native API, with the node of the user, and has no rules of its own about keys.
 """

@@ -58,7 +58,7 @@ class Me(Struct, kw_only=True):
 
 async def log_in(call: HttpCall, body: Credentials) -> Login:
     """Returns a token for a user name and a password."""
-    token = await call.api.logins.login_after_read(body.user, body.password, call.deadline_s())
+    token = await call.logins.login_after_read(body.user, body.password, call.deadline_s())
     return Login(token=token, expires_in_s=call.node.timing.token_ttl_ms // 1000)
 
 

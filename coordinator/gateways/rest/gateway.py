@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
-from functools import lru_cache, partial
 from typing import Any
 
 import msgspec
@@ -26,7 +25,7 @@ from coordinator.gateways.rest import (
     transactions,
     watch,
 )
-from coordinator.gateways.rest.calls import HttpCall, UserApi
+from coordinator.gateways.rest.calls import HttpCall
 from coordinator.gateways.rest.endpoints import PREFIX, Endpoint, Reply, read_document, read_query
 from coordinator.gateways.rest.failures import failure
 from coordinator.gateways.rest.live import LiveFigures
@@ -47,10 +46,6 @@ ENDPOINTS = (
     *cluster.ENDPOINTS,
     *channels.ENDPOINTS,
 )
-
-
-USERS_MAX = 1000
-"""Users whose services are kept between requests."""
 
 
 def setup(host: Host) -> None:
@@ -74,7 +69,7 @@ class RestGateway:
     def __init__(self, host: Host) -> None:
         self.site = host.http(failure, token_of=_api_key)
         """Its errors are those of this API."""
-        self._api_of = lru_cache(USERS_MAX)(partial(UserApi, host))
+        self._logins = host.logins
         live = LiveFigures(host.node)
         host.task("live figures", live.run)
         self._offered: list[Endpoint] = []
@@ -89,7 +84,7 @@ class RestGateway:
 
     def call(self, request: web.Request, caller: Caller) -> HttpCall:
         """Returns a request as endpoints get it."""
-        return HttpCall(request, self.site, caller, self._api_of(caller.node.user))
+        return HttpCall(request, self.site, caller, self._logins)
 
     async def _answer(self, request: web.Request) -> web.StreamResponse:
         response = await self._respond(request)

@@ -6,15 +6,15 @@ from typing import Annotated
 
 from msgspec import UNSET, Meta, Struct, UnsetType
 
-from coordinator.audit.entries import format_time
 from coordinator.gateways.rest.calls import HttpCall
 from coordinator.gateways.rest.endpoints import Endpoint
 from coordinator.gateways.rest.ranges import HasNext, Limit, Next
 from coordinator.gateways.rest.selection import Local, ValueLimit, one_key
-from coordinator.gateways.rest.values import Base64Value, Id, TextValue, shorten, text_of
+from coordinator.gateways.rest.values import Base64Value, Id, TextValue, shorten, signature, text_of
+from coordinator.node.key_history import list_versions
 from coordinator.rpc import invalid
-from coordinator.state.model import Cause
-from coordinator_client.pb import kv_pb2
+from coordinator.state.commands import Selector
+from coordinator.state.model import Cause, KeyValue, signed_id
 
 
 class HistoryQuery(Struct, kw_only=True):
@@ -54,18 +54,12 @@ class History(Struct, kw_only=True):
 
 async def read_history(call: HttpCall, query: HistoryQuery) -> History:
     """Returns what a key was, who changed it, and when."""
-    reply = await call.invoke(
-        "KV.History",
-        kv_pb2.HistoryRequest(
-            key=one_key(call.node.limits, query.key),
-            limit=query.limit,
-            before_revision=_before(query.next),
-            local=query.local,
-        ),
-    )
-    versions = [_version(version, query.value_limit) for version in reply.versions]
+    selector, before = Selector(one_key(call.node.limits, query.key)), _before(query.next)
+    await call.read(local=query.local)
+    found, more = list_versions(call.node, selector, before, query.limit)
+    versions = [_version(kv, cause, query.value_limit) for kv, cause in found]
     return History(
-        versions=versions, next=str(versions[-1].revision) if reply.more and versions else UNSET
+        versions=versions, next=str(versions[-1].revision) if more and versions else UNSET
     )
 
 
@@ -77,22 +71,18 @@ def _before(next: str | None) -> int:
     return int(next)
 
 
-def _version(version: kv_pb2.KeyVersion, value_limit: int | None) -> Version:
-    kv = version.kv
-    found = Version(revision=kv.mod_revision, deleted=version.deleted, size=len(kv.value))
-    if version.time_ms:
-        found.time = format_time(version.time_ms)
-    if version.author:
-        found.author = version.author
-    if version.deleted:
-        found.cause = Cause(version.cause).name.lower()
+def _version(kv: KeyValue, cause: Cause, value_limit: int | None) -> Version:
+    found = Version(revision=kv.mod_revision, deleted=not kv.version, size=len(kv.value))
+    found.author, found.time = signature(kv.stamp)
+    if found.deleted:
+        found.cause = cause.name.lower()
         return found
     value = shorten(kv.value, value_limit)
     if len(value) < len(kv.value):
         found.truncated = True
     found.value, found.value_base64 = text_of(value)
     if kv.session:
-        found.session = str(kv.session)
+        found.session = str(signed_id(kv.session))
     return found
 
 

@@ -58,7 +58,7 @@ class Services(Struct, kw_only=True):
 
 async def list_services(call: HttpCall, query: ServicesQuery) -> Services:
     """Returns all services, a page at a time."""
-    catalog, token = call.api.catalog, _page_token(query.next)
+    catalog, token = call.caller.catalog, _page_token(query.next)
     await listing.catch_up(call.node, catalog, call.deadline_s(), local=query.local)
     page = await listing.list_services(catalog, call.node.limits, token, query.limit)
     return Services(
@@ -163,7 +163,7 @@ async def read_service(call: HttpCall, query: ServiceQuery) -> Reply[Service] | 
     """
     check_service_field(query.service)
     conditions = Conditions.of(call.request)
-    catalog, after = call.api.catalog, listing.place_of(_page_token(query.next))
+    catalog, after = call.caller.catalog, listing.place_of(_page_token(query.next))
     await listing.catch_up(call.node, catalog, call.deadline_s(), local=query.local)
     if query.wait and conditions.known(catalog.revision_of(query.service)):
         await _wait(call, query, conditions)
@@ -193,7 +193,7 @@ async def read_service(call: HttpCall, query: ServiceQuery) -> Reply[Service] | 
 
 async def _wait(call: HttpCall, query: ServiceQuery, conditions: Conditions) -> None:
     """Returns when the service has changed, or after the time that the client allows."""
-    catalog = call.api.catalog
+    catalog = call.caller.catalog
 
     async def is_news(revision: int) -> bool:
         await catalog.reach(revision, call.deadline_s())
