@@ -103,7 +103,7 @@ PACKAGES = {
     ),
     "gateways.kit": allow(NODE, ""),
     "gateways.metrics": allow(f"measures {GATEWAY}", "aiohttp prometheus_client"),
-    "gateways.redis": allow(GATEWAY, "structlog"),
+    "gateways.redis": allow(f"access.changes audit.entries {GATEWAY}", "msgspec structlog"),
     "gateways.rest": allow(
         f"measures http access audit.entries {GATEWAY}",
         "aiohttp msgspec coordinator_client.service_rules "

@@ -312,10 +312,12 @@ class UserNode:
 
     # --- channels -------------------------------------------------------------------------------------
 
-    def publish(self, channel: bytes, payload: bytes) -> asyncio.Future[int]:
+    def publish(
+        self, channel: bytes, payload: bytes, *, sharded: bool = False
+    ) -> asyncio.Future[int]:
         if not self.rights.root and not self.rights.allow(need := need_of(Access.WRITE, channel)):
             raise self.refusal(need)
-        return self._node.publish(channel, payload)
+        return self._node.publish(channel, payload, sharded=sharded)
 
     def open_subscriber(
         self,

@@ -265,10 +265,13 @@ class Node(Protocol):
         """Returns a stream on which watches can be created. The caller must close it."""
         ...
 
-    def publish(self, channel: bytes, payload: bytes) -> asyncio.Future[int]:
+    def publish(
+        self, channel: bytes, payload: bytes, *, sharded: bool = False
+    ) -> asyncio.Future[int]:
         """Publishes a message to the current subscribers of all members, each of whom gets it at most once.
 
         The result is the number of deliveries; it comes when the members have made them. Raises RequestError.
+        `sharded`: to the shard channel of this name; see `channels/hub.py`.
         """
         ...
 

@@ -25,7 +25,6 @@ from coordinator.measures import Measures
 from coordinator.node.administration import Administration
 from coordinator.node.attachments import Attachments
 from coordinator.node.barriers import Barriers
-from coordinator.node.channels.exchange import CHANNELS_VERSION
 from coordinator.node.channels.hub import ChannelHub
 from coordinator.node.channels.subscriber import Refuses, Subscriber
 from coordinator.node.compaction import Compaction
@@ -205,9 +204,7 @@ class MemberNode:
     def _progress_reported(self, member: int, message: Progress) -> None:
         self._progress.answered(member, message)
         self._state_version.answered(member, message)
-        self._channels.exchange.note_version(
-            member, known=message.messages_version >= CHANNELS_VERSION
-        )
+        self._channels.exchange.note_version(member, message.messages_version)
 
     def _offer_own(self, command: Command) -> asyncio.Future[Outcome]:
         """Proposes a command that no client asked for."""
@@ -435,12 +432,14 @@ class MemberNode:
     def watches_full(self) -> bool:
         return self._hub.full
 
-    def publish(self, channel: bytes, payload: bytes) -> asyncio.Future[int]:
+    def publish(
+        self, channel: bytes, payload: bytes, *, sharded: bool = False
+    ) -> asyncio.Future[int]:
         if self._stopping:
             raise RequestError(
                 Status.UNAVAILABLE, "STOPPING", "this member is stopping", {"applied": "no"}
             )
-        return self._channels.publish(channel, payload)
+        return self._channels.publish(channel, payload, sharded=sharded)
 
     def open_subscriber(
         self,

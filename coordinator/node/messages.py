@@ -6,11 +6,11 @@ from typing import Literal
 
 import msgspec
 
-MESSAGES_VERSION = 2
+MESSAGES_VERSION = 3
 """The version of these messages, which members exchange in `Progress`.
 
 A member must not get messages of a newer version than its own.
-1: those up to `DiskReport`; 2: those for channels, from `Published` on.
+1: those up to `DiskReport`; 2: those for channels, from `Published` on; 3: shard channels in these.
 """
 
 
@@ -184,6 +184,8 @@ class ChannelQuestion(msgspec.Struct, frozen=True, array_like=True, tag="c"):
     pattern: bytes | None = None
     used: bool = False
     """Only those to which somebody has subscribed by name."""
+    sharded: bool = False
+    """Shard channels instead, of which only the used ones are known."""
 
 
 class ChannelFigures(msgspec.Struct, frozen=True, array_like=True):

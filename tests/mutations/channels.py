@@ -15,9 +15,22 @@ def of_channels(name: str, module: str, old: str, new: str, test: str = HUB) -> 
 
 MUTATIONS = [
     of_channels(
+        "an-old-member-gets-no-messages-of-shard-channels",
+        "exchange",
+        "            link.drop_sharded()\n",
+        "            pass\n",
+    ),
+    Mutation(
+        "only-root-lists-and-kills-redis-clients",
+        "coordinator/gateways/redis/commands.py",
+        "if command.root and not client.node.rights.root:",
+        "if False:",
+        REDIS,
+    ),
+    of_channels(
         "an-old-member-gets-no-messages-of-channels",
         "exchange",
-        "        if link.supported is None:\n            if not link.asked",
+        "        if link.version is None:\n            if not link.asked",
         "        if False:\n            if not link.asked",
     ),
     of_channels(

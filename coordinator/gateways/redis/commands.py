@@ -6,13 +6,16 @@ from collections import Counter
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 
+import msgspec
 import structlog
 
 from coordinator import __version__
+from coordinator.access.changes import change
+from coordinator.audit.entries import Event
 from coordinator.errors import RequestError
-from coordinator.gateways.redis import replies
+from coordinator.gateways.redis import clients, replies
 from coordinator.gateways.redis.connection import Connection
-from coordinator.gateways.redis.requests import Request
+from coordinator.gateways.redis.requests import Request, whole_number
 from coordinator.node.messages import ChannelQuestion
 
 REDIS_VERSION = "7.0.15"
@@ -36,8 +39,6 @@ _HELLO_NEEDS_LOGIN = (
     "can be used to authenticate the client and select the RESP protocol version at the same time"
 )
 _BAD_NAME = "ERR Client names cannot contain spaces, newlines or special characters."
-DEFAULT_USER = b"default"
-"""Whom a client means that sends only a password."""
 FOREIGN_COMMANDS = frozenset({b"post", b"host:"})
 """What HTTP requests look like. A page of another site can make a browser send one, with commands in its body."""
 
@@ -62,6 +63,8 @@ class Command:
     """Whether clients of protocol 2 may use it while they are subscribed."""
     alone: bool = False
     """Whether it can't be part of a transaction."""
+    root: bool = False
+    """Whether it needs the role root."""
 
     def accepts(self, count: int) -> bool:
         """Returns whether a request may have this many strings."""
@@ -71,7 +74,9 @@ class Command:
 class Commands:
     """Carries out requests."""
 
-    def __init__(self) -> None:
+    def __init__(self, record: Callable[[Event], None]) -> None:
+        """`record`: writes to the audit log."""
+        self._record = record
         self.clients: dict[Connection, None] = {}
         """The open connections."""
 
@@ -107,10 +112,16 @@ class Commands:
         client.reply(replies.error(text))
 
     def _run(self, client: Connection, request: Request, command: Command, shown: str) -> None:
+        client.last_command = shown
         try:
             if not command.open:
                 client.node.require_user()
-            if client.protocol == 2 and client.subscriptions and not command.subscribed:
+            if command.root and not client.node.rights.root:
+                client.node.refusal(None)  # for the audit log
+                self._refuse(
+                    client, f"NOPERM this user has no permissions to run the '{shown}' command"
+                )
+            elif client.protocol == 2 and client.subscriptions and not command.subscribed:
                 self._refuse(client, f"ERR Can't execute '{shown}': {SUBSCRIBED_ONLY}")
             elif client.queued is None or command.alone:
                 if client.queued is not None and command.handler in _NOT_IN_TRANSACTIONS:
@@ -122,6 +133,8 @@ class Commands:
             else:
                 client.queued.append(request)
                 client.reply(replies.simple("QUEUED"))
+        except clients.Refused as error:
+            client.reply(replies.error(str(error)))
         except RequestError as error:
             client.spoiled = True
             client.reply(replies.failure(error))
@@ -130,19 +143,23 @@ class Commands:
 
     def publish(self, client: Connection, request: Request) -> None:
         """Publishes a message."""
-        client.reply_with(client.node.publish(request[1], request[2]))
+        sharded = request[0].lower() == b"spublish"
+        client.reply_with(client.node.publish(request[1], request[2], sharded=sharded))
 
     def subscribe(self, client: Connection, request: Request) -> None:
-        """Subscribes to channels, or to patterns."""
+        """Subscribes to channels, patterns or shard channels."""
         kind = request[0].lower()
-        pattern = kind == b"psubscribe"
+        pattern, sharded = kind == b"psubscribe", kind == b"ssubscribe"
+        if sharded and client.executing:
+            client.reply(replies.error("ERR SSUBSCRIBE isn't allowed for a DENY BLOCKING client"))
+            return
         subscriber = client.subscriber
         for name in request[1:]:
             subscriber.check(name, pattern=pattern)
         confirmed = []
         try:
             for name in request[1:]:
-                subscriber.subscribe(name, pattern=pattern)
+                subscriber.subscribe(name, pattern=pattern, sharded=sharded)
                 confirmed.append(_confirmation(client, kind, name))
         finally:
             # Together, as a client may subscribe to thousands.
@@ -151,15 +168,15 @@ class Commands:
     def unsubscribe(self, client: Connection, request: Request) -> None:
         """Ends subscriptions; without names, all of this kind."""
         kind = request[0].lower()
-        pattern = kind == b"punsubscribe"
+        pattern, sharded = kind == b"punsubscribe", kind == b"sunsubscribe"
         client.flush_messages()
         names: Sequence[bytes] = request[1:]
         confirmed = []
         if client.subscriptions:
             subscriber = client.subscriber
-            names = names or [*(subscriber.patterns if pattern else subscriber.channels)]
+            names = names or [*subscriber.names(pattern=pattern, sharded=sharded)]
             for name in names:
-                subscriber.unsubscribe(name, pattern=pattern)
+                subscriber.unsubscribe(name, pattern=pattern, sharded=sharded)
                 confirmed.append(_confirmation(client, kind, name))
         else:
             confirmed += [_confirmation(client, kind, name) for name in names]
@@ -176,9 +193,10 @@ class Commands:
             )
             return
         pattern = request[2] if len(request) > 2 else None
+        sharded = request[1].lower() == b"shardchannels"
 
         async def find() -> bytes:
-            question = ChannelQuestion(pattern=pattern, used=True)
+            question = ChannelQuestion(pattern=pattern, used=True, sharded=sharded)
             reports = await client.node.channels(question, REPORT_TIMEOUT_S)
             names = {each.name for report in reports.values() for each in report.channels}
             return replies.array(map(replies.string, sorted(names)))
@@ -187,10 +205,10 @@ class Commands:
 
     def count_subscribers(self, client: Connection, request: Request) -> None:
         """Counts the subscribers of channels."""
-        names = request[2:]
+        names, sharded = request[2:], request[1].lower() == b"shardnumsub"
 
         async def count() -> bytes:
-            question = ChannelQuestion(names=tuple(names))
+            question = ChannelQuestion(names=tuple(names), sharded=sharded)
             reports = await client.node.channels(question, REPORT_TIMEOUT_S)
             counts: Counter[bytes] = Counter()
             for report in reports.values():
@@ -237,18 +255,19 @@ class Commands:
     def reset(self, client: Connection, request: Request) -> None:
         """Makes the connection like a new one."""
         client.forget_subscriptions()
-        client.queued, client.protocol, client.name = None, 2, b""
+        client.queued, client.protocol, client.name, client.database = None, 2, b"", 0
         client.caller.log_out()
         client.reply(replies.simple("RESET"))
 
     def select(self, client: Connection, request: Request) -> None:
         """Does nothing: channels are the same in all databases."""
-        number = _whole(request[1])
+        number = whole_number(request[1])
         if number is None:
             client.reply(replies.error("ERR value is not an integer or out of range"))
         elif not 0 <= number < DATABASES:
             client.reply(replies.error("ERR DB index is out of range"))
         else:
+            client.database = number
             client.reply(replies.OK)
 
     def auth(self, client: Connection, request: Request) -> None:
@@ -260,7 +279,7 @@ class Commands:
         if len(request) == 2 and not enabled:
             client.reply(replies.error(_NO_PASSWORD_NEEDED))
             return
-        user = request[1] if len(request) == 3 else DEFAULT_USER
+        user = request[1] if len(request) == 3 else clients.DEFAULT_USER
         password = request[-1]
 
         async def log_in() -> bytes:
@@ -286,7 +305,7 @@ class Commands:
         """Selects the version of the protocol, and logs in."""
         protocol = client.protocol
         if len(request) > 1:
-            found = _whole(request[1])
+            found = whole_number(request[1])
             if found is None:
                 client.reply(
                     replies.error("ERR Protocol version is not an integer or out of range")
@@ -358,6 +377,38 @@ class Commands:
     def get_id(self, client: Connection, request: Request) -> None:
         """Returns the number of the connection."""
         client.reply(replies.number(client.number))
+
+    def describe_client(self, client: Connection, request: Request) -> None:
+        """Describes the connection."""
+        client.reply(replies.text(clients.describe(client), client.protocol))
+
+    def list_clients(self, client: Connection, request: Request) -> None:
+        """Describes the connections of this node."""
+        listed, protocol = clients.listed(self.clients, request[2:]), client.protocol
+
+        async def describe() -> bytes:
+            return replies.text(await clients.describe_all(listed), protocol)
+
+        client.reply_after(describe(), alone=True)
+
+    def kill_clients(self, client: Connection, request: Request) -> None:
+        """Closes connections of this node."""
+        found = clients.to_kill(self.clients, request[2:], client)
+        reply = replies.number(len(found))
+        if len(request) == 3:
+            reply = replies.OK if found else replies.error("ERR No such client")
+        if found:
+            event = change("kill Redis clients", count=str(len(found)))
+            self._record(
+                msgspec.structs.replace(event, user=client.node.user, client=client.caller.peer)
+            )
+        for each in found:
+            if each is not client:
+                each.abort()
+        if client in found:
+            client.end(reply)
+        else:
+            client.reply(reply)
 
     def accept(self, client: Connection, request: Request) -> None:
         """Does nothing: what the client sets has no meaning here."""
@@ -475,7 +526,9 @@ def _confirmation(client: Connection, kind: bytes, name: bytes | None) -> bytes:
     """Returns the reply to a change of one subscription. `name`: None if there was none to end."""
     protocol = client.protocol
     shown = replies.null(protocol) if name is None else replies.string(name)
-    parts = (replies.string(kind), shown, replies.number(client.subscriptions))
+    channels, patterns, shards = client.subscription_counts
+    left = shards if kind in (b"ssubscribe", b"sunsubscribe") else channels + patterns
+    parts = (replies.string(kind), shown, replies.number(left))
     return replies.push(parts, protocol)
 
 
@@ -505,13 +558,6 @@ def _unknown(request: Request) -> str:
         shown += f"'{text}' "
     name = request[0][:NAME_SHOWN_MAX].decode(errors="surrogateescape")
     return f"ERR unknown command '{name}', with args beginning with: {shown}"
-
-
-def _whole(text: bytes) -> int | None:
-    """Returns a number; None if the text is not one."""
-    if not text.removeprefix(b"-").isdigit() or len(text) > 18:
-        return None
-    return int(text)
 
 
 def _is_name(name: bytes) -> bool:
@@ -559,10 +605,19 @@ COMMANDS: dict[bytes, Command | dict[bytes, Command]] = {
     b"punsubscribe": Command(
         _C.unsubscribe, 1, None, "Stop listening by patterns", "pubsub", subscribed=True
     ),
+    b"spublish": Command(_C.publish, 3, 3, "Post a message to a shard channel", "pubsub"),
+    b"ssubscribe": Command(
+        _C.subscribe, 2, None, "Listen for messages of shard channels", "pubsub", subscribed=True
+    ),
+    b"sunsubscribe": Command(
+        _C.unsubscribe, 1, None, "Stop listening to shard channels", "pubsub", subscribed=True
+    ),
     b"pubsub": {
         b"channels": Command(_C.channels, 2, None, "List channels and subscribers", "pubsub"),
         b"numsub": Command(_C.count_subscribers, 2),
         b"numpat": Command(_C.count_patterns, 2, 2),
+        b"shardchannels": Command(_C.channels, 2),
+        b"shardnumsub": Command(_C.count_subscribers, 2),
         b"help": Command(_C.help, 2, 2),
     },
     b"ping": Command(_C.ping, 1, 2, "Ping the server", subscribed=True),
@@ -580,6 +635,9 @@ COMMANDS: dict[bytes, Command | dict[bytes, Command]] = {
         b"setname": Command(_C.set_name, 3, 3, "Name the connection, and more"),
         b"getname": Command(_C.get_name, 2, 2),
         b"id": Command(_C.get_id, 2, 2),
+        b"info": Command(_C.describe_client, 2, 2),
+        b"list": Command(_C.list_clients, 2, root=True),
+        b"kill": Command(_C.kill_clients, 3, root=True),
         b"setinfo": Command(_C.accept, 4, 4),
         b"no-evict": Command(_C.accept, 3, 3),
         b"no-touch": Command(_C.accept, 3, 3),

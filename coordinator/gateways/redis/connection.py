@@ -25,7 +25,9 @@ UNSENT_BYTES = 256 << 10
 UNREAD_BYTES = 64 << 10
 """With more data that is not read yet, the client has to wait before it sends more."""
 
-WAITING = frozenset({b"subscribe", b"unsubscribe", b"psubscribe", b"punsubscribe", b"exec"})
+WAITING = frozenset(
+    b"subscribe unsubscribe psubscribe punsubscribe ssubscribe sunsubscribe exec".split()
+)
 """Commands that wait for the replies to earlier ones: so subscriptions change between the messages that the client has
 published before and after, and messages don't come before the confirmation of their subscription.
 """
@@ -52,6 +54,10 @@ class _Reply:
     def __init__(self, content: bytes | None = None) -> None:
         self.content = content
         """None: the reply is not known yet."""
+
+
+def _join(host: str, port: int) -> str:
+    return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
 
 
 class Connection(asyncio.Protocol):
@@ -89,6 +95,11 @@ class Connection(asyncio.Protocol):
         self.number = number
         self.name = b""
         self.protocol = 2
+        self.database = 0
+        self.address = _join(caller.peer, caller.port)
+        self.local_address = ""
+        self.connected_at = self.active_at = self._loop.time()
+        self.last_command = "NULL"
         self.queued: list[Request] | None = None
         """The requests of a transaction that has begun; None: there is none."""
         self.spoiled = False
@@ -101,11 +112,13 @@ class Connection(asyncio.Protocol):
         # uvloop's transports are no subclasses of asyncio's.
         self._transport = cast("asyncio.Transport", transport)
         self._transport.set_write_buffer_limits(high=UNSENT_BYTES)
+        self.local_address = _join(*transport.get_extra_info("sockname", ("", 0))[:2])
         self._owner.clients[self] = None
 
     def data_received(self, data: bytes) -> None:
         if self._closing:
             return
+        self.active_at = self._loop.time()
         self._reader.feed(data)
         if not self._scheduled:
             self._work()
@@ -120,7 +133,7 @@ class Connection(asyncio.Protocol):
 
     def connection_lost(self, exc: Exception | None) -> None:
         self._closing = True
-        del self._owner.clients[self]
+        self._owner.clients.pop(self, None)
         if self._subscriber is not None:
             self._subscriber.close()
         for task in self._tasks:
@@ -152,6 +165,11 @@ class Connection(asyncio.Protocol):
         else:
             self._schedule()
         self._set_reading(self._reader.unread_bytes <= UNREAD_BYTES or not self._waits())
+
+    @property
+    def unread_bytes(self) -> int:
+        """The size of requests that have arrived, and are not carried out yet."""
+        return self._reader.unread_bytes
 
     def _waits(self) -> bool:
         """Whether the next request can't be carried out yet."""
@@ -191,6 +209,14 @@ class Connection(asyncio.Protocol):
         return self.caller.node
 
     # --- replies --------------------------------------------------------------------------------------
+
+    @property
+    def unsent_bytes(self) -> int:
+        """The size of replies and messages that wait for the client to read them."""
+        if self._transport is None or self._closing:
+            return 0
+        queued = 0 if self._subscriber is None else self._subscriber.queued_bytes
+        return queued + self._transport.get_write_buffer_size()
 
     def reply(self, content: bytes) -> None:
         """Sends a reply, after those to earlier requests."""
@@ -264,6 +290,11 @@ class Connection(asyncio.Protocol):
         """Makes the replies until the end of this request one: no message may come between them."""
         self._together = True
 
+    @property
+    def executing(self) -> bool:
+        """Whether the current request is part of a transaction."""
+        return self._together
+
     def _end_together(self) -> None:
         self._together = False
         self.deliver()
@@ -273,7 +304,8 @@ class Connection(asyncio.Protocol):
         """Sends a last reply, after those to earlier requests, and closes the connection."""
         self._last = True
         self.reply(content)
-        self._close_after_last()
+        # The other requests of a transaction are still answered.
+        self._loop.call_soon(self._close_after_last)
 
     def _close_after_last(self) -> None:
         if self._last and not self._replies and self._transport is not None:
@@ -283,6 +315,7 @@ class Connection(asyncio.Protocol):
     def abort(self) -> None:
         """Closes the connection at once."""
         self._closing = True
+        self._owner.clients.pop(self, None)
         if self._transport is not None:
             self._transport.abort()
 
@@ -290,8 +323,16 @@ class Connection(asyncio.Protocol):
 
     @property
     def subscriptions(self) -> int:
-        """The number of channels and patterns that the client has subscribed to."""
+        """The number of all subscriptions of the client."""
         return 0 if self._subscriber is None else self._subscriber.count
+
+    @property
+    def subscription_counts(self) -> tuple[int, int, int]:
+        """The same for channels, patterns and shard channels separately."""
+        found = self._subscriber
+        if found is None:
+            return 0, 0, 0
+        return len(found.channels), len(found.patterns), len(found.shards)
 
     @property
     def subscriber(self) -> Subscriber:

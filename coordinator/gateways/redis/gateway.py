@@ -12,7 +12,7 @@ from coordinator.gateways.redis.connection import Connection
 
 def setup(host: Host) -> None:
     """Serves Redis clients."""
-    commands, numbers = Commands(), itertools.count(1)
+    commands, numbers = Commands(host.audit.record), itertools.count(1)
 
     def accept(caller: Caller) -> Connection:
         return Connection(commands, caller, next(numbers), host.node.limits.request_size_bytes_max)

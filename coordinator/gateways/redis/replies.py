@@ -43,6 +43,11 @@ def string(content: bytes) -> bytes:
     return b"$%d\r\n%s\r\n" % (len(content), content)
 
 
+def text(content: bytes, protocol: int) -> bytes:
+    """Returns lines for people."""
+    return b"=%d\r\ntxt:%s\r\n" % (len(content) + 4, content) if protocol == 3 else string(content)
+
+
 def null(protocol: int) -> bytes:
     """Returns the value that is none."""
     return b"_\r\n" if protocol == 3 else b"$-1\r\n"
@@ -75,7 +80,7 @@ def messages(delivery: Delivery, protocol: int) -> bytes:
     found = run.rendered.get(variant)
     if found is None:
         if pattern is None:
-            head = [string(b"message"), string(run.channel)]
+            head = [string(b"smessage" if run.sharded else b"message"), string(run.channel)]
         else:
             head = [string(b"pmessage"), string(pattern), string(run.channel)]
         before = push([*head, b""], protocol)

@@ -219,3 +219,10 @@ def _read_quoted(line: bytes, position: int, word: bytearray) -> int:
             word.append(character)
         position += 1
     raise ProtocolError("unbalanced quotes in request")
+
+
+def whole_number(text: bytes) -> int | None:
+    """Returns an argument as a number; None if it is not one."""
+    if not text.removeprefix(b"-").isdigit() or len(text) > 18:
+        return None
+    return int(text)

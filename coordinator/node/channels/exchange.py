@@ -4,7 +4,7 @@ The connection between two members also carries Raft's messages. So at most `WIN
 and the rest waits here. If a member is so slow that too much waits, it misses messages.
 
 Members of earlier releases don't know these messages. So each member is asked for its version before anything is sent
-to it. An earlier one has no subscribers, and gets nothing.
+to it. One that does not know channels, or shard channels, has no subscribers to them, and gets nothing for them.
 """
 
 from __future__ import annotations
@@ -40,18 +40,30 @@ RETRY_S = 0.01
 """Pause before another attempt if the connection to a member was full."""
 CHANNELS_VERSION = 2
 """The version of the messages between members since which there are channels."""
-assert CHANNELS_VERSION <= MESSAGES_VERSION
+SHARDS_VERSION = 3
+"""The same for shard channels."""
+assert SHARDS_VERSION <= MESSAGES_VERSION
 
 _VERSION_QUESTION = encode_message(ProgressQuestion(0))
 _encoder = msgspec.msgpack.Encoder()
-_decoder = msgspec.msgpack.Decoder(tuple[bytes, tuple[bytes, ...]])
+
+
+class _EncodedRun(msgspec.Struct, array_like=True):
+    channel: bytes
+    payloads: tuple[bytes, ...]
+    sharded: bool = False
+
+
+_decoder = msgspec.msgpack.Decoder(_EncodedRun)
 
 
 def encode_run(run: Run) -> msgspec.Raw:
     """Returns messages as other members get them, encoded once for all of these."""
     encoded = run.rendered.get("members")
     if encoded is None:
-        encoded = run.rendered["members"] = _encoder.encode((run.channel, run.payloads))
+        # Members that know no shard channels accept exactly two fields.
+        fields = (run.channel, run.payloads, True) if run.sharded else (run.channel, run.payloads)
+        encoded = run.rendered["members"] = _encoder.encode(fields)
     return msgspec.Raw(encoded)
 
 
@@ -59,9 +71,9 @@ def read_runs(message: Published) -> list[Run]:
     """Returns the messages that another member sent. Raises ValueError."""
     runs = []
     for encoded in message.runs:
-        channel, payloads = _decoder.decode(encoded)
-        run = Run(channel)
-        for payload in payloads:
+        found = _decoder.decode(encoded)
+        run = Run(found.channel, found.sharded)
+        for payload in found.payloads:
             run.add(payload)
         runs.append(run)
     return runs
@@ -72,9 +84,9 @@ class Publication:
 
     __slots__ = ("_awaited", "_done", "_futures", "_receivers", "run")
 
-    def __init__(self, channel: bytes, member: int, done: Callable[[Publication], None]) -> None:
-        """`member`: this one. `done`: called in the end."""
-        self.run = Run(channel)
+    def __init__(self, run: Run, member: int, done: Callable[[Publication], None]) -> None:
+        """`run`: an empty one. `member`: this one. `done`: called in the end."""
+        self.run = run
         self._done = done
         self._awaited = {member}
         """Members that have not answered yet."""
@@ -117,14 +129,14 @@ class _Link:
         "retry",
         "sent",
         "sent_bytes",
-        "supported",
         "timer",
+        "version",
     )
 
     def __init__(self, member: int) -> None:
         self.member = member
-        self.supported: bool | None = None
-        """Whether it supports channels; None: not known yet."""
+        self.version: int | None = None
+        """That of its messages; None: not known yet."""
         self.asked = False
         """Whether it was asked for its version."""
         self.notes: deque[bytes] = deque()
@@ -145,6 +157,19 @@ class _Link:
     def waiting(self) -> bool:
         """Whether something waits to be sent or answered."""
         return bool(self.queue or self.sent or self.notes)
+
+    def may_know(self, *, sharded: bool) -> bool:
+        """Returns False if it is certain that the member does not know channels, or shard channels."""
+        needed = SHARDS_VERSION if sharded else CHANNELS_VERSION
+        return self.version is None or self.version >= needed
+
+    def drop_sharded(self) -> None:
+        """Drops the waiting messages to shard channels."""
+        dropped = [each for each in self.queue if each.run.sharded]
+        self.queue = deque(each for each in self.queue if not each.run.sharded)
+        for publication in dropped:
+            self.queued_bytes -= publication.run.size_bytes
+            publication.answer(self.member, 0)
 
     def next_batch(self) -> tuple[list[Publication], int]:
         """Returns the next messages to send, and their size."""
@@ -201,13 +226,13 @@ class Exchange:
         self._questions: dict[int, tuple[int, asyncio.Future[ChannelReport | None]]] = {}
         """The member that was asked, and its answer, by number. None: it has none."""
 
-    def _reachable(self) -> list[_Link]:
-        """Returns the links to all members that may know channels."""
+    def _reachable(self, *, sharded: bool) -> list[_Link]:
+        """Returns the links to all members that may know channels, or shard channels."""
         found = []
         for peer in self._consensus.members:
             if peer.id != self._member_id and self._consensus.connected(peer.id):
                 link = self._link(peer.id)
-                if link.supported is not False:
+                if link.may_know(sharded=sharded):
                     found.append(link)
         return found
 
@@ -217,16 +242,19 @@ class Exchange:
             link = self._links[member] = _Link(member)
         return link
 
-    def note_version(self, member: int, *, known: bool) -> None:
-        """Called when a member has shown whether it knows channels."""
+    def note_version(self, member: int, version: int) -> None:
+        """Called when a member has told the version of its messages."""
         link = self._link(member)
-        if link.supported is None:
-            link.supported = known
-            if known:
-                self._flush(link)
-            else:
-                link.clear()
-                self._forget_questions(member)
+        if link.version is not None:
+            return
+        link.version = version
+        if version < CHANNELS_VERSION:
+            link.clear()
+            self._forget_questions(member)
+            return
+        if version < SHARDS_VERSION:
+            link.drop_sharded()
+        self._flush(link)
 
     def peer_lost(self, member: int) -> None:
         """Called when the connection to a member broke: it misses what was not delivered yet."""
@@ -245,7 +273,7 @@ class Exchange:
     def send(self, publication: Publication) -> None:
         """Queues messages for all other members."""
         size = publication.run.size_bytes
-        for link in self._reachable():
+        for link in self._reachable(sharded=publication.run.sharded):
             if link.queued_bytes + size > self._queue_max and link.queue:
                 self._measures.messages_dropped += len(publication.run.payloads)
                 continue
@@ -272,7 +300,7 @@ class Exchange:
 
     def _send(self, link: _Link) -> bool:
         """Returns False if the connection is full."""
-        if link.supported is None:
+        if link.version is None:
             if not link.asked and link.waiting:
                 link.asked = self._consensus.send(link.member, _VERSION_QUESTION)
             return link.asked or not link.waiting
@@ -330,7 +358,8 @@ class Exchange:
         """Returns what the other members report, those that answer in time."""
         futures: dict[int, asyncio.Future[ChannelReport | None]] = {}
         numbers = []
-        for link in self._reachable():
+        links = self._reachable(sharded=question.sharded)
+        for link in links:
             number = next(self._numbers)
             numbers.append(number)
             futures[link.member] = self._loop.create_future()
@@ -343,9 +372,12 @@ class Exchange:
             for number in numbers:
                 self._questions.pop(number, None)
         return {
-            member: report
-            for member, future in futures.items()
-            if future.done() and (report := future.result()) is not None
+            link.member: report
+            for link in links
+            # A member that turned out to know no shard channels has reported its other channels.
+            if link.may_know(sharded=question.sharded)
+            and futures[link.member].done()
+            and (report := futures[link.member].result()) is not None
         }
 
     def reply(self, member: int, report: ChannelReport) -> None:

@@ -6,6 +6,9 @@ order. So a publisher's messages reach each subscriber in the order in which the
 A message for thousands of subscribers takes longer than Raft may be delayed. So the work is done in steps, and after
 some of them, everything else has its turn. Publishers learn how many subscribers got a message only after that, so they
 can't publish faster than the members deliver.
+
+Shard channels are Redis's second set of channels. They are delivered in the same way, but they are separate from
+channels of the same name, and no pattern matches them.
 """
 
 from __future__ import annotations
@@ -95,6 +98,7 @@ class ChannelHub:
         """Channels without subscribers, the one that was used last at the end."""
         self._patterns = Patterns()
         self._by_pattern: dict[bytes, dict[Subscriber, None]] = {}
+        self._by_shard: dict[bytes, dict[Subscriber, None]] = {}
         self._subscribers: dict[Subscriber, None] = {}
         self._inbox: deque[Publication | _Received] = deque()
         self._newest: Publication | None = None
@@ -108,7 +112,9 @@ class ChannelHub:
 
     # --- publishing -----------------------------------------------------------------------------------
 
-    def publish(self, channel: bytes, payload: bytes) -> asyncio.Future[int]:
+    def publish(
+        self, channel: bytes, payload: bytes, *, sharded: bool = False
+    ) -> asyncio.Future[int]:
         """Publishes a message. The result is how many subscribers it was delivered to. Raises RequestError."""
         self._check_name(channel)
         size = len(channel) + len(payload)
@@ -130,9 +136,12 @@ class ChannelHub:
         if (
             newest is None
             or newest.run.channel != channel
+            or newest.run.sharded != sharded
             or newest.run.size_bytes >= RUN_SIZE_BYTES
         ):
-            newest = self._newest = Publication(channel, self._member_id, self._delivered)
+            newest = self._newest = Publication(
+                Run(channel, sharded), self._member_id, self._delivered
+            )
             self._inbox.append(newest)
             self._work()
         before = newest.run.size_bytes
@@ -149,7 +158,6 @@ class ChannelHub:
     def received(self, member: int, message: Published) -> None:
         """Takes messages that were published on another member. Raises ValueError if they are not valid."""
         received = _Received(member, message)
-        self.exchange.note_version(member, known=True)
         self._inbox.append(received)
         # Later messages of this member's clients must not overtake these.
         self._newest = None
@@ -175,7 +183,7 @@ class ChannelHub:
         for subscriber in list(self._subscribers):
             subscriber.check_rights()
 
-    def enter(self, subscriber: Subscriber, name: bytes, *, pattern: bool) -> None:
+    def enter(self, subscriber: Subscriber, name: bytes, *, pattern: bool, sharded: bool) -> None:
         """Adds a subscription. Raises RequestError at a limit."""
         self._check_name(name)
         limits = self._limits
@@ -200,11 +208,13 @@ class ChannelHub:
                 self._by_pattern[name] = {}
                 self._patterns.add(name)
             self._by_pattern[name][subscriber] = None
+        elif sharded:
+            self._by_shard.setdefault(name, {})[subscriber] = None
         else:
             self._channel(name).subscribers[subscriber] = None
             self._silent.pop(name, None)
 
-    def leave(self, subscriber: Subscriber, name: bytes, *, pattern: bool) -> None:
+    def leave(self, subscriber: Subscriber, name: bytes, *, pattern: bool, sharded: bool) -> None:
         """Removes a subscription."""
         self._measures.subscriptions -= 1
         if pattern:
@@ -213,6 +223,10 @@ class ChannelHub:
             if not subscribers:
                 del self._by_pattern[name]
                 self._patterns.remove(name)
+        elif sharded:
+            del self._by_shard[name][subscriber]
+            if not self._by_shard[name]:
+                del self._by_shard[name]
         else:
             channel = self._channels[name]
             del channel.subscribers[subscriber]
@@ -275,6 +289,8 @@ class ChannelHub:
                 if isinstance(entry, Publication):
                     self.exchange.send(entry)
                     run = entry.run
+                    if run.sharded:
+                        continue
                     self._channel(run.channel).count(len(run.payloads), now)
                     if not self._channels[run.channel].subscribers:
                         self._note_silent(run.channel)
@@ -323,9 +339,11 @@ class ChannelHub:
         """Adds messages to the queues of their subscribers; returns how often."""
         receivers = 0
         channel = self._channels.get(run.channel)
-        if channel is not None and channel.subscribers:
+        if run.sharded:
+            receivers += yield from self._add(run, None, self._by_shard.get(run.channel, ()))
+        elif channel is not None and channel.subscribers:
             receivers += yield from self._add(run, None, channel.subscribers)
-        if self._by_pattern:
+        if self._by_pattern and not run.sharded:
             for pattern in (yield from self._patterns.matching(run.channel)):
                 receivers += yield from self._add(run, pattern, self._by_pattern.get(pattern, ()))
         self._measures.messages_delivered += receivers * len(run.payloads)
@@ -374,7 +392,6 @@ class ChannelHub:
         async def answer() -> None:
             self.exchange.reply(member, await self._report(question))
 
-        self.exchange.note_version(member, known=True)
         task = self._loop.create_task(answer())
         self._answering.add(task)
         task.add_done_callback(self._answering.discard)
@@ -393,13 +410,21 @@ class ChannelHub:
 
     async def _report(self, question: ChannelQuestion) -> ChannelReport:
         """Returns the channels and patterns of this member that a question concerns."""
-        names: Iterable[bytes] = list(self._channels)
+        known = self._by_shard if question.sharded else self._channels
+        names = list(known)
         if question.names is not None:
-            names = [name for name in dict.fromkeys(question.names) if name in self._channels]
+            names = [name for name in dict.fromkeys(question.names) if name in known]
         elif question.pattern is not None:
-            names = await self._matching(question.pattern)
+            names = await self._matching(question.pattern, names)
         now = self._loop.time()
         room = _Room()
+        if question.sharded:
+            shards = tuple(
+                ChannelFigures(name, len(self._by_shard[name]), 0.0)
+                for name in names
+                if name in self._by_shard and room.take(name)
+            )
+            return ChannelReport(question.number, shards, (), more=room.full)
         channels = tuple(
             ChannelFigures(name, len(channel.subscribers), channel.rate_at(now))
             for name in names
@@ -425,10 +450,10 @@ class ChannelHub:
             cut_off=measures.subscribers_cut_off,
         )
 
-    async def _matching(self, text: bytes) -> list[bytes]:
+    async def _matching(self, text: bytes, names: list[bytes]) -> list[bytes]:
         """Returns the channels that match a pattern. With many channels, other tasks have their turn meanwhile."""
         pattern, found, steps = Pattern(text), [], 0
-        for name in list(self._channels):
+        for name in names:
             steps += pattern.work(name)
             if pattern.matches(name):
                 found.append(name)

@@ -20,10 +20,11 @@ class Run:
     All subscribers share it, and what it was encoded to.
     """
 
-    __slots__ = ("channel", "payloads", "rendered", "size_bytes")
+    __slots__ = ("channel", "payloads", "rendered", "sharded", "size_bytes")
 
-    def __init__(self, channel: bytes) -> None:
+    def __init__(self, channel: bytes, sharded: bool = False) -> None:
         self.channel = channel
+        self.sharded = sharded
         self.payloads: list[bytes] = []
         self.size_bytes = len(channel)
         self.rendered: dict[Hashable, bytes] = {}
@@ -43,9 +44,13 @@ Refuses = Callable[[bytes, bool], RequestError | None]
 
 
 class _Hub(Protocol):
-    def enter(self, subscriber: Subscriber, name: bytes, *, pattern: bool) -> None: ...
+    def enter(
+        self, subscriber: Subscriber, name: bytes, *, pattern: bool, sharded: bool
+    ) -> None: ...
 
-    def leave(self, subscriber: Subscriber, name: bytes, *, pattern: bool) -> None: ...
+    def leave(
+        self, subscriber: Subscriber, name: bytes, *, pattern: bool, sharded: bool
+    ) -> None: ...
 
     def forget(self, subscriber: Subscriber) -> None: ...
 
@@ -66,6 +71,7 @@ class Subscriber:
         "peer",
         "queued_bytes",
         "ready",
+        "shards",
     )
 
     def __init__(
@@ -82,6 +88,7 @@ class Subscriber:
         # Dictionaries keep the order in which the client subscribed.
         self.channels: dict[bytes, None] = {}
         self.patterns: dict[bytes, None] = {}
+        self.shards: dict[bytes, None] = {}
         self._queue: deque[Delivery] = deque()
         self.queued_bytes = 0
         self.ready = False
@@ -93,15 +100,19 @@ class Subscriber:
     @property
     def count(self) -> int:
         """The number of subscriptions."""
-        return len(self.channels) + len(self.patterns)
+        return len(self.channels) + len(self.patterns) + len(self.shards)
 
-    def subscribe(self, name: bytes, *, pattern: bool = False) -> None:
-        """Subscribes to a channel, or to all channels that match a pattern. Raises RequestError."""
-        names = self.patterns if pattern else self.channels
+    def names(self, *, pattern: bool = False, sharded: bool = False) -> dict[bytes, None]:
+        """Returns the subscriptions of one kind."""
+        return self.patterns if pattern else self.shards if sharded else self.channels
+
+    def subscribe(self, name: bytes, *, pattern: bool = False, sharded: bool = False) -> None:
+        """Subscribes to a channel, a shard channel, or all channels that match a pattern. Raises RequestError."""
+        names = self.names(pattern=pattern, sharded=sharded)
         if name in names:
             return
         self.check(name, pattern=pattern)
-        self._hub.enter(self, name, pattern=pattern)
+        self._hub.enter(self, name, pattern=pattern, sharded=sharded)
         names[name] = None
 
     def check(self, name: bytes, *, pattern: bool = False) -> None:
@@ -109,12 +120,12 @@ class Subscriber:
         if self._refuses is not None and (refusal := self._refuses(name, pattern)) is not None:
             raise refusal
 
-    def unsubscribe(self, name: bytes, *, pattern: bool = False) -> None:
+    def unsubscribe(self, name: bytes, *, pattern: bool = False, sharded: bool = False) -> None:
         """Ends a subscription, if there is one."""
-        names = self.patterns if pattern else self.channels
+        names = self.names(pattern=pattern, sharded=sharded)
         if name in names:
             del names[name]
-            self._hub.leave(self, name, pattern=pattern)
+            self._hub.leave(self, name, pattern=pattern, sharded=sharded)
 
     def add(self, run: Run, pattern: bytes | None) -> None:
         """Adds messages for the client."""
@@ -135,7 +146,7 @@ class Subscriber:
         """Ends all subscriptions if the user may not have one of them any more."""
         if self._refuses is None:
             return
-        for names, pattern in ((self.channels, False), (self.patterns, True)):
+        for names, pattern in ((self.channels, False), (self.shards, False), (self.patterns, True)):
             for name in names:
                 refusal = self._refuses(name, pattern)
                 if refusal is not None:
@@ -154,12 +165,9 @@ class Subscriber:
         if self.closed:
             return
         self.closed = True
-        channels, self.channels = self.channels, {}
-        patterns, self.patterns = self.patterns, {}
-        for name in channels:
-            self._hub.leave(self, name, pattern=False)
-        for name in patterns:
-            self._hub.leave(self, name, pattern=True)
+        for pattern, sharded in ((False, False), (False, True), (True, False)):
+            for name in list(self.names(pattern=pattern, sharded=sharded)):
+                self.unsubscribe(name, pattern=pattern, sharded=sharded)
         self._hub.forget(self)
         self._queue.clear()
         self.queued_bytes = 0

@@ -6,6 +6,7 @@ import asyncio
 from collections import Counter
 from collections.abc import Sequence
 
+import msgspec
 import pytest
 
 from coordinator.config import Limits
@@ -82,6 +83,35 @@ async def test_the_messages_of_a_publisher_keep_their_order() -> None:
             assert set(await asyncio.gather(*futures)) == {3}
         for client in clients:
             assert [(channel, payload) for channel, payload, _ in client.received] == sent
+
+
+async def test_a_member_without_shard_channels_only_gets_the_others() -> None:
+    async with Bus() as bus:
+        sent = []
+
+        def tap(origin: int, member: int, payload: bytes) -> bool:
+            message = decode_message(payload)
+            if isinstance(message, Published) and member == 2:
+                # As such a member reads them.
+                for run in message.runs:
+                    sent.append(msgspec.msgpack.decode(run, type=tuple[bytes, list[bytes]]))
+            if isinstance(message, Progress) and origin == 2:
+                old = msgspec.structs.replace(message, messages_version=2)
+                bus.nodes[member - 1].message_received(origin, encode_message(old))
+                return False
+            return True
+
+        bus.tap = tap
+        Client(bus.nodes[1], b"news")
+        Client(bus.nodes[2]).subscriber.subscribe(b"news", sharded=True)
+        # The first time, the versions are not known yet.
+        for _ in range(2):
+            published = [bus.nodes[0].publish(b"news", b"s", sharded=True)]
+            published.append(bus.nodes[0].publish(b"news", b"c"))
+            async with asyncio.timeout(exchange.PATIENCE_S / 2):
+                assert await asyncio.gather(*published) == [1, 1]
+            assert set(await bus.nodes[2].channels(ChannelQuestion(sharded=True), 1)) == {1, 3}
+        assert sent == [(b"news", [b"c"])] * 2
 
 
 async def test_a_member_of_an_earlier_release_gets_no_new_messages() -> None:

@@ -60,7 +60,7 @@ class Talk:
             kind, rest = line[:1], line[1:-2]
             if kind in b"+-:_" or rest == b"-1":
                 return line[:-2]
-            if kind == b"$":
+            if kind in b"$=":
                 return (await self.reader.readexactly(int(rest) + 2))[:-2]
             count = int(rest) * (2 if kind == b"%" else 1)
             items = [await self.read() for _ in range(count)]

@@ -16,6 +16,7 @@ from coordinator.state.commands import (
     EnableAuth,
     GrantPermission,
     GrantRole,
+    RevokeRole,
 )
 from coordinator.state.model import Access, Permission
 from tests.unit.gateways.redis.conftest import WAIT_S, Members, Push, serving
@@ -221,3 +222,38 @@ async def test_users(members: Members) -> None:
             assert b"unauthenticated multibulk length" in await other.read()
         await members.change(ChangePassword("ann", _hash("new")))
         assert await ann.read() == b""
+
+
+async def test_rights_to_shard_channels_and_to_other_clients(
+    members: Members, tmp_path: Path
+) -> None:
+    await members.change(
+        *(AddUser(name, _hash("secret")) for name in ("root", "ann")),
+        GrantRole("root", "root"),
+        AddRole("a"),
+        GrantRole("ann", "a"),
+        GrantPermission("a", Permission(b"/channels/a.", b"/channels/a/", Access.READ_WRITE)),
+        EnableAuth(b"secret"),
+    )
+    async with members.talk() as root, members.talk() as ann, members.talk() as losing:
+        for talk, name in ((root, "root"), (ann, "ann"), (losing, "ann")):
+            assert await talk.ask("AUTH", name, "secret") == b"+OK"
+        assert await ann.ask("SSUBSCRIBE", "b") == await ann.ask("SPUBLISH", "b", "") == NOT_ALLOWED
+        assert await losing.ask("SSUBSCRIBE", "a.1") == [b"ssubscribe", b"a.1", b":1"]
+        await root.ask("HELLO", "3")
+        await root.ask("SSUBSCRIBE", "b")
+        assert await root.ask("PUBSUB", "SHARDCHANNELS") == [b"a.1", b"b"]
+        assert await ann.ask("PUBSUB", "SHARDCHANNELS") == [b"a.1"]
+        assert await ann.ask("PUBSUB", "SHARDNUMSUB", "b") == [b"b", b":0"]
+        for request in ("CLIENT LIST", "CLIENT KILL USER root"):
+            assert (await ann.ask(*request.split())).startswith(b"-NOPERM")
+        assert b" user=ann " in await ann.ask("CLIENT", "INFO")
+        assert (await root.ask("CLIENT", "LIST")).count(b" user=ann ") == 2
+        await members.change(RevokeRole("ann", "a"))
+        assert await losing.read() == b""
+        assert await root.ask("CLIENT", "KILL", "USER", "ann") == b":1"
+        assert await ann.read() == b""
+    await members.hosted[0].gate.audit.close()
+    entries = (tmp_path / f"audit{members.ports[0]}.log").read_text().splitlines()
+    (killed,) = [entry for entry in entries if "kill Redis clients" in entry]
+    assert '"root"' in killed and '"127.0.0.1"' in killed
