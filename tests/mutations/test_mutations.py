@@ -18,6 +18,7 @@ from tests.mutations import (
     entries,
     flags,
     fronts,
+    host,
     http_api,
     members,
     node,
@@ -46,6 +47,7 @@ MUTATIONS = [
     *channels.MUTATIONS,
     *access.MUTATIONS,
     *http_api.MUTATIONS,
+    *host.MUTATIONS,
 ]
 
 

@@ -1,0 +1,66 @@
+"""Breakages of what the host does for every gateway."""
+
+from __future__ import annotations
+
+from tests.mutations.mutation import Mutation
+
+HOST = "tests/unit/server/test_host.py"
+TASKS = "tests/unit/server/test_tasks.py"
+
+
+def of_host(name: str, module: str, old: str, new: str, test: str = HOST) -> Mutation:
+    """A mutation of `coordinator/server/<module>.py`."""
+    return Mutation(name, f"coordinator/server/{module}.py", old, new, test)
+
+
+MUTATIONS = [
+    of_host("the-ports-of-gateways-have-tls", "host", "self._encryption if tls else None", "None"),
+    of_host(
+        "gateways-refuse-revoked-certificates",
+        "ports",
+        "port.encryption and port.encryption.refuses(transport)",
+        "False",
+    ),
+    of_host(
+        "gateways-cut-off-revoked-certificates",
+        "host",
+        "if encryption.renewals != seen:",
+        "if False:",
+    ),
+    of_host(
+        "connections-end-with-their-password",
+        "host",
+        "            port.accounts_changed()",
+        "            pass",
+    ),
+    of_host(
+        "strangers-are-cut-off",
+        "ports",
+        "loop.call_later(self._port.greeting_s, self.transport.abort)",
+        "None",
+    ),
+    of_host(
+        "connections-of-gateways-are-limited",
+        "ports",
+        "len(port.connections) >= port.endpoint.connections_max",
+        "False",
+    ),
+    of_host(
+        "http-gateways-check-the-sender", "sites", "        self._check(request, reads=reads)\n", ""
+    ),
+    Mutation(
+        "an-old-password-is-not-remembered",
+        "coordinator/access/logins.py",
+        "last and self._verifier.user_of(accounts, last.token) == name",
+        "last",
+        HOST,
+    ),
+    of_host("a-failed-task-starts-again", "tasks", "if task.cancelling():\n", "if True:\n", TASKS),
+    of_host(
+        "a-task-of-the-leader-ends-with-its-term",
+        "tasks",
+        "while self._term_led() == term:",
+        "while True:",
+        TASKS,
+    ),
+]

@@ -1,0 +1,303 @@
+"""What a gateway gets from the host without code of its own, shown with the one in `toy.py` on a whole node."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import ssl
+import subprocess
+import sys
+from collections.abc import AsyncIterator
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
+import aiohttp
+import pytest
+
+from coordinator.access.logins import _hash
+from coordinator.bootstrap import find_initial_cluster
+from coordinator.config import Config
+from coordinator.errors import ConfigError
+from coordinator.gateways.interface import Gateway
+from coordinator.server import host as host_module
+from coordinator.server.server import Server
+from coordinator.settings.fields import Section, address, limit, text
+from coordinator.settings.load import load
+from coordinator.state.commands import (
+    AccountChange,
+    AddUser,
+    ChangeAccounts,
+    ChangePassword,
+    DeleteUser,
+    EnableAuth,
+    GrantRole,
+    Put,
+    Write,
+)
+from coordinator.state.model import SYSTEM
+from coordinator.state.results import Failure
+from tests.bus import Bus
+from tests.certificates import Authority, needs_openssl
+from tests.hosting import Hosted, listed, trial
+from tests.ports import find_free_ports
+from tests.unit.access.conftest import ACCOUNTS
+from tests.unit.server.toy import TOY, ToySettings
+from tests.waiting import soon, until
+
+
+class Line:
+    """A connection to the toy."""
+
+    def __init__(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        self.reader, self.writer = reader, writer
+
+    async def read(self) -> str:
+        """Returns the next line; empty: the connection has ended."""
+        with contextlib.suppress(OSError):
+            async with asyncio.timeout(20) as limited:
+                return (await self.reader.readline()).decode().strip()
+        assert not limited.expired()
+        return ""
+
+    async def ask(self, line: str) -> str:
+        self.writer.write(f"{line}\n".encode())
+        return await self.read()
+
+
+class Toy:
+    """A node with the toy, set up as by `coordinator serve`."""
+
+    def __init__(self, folder: Path, variables: dict[str, str], flags: dict[str, Any]) -> None:
+        names = ("client", "peer", "http", "toy", "toy_web")
+        self.ports = dict(zip(names, find_free_ports(len(names)), strict=True))
+        addresses = {f"{name}_address": f"127.0.0.1:{port}" for name, port in self.ports.items()}
+        self.data = folder / "data"
+        given = {"data_dir": str(self.data), **addresses, **flags}
+        self.config = load(given, variables, sections=[ToySettings])
+        self.lines: list[Line] = []
+        self.server: Server
+        self.web: aiohttp.ClientSession
+
+    async def connect(self, context: ssl.SSLContext | None = None, port: str = "toy") -> Line:
+        streams = await asyncio.open_connection("127.0.0.1", self.ports[port], ssl=context)
+        self.lines.append(Line(*streams))
+        return self.lines[-1]
+
+    async def get(
+        self, path: str, port: str = "toy_web", method: str = "GET", **options: Any
+    ) -> tuple[int, str]:
+        url = f"http{'s' * ('ssl' in options)}://127.0.0.1:{self.ports[port]}{path}"
+        async with self.web.request(method, url, **options) as answer:
+            return answer.status, await answer.text()
+
+    async def has_metric(self, line: str) -> bool:
+        return line in (await self.get("/metrics", "http"))[1].splitlines()
+
+    async def put(self, key: bytes, value: bytes) -> None:
+        await self.server.node.propose(Write(Put(key, value), author=SYSTEM), soon(20))
+
+    async def change(self, *changes: AccountChange) -> None:
+        for change in changes:
+            outcome = await self.server.node.propose(ChangeAccounts(change, SYSTEM), soon(20))
+            assert not isinstance(outcome.result, Failure)
+
+    async def use_accounts(self) -> None:
+        """Turns authentication on; ann has the password `secret`, and may use /a/."""
+        ann = DeleteUser("ann"), AddUser("ann", _hash("secret")), GrantRole("ann", "ann")
+        await self.change(*ACCOUNTS, *ann, EnableAuth(b"key"))
+
+
+@contextlib.asynccontextmanager
+async def running(
+    folder: Path, variables: dict[str, str] | None = None, **flags: Any
+) -> AsyncIterator[Toy]:
+    toy = Toy(folder, variables or {}, flags)
+    gateways = (TOY, *listed("metrics"))
+    toy.server = Server(toy.config, await find_initial_cluster(toy.config), gateways)
+    try:
+        await toy.server.start()
+        await toy.put(b"/a/1", b"one")
+        async with aiohttp.ClientSession() as toy.web:
+            yield toy
+    finally:
+        await toy.server.stop()
+        for line in toy.lines:
+            line.writer.transport.abort()
+
+
+def tls_flags(authority: Authority) -> dict[str, str]:
+    certificate, key = authority.issue("node", "127.0.0.1")
+    return {
+        "tls_cert_file": str(certificate),
+        "tls_key_file": str(key),
+        "tls_client_ca_file": str(authority.file),
+    }
+
+
+async def test_it_has_its_ports_its_setting_and_its_metric(tmp_path: Path) -> None:
+    async with running(tmp_path, {"COORDINATOR_TOY_MISSING": "nothing"}) as toy:
+        line = await toy.connect()
+        assert [await line.ask("/a/1"), await line.ask("/a/2")] == ["one", "nothing"]
+        assert await toy.get("/a/1") == (200, "one")
+        assert await toy.has_metric("toy_reads_total 3.0")
+        assert await toy.has_metric("coordinator_toy_connections 1.0")
+        await toy.server.stop()
+        assert await line.read() == ""
+
+
+@pytest.mark.parametrize("name", ["toy_address", "toy_web_address"])
+def test_the_insecure_rule_covers_its_addresses(name: str) -> None:
+    # Only the settings are read: nothing listens.
+    flags = {name: "0.0.0.0:7000"}
+    with pytest.raises(ConfigError, match=name):
+        load(flags, {}, sections=[ToySettings])
+    assert load({**flags, "insecure": True}, {}, sections=[ToySettings]).insecure
+
+
+@needs_openssl
+async def test_it_has_tls_and_the_users_of_certificates(tmp_path: Path) -> None:
+    authority = Authority(tmp_path)
+    ann = authority.client_context("h2", "http/1.1", shown=authority.issue("ann"))
+    async with running(tmp_path, **tls_flags(authority)) as toy:
+        await toy.use_accounts()
+        line = await toy.connect(ann)
+        assert [await line.ask("/a/1"), await line.ask("/b/1")] == ["one", "PERMISSION_DENIED"]
+        # Clients in Go offer HTTP/2, which only the client port speaks.
+        assert await toy.get("/a/1", ssl=ann) == (200, "one")
+        web = await toy.connect(ann, "toy_web")
+        assert web.writer.get_extra_info("ssl_object").selected_alpn_protocol() == "http/1.1"
+        for port in ("toy", "toy_web"):
+            for context in (None, authority.client_context()):
+                with contextlib.suppress(OSError):
+                    line = await toy.connect(context, port)
+                    line.writer.write(b"GET /a/1 HTTP/1.0\r\n\r\n")
+                    assert not (await line.reader.read(1)).isalpha(), "at most an alert of TLS"
+
+
+@needs_openssl
+async def test_revoked_certificates_are_cut_off_and_refused(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(host_module, "REVOCATION_CHECK_S", 0.02)
+    authority = Authority(tmp_path)
+    files = authority.issue("stolen")
+    stolen = authority.client_context("http/1.1", shown=files)
+    other = authority.client_context(shown=authority.issue("other"))
+    variables = {
+        "COORDINATOR_TIMING_HTTP_REQUEST_MS": "100000",
+        "COORDINATOR_TIMING_CLIENT_GREETING_MS": "100000",
+    }
+    async with running(tmp_path, variables, **tls_flags(authority)) as toy:
+        kept = await toy.connect(other)
+        cut = [await toy.connect(stolen, port) for port in ("toy", "toy_web", "client")]
+        assert await cut[0].ask("/a/1") == "one"
+        authority.revoke(files[0])
+        assert [await line.read() for line in cut] == ["", "", ""]
+        assert await (await toy.connect(stolen)).ask("/a/1") == ""
+        assert await kept.ask("/a/1") == "one"
+
+
+async def test_clients_log_in_and_have_the_rights_of_their_user(tmp_path: Path) -> None:
+    async with running(tmp_path) as toy:
+        early = await toy.connect()
+        assert await early.ask("login ann anything") == "ok"
+        await toy.use_accounts()
+        assert await early.read() == "", "its password was never checked"
+        line = await toy.connect()
+        assert await line.ask("/a/1") == "LOGIN_REQUIRED"
+        assert await line.ask("login ann wrong") == "LOGIN_FAILED"
+        assert await line.ask("login ann secret") == "ok"
+        assert [await line.ask("/a/1"), await line.ask("/b/1")] == ["one", "PERMISSION_DENIED"]
+        ann = {"Authorization": "Basic YW5uOnNlY3JldA=="}
+        assert await toy.get("/a/1", headers=ann) == (200, "one")
+        assert (await toy.get("/b/2", headers=ann))[0] == 403
+        assert (await toy.get("/a/1"))[0] == 401
+        await toy.change(ChangePassword("ann", _hash("new")))
+        assert await line.read() == ""
+        assert (await toy.get("/a/1", headers=ann))[0] == 401
+        await toy.change(ChangePassword("ann", _hash("secret")))
+        assert await toy.get("/a/1", headers=ann) == (200, "one"), "with a new token"
+    audit = (toy.data / "audit.log").read_text().splitlines()
+    for word in ("LOGIN_FAILED", "/b/1", "/b/2"):
+        assert '"127.0.0.1"' in next(entry for entry in audit if word in entry)
+
+
+async def test_pages_of_other_sites_can_not_use_it(tmp_path: Path) -> None:
+    async with running(tmp_path) as toy:
+        page = {"Origin": "https://other.example"}
+        assert (await toy.get("/a/1", method="POST", headers=page))[0] == 403
+        assert (await toy.get("/a/1", headers=page | {"Host": "other.example"}))[0] == 403
+
+
+async def test_strangers_have_a_limited_time_to_log_in(tmp_path: Path) -> None:
+    async with running(tmp_path, {"COORDINATOR_TIMING_CLIENT_GREETING_MS": "50"}) as toy:
+        early = await toy.connect()
+        assert await early.ask("/a/1") == "one"
+        await toy.use_accounts()
+        assert [await early.read(), await (await toy.connect()).read()] == ["", ""]
+
+
+async def test_connections_are_limited(tmp_path: Path) -> None:
+    async with running(tmp_path, {"COORDINATOR_LIMITS_TOY_CONNECTIONS_MAX": "1"}) as toy:
+        first = await toy.connect()
+        assert await first.ask("/a/1") == "one"
+        second = await toy.connect()
+        assert [await second.read(), await second.read()] == ["full", ""]
+        first.writer.close()
+        await until(lambda: toy.has_metric("coordinator_toy_connections 0.0"))
+        assert await (await toy.connect()).ask("/a/1") == "one"
+        await toy.connect(port="toy_web")
+        assert (await toy.get("/a/1"))[0] == 503
+
+
+async def test_its_task_starts_again_after_an_error(tmp_path: Path) -> None:
+    async with running(tmp_path) as toy:
+        await toy.put(b"/a/number", b"no number")
+
+        async def failed() -> bool:
+            return not await toy.has_metric('coordinator_task_failures_total{task="toy"} 0.0')
+
+        assert await toy.has_metric("# TYPE coordinator_task_failures_total counter")
+        await until(failed)
+        await toy.put(b"/a/number", b"21")
+        await until(lambda: toy.server.node.state.get(b"/a/double"))
+        assert await toy.get("/a/double") == (200, "42")
+
+
+@dataclass(frozen=True)
+class Careless(Section):
+    plain_address: str = text("127.0.0.1:1", "Not declared as an address.")
+    secure_address: str = address("Declared to have TLS.", tls=True)
+    plain_max: int = limit(1, "Not declared to take descriptors.")
+    counted_max: int = limit(1, "Connections.", descriptors=True)
+
+
+@pytest.mark.parametrize(
+    ("setup", "complaint"),
+    [
+        (lambda host: host.tcp("127.0.0.1:1", Line, limit="counted_max"), "not among"),
+        (lambda host: host.tcp("plain_address", Line, limit="counted_max"), r"address\(\)"),
+        (lambda host: host.tcp("secure_address", Line, limit="plain_max"), "descriptors=True"),
+        (lambda host: host.http(address="secure_address"), "not among"),
+        (lambda host: host.udp("secure_address", Line), "no TLS"),
+    ],
+)
+async def test_what_would_bypass_a_rule_is_refused(setup: Any, complaint: str) -> None:
+    async with Bus("a") as bus, Hosted(bus.nodes[0]) as hosted:
+        with pytest.raises(ValueError, match=complaint):
+            Hosted(bus.nodes[0], trial(setup, Careless), gate=hosted.gate)
+
+
+async def test_the_code_of_a_gateway_is_only_imported_if_it_is_on() -> None:
+    gateway = Gateway("toys", "no.such.module", ToySettings, switch="toy_address")
+    async with Bus("a") as bus, Hosted(bus.nodes[0], gateway) as hosted:
+        config = Config().having(ToySettings(toy_address="127.0.0.1:1"))
+        with pytest.raises(ModuleNotFoundError):
+            Hosted(bus.nodes[0], gateway, config=config, gate=hosted.gate)
+
+
+def test_the_list_of_gateways_imports_only_their_settings() -> None:
+    code = "import sys, coordinator.server.gateways; print(*sys.modules)"
+    modules = subprocess.check_output([sys.executable, "-c", code], text=True).split()
+    assert not {"aiohttp", "grpc", "asyncio", "coordinator.gateways.redis.gateway"} & set(modules)
