@@ -13,8 +13,9 @@ from prometheus_client import Counter
 
 from coordinator.errors import RequestError
 from coordinator.gateways.interface import Caller, Gateway, Host
+from coordinator.node.feed import follow_prefix
 from coordinator.settings.fields import Section, address, limit, text
-from coordinator.state.commands import Put, Write
+from coordinator.state.commands import Put, Selector, Write
 from coordinator.state.model import SYSTEM
 
 
@@ -60,11 +61,12 @@ def setup(host: Host) -> None:
 
     async def double() -> None:
         """Keeps /a/double at twice /a/number; fails if that is no number."""
-        while True:
-            if (found := system.state.get(b"/a/number")) is not None:
-                put = Put(b"/a/double", b"%d" % (2 * int(found.value)))
-                await system.propose(Write(put), asyncio.get_running_loop().time() + 5)
-            await asyncio.sleep(0.01)
+        with follow_prefix(system, Selector(b"/a/number")) as number:
+            while True:
+                await number.changed()
+                if (found := system.state.get(b"/a/number")) is not None:
+                    put = Put(b"/a/double", b"%d" % (2 * int(found.value)))
+                    await system.propose(Write(put), asyncio.get_running_loop().time() + 5)
 
     host.tcp("toy_address", accept, limit="toy_connections_max", refusal=b"full\n")
     host.http(address="toy_web_address", limit="toy_connections_max").route("*", "/{key:.*}", get)
