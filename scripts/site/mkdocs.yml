@@ -3,6 +3,8 @@ site_name: Coordinator
 docs_dir: ../../docs
 site_dir: ../../build/site
 use_directory_urls: false
+# The examples use the default port, 8000.
+dev_addr: 127.0.0.1:8001
 hooks: [hooks.py]
 watch: [../../README.md, ../../CONTRIBUTING.md, ../../CHANGELOG.md]
 
