@@ -40,7 +40,8 @@ def _wait_ready(node: Node, http: httpx.Client) -> None:
     while time.monotonic() < deadline:
         node.check()
         with contextlib.suppress(httpx.TransportError):
-            if http.get("/readyz").is_success:
+            # This metric is the last to appear: the node must first measure its disk.
+            if http.get("/readyz").is_success and "_disk_free_bytes" in http.get("/metrics").text:
                 return
         time.sleep(0.05)
     raise TimeoutError(f"the node did not start:\n{node.log}")
