@@ -9,6 +9,7 @@ import pytest
 
 from tests.mutations import (
     access,
+    app_settings,
     audit,
     channels,
     checks,
@@ -36,6 +37,7 @@ MUTATIONS = [
     *storage.MUTATIONS,
     *node.MUTATIONS,
     *schemas.MUTATIONS,
+    *app_settings.MUTATIONS,
     *services.MUTATIONS,
     *checks.MUTATIONS,
     *client_calls.MUTATIONS,

@@ -10,6 +10,8 @@ from typing import NamedTuple, TypeAlias
 
 NAMES_MAX = 4096
 """Names whose steps are remembered: most changes concern values."""
+REMEMBERED_LENGTH_MAX = 256
+"""Longer names are not remembered, and longer words have only one spelling."""
 
 _STEP = re.compile(r"([^.\[\]]+)|\[([^\[\]]*)\]")
 _NAME = re.compile(r"(?:[^.\[\]]++|\[[^\[\]]*+\])(?:\.[^.\[\]]++|\.?\[[^\[\]]*+\])*+")
@@ -42,7 +44,8 @@ class Step(NamedTuple):
     @property
     def canonical(self) -> str:
         """The text that all its spellings share."""
-        return _canonical_word(self.text) if self.kind is Kind.WORD else self.text
+        relaxed = self.kind is Kind.WORD and len(self.text) <= REMEMBERED_LENGTH_MAX
+        return _canonical_word(self.text) if relaxed else self.text
 
     @property
     def position(self) -> int | None:
@@ -71,7 +74,9 @@ def make_name(text: str, steps: Steps, written: str | None = None) -> Name:
 
 def steps_of(name: str) -> Steps:
     """Returns the steps of a name. One that does not follow the syntax is a single step."""
-    return name.steps if isinstance(name, Name) else _parse(name)
+    if isinstance(name, Name):
+        return name.steps
+    return (_parse if len(name) <= REMEMBERED_LENGTH_MAX else _parse.__wrapped__)(name)
 
 
 @lru_cache(maxsize=NAMES_MAX)

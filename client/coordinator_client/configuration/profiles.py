@@ -31,6 +31,9 @@ DEPTH_MAX = 20
 PROFILES_MAX = 100
 """Active profiles, those of groups and includes included."""
 
+_ACTIVE = "spring.profiles.active"
+_DEFAULT = "spring.profiles.default"
+_INCLUDE = "spring.profiles.include"
 _TOKEN = re.compile(r"\s*([()&|!]|[^()&|!\s]+)")
 
 
@@ -78,9 +81,9 @@ def directives_of(part: Properties) -> Directives:
     return Directives(
         on_profile=found.get("spring.config.activate.onprofile", legacy),
         on_platform=platform_named(platform, ON_PLATFORM) if platform else None,
-        active=found.get("spring.profiles.active"),
-        default=found.get("spring.profiles.default"),
-        include=found.get("spring.profiles.include"),
+        active=found.get(_ACTIVE),
+        default=found.get(_DEFAULT),
+        include=found.get(_INCLUDE),
         groups=groups,
     )
 
@@ -91,8 +94,17 @@ def _is_group(steps: Sequence[Step]) -> bool:
 
 def is_condition(name: str) -> bool:
     """Returns whether a property is the condition of its part."""
-    words = [step.canonical for step in steps_of(name) if step.position is None]
+    words = _words(name)
     return words[:3] == ["spring", "config", "activate"] or words == ["spring", "profiles"]
+
+
+def chooses_profiles(name: str) -> bool:
+    """Returns whether a property activates profiles, other than through a group."""
+    return ".".join(_words(name)) in (_ACTIVE, _DEFAULT, _INCLUDE)
+
+
+def _words(name: str) -> list[str]:
+    return [step.canonical for step in steps_of(name) if step.position is None]
 
 
 def counts_for(part: Properties, profiles: Collection[str]) -> bool:

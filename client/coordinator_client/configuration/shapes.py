@@ -223,7 +223,7 @@ def _reads_by_itself(annotations: Sequence[Any]) -> bool:
 
 def _declared_fields(kind: Any) -> list[tuple[str, Any, bool, bool]] | None:
     """Returns of each field: its name in documents, its type, whether it is required, and whether it reads itself."""
-    if hasattr(kind, "__pydantic_fields__"):
+    if hasattr(kind, "__pydantic_decorators__"):
         return _pydantic_fields(kind)
     if dataclasses.is_dataclass(kind):
         missing = dataclasses.MISSING
@@ -262,8 +262,9 @@ def _pydantic_fields(kind: Any) -> list[tuple[str, Any, bool, bool]]:
         early.add("*")
     config = getattr(kind, "model_config", {})
     by_name = config.get("populate_by_name") or config.get("validate_by_name")
+    fields = kind.model_fields if hasattr(kind, "model_fields") else kind.__pydantic_fields__
     found = []
-    for name, info in kind.__pydantic_fields__.items():
+    for name, info in fields.items():
         alias = info.validation_alias or info.alias or name
         names = [each for each in getattr(alias, "choices", [alias]) if isinstance(each, str)]
         if by_name and canonical(name) not in map(canonical, names):

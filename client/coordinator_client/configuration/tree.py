@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass, field
+from itertools import takewhile
 from typing import Any, TypeAlias
 
 from coordinator_client.configuration.names import Kind, Step, Steps, key_of, steps_of
@@ -72,10 +73,11 @@ def values_of(tree: Tree, value_of: Callable[[Entry], Any]) -> Any:
 def written_length(cursor: Cursor) -> int:
     """Returns the number of steps in the key that the document has at a cursor; 1 if that began before."""
     entry, at = cursor
-    end = at + 1
-    while not entry.steps[at].joined and end < len(entry.steps) and entry.steps[end].joined:
-        end += 1
-    return end - at
+    if entry.steps[at].joined or entry.steps[at].kind is not Kind.WORD:
+        return 1
+    # Brackets end it: they say themselves what belongs together.
+    rest = entry.steps[at + 1 :]
+    return 1 + sum(1 for _ in takewhile(lambda step: step.joined and step.kind is Kind.WORD, rest))
 
 
 class DottedKeys:
@@ -142,16 +144,19 @@ class Merger:
         own, below = split(cursors)
         elements, section = _lists_and_sections(below)
         if elements:
-            rank = elements[0][0][0].rank
-            if own is None or own.value == {} or rank <= own.rank:
+            first, after = elements[0][0]
+            if own is None or own.value == {} or first.rank <= own.rank:
                 own = None
-                if not section or rank < section[0][0].rank:
+                written_as_list = first.steps[after - 1].kind is Kind.ITEM
+                if not section or (written_as_list and first.rank < section[0][0].rank):
                     steps = (Step(str(index), Kind.ITEM) for index in range(len(elements)))
                     pairs = zip(elements, steps, strict=True)
                     return [self.value(each, (*path, step)) for each, step in pairs], {}
-                section = [cursor for cursor in section if cursor[0].rank <= rank]
-                if section[0][0].steps[section[0][1]].kind is Kind.INDEX:
-                    self.gaps.append(section[0][0])
+                entry, at = section[0]
+                if entry.steps[at].kind is Kind.INDEX and entry.rank < first.rank:
+                    self.gaps.append(entry)
+                # Beside other keys, the `[0]` of a flat name is a key, too.
+                section = section if written_as_list else below
         if own is None or (section and is_empty(own.value)):
             return None, self.mapping(section, path)
         self.winners.append((path, own))

@@ -9,6 +9,7 @@ from __future__ import annotations
 import math
 import re
 from collections.abc import Callable, Iterator
+from functools import reduce
 from typing import Any
 
 import yaml
@@ -68,7 +69,7 @@ def _integer(text: str) -> int:
     digits = text.replace("_", "").lstrip("+-")
     sign = -1 if text.startswith("-") else 1
     if ":" in digits:
-        return sign * int(_base_60(digits))
+        return sign * reduce(lambda found, part: found * 60 + int(part), digits.split(":"), 0)
     if digits.startswith(("0b", "0x")):
         return sign * int(digits, 0)
     return sign * int(digits, 8 if len(digits) > 1 and digits.startswith("0") else 10)

@@ -1,6 +1,6 @@
 """The property sources that Spring programs get.
 
-Two habits of these programs decide what is listed:
+These habits of these programs decide what is listed:
 
 - A refresh replaces sources by name, and never removes one. So the names depend only on the request, not on which
   documents and parts exist: whatever was deleted is still listed, empty, by every node and for all time.
@@ -22,6 +22,7 @@ from coordinator_client.configuration.profiles import (
     ON_PLATFORM,
     ON_PROFILE,
     PLATFORMS,
+    chooses_profiles,
     is_condition,
 )
 from coordinator_client.configuration.sources import Documents, Source
@@ -63,13 +64,15 @@ def property_sources(
         named = {part.directives.on_platform for each in places for part in documents.parts(each)}
         for platform in PLATFORMS:
             if platform in named:
-                values = _conditional_values(documents.sources(profiles, platform))
-                conditional[platform] = [each for each in values if each[2].directives.on_platform]
+                on_platform = documents.sources(profiles, platform)
+                conditional[platform] = _conditional_values(on_platform, platform)
             elif platform == ALWAYS_LISTED:
-                conditional[platform] = []
+                conditional[platform] = {}
     general: dict[Place, list[Source]] = {}
     for source in sources:
         if not source.directives.conditional:
+            if for_spring and not first_answer:
+                source = _without_choice_of_profiles(source)
             general.setdefault(source.place, []).append(source)
 
     def title(place: Place) -> str:
@@ -81,13 +84,12 @@ def property_sources(
             found = PropertySource(
                 f"{title(owner)} (parts for {whom}{platform and ' on '}{platform})"
             )
-            for name, value, source in values:
-                if _owner(source.place) == owner:
-                    found.add(name, value, source)
-                    if platform:
-                        found.add(ON_PLATFORM, platform, source)
-                    if first_answer and source.directives.on_profile is not None:
-                        found.add(ON_PROFILE, DEFAULT_PROFILE, source)
+            for name, value, source in values.get(owner, ()):
+                found.add(name, value, source)
+                if platform:
+                    found.add(ON_PLATFORM, platform, source)
+                if first_answer and source.directives.on_profile is not None:
+                    found.add(ON_PROFILE, DEFAULT_PROFILE, source)
             yield found
         for place in group:
             yield _joined(title(place), general.get(place, []))
@@ -98,15 +100,27 @@ def _owner(place: Place) -> Place:
     return replace(place, format="")
 
 
-def _conditional_values(sources: Sequence[Source]) -> list[tuple[str, Leaf, Source]]:
-    """Returns the properties of parts with a condition that no other source hides."""
-    if not any(source.directives.conditional for source in sources):
-        return []
-    return [
-        (entry.name, entry.value, sources[entry.rank])
-        for entry in Merged(sources).winners.values()
-        if sources[entry.rank].directives.conditional and not is_condition(entry.name)
-    ]
+def _without_choice_of_profiles(source: Source) -> Source:
+    """A Spring program does not start if its second answer has, say, `spring.profiles.include`. The first has it."""
+    kept = {name: value for name, value in source.properties.items() if not chooses_profiles(name)}
+    return replace(source, properties=kept)
+
+
+def _conditional_values(
+    sources: Sequence[Source], platform: str = ""
+) -> dict[Place, list[tuple[str, Leaf, Source]]]:
+    """Returns by owner the properties that no other source hides, of parts with any condition or with this platform."""
+    owners = {
+        rank: _owner(source.place)
+        for rank, source in enumerate(sources)
+        if (source.directives.on_platform if platform else source.directives.conditional)
+    }
+    found: dict[Place, list[tuple[str, Leaf, Source]]] = {}
+    for entry in Merged(sources).winners.values() if owners else ():
+        if entry.rank in owners and not is_condition(entry.name):
+            value = entry.name, entry.value, sources[entry.rank]
+            found.setdefault(owners[entry.rank], []).append(value)
+    return found
 
 
 def _joined(name: str, parts: Sequence[Source]) -> PropertySource:

@@ -113,6 +113,7 @@ class Server(TypedDict):
         (dict[str, list[int]], "{a.b: [1], c.d: '2,3'}", {"a.b": [1], "c.d": [2, 3]}),
         (dict[str, Pool], "{a.b: {size: 1}, c.size: 2}", {"a.b": Pool(1), "c": Pool(2)}),
         (dict[str, dict[str, int]], "{a.b: {c.d: 1}, e.f: 2}", {"a.b": {"c.d": 1}, "e": {"f": 2}}),
+        (dict[str, dict[str, Pool]], "{'[a.b][c.d]': {size: 1}}", {"a.b": {"c.d": Pool(1)}}),
         (dict[str, Any], "{a.b: {c.d: [1]}}", {"a.b": {"c.d": [1]}}),
     ],
 )
@@ -167,6 +168,7 @@ def test_documents_are_merged_as_the_type_needs(record, kind, low, high, wanted)
         ("my-pool: {a: 1}", "myPool.b: 2", {"my-pool": {"a": 1, "b": 2}}),
         ("a: {web-1: 1, web1: 2}", "a.web1: 3", {"a": {"web-1": 1, "web1": 3}}),
         ("a: {0: x, 404: y}", "a: {0: z}", {"a": {"0": "z", "404": "y"}}),
+        ("a: {404: y}", "a[0]: z", {"a": {"0": "z", "404": "y"}}),
         ("a: {'[b.c]': 1}", "a.b.c: 2", {"a": {"b.c": 2}}),
         ("port: ${PORT:80}", "max_size: ${maxSize:1}", {"port": "80", "max_size": "1"}),
     ],

@@ -102,6 +102,10 @@ more: {<<: *base, b: 3}
     }
 
 
+def test_a_long_number_of_base_60() -> None:
+    assert read_document("yaml", b"a: 1" + b":0" * 400) == [{"a": 60**400}]
+
+
 def test_properties_and_documents_are_the_same() -> None:
     document = {"a": {"b": [1, {"c": [[2]]}], "d": [], "e": {}}, "f": None}
     assert nest(flatten(document)) == document

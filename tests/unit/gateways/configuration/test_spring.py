@@ -161,6 +161,17 @@ a: 3
     assert (merged.json["settings"]["a"], merged.json["settings"]["b"]) == (3, 4)
 
 
+async def test_both_answers_of_a_spring_program_fit_together(rest: Rest) -> None:
+    text = b"spring.profiles.include: db\n---\nspring.config.activate.on-profile: '!prod'\na: 1"
+    await rest.put("/keys/config/orders/default.yaml", text)
+    first = sources(await ask(rest, "/orders/default", Accept=WITH_ORIGINS))
+    assert {name: list(source) for name, source in first.items()} == {
+        "coordinator:orders (parts for default)": ["a", "spring.config.activate.on-profile"],
+        "coordinator:orders.yaml": ["spring.profiles.include"],
+    }
+    assert sources(await ask(rest, "/orders/db,prod", Accept=WITH_ORIGINS)) == {}
+
+
 async def test_a_label_exists_for_each_application_separately(spring: Rest) -> None:
     await spring.put("/keys/config/web/default.yaml", b"a: 1")
     await spring.put("/keys/config/application/default@next.yaml", b"a: 2")
