@@ -17,8 +17,9 @@ import pytest
 from coordinator.gateways.configuration.spring import WITH_ORIGINS
 from coordinator.localcluster.layout import Node
 from coordinator_client import connect
-from coordinator_client.configuration.documents import flatten
+from coordinator_client.configuration.documents import flatten, merge
 from coordinator_client.configuration.placeholders import text_of
+from coordinator_client.configuration.profiles import is_condition
 from coordinator_client.configuration.yaml_text import read_yaml
 from tests.clients.packages import java, npm
 from tests.cluster.harness import Cluster
@@ -178,15 +179,21 @@ def ours(node: Node) -> str:
 
 
 def environment(body: str) -> Any:
-    """Returns an environment without the names of its sources."""
+    """Returns an environment without its sources, and the values that win in them.
+
+    A node also lists empty sources, and does not list each part of a document by itself.
+    """
     found = json.loads(body)
     found.pop("version")
-    for source in found["propertySources"]:
-        source.pop("name")
-        for name, value in source["source"].items():
-            if isinstance(value, dict):
-                source["source"][name] = value["value"]
-    return found
+    sources = [
+        {
+            name: value["value"] if isinstance(value, dict) else value
+            for name, value in source["source"].items()
+            if not is_condition(name)
+        }
+        for source in found.pop("propertySources")
+    ]
+    return found, merge(sources)
 
 
 def parsed(path: str, body: str) -> Any:
@@ -255,6 +262,60 @@ def test_a_program_gets_its_configuration_and_is_refreshed(tmp_path: Path) -> No
                 assert greeting == "hello world"
     finally:
         cluster.close()
+
+
+@pytest.fixture
+def cluster(tmp_path: Path) -> Iterator[Cluster]:
+    cluster = Cluster(tmp_path / "cluster")
+    try:
+        cluster.start(3)
+        yield cluster
+    finally:
+        cluster.close()
+
+
+def test_a_program_fails_over_and_drops_what_was_deleted(cluster: Cluster, tmp_path: Path) -> None:
+    command = java(SPRING / "program" / "Program.java", "spring-program")
+    (port,) = find_free_ports(1)
+    uris = ",".join(f"http://{endpoint}/spring" for endpoint in cluster.endpoints)
+    options = (
+        "--server.address=127.0.0.1",
+        f"--server.port={port}",
+        "--spring.application.name=orders",
+        "--spring.profiles.active=prod",
+        "--spring.config.import=configserver:",
+        f"--spring.cloud.config.uri={uris}",
+        "--spring.cloud.config.label=next,main",
+        "--management.endpoints.web.exposure.include=refresh",
+    )
+    base = "spring.profiles.include: db\ngreeting: base"
+    part = "\n---\nspring.config.activate.on-profile: prod\ngreeting: part"
+    url = f"http://127.0.0.1:{port}"
+
+    def refreshed() -> str:
+        request = urllib.request.Request(
+            f"{url}/actuator/refresh", b"{}", {"Content-Type": "application/json"}
+        )
+        urllib.request.urlopen(request, timeout=60).close()
+        return ask(f"{url}/greeting")[2]
+
+    with connect(cluster.endpoints) as client:
+        client.put("/config/orders/default.yaml", base + part)
+        client.put("/config/orders/prod.toml", "greeting = 'document'")
+        client.put("/config/orders/prod/greeting", "single value")
+        client.put("/config/orders/prod@next.json", '{"greeting": "label"}')
+        client.put("/config/other/default@next.yaml", "greeting: other")
+        with running(command, tmp_path, *options) as (process, log):
+            assert until_answered(f"{url}/greeting", process, log) == "label"
+            client.delete("/config/orders/prod@next.json")
+            assert refreshed() == "single value"
+            cluster.kill(0)
+            client.compact(client.delete("/config/orders/prod/greeting").revision)
+            assert refreshed() == "document"
+            client.delete("/config/orders/prod.toml")
+            assert refreshed() == "part"
+            client.put("/config/orders/default.yaml", base)
+            assert refreshed() == "base"
 
 
 def test_cloud_config_client(ours: str, tmp_path: Path) -> None:
