@@ -10,8 +10,9 @@ from typing import Any
 
 import pytest
 
-from coordinator_client import Client, InvalidArgument, Unavailable, aio
+from coordinator_client import Client, InvalidArgument, Put, Unavailable, aio
 from coordinator_client.flags import use
+from coordinator_client.flags.table import FlagTable
 from tests.unit.client.children import in_child
 from tests.unit.client.stage import Stage
 
@@ -181,3 +182,21 @@ def test_flags_go_on_in_a_forked_process(blocking: Client) -> None:
         assert in_child(follow) == [1, 2]
         assert changes.next(WAIT_S) == "a"
         assert flags.get("a", 0) == 2
+
+
+async def test_no_evaluation_sees_a_part_of_a_transaction(
+    client: aio.Client, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async with client.flags() as flags:
+        changes, seen, put = flags.changes(), [], FlagTable.put
+
+        def put_and_look(table, record):
+            name = put(table, record)
+            seen.append(flags.names())  # as another thread may
+            return name
+
+        monkeypatch.setattr(FlagTable, "put", put_and_look)
+        value = '{"variants": {"on": true}, "defaultVariant": "on"}'
+        await client.txn().then(Put("/flags/a", value), Put("/flags/b", value)).commit()
+        await changes.next(10)
+        assert seen == [(), ()] and flags.names() == ("a", "b")
