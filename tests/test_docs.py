@@ -327,7 +327,7 @@ def test_named_modules_exist() -> None:
     developers = (ROOT / "docs/develop").glob("*.md")
     missing = []
     for page in [ROOT / "CONTRIBUTING.md", ROOT / "tests/README.md", *developers, *designs]:
-        for name in re.findall(r"`([\w./-]+(?:\.py|/))`", page.read_text(encoding="utf-8")):
+        for name in re.findall(r"`(?!/)([\w./-]+(?:\.py|/))`", page.read_text(encoding="utf-8")):
             found = any((folder / name).exists() for folder in sources)
             # A design may name the modules below its own folder without the folder.
             found = found or (page in designs and any(page.parent.rglob(name)))
