@@ -13,6 +13,7 @@ import grpc
 import pytest
 import structlog.testing
 
+from coordinator.config import Timing
 from coordinator.errors import ConfigError
 from coordinator.wire.encryption import Encryption
 from coordinator_client.pb import kv_pb2 as pb
@@ -176,7 +177,9 @@ async def test_a_revoked_certificate_is_refused(tmp_path: Path) -> None:
     stolen, other = authority.issue("stolen"), authority.issue("other")
     encryption = Encryption(*authority.issue("localhost"), authority.file)
     kept = []
-    async with serving(encryption=encryption) as (_, _, port):
+    # The connections are silent, which must not be why they are closed.
+    patient = Timing(client_greeting_ms=100_000)
+    async with serving(timing=patient, encryption=encryption) as (_, _, port):
         for shown in (stolen, other):
             context = authority.client_context("h2", shown=shown)
             kept.append(
@@ -186,9 +189,8 @@ async def test_a_revoked_certificate_is_refused(tmp_path: Path) -> None:
             )
         authority.revoke(stolen[0])
         async with asyncio.timeout(10):
-            for reader, _ in kept[:1]:
-                with contextlib.suppress(ConnectionError):
-                    await reader.read()
+            with contextlib.suppress(ConnectionError):
+                await kept[0][0].read()
         with pytest.raises(grpc.aio.AioRpcError):
             await call(port, authority, stolen)
         assert await call(port, authority, other)
