@@ -98,5 +98,7 @@ def test_a_schema_sees_what_a_program_gets() -> None:
     assert fault("a.yaml", "max-size: 1\n---\nmaxSize: 10", schema).startswith("max-size: ")
     assert fault("a.yaml", "maxSize: 1\nlimits: {a.b: 10}", schema).startswith("limits.a.b: ")
     assert fault("a.yaml", "maxSize: 1\nlimits: {a: 1}\n---\nlimits:", schema) == ""
+    assert fault("a.yaml", "maxSize: 1\nlimits: {404: 10}", schema).startswith("limits.404: ")
+    assert fault("a.properties", "maxSize=1\nlimits.404=9", schema) == ""
     assert fault("a.env", "MAX_SIZE=1\nPORTS=80,443", schema) == ""
     assert fault("a.env", "MAX_SIZE=1\nPORTS=80,x", schema).startswith("ports.1: ")

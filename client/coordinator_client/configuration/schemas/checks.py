@@ -108,15 +108,22 @@ def _faults(
 
 
 def _find(document: Any, path: Sequence[str | int]) -> Any:
+    """Returns the value at the path of a fault; None if there is none. The path has a key of digits as a number."""
     for part in path:
-        document = document[part]
+        if isinstance(document, dict):
+            document = document.get(str(part))
+        elif isinstance(document, list) and isinstance(part, int) and part < len(document):
+            document = document[part]
+        else:
+            return None
     return document
 
 
 def _read_text(document: Any, path: Sequence[str | int]) -> None:
     """Replaces a text in a document by the value that it stands for."""
     if path and isinstance(text := _find(document, path), str):
-        _find(document, path[:-1])[path[-1]] = scalar(text)
+        parent = _find(document, path[:-1])
+        parent[str(path[-1]) if isinstance(parent, dict) else path[-1]] = scalar(text)
 
 
 def _explain(fault: jsonschema_rs.ValidationError) -> str:
