@@ -309,7 +309,7 @@ def test_a_program_fails_over_and_drops_what_was_deleted(cluster: Cluster, tmp_p
             assert until_answered(f"{url}/greeting", process, log) == "label"
             client.delete("/config/orders/prod@next.json")
             assert refreshed() == "single value"
-            cluster.kill(0)
+            cluster.kill(1)
             client.compact(client.delete("/config/orders/prod/greeting").revision)
             assert refreshed() == "document"
             client.delete("/config/orders/prod.toml")

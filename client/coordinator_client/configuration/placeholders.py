@@ -46,20 +46,6 @@ def _float_text(value: float) -> str:
     return f"{sign}{first}.{''.join(others) or '0'}E{len(others) + exponent}"
 
 
-def resolve(
-    properties: Properties, outside: Callable[[str], str | None] = lambda name: None
-) -> dict[str, Leaf]:
-    """Returns properties without placeholders. Raises InvalidDocument if some refer to each other in a circle.
-
-    `outside`: returns the value of a name that is no property. A placeholder without a value stays as it is.
-    """
-    resolver = Resolver(properties, outside)
-    return {
-        name: resolver.fill(value, name) if isinstance(value, str) else value
-        for name, value in properties.items()
-    }
-
-
 class Resolver:
     """Replaces placeholders in texts."""
 
@@ -69,7 +55,10 @@ class Resolver:
         outside: Callable[[str], str | None] = lambda name: None,
         exact: Properties | None = None,
     ) -> None:
-        """See `resolve`. `exact`: the properties of all sources, as these spell them."""
+        """`outside`: returns the value of a name that is no property. A placeholder without a value stays as it is.
+
+        `exact`: the properties of all sources, as these spell them.
+        """
         self.missing: list[str] = []
         """The placeholders that the last `fill` has left as they are."""
         self._owner = ""

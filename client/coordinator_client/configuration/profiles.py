@@ -107,11 +107,6 @@ def _words(name: str) -> list[str]:
     return [step.canonical for step in steps_of(name) if step.position is None]
 
 
-def counts_for(part: Properties, profiles: Collection[str]) -> bool:
-    """Returns whether a part of a document applies to these profiles. Raises InvalidDocument."""
-    return directives_of(part).applies(profiles)
-
-
 def platform_named(text: str, name: str) -> str:
     """Returns the platform that a text names, in whatever spelling. Raises InvalidDocument with `name`."""
     for platform in PLATFORMS:

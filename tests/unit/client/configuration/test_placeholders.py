@@ -4,8 +4,16 @@ import time
 
 import pytest
 
-from coordinator_client.configuration.placeholders import resolve, text_of
+from coordinator_client.configuration.placeholders import Resolver, text_of
 from coordinator_client.configuration.text import InvalidDocument
+
+
+def resolve(properties, outside=lambda name: None):
+    resolver = Resolver(properties, outside)
+    return {
+        name: resolver.fill(value, name) if isinstance(value, str) else value
+        for name, value in properties.items()
+    }
 
 
 def test_placeholders_are_replaced() -> None:

@@ -3,7 +3,7 @@ from __future__ import annotations
 import pytest
 
 from coordinator_client.configuration.keys import Place, place_of
-from coordinator_client.configuration.profiles import counts_for
+from coordinator_client.configuration.profiles import directives_of
 from coordinator_client.configuration.rollouts import NextVersion, Program
 from coordinator_client.configuration.sources import Request, find_sources
 from coordinator_client.configuration.text import InvalidDocument
@@ -52,13 +52,13 @@ def test_parts_of_documents_count_for_profiles() -> None:
 )
 def test_expressions_of_profiles(expression: str, counts: bool) -> None:
     part = {"spring.config.activate.on-profile": expression}
-    assert counts_for(part, ("a", "b")) == counts
+    assert directives_of(part).applies(("a", "b")) == counts
 
 
 @pytest.mark.parametrize("expression", ["", "a &", "(a", "a b", "a & b | c", "(" * 1000])
 def test_wrong_expressions_are_refused(expression: str) -> None:
     with pytest.raises(InvalidDocument, match="no expression"):
-        counts_for({"spring.config.activate.on-profile": expression}, ("a",))
+        directives_of({"spring.config.activate.on-profile": expression}).applies(("a",))
 
 
 def test_names_may_have_any_characters() -> None:
