@@ -11,7 +11,7 @@ from msgspec import UNSET, Meta, Struct, UnsetType
 
 from coordinator.errors import RequestError, Status
 from coordinator.gateways.configuration.endpoints import ApplicationName, ApplicationPath
-from coordinator.gateways.configuration.reading import aside
+from coordinator.gateways.configuration.reading import aside, size_of
 from coordinator.gateways.rest.calls import HttpCall
 from coordinator.gateways.rest.endpoints import Endpoint
 from coordinator.gateways.rest.keys import ATTEMPTS_MAX
@@ -241,7 +241,7 @@ async def change_rollout(call: HttpCall, query: ApplicationPath, body: Rollout) 
     place = _document_place(query.application, body.key)
     if not isinstance(body.value, UnsetType):
         content = body.value.encode()
-        await aside(len(content), lambda: read_properties(place.format, content))
+        await aside(size_of([content]), lambda: read_properties(place.format, content))
     key, next_key = body.key.encode(), (body.key + NEXT).encode()
     for _ in range(ATTEMPTS_MAX):
         await call.read()
