@@ -46,6 +46,23 @@ def test_configuration_is_compared_and_rolled_back(page, client):
     assert client.get("/config/orders/prod.yaml") is None
 
 
+def test_a_revision_that_is_not_kept_in_full_is_named(page, client):
+    old = client.put("/config/billing/default.yaml", "port: 80\n").revision
+    last = client.put("/busy", "").revision
+    client.put("/config/billing/default.yaml", "port: 81\n")
+    # As after an upgrade, for a revision that was compacted before it.
+    gap = {"reason": "COMPACTED", "message": "no longer kept"}
+    page.route(f"**/billing/diff?from={old}", lambda route: route.fulfill(status=410, json=gap))
+    page.goto("/#/config/billing?show=history")
+    page.get_by_role("button", name=f"Roll back to revision {old}").click()
+    dialog = page.get_by_role("dialog")
+    dialog.get_by_text(f"Revision {old} is not kept in full").wait_for()
+    dialog.get_by_text(f"Roll back to revision {last}?").wait_for()
+    confirm(page, "Roll back")
+    page.get_by_text("Rolled back").wait_for()
+    assert client.get("/config/billing/default.yaml").text == "port: 80\n"
+
+
 def test_new_version_goes_to_some_programs_first(page, client):
     client.put("/config/mail/default.yaml", "port: 25\n")
     page.goto("/#/config/mail")
