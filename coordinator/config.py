@@ -337,10 +337,10 @@ class Config(Section):
     name: str = text("n1", "Name of this node.", metavar="NAME")
     data_dir: str = text("coordinator-data", "Folder for journal and snapshots.", metavar="DIR")
     client_address: str = address(
-        "Where the node listens for clients.", "127.0.0.1:2379", tls=True, local_port=0
+        "Where the node listens for clients.", "127.0.0.1:2379", local_port=0
     )
     peer_address: str = address(
-        "Where the node listens for other nodes.", "127.0.0.1:2380", local_port=1
+        "Where the node listens for other nodes.", "127.0.0.1:2380", tls=False, local_port=1
     )
     cluster: tuple[Member, ...] = declare(
         (),
@@ -410,6 +410,7 @@ class Config(Section):
     http_address: str = address(
         "An additional address for HTTP, besides the client port: the HTTP API, etcd's JSON gateway, metrics and the "
         "health of this node. If clients must use TLS, it serves only metrics and health; empty: none.",
+        tls=False,
         local_port=2,
     )
     http_names: tuple[str, ...] = items(

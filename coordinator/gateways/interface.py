@@ -195,9 +195,9 @@ class Host(Background, Protocol):
     """What the `setup` of a gateway gets.
 
     Addresses and limits are given by the names of the gateway's settings. An address must be declared with `address`,
-    so that the `insecure` rule covers it, and is encrypted if it is declared with `tls=True`. A limit of connections
-    must be declared with `descriptors=True`, so that the process has enough file descriptors. Clients are served as
-    soon as the member has caught up with the cluster.
+    so that the `insecure` rule covers it, and is encrypted unless it is declared with `tls=False`. A limit of
+    connections must be declared with `descriptors=True`, so that the process has enough file descriptors. Clients are
+    served as soon as the member has caught up with the cluster.
     """
 
     @property

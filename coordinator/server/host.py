@@ -118,7 +118,7 @@ class NodeHost:
     def udp(self, address: str, make: Callable[[], asyncio.DatagramProtocol]) -> None:
         where, tls = self._address(address)
         if tls:
-            raise ValueError(f"{address} is declared with tls=True, but datagrams have no TLS")
+            raise ValueError(f"{address} must be declared with tls=False, as datagrams have no TLS")
         if where:
             self._udp.append(UdpPort(self._purpose, where, make))
 

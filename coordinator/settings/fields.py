@@ -138,7 +138,7 @@ def choice(words: tuple[str, ...], help: str, synonyms: Mapping[str, str] | None
 
 
 def address(
-    help: str, default: str = "", *, tls: bool = False, local_port: int | None = None
+    help: str, default: str = "", *, tls: bool = True, local_port: int | None = None
 ) -> str:
     """Declares a `host:port` where the node listens; without a default, it may be empty. See `Listening`."""
 

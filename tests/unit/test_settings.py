@@ -279,10 +279,10 @@ def test_each_address_has_a_local_port_of_its_own():
     assert len(set(ports)) == len(ports) and set(ports) <= set(range(PORTS_PER_NODE))
 
 
-def test_a_new_address_needs_insecure_even_with_tls():
+def test_an_address_without_tls_needs_insecure_even_if_others_have_it():
     @dataclass(frozen=True)
     class Echo(Section):
-        echo_address: str = address("Where.")
+        echo_address: str = address("Where.", tls=False)
 
     with pytest.raises(ConfigError, match=r"echo_address: 0.0.0.0 can be reached"):
         load({"echo_address": "0.0.0.0:7", **MUTUAL}, {}, sections=[Echo])

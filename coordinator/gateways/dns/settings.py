@@ -30,7 +30,7 @@ class DnsSettings(Section):
     """The settings of the DNS server."""
 
     dns_address: str = address(
-        "Where the node answers DNS, over UDP and TCP; empty: nowhere.", local_port=3
+        "Where the node answers DNS, over UDP and TCP; empty: nowhere.", tls=False, local_port=3
     )
     dns_domain: str = text("coordinator.", "The DNS domain of the services.", metavar="DOMAIN")
     dns_forwarders: tuple[str, ...] = items(

@@ -268,7 +268,7 @@ async def test_its_task_starts_again_after_an_error(tmp_path: Path) -> None:
 @dataclass(frozen=True)
 class Careless(Section):
     plain_address: str = text("127.0.0.1:1", "Not declared as an address.")
-    secure_address: str = address("Declared to have TLS.", tls=True)
+    secure_address: str = address("Has TLS.")
     plain_max: int = limit(1, "Not declared to take descriptors.")
     counted_max: int = limit(1, "Connections.", descriptors=True)
 

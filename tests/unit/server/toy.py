@@ -21,8 +21,8 @@ from coordinator.state.model import SYSTEM
 
 @dataclass(frozen=True)
 class ToySettings(Section):
-    toy_address: str = address("Where the node serves lines; empty: nowhere.", tls=True)
-    toy_web_address: str = address("Where the node serves keys over HTTP.", tls=True)
+    toy_address: str = address("Where the node serves lines; empty: nowhere.")
+    toy_web_address: str = address("Where the node serves keys over HTTP.")
     toy_connections_max: int = limit(100, "Connections to each address.", descriptors=True)
     toy_missing: str = text("none", "The answer for a key that does not exist.")
 
