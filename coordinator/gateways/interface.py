@@ -240,10 +240,10 @@ class Host(Background, Protocol):
     ) -> None:
         """Serves each connection to an address with the protocol that `accept` returns.
 
-        Connections beyond `limit` get `refusal` and are closed. A connection is also closed if its client is not
-        `known` after `client_greeting_ms`, or its credentials become invalid; `log_in=False` turns that off, for
-        protocols without log-in. When the node stops, connections are closed early, so that clients go to another node.
-        With `drain`, they are closed last, after it was called with the seconds that are left to finish requests.
+        Connections beyond `limit` get `refusal` and are closed. A connection is also closed if its client's credentials
+        become invalid, or if it is not `known` after `client_greeting_ms`; `log_in=False` lets strangers stay. When the
+        node stops, connections are closed early, so that clients go to another node. With `drain`, they are closed
+        last, after it was called with the seconds that are left to finish requests.
         """
         ...
 

@@ -67,6 +67,11 @@ class Client:
         return self._extra_info("peercert") or None
 
     @property
+    def identified(self) -> bool:
+        """Whether the client has got a node."""
+        return self._node is not None
+
+    @property
     def node(self) -> UserNode:
         return self._node or self.identify()
 

@@ -125,9 +125,8 @@ class TcpPort:
 
     def accounts_changed(self) -> None:
         """Identifies the clients again, and cuts off those whose credentials are not valid any more."""
-        if self.endpoint.log_in:
-            for connection in list(self.connections):
-                connection.identify_again()
+        for connection in list(self.connections):
+            connection.identify_again()
 
     async def stop(self, grace_s: float) -> None:
         """Stops listening, lets the gateway finish its requests, and closes all connections. Idempotent."""
@@ -205,6 +204,8 @@ class _Connection(asyncio.Protocol):
     def identify_again(self) -> None:
         """Closes the connection if the credentials of its client are not valid any more."""
         if self._client is None or self.transport is None:
+            return
+        if not (self._port.endpoint.log_in or self._client.identified):
             return
         try:
             self._client.identify()

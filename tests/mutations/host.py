@@ -33,6 +33,7 @@ MUTATIONS = [
         "            port.accounts_changed()",
         "            pass",
     ),
+    of_host("optional-log-ins-end-too", "ports", " or self._client.identified", ""),
     of_host(
         "strangers-are-cut-off",
         "ports",

@@ -9,6 +9,7 @@ import subprocess
 import sys
 from collections.abc import AsyncIterator
 from dataclasses import dataclass
+from functools import partialmethod
 from pathlib import Path
 from typing import Any
 
@@ -21,6 +22,7 @@ from coordinator.config import Config
 from coordinator.errors import ConfigError
 from coordinator.gateways.interface import Gateway
 from coordinator.server import host as host_module
+from coordinator.server.host import NodeHost
 from coordinator.server.server import Server
 from coordinator.settings.fields import Section, address, limit, text
 from coordinator.settings.load import load
@@ -236,6 +238,20 @@ async def test_strangers_have_a_limited_time_to_log_in(tmp_path: Path) -> None:
         assert await early.ask("/a/1") == "one"
         await toy.use_accounts()
         assert [await early.read(), await (await toy.connect()).read()] == ["", ""]
+
+
+async def test_an_optional_log_in_ends_with_its_password_too(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(NodeHost, "tcp", partialmethod(NodeHost.tcp, log_in=False))
+    async with running(tmp_path, {"COORDINATOR_TIMING_CLIENT_GREETING_MS": "1"}) as toy:
+        await toy.use_accounts()
+        stranger, ann = await toy.connect(), await toy.connect()
+        assert await stranger.ask("/a/1") == "LOGIN_REQUIRED"
+        assert [await ann.ask("login ann secret"), await ann.ask("/a/1")] == ["ok", "one"]
+        await toy.change(ChangePassword("ann", _hash("new")))
+        assert await ann.ask("/a/1") == ""
+        assert await stranger.ask("/a/1") == "LOGIN_REQUIRED"
 
 
 async def test_connections_are_limited(tmp_path: Path) -> None:
