@@ -48,10 +48,13 @@ class Supervisor:
         self._node = node
         self._tasks: list[_Task] = []
         self._stops: list[Callback] = []
+        self._started = False
         self.failures: Counter[str] = Counter()
         """How often each task has failed."""
 
     def task(self, name: str, run: Run, *, leader_only: bool = False) -> None:
+        if self._started:
+            raise RuntimeError(f"the task {name!r} must be registered before the node starts")
         supervised: Run = partial(self._supervise, name, run)
         task = _Task(name, partial(self._while_leading, supervised) if leader_only else supervised)
         self._tasks.append(task)
@@ -63,6 +66,7 @@ class Supervisor:
 
     def start(self) -> None:
         """Starts all tasks."""
+        self._started = True
         for task in self._tasks:
             task.running = asyncio.ensure_future(task.run())
             task.running.set_name(task.name)

@@ -38,6 +38,14 @@ async def test_the_pause_after_errors_grows_up_to_a_limit() -> None:
     assert tasks.failures == {"failing": 9}
 
 
+async def test_a_task_that_would_never_run_is_refused() -> None:
+    async with Bus("a") as bus:
+        tasks = Supervisor(bus.nodes[0])
+        tasks.start()
+        with pytest.raises(RuntimeError, match="late"):
+            tasks.task("late", forever)
+
+
 async def test_a_task_of_the_leader_moves_with_the_leadership() -> None:
     running: list[str] = []
 
