@@ -84,7 +84,7 @@ async def run_optimistic(
         written = await run(node, write.make(found), request_id, deadline)
         if written.result.succeeded:
             return written
-        # Read by the transaction itnode: Node, so as new as it can be.
+        # Read by the transaction itself, so as new as it can be.
         found = written.found
         if write.needed and found[0] is None:
             return None

@@ -109,6 +109,7 @@ class Caller(User, Protocol):
         """Makes the client act as a user. Raises RequestError, with the reason LOGIN_FAILED for a wrong password.
 
         While authentication is off, any password is accepted, and the connection ends when it is turned on.
+        Watches and subscriptions keep the user who opened them, so end them here and in `log_out`.
         """
         ...
 
