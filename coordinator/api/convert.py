@@ -187,7 +187,14 @@ def _refuse_request_id(field: str, present: bool) -> None:
 
 
 def _has_single_keys(request: kv_pb2.TxnRequest) -> bool:
-    """Returns whether a transaction only compares, puts and deletes single keys, so that its size limits its work."""
+    """Returns whether a transaction only compares, puts and deletes single keys, so that its size limits its work.
+
+    No branch may put a key twice: each value of a document is checked against each value of its schema.
+    """
+    for branch in (request.success, request.failure):
+        keys = [op.put.key for op in branch if op.HasField("put")]
+        if len(set(keys)) < len(keys):
+            return False
     selectors = [compare.selector for compare in request.compares]
     for op in (*request.success, *request.failure):
         if op.HasField("delete_range"):
