@@ -146,7 +146,7 @@ def test_prune_deletes_only_what_the_folder_is_about(client, tmp_path):
     assert "no documents" in run("push", tmp_path, "--prune", "--all", code=2).stderr
     fill(tmp_path, {"a.yml": "a: 1", "a-dev.yml": "a: 2"})
     pruning = ("push", tmp_path, "--prune", "--exclude", "*-dev.yml")
-    assert "not pruned, as they have no file at all: b, c" in run(*pruning).stderr
+    assert "not pruned, as no file is clearly theirs: b, c" in run(*pruning).stderr
     assert stored(client).keys() == kept | {"b/default.yml", "c/default.yml"}
     run(*pruning, "--application", "b")
     assert stored(client).keys() == kept | {"c/default.yml"}
@@ -233,3 +233,28 @@ def test_hidden_values_and_empty_files_get_a_warning(client, tmp_path, command):
         "coordctl: warning: /config/a/default.yaml: the single values below /config/a/default/ hide port",
     ]
     assert "an empty file replaces this document" in write("# nothing\n")
+
+
+def test_an_ambiguous_name_does_not_prune_the_application_of_another_team(client, tmp_path):
+    client.put("/config/orders/default.yml", "a: 1")
+    fill(tmp_path, {"orders-api.yml": "a: 2"})
+    for _ in range(2):  # The second time, a stored document supports the guess.
+        done = run("push", tmp_path, "--prune")
+        assert stored(client).keys() == {"orders/default.yml", "orders/api.yml"}
+        assert "not pruned" in done.stderr
+    run("push", tmp_path, "--prune", "--application", "orders")
+    assert stored(client).keys() == {"orders/api.yml"}
+
+
+def test_prune_keeps_documents_whose_files_may_be_behind_a_link(client, tmp_path):
+    fill(tmp_path, {"settings/a.yml": "a: 1", "elsewhere/a.yml": "a: 2"})
+    os.symlink(tmp_path / "elsewhere", tmp_path / "settings/prod")
+    client.put("/config/a/prod.yml", "a: 2")
+    assert "prod is a link" in run("push", tmp_path / "settings", "--prune", code=2).stderr
+    assert stored(client).keys() == {"a/prod.yml"}
+
+
+def test_pull_with_a_mistyped_label_does_not_empty_the_folder(client, tmp_path):
+    run("push", fill(tmp_path, {"a.yml": "a: 1"}))
+    assert "no documents" in run("pull", tmp_path, "--prune", "--label", "mian", code=2).stderr
+    assert (tmp_path / "a.yml").exists()

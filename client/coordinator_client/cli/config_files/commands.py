@@ -19,6 +19,7 @@ from coordinator_client.cli.config_files.layout import (
     match_files,
     name_files,
     possible_applications,
+    shows_application,
 )
 from coordinator_client.cli.config_files.review import warn
 from coordinator_client.cli.config_files.stored import Stored, read_schemas, read_stored
@@ -190,8 +191,18 @@ def push(
         places = {match.place for match in matches.values()}
         if prune:
             kept = _excluded_documents(folder, stored, label)
-            owners = None if prune_all else {*applications, *(each.application for each in places)}
-            changes += _without_files(stored, label, places | kept, owners)
+            owners = {*applications} | {
+                match.place.application
+                for path, match in matches.items()
+                if shows_application(path, match.place)
+            }
+            pruned = _without_files(stored, label, places | kept, None if prune_all else owners)
+            if pruned and folder.links:
+                _refuse(
+                    f"{path} is a link to a folder, so --prune can't see its files: replace it, or use --exclude"
+                    for path in folder.links
+                )
+            changes += pruned
         _review(client, changes, stored, dry_run)
         printer = options().printer
         for change in () if printer.as_json else changes:
@@ -254,7 +265,7 @@ def _without_files(
         return unmatched
     if others := sorted({each.place.application for each in unmatched} - {*applications}):
         warn(
-            f"not pruned, as they have no file at all: {review.some(others)}; add --application or --all"
+            f"not pruned, as no file is clearly theirs: {review.some(others)}; add --application or --all"
         )
     return [each for each in unmatched if each.place.application in applications]
 
@@ -347,6 +358,8 @@ def pull(
         return name in applications if applications else name not in stored.denied
 
     documents = stored.documents(label)
+    if prune and folder.files and not documents:
+        _refuse([f"there are no documents with the label {label}: --prune would delete every file"])
     kept = _excluded_documents(folder, stored, label)
     paths = {match.place: path for path, match in matches.items()}
     new = [

@@ -28,6 +28,8 @@ class Folder:
     """The documents, by their paths below `root`."""
     skipped: list[PurePosixPath] = field(default_factory=list)
     """What is no document."""
+    links: list[PurePosixPath] = field(default_factory=list)
+    """Links to folders, which are not followed."""
     excluded: list[PurePosixPath] = field(default_factory=list)
     """The documents that the user wants to be ignored."""
 
@@ -84,6 +86,7 @@ def read_folder(root: Path, excluded: Sequence[str]) -> Folder:
         below = PurePosixPath(Path(parent).relative_to(root))
         folders[:] = sorted(name for name in folders if not name.startswith("."))
         links = [name for name in folders if Path(parent, name).is_symlink()]
+        found.links += (below / name for name in links if not is_excluded(below / name))
         for path in (below / name for name in sorted(names + links) if not name.startswith(".")):
             if not is_document(path):
                 if not is_excluded(path) and not _matches(path.name.lower(), UNMENTIONED):

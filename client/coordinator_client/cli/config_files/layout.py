@@ -70,6 +70,14 @@ def possible_applications(path: PurePosixPath) -> set[str]:
     return {application for application, _ in ([certain] if certain else _splits(path.stem))}
 
 
+def shows_application(path: PurePosixPath, place: Place) -> bool:
+    """Returns whether a file shows that its folder is about the application of its document.
+
+    `orders-api.yml` does not show that for `orders`, which may belong to another team.
+    """
+    return place.profile in USUAL_PROFILES or _certain_owner(path) is not None
+
+
 def match_files(
     files: Mapping[PurePosixPath, Collection[str]], stored: Collection[Place], label: str
 ) -> dict[PurePosixPath, Match]:
