@@ -20,7 +20,7 @@ GEN_INSTALLED := $(GEN_VENV)/installed
 # `make test-etcd` runs tests/etcd.
 QUICK_TESTS := -m 'not full' -n 6 --dist loadfile --no-loadscope-reorder --ignore tests/test_tidy.py --ignore tests/etcd
 
-HOSTED_TESTS := tests/unit/api tests/unit/client tests/unit/gateways/etcd tests/unit/wire tests/unit/test_server.py \
+HOSTED_TESTS := tests/unit/api tests/unit/client tests/unit/gateways/etcd tests/unit/net/grpc tests/unit/server/test_server.py \
     tests/unit/test_costs.py tests/cluster
 
 PIP_FLAGS := --quiet --disable-pip-version-check --no-input

@@ -18,7 +18,7 @@ from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).resolve().parent.parent))
 
-from coordinator.localcluster.layout import plan_next_node
+from coordinator.tools.localcluster.layout import plan_next_node
 from coordinator_client import aio
 from tests.cluster.harness import Cluster
 

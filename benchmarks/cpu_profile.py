@@ -70,7 +70,7 @@ PARTS = {
     "coordinator/gateways/": "requests and responses",
     "coordinator/access/": "requests and responses",
     "coordinator/rpc": "requests and responses",
-    "coordinator/wire/": "HTTP/2",
+    "coordinator/net/grpc/": "HTTP/2",
     "coordinator_client/http2/": "HTTP/2",
     "coordinator_client/transport/": "HTTP/2",
     "coordinator_client/": "client library",

@@ -24,13 +24,13 @@ from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).resolve().parent.parent))
 
-from coordinator.bootstrap import find_initial_cluster
-from coordinator.config import Config, Limits
 from coordinator.consensus.engine.engine import Engine
 from coordinator.consensus.interface import Role
 from coordinator.node.freed_memory import return_freed_memory
 from coordinator.node.member import MemberNode
+from coordinator.server.bootstrap import find_initial_cluster
 from coordinator.server.server import Server
+from coordinator.settings.core import Config, Limits
 from coordinator.state.commands import Put, Txn, Write
 
 PUTS_PER_TXN = 100

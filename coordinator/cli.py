@@ -13,9 +13,9 @@ from typing import Any
 import click
 
 from coordinator import __version__
-from coordinator.config import Config
 from coordinator.errors import ConfigError, FatalError
 from coordinator.server.gateways import GATEWAYS, SECTIONS
+from coordinator.settings.core import Config
 from coordinator.settings.load import all_settings, load
 from coordinator_client.printing import visible
 from coordinator_client.quick_imports import quick_imports
@@ -35,13 +35,13 @@ feature; with TLS, it imports cryptography later.
 """
 
 COMMANDS = {
-    "certs": "coordinator.certificates.command:certs",
-    "cluster": "coordinator.localcluster.command:cluster",
-    "export-etcd": "coordinator.migration.command:export_etcd",
-    "force-new-cluster": "coordinator.recovery.command:force_command",
-    "import-etcd": "coordinator.migration.command:import_etcd",
-    "inspect": "coordinator.recovery.command:inspect_command",
-    "restore": "coordinator.recovery.command:restore_command",
+    "certs": "coordinator.tools.certs.command:certs",
+    "cluster": "coordinator.tools.localcluster.command:cluster",
+    "export-etcd": "coordinator.tools.migration.command:export_etcd",
+    "force-new-cluster": "coordinator.tools.recovery.command:force_command",
+    "import-etcd": "coordinator.tools.migration.command:import_etcd",
+    "inspect": "coordinator.tools.recovery.command:inspect_command",
+    "restore": "coordinator.tools.recovery.command:restore_command",
 }
 """Commands that are imported when they are used, because most of them take long to import."""
 
@@ -138,7 +138,7 @@ def serve_command(file: str | None, force_new_cluster: bool, **flags: Any) -> No
     config = load(flags, file=file, sections=SECTIONS)
     # Imported late, because it takes long, and errors in the settings should appear at once.
     with quick_imports(without=UNUSED_EXTRAS):
-        from coordinator import logs
+        from coordinator.server import logs
     logs.configure(config.log_level, config.log_format)
     if force_new_cluster:
         _force_once(config)
@@ -163,8 +163,8 @@ def _force_once(config: Config) -> None:
     """Converts the data folder to a new cluster, unless that was done before. Raises ConfigError or FatalError."""
     import structlog
 
-    from coordinator.recovery import new_cluster
-    from coordinator.recovery.render import new_cluster_lines
+    from coordinator.tools.recovery import new_cluster
+    from coordinator.tools.recovery.render import new_cluster_lines
 
     log, folder = structlog.get_logger(), Path(config.data_dir)
     if new_cluster.was_forced(folder):

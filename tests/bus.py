@@ -11,14 +11,6 @@ from collections.abc import Awaitable, Callable
 from functools import partial
 from typing import Any
 
-from coordinator.config import Limits, Timing
-from coordinator.consensus.configuration import (
-    configuration_of,
-    moved,
-    promoted,
-    with_learner,
-    without,
-)
 from coordinator.consensus.interface import (
     AddLearner,
     ConsensusStatus,
@@ -29,8 +21,16 @@ from coordinator.consensus.interface import (
     Remove,
     Role,
 )
+from coordinator.consensus.member_set import (
+    configuration_of,
+    moved,
+    promoted,
+    with_learner,
+    without,
+)
 from coordinator.errors import FatalError, RequestError, Status
 from coordinator.node.member import MemberNode
+from coordinator.settings.core import Limits, Timing
 from coordinator.state.commands import UseVersion, encode_bundle, encode_proposal
 from coordinator.state.model import VERSION
 

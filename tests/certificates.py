@@ -54,8 +54,8 @@ class Authority:
         self, kind: str, name: str, *hosts: str, days: int = 1, expired: bool = False
     ) -> tuple[Path, Path]:
         """Returns the files of a certificate and its key, created by `coordinator certs KIND NAME HOST...`."""
-        from coordinator.certificates import authority
-        from coordinator.certificates.folder import CertificateFolder
+        from coordinator.tools.certs import authority
+        from coordinator.tools.certs.folder import CertificateFolder
 
         signing = authority.Authority(self.file.read_bytes(), self._key.read_bytes())
         with pytest.MonkeyPatch.context() as patch:
@@ -69,8 +69,8 @@ class Authority:
 
     def revoke(self, certificate: Path) -> None:
         """Revokes a certificate with `coordinator certs revoke`, and adds the list to `file`."""
-        from coordinator.certificates.folder import CertificateFolder
         from coordinator.certificates.revocation import LIST
+        from coordinator.tools.certs.folder import CertificateFolder
 
         listed = CertificateFolder(self._folder).revoke([certificate], []).read_bytes()
         _replace(self.file, LIST.sub(b"", self.file.read_bytes()) + listed)

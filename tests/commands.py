@@ -21,10 +21,10 @@ from pathlib import Path
 from types import TracebackType
 from typing import NoReturn, Self
 
-from coordinator.localcluster import launch
-from coordinator.localcluster.cluster import LocalCluster
-from coordinator.localcluster.layout import Launch, Node
 from coordinator.server.gateways import GATEWAYS
+from coordinator.tools.localcluster import launch
+from coordinator.tools.localcluster.cluster import LocalCluster
+from coordinator.tools.localcluster.layout import Launch, Node
 from coordinator_client.quick_imports import quick_imports
 from scripts.environment import ROOT
 from tests.cluster import nursery

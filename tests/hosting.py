@@ -13,14 +13,14 @@ from typing import Self
 from coordinator.access.gate import Gate
 from coordinator.audit.log import AuditLog
 from coordinator.catalog.catalog import Catalog
-from coordinator.config import Config
 from coordinator.gateways.interface import Gateway, Host
-from coordinator.http.listener import HttpListener
+from coordinator.net.encryption import Encryption
+from coordinator.net.http.listener import HttpListener
 from coordinator.node.member import MemberNode
 from coordinator.server.gateways import GATEWAYS
 from coordinator.server.host import NodeHost
+from coordinator.settings.core import Config
 from coordinator.settings.fields import Section
-from coordinator.wire.encryption import Encryption
 from tests.ports import find_free_ports
 
 

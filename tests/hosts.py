@@ -6,11 +6,11 @@ import os
 from collections.abc import Sequence
 from typing import Any
 
-from coordinator.config import Limits
-from coordinator.rpc import Service
-from coordinator.wire.front.connection import StreamCall
-from coordinator.wire.front.server import FrontServer
-from coordinator.wire.grpc_aio import GrpcAioServer, _AioCall
+from coordinator.net.grpc.front.connection import StreamCall
+from coordinator.net.grpc.front.server import FrontServer
+from coordinator.net.grpc.grpc_aio import GrpcAioServer, _AioCall
+from coordinator.net.rpc import Service
+from coordinator.settings.core import Limits
 
 VARIABLE = "COORDINATOR_GRPC_HOST"
 HOST = os.environ.get(VARIABLE, "front")

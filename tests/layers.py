@@ -31,14 +31,14 @@ NODE = (
 """The interface of a node, and the modules whose types it uses."""
 
 GATEWAY = (
-    "errors config naming rpc gateways.interface gateways.kit http.statuses access.user_node access.user_catalog "
+    "errors settings.core net.naming net.rpc gateways.interface gateways.kit net.http.statuses access.user_node access.user_catalog "
     f"catalog node.messages state.accounts state.past state.view {NODE}"
 )
 """What every gateway may import."""
 
-UNCHECKED = {"node.interface.UncheckedNode", "catalog.catalog", "access.gate", "listening"}
+UNCHECKED = {"node.interface.UncheckedNode", "catalog.catalog", "access.gate", "net.listening"}
 """What no gateway may import, whatever its entry allows: with these, it could bypass the host."""
-HOSTED = {"gateways", "checks", "dashboard"}
+HOSTED = {"gateways", "checks", "gateways.dashboard"}
 """The packages that run on the host."""
 
 PACKAGES = {
@@ -46,30 +46,31 @@ PACKAGES = {
         "errors", "msgspec sortedcontainers xxhash", "time random os logging asyncio uuid secrets"
     ),
     "consensus.engine": allow(
-        "errors config consensus measures", "msgspec zstandard structlog pysyncobj"
+        "errors settings.core consensus metrics.measures", "msgspec zstandard structlog pysyncobj"
     ),
     "consensus": allow(
-        "errors config certificates.files certificates.names certificates.revocation",
+        "errors settings.core certificates.files certificates.names certificates.revocation",
         "msgspec zstandard structlog xxhash",
     ),
     "node": allow(
-        "errors config measures naming state consensus.interface", "intervaltree msgspec structlog"
+        "errors settings.core metrics.measures net.naming state consensus.interface",
+        "intervaltree msgspec structlog",
     ),
     "schemas": allow(
         "errors state.commands state.schemas",
         "msgspec coordinator_client.configuration",
     ),
     "audit": allow(
-        "errors config state.commands state.view",
+        "errors settings.core state.commands state.view",
         "msgspec structlog coordinator_client.printing",
     ),
     "access": allow(
-        "errors config rpc audit catalog certificates.names node.messages state.accounts state.past state.view "
+        "errors settings.core net.rpc audit catalog certificates.names node.messages state.accounts state.past state.view "
         f"{NODE}",
         "argon2 msgspec",
     ),
     "catalog": allow(
-        f"errors config checks.definitions node.expiry state.machine state.view {NODE}",
+        f"errors settings.core catalog.check_definitions node.expiry state.machine state.view {NODE}",
         "msgspec structlog coordinator_client.service_rules coordinator_client.validation",
     ),
     "checks": allow(
@@ -77,94 +78,94 @@ PACKAGES = {
         "aiohttp yarl grpc grpc_health msgspec structlog",
     ),
     "api": allow(
-        "errors config rpc protobuf naming access audit catalog checks.definitions node.expiry node.messages "
+        "errors settings.core net.rpc net.protobuf net.naming access audit catalog catalog.check_definitions node.expiry node.messages "
         f"state.past state.view {NODE}",
         "coordinator_client.pb coordinator_client.service_rules google.protobuf structlog",
     ),
-    "wire.front": allow(
-        "errors config listening protobuf rpc wire",
+    "net.grpc.front": allow(
+        "errors settings.core net.listening net.protobuf net.rpc net.grpc",
         "coordinator_client.http2 google grpc_health prometheus_client structlog",
     ),
-    "wire": allow(
-        "errors config rpc certificates.files certificates.revocation",
+    "net.grpc": allow(
+        "errors settings.core net.rpc certificates.files certificates.revocation",
         "grpc grpc_health grpc_reflection google structlog",
     ),
     "gateways.interface": allow(
-        f"measures audit.log access.logins {GATEWAY}", "aiohttp prometheus_client"
+        f"metrics.measures audit.log access.logins {GATEWAY}", "aiohttp prometheus_client"
     ),
-    "gateways.dns": allow(f"checks.resolver {GATEWAY}", "structlog"),
+    "gateways.dns": allow(f"net.outbound.resolver {GATEWAY}", "structlog"),
     "gateways.etcd": allow(
-        f"measures protobuf http access gateways.metrics state.digest state.frozen_state {GATEWAY}",
+        f"metrics.measures net.protobuf net.http access gateways.metrics state.digest state.frozen_state {GATEWAY}",
         "aiohttp google.protobuf prometheus_client structlog xxhash",
     ),
-    "gateways.flags": allow(
-        f"http access audit.entries gateways.rest {GATEWAY}",
+    "features.flags": allow(
+        f"net.http access audit.entries gateways.rest {GATEWAY}",
         "aiohttp msgspec structlog coordinator_client.flags",
     ),
     "gateways.kit": allow(NODE, ""),
-    "gateways.metrics": allow(f"measures {GATEWAY}", "aiohttp prometheus_client"),
+    "gateways.metrics": allow(f"metrics.measures {GATEWAY}", "aiohttp prometheus_client"),
     "gateways.redis": allow(f"access.changes audit.entries {GATEWAY}", "msgspec structlog"),
     "gateways.rest": allow(
-        f"measures http access audit.entries {GATEWAY}",
+        f"metrics.measures net.http access audit.entries {GATEWAY}",
         "aiohttp msgspec coordinator_client.service_rules "
         "coordinator_client.configuration.text coordinator_client.files.json_text",
     ),
-    "gateways.configuration": allow(
-        f"http access checks gateways.rest gateways.webhooks state.schemas {GATEWAY}",
+    "features.configuration": allow(
+        f"net.http access checks gateways.rest features.webhooks state.schemas {GATEWAY}",
         "aiohttp msgspec structlog yaml coordinator_client.configuration",
     ),
-    "gateways.webhooks": allow(
-        f"measures access audit.entries checks gateways.metrics gateways.rest {GATEWAY}",
+    "features.webhooks": allow(
+        f"metrics.measures access audit.entries checks gateways.metrics gateways.rest {GATEWAY}",
         "aiohttp msgspec prometheus_client structlog yarl",
     ),
     "gateways": allow(GATEWAY, "aiohttp msgspec prometheus_client structlog"),
-    "dashboard": allow("gateways.interface", "aiohttp"),
-    "http": allow("errors config", "aiohttp structlog"),
+    "gateways.dashboard": allow("gateways.interface", "aiohttp"),
+    "net.http": allow("errors settings.core", "aiohttp structlog"),
     "server": allow(
-        "errors config listening measures naming rpc settings.fields access http wire gateways.interface "
+        "errors settings.core net.listening metrics.measures net.naming net.rpc settings.fields access net.http net.grpc gateways.interface "
         f"{NODE}",
         "aiohttp prometheus_client structlog",
     ),
     "server.server": allow(
-        "errors config measures bootstrap garbage_collection open_files access api audit catalog consensus "
-        "gateways.interface http node schemas server state wire",
+        "errors settings.core metrics.measures server.bootstrap server.garbage_collection server.open_files access api audit catalog consensus "
+        "gateways.interface net.http node schemas server state net.grpc",
         "structlog",
     ),
     "server.gateways": allow("gateways checks.settings", ""),
-    "rpc": allow("errors", ""),
-    "protobuf": allow("rpc", ""),
+    "net.rpc": allow("errors", ""),
+    "net.protobuf": allow("net.rpc", ""),
     "errors": allow("", ""),
-    "measures": allow("", ""),
-    "config": allow("errors naming settings.fields", ""),
-    "settings": allow("config errors naming", "coordinator_client.configuration.text"),
-    "localcluster": allow(
+    "metrics.measures": allow("", ""),
+    "settings.core": allow("errors net.naming settings.fields", ""),
+    "settings": allow("settings.core errors net.naming", "coordinator_client.configuration.text"),
+    "tools.localcluster": allow(
         "errors certificates server.gateways settings",
         "click grpc coordinator_client.pb coordinator_client.standard_streams coordinator_client.tls",
     ),
     "certificates": allow(
-        "errors naming", "click cryptography structlog coordinator_client.printing"
+        "errors net.naming", "click cryptography structlog coordinator_client.printing"
     ),
-    "naming": allow("", ""),
-    "garbage_collection": allow("", ""),
-    "listening": allow("", ""),
-    "open_files": allow("config settings.fields", "structlog"),
-    "bootstrap": allow(
-        "config errors consensus.folder consensus.interface",
+    "net.naming": allow("", ""),
+    "server.garbage_collection": allow("", ""),
+    "net.listening": allow("", ""),
+    "server.open_files": allow("settings.core settings.fields", "structlog"),
+    "server.bootstrap": allow(
+        "settings.core errors consensus.folder consensus.interface",
         "structlog grpc coordinator_client.pb coordinator_client.tls coordinator_client.errors",
     ),
-    "migration": allow(
-        "errors naming gateways.etcd.pb",
+    "tools.migration": allow(
+        "errors net.naming gateways.etcd.pb",
         "click grpc coordinator_client.tls coordinator_client.errors coordinator_client.printing",
     ),
-    "recovery": allow(
-        "errors config server.gateways settings consensus state",
+    "tools.recovery": allow(
+        "errors settings.core server.gateways settings consensus state",
         "click msgspec coordinator_client.printing",
     ),
-    "logs": allow("config errors", "structlog coordinator_client.printing"),
+    "server.logs": allow("settings.core errors", "structlog coordinator_client.printing"),
 }
 """The packages of docs/develop/architecture.md. The longest name that fits a module decides."""
 
-DECLARING = {"config", "errors", "settings.fields"}
+DECLARING = {"settings.core", "errors", "settings.fields"}
 """What a module that declares settings may import, in any package."""
 
 COMPOSITION = ("cli", "__main__", "")

@@ -13,8 +13,8 @@ from collections.abc import Iterator
 from functools import cache
 from pathlib import Path
 
-from coordinator.localcluster import layout
-from coordinator.localcluster.layout import PORTS_PER_NODE
+from coordinator.tools.localcluster import layout
+from coordinator.tools.localcluster.layout import PORTS_PER_NODE
 
 # Below the ports that operating systems use for outgoing connections.
 PORTS = range(15_000, 26_000)

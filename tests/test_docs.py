@@ -16,9 +16,9 @@ from pathlib import Path
 
 import pytest
 
-from coordinator.localcluster.layout import PORTS_PER_NODE, plan_next_node
 from coordinator.server.gateways import SECTIONS
 from coordinator.settings.load import load
+from coordinator.tools.localcluster.layout import PORTS_PER_NODE, plan_next_node
 from coordinator_client import connect, errors
 from tests.cluster.harness import Cluster
 from tests.commands import Commands

@@ -175,7 +175,7 @@ def test_the_client_only_imports_what_is_allowed() -> None:
     [
         ("state.machine", "coordinator.state.model.Key", True),
         ("state.machine", "time.monotonic", False),
-        ("state.machine", "coordinator.config.Limits", False),
+        ("state.machine", "coordinator.settings.core.Limits", False),
         ("state.machine", "pysyncobj", False),
         ("node.member", "coordinator.consensus.interface.Role", True),
         ("node.member", "coordinator.consensus.engine.raft", False),

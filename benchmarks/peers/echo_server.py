@@ -14,10 +14,10 @@ sys.path.insert(0, str(Path(__file__).resolve().parent.parent.parent))
 import uvloop
 from google.protobuf.wrappers_pb2 import BytesValue
 
-from coordinator.config import Limits
-from coordinator.rpc import Call, Service, Unary
-from coordinator.wire.front.server import FrontServer
-from coordinator.wire.grpc_aio import GrpcAioServer
+from coordinator.net.grpc.front.server import FrontServer
+from coordinator.net.grpc.grpc_aio import GrpcAioServer
+from coordinator.net.rpc import Call, Service, Unary
+from coordinator.settings.core import Limits
 
 HOSTS = {"front": FrontServer, "grpcio": GrpcAioServer}
 SERVICE = "coordinator.bench.Echo"

@@ -17,7 +17,7 @@ from benchmarks.peers.clients import Client, CoordinatorClient, CoordinatorSessi
 from benchmarks.peers.etcd_client import EtcdClient, EtcdSessions
 from benchmarks.peers.zookeeper_adapter import ZooKeeperAdapter, ZooKeeperSessions
 from benchmarks.peers.zookeeper_client import ZooKeeperClient
-from coordinator.localcluster.cluster import LocalCluster
+from coordinator.tools.localcluster.cluster import LocalCluster
 from tests.ports import find_base_port, find_free_ports
 
 START_TIMEOUT_S = 60.0

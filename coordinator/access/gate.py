@@ -12,8 +12,8 @@ from coordinator.access.user_services import UserServices
 from coordinator.access.user_streams import UserStreams
 from coordinator.audit.log import AuditLog
 from coordinator.catalog.catalog import Catalog
+from coordinator.net.rpc import Call, Service
 from coordinator.node.interface import UncheckedNode
-from coordinator.rpc import Call, Service
 
 
 class Gate:

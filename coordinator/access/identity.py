@@ -12,8 +12,8 @@ from coordinator.audit.entries import DENIED, Event, host_of
 from coordinator.audit.log import Record
 from coordinator.certificates.names import members_in
 from coordinator.errors import RequestError, Status
+from coordinator.net.rpc import Call
 from coordinator.node.interface import Node
-from coordinator.rpc import Call
 
 TOKEN_KEYS = ("token", "authorization")
 """Metadata keys; the second one is the header of calls over HTTP, with or without `Bearer`."""

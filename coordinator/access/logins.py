@@ -13,10 +13,10 @@ from typing import NamedTuple, TypeVar
 from coordinator.access import tokens
 from coordinator.audit.entries import LOGIN, OK, Event, host_of, short
 from coordinator.audit.log import Record
-from coordinator.config import Limits, Timing
 from coordinator.errors import RequestError, Status, too_large
+from coordinator.net.rpc import CLIENT
 from coordinator.node.interface import Node
-from coordinator.rpc import CLIENT
+from coordinator.settings.core import Limits, Timing
 from coordinator.state.accounts import Accounts
 from coordinator.state.model import User
 

@@ -30,15 +30,15 @@ from coordinator.access.channels import need_of, need_of_pattern, visible
 from coordinator.audit.entries import Event, host_of
 from coordinator.audit.log import Record
 from coordinator.certificates.names import members_in
-from coordinator.config import Limits, Timing
 from coordinator.consensus.interface import ConsensusStatus, MemberChange, Peer
 from coordinator.errors import RequestError, Status, permission_denied, unknown_command
+from coordinator.net.rpc import CLIENT
 from coordinator.node.channels.subscriber import Refuses, Subscriber
 from coordinator.node.interface import Alarm, MemberStatus, State, UncheckedNode
 from coordinator.node.messages import ONLY_LOOK, ChannelQuestion, ChannelReport, Figures, Renewal
 from coordinator.node.snapshot_downloads import SnapshotDownload, StateExport
 from coordinator.node.watches import Allows, WatchStream
-from coordinator.rpc import CLIENT
+from coordinator.settings.core import Limits, Timing
 from coordinator.state.accounts import Accounts, Need, Rights, may_use, sessions_of
 from coordinator.state.commands import (
     ChangeAccounts,

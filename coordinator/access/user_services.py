@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 from typing import Any, Generic, TypeVar
 
 from coordinator.access.user_streams import EndingStream, UserStreams
-from coordinator.rpc import (
+from coordinator.net.rpc import (
     CLIENT,
     Bidi,
     Call,

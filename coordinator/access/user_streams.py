@@ -11,8 +11,8 @@ from contextlib import contextmanager
 from typing import Any
 
 from coordinator.errors import RequestError, permission_denied
+from coordinator.net.rpc import ENDED_BY_SERVER, Call, DrainingStream
 from coordinator.node.interface import Node
-from coordinator.rpc import ENDED_BY_SERVER, Call, DrainingStream
 
 Identify = Callable[[Call], str]
 """Returns the user of a call, or raises RequestError."""

@@ -8,7 +8,7 @@ from coordinator.audit.entries import Entry
 from coordinator.audit.files import Query
 from coordinator.audit.log import AuditLog
 from coordinator.errors import RequestError, Status
-from coordinator.rpc import Call
+from coordinator.net.rpc import Call
 from coordinator_client.pb import auth_pb2 as pb
 from coordinator_client.pb import common_pb2
 

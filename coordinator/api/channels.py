@@ -6,11 +6,11 @@ import asyncio
 from collections.abc import Awaitable
 
 from coordinator.api import render
+from coordinator.net.protobuf import PartlyEncoded, field
+from coordinator.net.rpc import Bidi, Call, Message, Service, SplitMethod, Stream, Unary
 from coordinator.node.channels.listing import list_channels
 from coordinator.node.channels.subscriber import STREAM_COST, Delivery, Subscriber
 from coordinator.node.interface import Node
-from coordinator.protobuf import PartlyEncoded, field
-from coordinator.rpc import Bidi, Call, Message, Service, SplitMethod, Stream, Unary
 from coordinator_client.pb import channel_pb2
 
 SubscribeStream = Stream[channel_pb2.SubscribeRequest, Message]

@@ -2,15 +2,15 @@
 
 from __future__ import annotations
 
-from coordinator.config import Limits
 from coordinator.errors import RequestError
+from coordinator.net.rpc import Message, invalid, too_large
 from coordinator.node.requests import (
     check_key,
     check_key_size,
     check_operation_count,
     check_request_size,
 )
-from coordinator.rpc import Message, invalid, too_large
+from coordinator.settings.core import Limits
 from coordinator.state.commands import (
     DEPTH_MAX,
     Compare,

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from coordinator.api.render import key_columns, key_value
-from coordinator.protobuf import field
+from coordinator.net.protobuf import field
 from coordinator.state.model import KeyValue
 from coordinator_client.pb import kv_pb2
 

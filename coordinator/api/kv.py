@@ -10,13 +10,8 @@ from typing import Any, Generic, NamedTuple, TypeVar
 from coordinator.api import render
 from coordinator.api.convert import Converter
 from coordinator.api.encoded_keys import EncodedKeyCache
-from coordinator.node.failures import error_of
-from coordinator.node.interface import Node
-from coordinator.node.key_history import list_versions
-from coordinator.node.numbered_writes import check_window
-from coordinator.node.requests import check_reply, writes
-from coordinator.protobuf import PartlyEncoded
-from coordinator.rpc import (
+from coordinator.net.protobuf import PartlyEncoded
+from coordinator.net.rpc import (
     Call,
     LargeReply,
     Message,
@@ -29,6 +24,11 @@ from coordinator.rpc import (
     invalid,
     too_large,
 )
+from coordinator.node.failures import error_of
+from coordinator.node.interface import Node
+from coordinator.node.key_history import list_versions
+from coordinator.node.numbered_writes import check_window
+from coordinator.node.requests import check_reply, writes
 from coordinator.state.commands import Compact, Put, Range, Txn, Write
 from coordinator.state.model import KeyValue
 from coordinator.state.past import is_archived

@@ -11,9 +11,8 @@ from typing import Any, NamedTuple
 import structlog
 
 from coordinator.errors import RequestError, Status
-from coordinator.node.interface import Node
-from coordinator.protobuf import PartlyEncoded, field_head, parts_of, varint_field
-from coordinator.rpc import (
+from coordinator.net.protobuf import PartlyEncoded, field_head, parts_of, varint_field
+from coordinator.net.rpc import (
     Bidi,
     Call,
     DrainingStream,
@@ -23,6 +22,7 @@ from coordinator.rpc import (
     complete_reply,
     split_method,
 )
+from coordinator.node.interface import Node
 from coordinator_client.pb import pipeline_pb2
 
 QUIET_S = 0.1

@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Sequence
 from functools import lru_cache
 
+from coordinator.net.protobuf import PartlyEncoded, field, varint_field
 from coordinator.node.interface import Node
 from coordinator.node.watches import MatchedBatch
-from coordinator.protobuf import PartlyEncoded, field, varint_field
 from coordinator.state.model import (
     Cause,
     Event,

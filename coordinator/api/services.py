@@ -14,8 +14,8 @@ from coordinator.api.registry.service import RegistryService
 from coordinator.api.session import SessionService
 from coordinator.api.watch import WatchService
 from coordinator.catalog.interface import Services
+from coordinator.net.rpc import Service
 from coordinator.node.interface import Node
-from coordinator.rpc import Service
 
 
 def native_services(

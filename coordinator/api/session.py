@@ -7,10 +7,7 @@ import asyncio
 from coordinator.api import render
 from coordinator.api.convert import Converter
 from coordinator.errors import RequestError, Status
-from coordinator.node.client_sessions import close_session, list_sessions, open_session
-from coordinator.node.interface import Node
-from coordinator.node.requests import fit
-from coordinator.rpc import (
+from coordinator.net.rpc import (
     ENDED_BY_SERVER,
     Bidi,
     Call,
@@ -22,6 +19,9 @@ from coordinator.rpc import (
     invalid,
     too_large,
 )
+from coordinator.node.client_sessions import close_session, list_sessions, open_session
+from coordinator.node.interface import Node
+from coordinator.node.requests import fit
 from coordinator.state.model import session_id
 from coordinator_client.pb import session_pb2
 

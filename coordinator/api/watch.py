@@ -9,6 +9,8 @@ from coordinator.api import render
 from coordinator.api.convert import INT64_MAX, Converter
 from coordinator.api.watch_messages import EventGroup, grouped
 from coordinator.errors import RequestError, Status
+from coordinator.net.protobuf import PartlyEncoded
+from coordinator.net.rpc import Bidi, Message, Service, Stream
 from coordinator.node.interface import Node
 from coordinator.node.watches import (
     Compacted,
@@ -18,8 +20,6 @@ from coordinator.node.watches import (
     Snapshot,
     Watcher,
 )
-from coordinator.protobuf import PartlyEncoded
-from coordinator.rpc import Bidi, Message, Service, Stream
 from coordinator_client.pb import watch_pb2
 
 WatchStream = Stream[watch_pb2.WatchRequest, Message]

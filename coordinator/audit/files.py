@@ -18,8 +18,8 @@ import msgspec
 import structlog
 
 from coordinator.audit.entries import Entry, decode_entry, encode_entry
-from coordinator.config import KIB, Limits
 from coordinator.errors import ConfigError
+from coordinator.settings.core import KIB, Limits
 from coordinator.state.commands import Selector
 from coordinator.state.view import bounds, with_prefix
 

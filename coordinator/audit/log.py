@@ -18,7 +18,7 @@ import msgspec
 
 from coordinator.audit.entries import CHANGE, FURTHER, LOST, Entry, Event
 from coordinator.audit.files import AuditFiles, Page, Query
-from coordinator.config import Limits
+from coordinator.settings.core import Limits
 
 PERIOD_S = 60.0
 """For how long equal log-ins and denials are counted together."""

@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from typing import Any
 
+from coordinator.catalog.check_definitions import InvalidCheck, parse_check
 from coordinator.catalog.encoding import FieldError
 from coordinator.catalog.health import TTL
-from coordinator.checks.definitions import InvalidCheck, parse_check
-from coordinator.config import Limits
+from coordinator.settings.core import Limits
 from coordinator_client import service_rules as rules
 
 Fits = Callable[[object], bool]

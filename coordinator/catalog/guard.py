@@ -32,8 +32,8 @@ from coordinator.catalog.instances import (
     parse_state,
     split_key,
 )
-from coordinator.config import Limits, Timing
 from coordinator.node.expiry import SYSTEM_PREFIX, Inheritance, is_system
+from coordinator.settings.core import Limits, Timing
 from coordinator.state.commands import Heir, Keep, Range, Selector
 from coordinator.state.machine import StateMachine
 from coordinator.state.model import Cause, KeyValue

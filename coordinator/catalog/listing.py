@@ -10,10 +10,10 @@ from typing import Generic, NamedTuple, TypeVar
 
 from coordinator.catalog.instances import Instance
 from coordinator.catalog.interface import Services
-from coordinator.config import Limits
 from coordinator.errors import invalid
 from coordinator.node.interface import Node
 from coordinator.node.requests import ITEM_OVERHEAD_BYTES, fit
+from coordinator.settings.core import Limits
 
 PAGE_LENGTH_MAX = 1_000
 """Services or instances in one reply."""

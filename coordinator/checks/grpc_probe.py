@@ -10,8 +10,8 @@ import grpc
 import grpc.aio
 from grpc_health.v1 import health_pb2
 
-from coordinator.checks.definitions import GrpcTarget
-from coordinator.checks.resolver import EXHAUSTED, Address
+from coordinator.catalog.check_definitions import GrpcTarget
+from coordinator.net.outbound.resolver import EXHAUSTED, Address
 
 METHOD = "/grpc.health.v1.Health/Check"
 RESPONSE_BYTES_MAX = 64 * 1024

@@ -5,8 +5,8 @@ from __future__ import annotations
 import aiohttp
 from yarl import URL
 
-from coordinator.checks.definitions import HttpTarget
-from coordinator.checks.resolver import Address
+from coordinator.catalog.check_definitions import HttpTarget
+from coordinator.net.outbound.resolver import Address
 
 USER_AGENT = "coordinator-check"
 

@@ -18,16 +18,16 @@ from coordinator.catalog.instances import Instance, parse_state
 from coordinator.catalog.interface import CheckedServices
 from coordinator.catalog.subscriptions import EVERY
 from coordinator.checks import transactions
-from coordinator.checks.assignment import SLOTS, SlotAssignment, slot_of
 from coordinator.checks.probes import NotRun, Prober
-from coordinator.checks.resolver import AllowedNetworks, Resolver
 from coordinator.checks.scheduled_check import ScheduledCheck, result_to_write
 from coordinator.checks.scheduling import ConcurrencyLimit, Schedule
 from coordinator.checks.settings import CheckSettings
-from coordinator.config import Config
 from coordinator.errors import RequestError
 from coordinator.gateways.interface import Background, Host
+from coordinator.net.outbound.resolver import AllowedNetworks, Resolver
 from coordinator.node.interface import Node
+from coordinator.node.slots import SLOTS, SlotAssignment, slot_of
+from coordinator.settings.core import Config
 from coordinator.state.commands import Txn, Write
 from coordinator.state.model import SYSTEM
 from coordinator.state.results import TxnResult

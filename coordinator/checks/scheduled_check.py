@@ -6,10 +6,10 @@ import random
 from collections.abc import Mapping
 from typing import Any
 
+from coordinator.catalog.check_definitions import Check, InvalidCheck, parse_check
 from coordinator.catalog.health import TTL, CheckResult, is_current
 from coordinator.catalog.instances import Instance, InstanceState
-from coordinator.checks.definitions import Check, InvalidCheck, parse_check
-from coordinator.config import Limits
+from coordinator.settings.core import Limits
 
 RECHECK_S = 10.0
 """How often the result of a check that can't be run is verified, and written again if it is missing."""

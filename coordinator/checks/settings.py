@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from coordinator.config import KIB
+from coordinator.settings.core import KIB
 from coordinator.settings.fields import Section, limit, networks
 
 

@@ -11,17 +11,17 @@ from typing import Literal
 
 import msgspec
 
-from coordinator.config import MIB
 from coordinator.consensus import staging
-from coordinator.consensus.configuration import Configuration, configuration_of
 from coordinator.consensus.disk import WAY_OUT, Disk, LocalDisk, replace_file
 from coordinator.consensus.folder_ids import FolderIds
 from coordinator.consensus.journal import Journal
+from coordinator.consensus.member_set import Configuration, configuration_of
 from coordinator.consensus.segments import PREFIX as JOURNAL_PREFIX
 from coordinator.consensus.segments import damage
 from coordinator.consensus.settings import EngineConfig
 from coordinator.consensus.snapshots import Description, Snapshot, SnapshotStore
 from coordinator.errors import ConfigError, CoordinatorError, DamageError, FatalError
+from coordinator.settings.core import MIB
 
 IDENTITY = "identity.json"
 LOCK = "lock"

@@ -5,10 +5,10 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from coordinator.config import KIB, MIB, Limits, Timing
 from coordinator.consensus.encryption import PeerTls
 from coordinator.consensus.interface import Peer
 from coordinator.errors import ConfigError
+from coordinator.settings.core import KIB, MIB, Limits, Timing
 
 _LIMITS = Limits()
 _TIMING = Timing()

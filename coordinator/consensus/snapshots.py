@@ -16,11 +16,11 @@ from collections.abc import Container, Iterable, Iterator
 import msgspec
 import zstandard
 
-from coordinator.config import KIB, MIB
 from coordinator.consensus.codec import Count
-from coordinator.consensus.configuration import Configuration
 from coordinator.consensus.disk import WAY_OUT, Disk
+from coordinator.consensus.member_set import Configuration
 from coordinator.errors import DamageError
+from coordinator.settings.core import KIB, MIB
 
 FORMAT_VERSION = 2
 _MAGIC = b"CRDSNAP\n"

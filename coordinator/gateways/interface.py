@@ -27,10 +27,10 @@ if TYPE_CHECKING:
     from coordinator.access.user_catalog import UserCatalog
     from coordinator.access.user_node import UserNode
     from coordinator.audit.log import AuditLog
-    from coordinator.config import Config
     from coordinator.errors import RequestError
-    from coordinator.measures import Measures
-    from coordinator.rpc import Service
+    from coordinator.metrics.measures import Measures
+    from coordinator.net.rpc import Service
+    from coordinator.settings.core import Config
 
     ErrorFormat = Callable[[RequestError, web.Request], web.StreamResponse]
     """Returns the response for a request that was refused."""

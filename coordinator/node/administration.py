@@ -12,7 +12,6 @@ import secrets
 from collections.abc import Awaitable, Callable, Coroutine
 from typing import Any
 
-from coordinator.config import Timing
 from coordinator.consensus.interface import (
     AddLearner,
     Consensus,
@@ -23,7 +22,7 @@ from coordinator.consensus.interface import (
     Role,
 )
 from coordinator.errors import OutcomeUnknown, RequestError, Status
-from coordinator.naming import check_name, split_address
+from coordinator.net.naming import check_name, split_address
 from coordinator.node.messages import (
     AdministrationReply,
     ChangeMembers,
@@ -31,6 +30,7 @@ from coordinator.node.messages import (
     Transfer,
     encode_message,
 )
+from coordinator.settings.core import Timing
 
 PAUSE_S = 0.05
 """Between two attempts, unless there is news of a leader before."""

@@ -9,7 +9,7 @@ from typing import Any, NamedTuple, TypeVar
 
 from coordinator.consensus.interface import Consensus
 from coordinator.errors import RequestError, Status
-from coordinator.measures import Measures
+from coordinator.metrics.measures import Measures
 from coordinator.state.machine import StateMachine
 
 ATTEMPT_S = 1.0

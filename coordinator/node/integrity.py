@@ -12,12 +12,12 @@ from collections.abc import Callable
 
 import structlog
 
-from coordinator.config import Timing
 from coordinator.consensus.interface import Consensus, Role
 from coordinator.errors import FatalError
 from coordinator.node.interface import Alarm, AlarmKind
 from coordinator.node.internal_proposer import InternalProposer, Offer
 from coordinator.node.messages import DigestReport, encode_message
+from coordinator.settings.core import Timing
 from coordinator.state.commands import DigestCheck
 from coordinator.state.digest import DIGEST_VERSION
 from coordinator.state.machine import StateMachine

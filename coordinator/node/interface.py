@@ -9,13 +9,13 @@ from contextlib import AbstractAsyncContextManager
 from dataclasses import dataclass
 from typing import Any, Protocol, TypeVar
 
-from coordinator.config import Limits, Timing
 from coordinator.consensus.interface import ConsensusStatus, MemberChange, Peer
 from coordinator.errors import RequestError
 from coordinator.node.channels.subscriber import Refuses, Subscriber
 from coordinator.node.messages import ChannelQuestion, ChannelReport, Figures, Renewal
 from coordinator.node.snapshot_downloads import SnapshotDownload, StateExport
 from coordinator.node.watches import Allows, WatchStream
+from coordinator.settings.core import Limits, Timing
 from coordinator.state.accounts import Accounts
 from coordinator.state.commands import ClientCommand, Range, RequestId, Selector, Txn
 from coordinator.state.model import Batch, Cause, KeyValue, Session

@@ -11,7 +11,6 @@ from typing import Any, TypeVar
 import structlog
 
 from coordinator import __version__
-from coordinator.config import Limits, Timing
 from coordinator.consensus.interface import (
     Capture,
     Consensus,
@@ -21,7 +20,7 @@ from coordinator.consensus.interface import (
     Role,
 )
 from coordinator.errors import FatalError, RequestError, Status
-from coordinator.measures import Measures
+from coordinator.metrics.measures import Measures
 from coordinator.node.administration import Administration
 from coordinator.node.attachments import Attachments
 from coordinator.node.barriers import Barriers
@@ -66,6 +65,7 @@ from coordinator.node.snapshot_downloads import SnapshotDownload, SnapshotDownlo
 from coordinator.node.space import Space
 from coordinator.node.state_version import StateVersion
 from coordinator.node.watches import Allows, WatchHub, WatchStream
+from coordinator.settings.core import Limits, Timing
 from coordinator.state import schemas
 from coordinator.state.commands import Command, Write
 from coordinator.state.machine import StateMachine

@@ -18,12 +18,12 @@ from time import perf_counter
 
 import msgspec
 
-from coordinator.config import Limits
 from coordinator.consensus.interface import Consensus, ConsensusStatus, Role
 from coordinator.errors import OutcomeUnknown, RequestError, Status
-from coordinator.measures import Measures
+from coordinator.metrics.measures import Measures
 from coordinator.node.messages import Forward, Refused, encode_message
 from coordinator.node.space import grows_encoded, refusal
+from coordinator.settings.core import Limits
 from coordinator.state.accounts import DENIED
 from coordinator.state.commands import (
     Command,

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from coordinator.config import Limits
 from coordinator.errors import RequestError, Status, invalid, too_large
+from coordinator.settings.core import Limits
 from coordinator.state.commands import Put, Range, Txn
 from coordinator.state.results import DeleteResult, PutResult, RangeResult, TxnResult
 

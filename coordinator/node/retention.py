@@ -12,10 +12,10 @@ from heapq import heappop, heappush
 from itertools import count, islice
 from typing import TypeVar
 
-from coordinator.config import Limits, Timing
 from coordinator.consensus.interface import Consensus, Role
 from coordinator.node.compaction import room_for
 from coordinator.node.internal_proposer import InternalProposer, Offer
+from coordinator.settings.core import Limits, Timing
 from coordinator.state.archive import Archive, Gap, OldVersion, Scope
 from coordinator.state.commands import TrimArchive
 from coordinator.state.machine import StateMachine

@@ -7,9 +7,9 @@ from collections.abc import Callable
 
 import structlog
 
-from coordinator.config import Limits, Timing
 from coordinator.errors import FatalError
 from coordinator.node.integrity import REPAIR_STEPS
+from coordinator.settings.core import Limits, Timing
 from coordinator.state.machine import StateMachine
 from coordinator.state.scrub import Scrub
 

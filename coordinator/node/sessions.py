@@ -13,12 +13,12 @@ import heapq
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Sequence
 
-from coordinator.config import Timing
 from coordinator.consensus.interface import Consensus, ConsensusStatus, Role
 from coordinator.errors import OutcomeUnknown, RequestError
-from coordinator.measures import Measures
+from coordinator.metrics.measures import Measures
 from coordinator.node.expiry import ExpiryPolicy, is_system
 from coordinator.node.messages import ONLY_LOOK, Renewal
+from coordinator.settings.core import Timing
 from coordinator.state.commands import SessionExpire
 from coordinator.state.machine import StateMachine
 from coordinator.state.model import Cause, Session

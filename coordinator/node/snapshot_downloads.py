@@ -11,9 +11,9 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import IO
 
-from coordinator.config import MIB, Limits
 from coordinator.consensus.interface import Consensus, OpenSnapshot
 from coordinator.errors import RequestError, Status
+from coordinator.settings.core import MIB, Limits
 from coordinator.state.frozen_state import FrozenState
 from coordinator.state.machine import StateMachine
 

@@ -12,11 +12,11 @@ from collections.abc import Callable
 import msgspec
 import structlog
 
-from coordinator.config import Limits
 from coordinator.consensus.interface import Consensus
 from coordinator.errors import RequestError, Status
 from coordinator.node.interface import Alarm, AlarmKind
 from coordinator.node.messages import DiskReport, encode_message
+from coordinator.settings.core import Limits
 from coordinator.state.commands import (
     ChangeAccounts,
     Command,

@@ -13,10 +13,10 @@ import asyncio
 from collections import deque
 from collections.abc import Callable, Hashable, Iterable, Sequence
 
-from coordinator.config import Limits
 from coordinator.errors import permission_denied
-from coordinator.measures import Measures
+from coordinator.metrics.measures import Measures
 from coordinator.node.selector_index import SelectorIndex
+from coordinator.settings.core import Limits
 from coordinator.state.commands import Range, Selector
 from coordinator.state.machine import StateMachine
 from coordinator.state.model import Batch, Event, KeyValue, Stamp

@@ -12,7 +12,7 @@ from coordinator.access.gate import Gate
 from coordinator.access.user_catalog import UserCatalog
 from coordinator.access.user_node import UserNode, login_required
 from coordinator.errors import RequestError
-from coordinator.rpc import Call
+from coordinator.net.rpc import Call
 
 CATCH_UP_S = 1.0
 """How long a log-in waits to learn of changed accounts. Then it uses those that this member knows, so that clients can

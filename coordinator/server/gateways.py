@@ -1,26 +1,26 @@
 """The list of all gateways. It imports only their settings; the code of each is imported if it is turned on."""
 
 from coordinator.checks.settings import CheckSettings
-from coordinator.gateways.configuration.settings import RefreshSettings
+from coordinator.features.configuration.settings import RefreshSettings
+from coordinator.features.flags.settings import FlagSettings
+from coordinator.features.webhooks.settings import WebhookSettings
 from coordinator.gateways.dns.settings import DnsSettings
-from coordinator.gateways.flags.settings import FlagSettings
 from coordinator.gateways.interface import Gateway
 from coordinator.gateways.redis.settings import RedisSettings
-from coordinator.gateways.webhooks.settings import WebhookSettings
 
 GATEWAYS = (
     Gateway("etcd", "coordinator.gateways.etcd.gateway"),
     Gateway("HTTP API", "coordinator.gateways.rest.gateway"),
-    Gateway("dashboard", "coordinator.dashboard.pages"),
+    Gateway("dashboard", "coordinator.gateways.dashboard.pages"),
     Gateway("metrics", "coordinator.gateways.metrics.gateway"),
     Gateway("Redis clients", "coordinator.gateways.redis.gateway", RedisSettings, "redis_address"),
     Gateway("DNS", "coordinator.gateways.dns.gateway", DnsSettings, "dns_address"),
-    Gateway("configuration", "coordinator.gateways.configuration.gateway"),
+    Gateway("configuration", "coordinator.features.configuration.gateway"),
     Gateway("health checks", "coordinator.checks.runner", CheckSettings),
-    Gateway("webhooks", "coordinator.gateways.webhooks.gateway", WebhookSettings),
-    Gateway("feature flags", "coordinator.gateways.flags.gateway", FlagSettings),
+    Gateway("webhooks", "coordinator.features.webhooks.gateway", WebhookSettings),
+    Gateway("feature flags", "coordinator.features.flags.gateway", FlagSettings),
     Gateway(
-        "refresh", "coordinator.gateways.configuration.refresh", RefreshSettings, "refresh_networks"
+        "refresh", "coordinator.features.configuration.refresh", RefreshSettings, "refresh_networks"
     ),
 )
 

@@ -12,18 +12,18 @@ from prometheus_client.registry import Collector
 
 from coordinator.access.gate import Gate
 from coordinator.access.user_node import UserNode
-from coordinator.config import Config
 from coordinator.errors import RequestError
 from coordinator.gateways.interface import Caller, Gateway, Host, SharedT, Site, User
-from coordinator.http.listener import HttpListener
-from coordinator.measures import Measures
-from coordinator.rpc import Call, Service
+from coordinator.metrics.measures import Measures
+from coordinator.net.encryption import Encryption
+from coordinator.net.http.listener import HttpListener
+from coordinator.net.rpc import Call, Service
 from coordinator.server.callers import NamedUser
 from coordinator.server.ports import TcpEndpoint, TcpPort, UdpPort
 from coordinator.server.sites import HttpServer, HttpSite
 from coordinator.server.tasks import Supervisor
+from coordinator.settings.core import Config
 from coordinator.settings.fields import Setting, declared
-from coordinator.wire.encryption import Encryption
 
 if TYPE_CHECKING:
     from coordinator.gateways.interface import ErrorFormat

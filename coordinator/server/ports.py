@@ -13,12 +13,12 @@ from typing import cast
 from coordinator.access.gate import Gate
 from coordinator.errors import ConfigError, RequestError
 from coordinator.gateways.interface import Caller
-from coordinator.listening import listen
-from coordinator.naming import split_address
-from coordinator.rpc import CLIENT
+from coordinator.net.encryption import Encryption
+from coordinator.net.listening import listen
+from coordinator.net.naming import split_address
+from coordinator.net.rpc import CLIENT
+from coordinator.net.tls_listener import TlsListener
 from coordinator.server.callers import Client
-from coordinator.wire.encryption import Encryption
-from coordinator.wire.front.tls_listener import TlsListener
 
 BACKLOG = 1024
 """How many connections the system queues until they are accepted."""

@@ -19,29 +19,29 @@ from coordinator.access.gate import Gate
 from coordinator.api.services import native_services_for_users
 from coordinator.audit.files import check_file
 from coordinator.audit.log import AuditLog
-from coordinator.bootstrap import InitialCluster, find_initial_cluster
 from coordinator.catalog.catalog import Catalog
 from coordinator.catalog.guard import Guard
-from coordinator.config import Config
 from coordinator.consensus.encryption import PeerTls
 from coordinator.consensus.engine.engine import Engine
 from coordinator.consensus.settings import EngineConfig
 from coordinator.errors import RequestError
-from coordinator.garbage_collection import GcFreezer
 from coordinator.gateways.interface import Gateway
-from coordinator.http.health import register_health
-from coordinator.measures import Measures
+from coordinator.metrics.measures import Measures
+from coordinator.net.encryption import Encryption
+from coordinator.net.grpc.front.metrics import FrontCollector
+from coordinator.net.grpc.front.server import FrontServer
+from coordinator.net.grpc.grpc_aio import GrpcAioServer
+from coordinator.net.http.health import register_health
 from coordinator.node.freed_memory import return_freed_memory
 from coordinator.node.member import MemberNode
-from coordinator.open_files import fit_open_files
 from coordinator.schemas.prover import Prover
+from coordinator.server.bootstrap import InitialCluster, find_initial_cluster
+from coordinator.server.garbage_collection import GcFreezer
 from coordinator.server.gateways import GATEWAYS
 from coordinator.server.host import NodeHost
+from coordinator.server.open_files import fit_open_files
 from coordinator.server.tasks import Supervisor
-from coordinator.wire.encryption import Encryption
-from coordinator.wire.front.metrics import FrontCollector
-from coordinator.wire.front.server import FrontServer
-from coordinator.wire.grpc_aio import GrpcAioServer
+from coordinator.settings.core import Config
 
 HEALTH_PERIOD_S = 0.1
 HAND_OVER_SHARE = 0.5

@@ -11,14 +11,14 @@ from aiohttp import BasicAuth, hdrs, web
 
 from coordinator.access.browsers import HEADERS, check_name, check_page
 from coordinator.access.gate import Gate
-from coordinator.config import Config
 from coordinator.errors import RequestError, Status
 from coordinator.gateways.interface import Caller
-from coordinator.http.listener import REFUSAL, HttpListener, Route, Stopping
-from coordinator.http.statuses import HTTP_STATUS
-from coordinator.rpc import CLIENT, invalid, stopping, too_large
+from coordinator.net.http.listener import REFUSAL, HttpListener, Route, Stopping
+from coordinator.net.http.statuses import HTTP_STATUS
+from coordinator.net.rpc import CLIENT, invalid, stopping, too_large
 from coordinator.server.callers import Client
 from coordinator.server.ports import TcpEndpoint
+from coordinator.settings.core import Config
 
 if TYPE_CHECKING:
     from coordinator.gateways.interface import ErrorFormat

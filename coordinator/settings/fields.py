@@ -19,10 +19,10 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, TypeVar
 
 from coordinator.errors import ConfigError
-from coordinator.naming import split_address
+from coordinator.net.naming import split_address
 
 if TYPE_CHECKING:
-    from coordinator.config import Config
+    from coordinator.settings.core import Config
 
 TABLES = ("limits", "timing")
 """The tables of the file. Their settings have no flags."""

@@ -12,8 +12,8 @@ from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
-from coordinator.config import CORE, Config
 from coordinator.errors import ConfigError
+from coordinator.settings.core import CORE, Config
 from coordinator.settings.fields import (
     TABLES,
     Listening,

@@ -12,9 +12,14 @@ import threading
 import time
 from pathlib import Path
 
-from coordinator.localcluster.cluster import LocalCluster
-from coordinator.localcluster.layout import EXIT_FAILED, ClusterError, find_base_port, plan_nodes
-from coordinator.localcluster.terminal import colour
+from coordinator.tools.localcluster.cluster import LocalCluster
+from coordinator.tools.localcluster.layout import (
+    EXIT_FAILED,
+    ClusterError,
+    find_base_port,
+    plan_nodes,
+)
+from coordinator.tools.localcluster.terminal import colour
 from scripts.demo_programs import events
 from scripts.environment import ROOT
 

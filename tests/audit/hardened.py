@@ -13,9 +13,9 @@ from unittest.mock import AsyncMock
 import pytest
 
 from coordinator.consensus.codec import Append, Message
-from coordinator.consensus.configuration import configuration_of
 from coordinator.consensus.engine.engine import Engine
 from coordinator.consensus.interface import AddLearner, MemberChange, Remove, Role
+from coordinator.consensus.member_set import configuration_of
 from coordinator.consensus.settings import EngineConfig
 from coordinator.consensus.snapshots import Description, SnapshotStore
 from coordinator.errors import CoordinatorError, DamageError

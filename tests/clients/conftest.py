@@ -6,7 +6,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from coordinator.localcluster.layout import Node
+from coordinator.tools.localcluster.layout import Node
 from tests.cluster.harness import Cluster
 
 

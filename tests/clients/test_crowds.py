@@ -15,7 +15,7 @@ from pathlib import Path
 
 import pytest
 
-from coordinator.localcluster.layout import Node
+from coordinator.tools.localcluster.layout import Node
 from coordinator_client import connect
 from tests.cluster.harness import Cluster
 

@@ -12,9 +12,9 @@ from pathlib import Path
 import pytest
 
 from coordinator.gateways.etcd.pb import kv_pb2
-from coordinator.localcluster.layout import Node
+from coordinator.tools.localcluster.layout import Node
 from tests.cluster.harness import wait_until
-from tests.unit.wire.front.raw_client import framed
+from tests.unit.net.grpc.front.raw_client import framed
 
 pytestmark = pytest.mark.skipif(shutil.which("curl") is None, reason="curl is not installed")
 KEY = base64.b64encode(b"/curl").decode()

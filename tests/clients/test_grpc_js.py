@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from coordinator.localcluster.layout import Node
+from coordinator.tools.localcluster.layout import Node
 from tests.clients.packages import npm
 
 pytestmark = [pytest.mark.full, pytest.mark.timeout(600)]

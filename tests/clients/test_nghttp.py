@@ -10,8 +10,8 @@ from pathlib import Path
 import pytest
 
 from coordinator.gateways.etcd.pb import kv_pb2
-from coordinator.localcluster.layout import Node
-from tests.unit.wire.front.raw_client import framed
+from coordinator.tools.localcluster.layout import Node
+from tests.unit.net.grpc.front.raw_client import framed
 
 pytestmark = pytest.mark.skipif(
     shutil.which("h2load") is None, reason="nghttp2 is not installed: make peers"

@@ -11,7 +11,7 @@ from typing import Any
 
 import pytest
 
-from coordinator.localcluster.layout import Node
+from coordinator.tools.localcluster.layout import Node
 from coordinator_client import Client, connect
 from tests.clients.packages import npm, python_with
 

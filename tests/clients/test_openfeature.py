@@ -16,7 +16,7 @@ from openfeature.client import OpenFeatureClient
 from openfeature.evaluation_context import EvaluationContext
 from openfeature.flag_evaluation import FlagEvaluationDetails
 
-from coordinator.localcluster.layout import Node
+from coordinator.tools.localcluster.layout import Node
 from coordinator_client import connect
 from coordinator_client.flags.definitions import write
 from coordinator_client.flags.faults import Fault

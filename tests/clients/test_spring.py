@@ -14,8 +14,8 @@ from typing import Any
 
 import pytest
 
-from coordinator.gateways.configuration.spring import WITH_ORIGINS
-from coordinator.localcluster.layout import Node
+from coordinator.features.configuration.spring import WITH_ORIGINS
+from coordinator.tools.localcluster.layout import Node
 from coordinator_client import connect
 from coordinator_client.configuration.documents import flatten, merge
 from coordinator_client.configuration.placeholders import text_of

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from coordinator.localcluster.cluster import Spawn
+from coordinator.tools.localcluster.cluster import Spawn
 from tests.cluster import nursery
 from tests.cluster.harness import Cluster
 

@@ -5,9 +5,9 @@ from __future__ import annotations
 import threading
 from pathlib import Path
 
-from coordinator.localcluster.cluster import LocalCluster, Spawn
-from coordinator.localcluster.layout import Node
-from coordinator.localcluster.probe import Probe
+from coordinator.tools.localcluster.cluster import LocalCluster, Spawn
+from coordinator.tools.localcluster.layout import Node
+from coordinator.tools.localcluster.probe import Probe
 from coordinator_client import connect
 from coordinator_client.pb import cluster_pb2
 from tests.cluster import nursery

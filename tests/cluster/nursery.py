@@ -20,8 +20,8 @@ from functools import cache, partial
 from pathlib import Path
 from typing import NoReturn
 
-from coordinator.localcluster import launch
-from coordinator.localcluster.layout import ClusterError, Launch, Node
+from coordinator.tools.localcluster import launch
+from coordinator.tools.localcluster.layout import ClusterError, Launch, Node
 from coordinator_client.quick_imports import quick_imports
 from scripts.environment import ROOT
 from tests.exits import run_and_end

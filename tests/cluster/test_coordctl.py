@@ -16,7 +16,7 @@ from typing import Any
 import pytest
 from click.testing import CliRunner, Result
 
-from coordinator.localcluster.launch import identity
+from coordinator.tools.localcluster.launch import identity
 from coordinator_client import ChangeType, Client, Put, connect
 from coordinator_client.cli.commands import root
 from tests.cluster.harness import Cluster, wait_until

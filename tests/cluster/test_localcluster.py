@@ -16,9 +16,9 @@ from typing import Any, NamedTuple
 
 import pytest
 
-from coordinator.localcluster import launch
-from coordinator.localcluster.cluster import LocalCluster
-from coordinator.localcluster.command import cluster
+from coordinator.tools.localcluster import launch
+from coordinator.tools.localcluster.cluster import LocalCluster
+from coordinator.tools.localcluster.command import cluster
 from coordinator_client import Tls, connect
 from scripts.environment import ROOT
 from tests.cluster import nursery

@@ -14,7 +14,7 @@ from pathlib import Path
 
 import pytest
 
-from coordinator.localcluster.layout import ClusterError, plan_next_node
+from coordinator.tools.localcluster.layout import ClusterError, plan_next_node
 from coordinator_client import aio
 from tests.cluster.harness import Cluster, wait_until
 from tests.cluster.load import check_kept, writers

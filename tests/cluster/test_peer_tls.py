@@ -13,7 +13,7 @@ from pathlib import Path
 
 import pytest
 
-from coordinator.localcluster.layout import Launch, Node
+from coordinator.tools.localcluster.layout import Launch, Node
 from coordinator_client import CoordinatorError, Tls, connect
 from tests.certificates import Authority, MemberFiles, needs_openssl
 from tests.cluster import nursery

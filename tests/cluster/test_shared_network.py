@@ -17,7 +17,7 @@ from pathlib import Path
 
 import pytest
 
-from coordinator.localcluster import launch
+from coordinator.tools.localcluster import launch
 from tests.certificates import Authority, MemberFiles, needs_openssl
 from tests.cluster import nursery
 from tests.cluster.harness import wait_until

@@ -15,7 +15,7 @@ from pathlib import Path
 
 import pytest
 
-from coordinator.localcluster.layout import plan_next_node
+from coordinator.tools.localcluster.layout import plan_next_node
 from coordinator_client import Tls, Unavailable, aio, connect
 from tests.certificates import Authority, needs_openssl
 from tests.cluster.conftest import run_cluster

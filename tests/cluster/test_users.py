@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from coordinator.localcluster.layout import ClusterError, plan_next_node
+from coordinator.tools.localcluster.layout import ClusterError, plan_next_node
 from coordinator_client import PermissionDenied, connect
 from coordinator_client.cli.permissions import discovering, registering
 from tests.cluster.harness import Cluster

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import pytest
 
-from coordinator.dashboard.pages import files
+from coordinator.gateways.dashboard.pages import files
 from coordinator_client import connect
 
 pytestmark = [pytest.mark.ci, pytest.mark.xdist_group("dashboard")]

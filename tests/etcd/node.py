@@ -9,9 +9,9 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import TypeVar
 
-from coordinator.bootstrap import find_initial_cluster
-from coordinator.config import Config, Limits
+from coordinator.server.bootstrap import find_initial_cluster
 from coordinator.server.server import Server
+from coordinator.settings.core import Config, Limits
 from coordinator.state.model import VERSION
 from tests.hosts import HOST
 from tests.ports import find_free_ports

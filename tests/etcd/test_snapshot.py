@@ -8,8 +8,8 @@ from typing import Any
 
 import pytest
 
-from coordinator.config import Limits
 from coordinator.gateways.etcd.pb import kv_pb2, lease_pb2
+from coordinator.settings.core import Limits
 from coordinator_client.testing.nodes import Nodes
 from tests.etcd import peers
 from tests.etcd.remote import Remote, Watching, plain

@@ -20,7 +20,7 @@ from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager
 from pathlib import Path
 
-from coordinator.localcluster import launch
+from coordinator.tools.localcluster import launch
 from coordinator_client import aio
 from tests.cluster.load import writers
 from tests.faults.fleet import Fleet, running

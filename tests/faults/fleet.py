@@ -11,8 +11,8 @@ from contextlib import asynccontextmanager
 from pathlib import Path
 from typing import Self
 
-from coordinator.localcluster import launch
-from coordinator.localcluster.layout import plan_next_node, plan_nodes
+from coordinator.tools.localcluster import launch
+from coordinator.tools.localcluster.layout import plan_next_node, plan_nodes
 from coordinator_client import aio
 from tests.faults import releases
 from tests.faults.links import Links

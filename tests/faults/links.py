@@ -7,7 +7,7 @@ import contextlib
 from collections.abc import Iterable
 from dataclasses import dataclass, field
 
-from coordinator.localcluster.layout import HOST
+from coordinator.tools.localcluster.layout import HOST
 
 CHUNK_SIZE_BYTES = 64 * 1024
 CHUNKS_HELD_MAX = 64

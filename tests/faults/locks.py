@@ -30,7 +30,7 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from coordinator.localcluster import launch
+from coordinator.tools.localcluster import launch
 from coordinator_client import aio
 from scripts.environment import ROOT
 from tests.faults.contender import CAME, LOCK, TURNS, WENT

@@ -9,7 +9,7 @@ from contextlib import asynccontextmanager
 
 import pytest
 
-from coordinator.localcluster.layout import HOST
+from coordinator.tools.localcluster.layout import HOST
 from tests.faults.links import Links
 
 SHORT_S = 0.15

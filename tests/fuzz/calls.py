@@ -6,16 +6,16 @@ import gzip
 
 import hpack
 
-from coordinator.wire.front.http1_bridge import request_head
-from coordinator.wire.front.new_connection import HTTP1_METHODS, ClientProtocol, detect_protocol
-from coordinator.wire.front.request_headers import RequestHeaders, routes_of
+from coordinator.net.grpc.front.http1_bridge import request_head
+from coordinator.net.grpc.front.new_connection import HTTP1_METHODS, ClientProtocol, detect_protocol
+from coordinator.net.grpc.front.request_headers import RequestHeaders, routes_of
 from coordinator_client.http2.errors import Malformed
 from coordinator_client.http2.frames import PREFACE
 from coordinator_client.http2.headers import FieldChecker
 from coordinator_client.http2.messages import InvalidMessages, MessageReader
 from tests.fuzz.target import Target, pack, unpack
-from tests.unit.wire.echoing import Echoing
-from tests.unit.wire.front.raw_client import call_fields, framed
+from tests.unit.net.grpc.echoing import Echoing
+from tests.unit.net.grpc.front.raw_client import call_fields, framed
 
 SIZE_MAX = 10_000
 GZIP = 31

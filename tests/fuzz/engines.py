@@ -8,9 +8,9 @@ from pathlib import Path
 
 from coordinator.consensus import codec
 from coordinator.consensus.codec import Message
-from coordinator.consensus.configuration import configuration_of, encode_configuration
 from coordinator.consensus.interface import Role
 from coordinator.consensus.journal import MEMBERS, NO_OP, REGULAR, Entry
+from coordinator.consensus.member_set import configuration_of, encode_configuration
 from coordinator.consensus.snapshots import Description, SnapshotStore
 from tests.fuzz.target import LOOP, Choices, Target
 from tests.unit.consensus.faults import FaultDisk

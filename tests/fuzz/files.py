@@ -16,14 +16,14 @@ import msgspec
 from coordinator.api.audit import entry_message
 from coordinator.audit.entries import DENIED, Event, decode_entry, encode_entry
 from coordinator.audit.entries import Entry as AuditEntry
-from coordinator.consensus.configuration import (
+from coordinator.consensus.folder import FORMAT_VERSION, IDENTITY, Identity, read_identity
+from coordinator.consensus.folder_ids import FOLDERS, FolderIds
+from coordinator.consensus.journal import Entry, Journal
+from coordinator.consensus.member_set import (
     configuration_of,
     decode_configuration,
     encode_configuration,
 )
-from coordinator.consensus.folder import FORMAT_VERSION, IDENTITY, Identity, read_identity
-from coordinator.consensus.folder_ids import FOLDERS, FolderIds
-from coordinator.consensus.journal import Entry, Journal
 from coordinator.consensus.segments import seal_frame, segment_header, segment_name
 from coordinator.consensus.snapshots import Description, SnapshotStore
 from coordinator.errors import ConfigError, DamageError

@@ -9,8 +9,6 @@ from functools import cache
 from pathlib import Path
 from typing import Any
 
-from coordinator.certificates.authority import Use, create_authority
-from coordinator.certificates.folder import CertificateFolder
 from coordinator.consensus.codec import (
     HEADER,
     Append,
@@ -34,6 +32,8 @@ from coordinator.consensus.connection import Connection
 from coordinator.consensus.encryption import PeerTls
 from coordinator.consensus.interface import Peer
 from coordinator.consensus.transport import TcpTransport
+from coordinator.tools.certs.authority import Use, create_authority
+from coordinator.tools.certs.folder import CertificateFolder
 from tests.fuzz.target import LOOP, Choices, Target, pack, unpack
 from tests.unit.consensus.sockets import NotedListener, hello, make_config
 

@@ -7,6 +7,7 @@ import contextlib
 import dns.exception
 import dns.message
 
+from coordinator.catalog.check_definitions import InvalidCheck, parse_check
 from coordinator.catalog.health import parse_result, with_health
 from coordinator.catalog.instances import (
     STATUSES,
@@ -17,11 +18,10 @@ from coordinator.catalog.instances import (
     split_key,
 )
 from coordinator.catalog.service_settings import PROXIES_MAX, parse_settings
-from coordinator.checks.definitions import InvalidCheck, parse_check
-from coordinator.config import Limits
 from coordinator.gateways.dns.forwarding import is_reply
 from coordinator.gateways.dns.queries import InvalidQuery, read_query
 from coordinator.gateways.dns.responder import Forward
+from coordinator.settings.core import Limits
 from coordinator.state.model import KeyValue
 from coordinator_client import KeyValue as ClientKeyValue
 from coordinator_client import service_settings, stored_views

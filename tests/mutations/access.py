@@ -53,10 +53,10 @@ MUTATIONS = [
     ),
     Mutation(
         "a-revoked-certificate-loses-its-connections",
-        "coordinator/wire/front/server.py",
+        "coordinator/net/grpc/front/server.py",
         "            self._close_refused(self._state)\n",
         "            pass\n",
-        "tests/unit/wire/test_encryption.py",
+        "tests/unit/net/test_encryption.py",
     ),
     Mutation(
         "a-member-with-a-revoked-certificate-is-refused",

@@ -5,9 +5,9 @@ from __future__ import annotations
 from tests.mutations.mutation import Mutation
 
 CLIENT = "client/coordinator_client/configuration"
-GATEWAY = "coordinator/gateways/configuration"
+GATEWAY = "coordinator/features/configuration"
 BINDING = "tests/unit/client/configuration/test_binding.py"
-SPRING = "tests/unit/gateways/configuration/test_spring.py"
+SPRING = "tests/unit/features/configuration/test_spring.py"
 
 MUTATIONS = [
     Mutation(

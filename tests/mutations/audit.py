@@ -10,7 +10,7 @@ LOG = "tests/unit/audit/test_log.py"
 MUTATIONS = [
     Mutation(
         "a-fast-call-that-is-refused-is-recorded",
-        "coordinator/wire/front/connection.py",
+        "coordinator/net/grpc/front/connection.py",
         "            error.refused(self.peer)\n",
         "            pass\n",
         CALLS,

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from tests.mutations.mutation import Mutation
 
-TESTS = "tests/unit/gateways/flags"
+TESTS = "tests/unit/features/flags"
 
 
 def of_flags(name: str, module: str, old: str, new: str, test: str) -> Mutation:
-    """A mutation of `coordinator/gateways/flags/<module>.py`, noticed by the test of this name."""
+    """A mutation of `coordinator/features/flags/<module>.py`, noticed by the test of this name."""
     return Mutation(
-        name, f"coordinator/gateways/flags/{module}.py", old, new, f"{TESTS}/test_{test}.py"
+        name, f"coordinator/features/flags/{module}.py", old, new, f"{TESTS}/test_{test}.py"
     )
 
 

@@ -6,9 +6,9 @@ from tests.mutations.mutation import Mutation
 
 
 def of_front(name: str, module: str, old: str, new: str, *tests: str) -> Mutation:
-    """A mutation of `coordinator/wire/front/`, and the unit tests that must detect it."""
-    files = " ".join(f"tests/unit/wire/front/test_{test}.py" for test in tests)
-    return Mutation(name, f"coordinator/wire/front/{module}.py", old, new, files)
+    """A mutation of `coordinator/net/grpc/front/`, and the unit tests that must detect it."""
+    files = " ".join(f"tests/unit/net/grpc/front/test_{test}.py" for test in tests)
+    return Mutation(name, f"coordinator/net/grpc/front/{module}.py", old, new, files)
 
 
 MUTATIONS = [
@@ -137,14 +137,14 @@ MUTATIONS = [
         "coordinator/certificates/files.py",
         "context.verify_mode = ssl.CERT_REQUIRED",
         "context.verify_mode = ssl.CERT_OPTIONAL",
-        "tests/unit/wire/test_encryption.py",
+        "tests/unit/net/test_encryption.py",
     ),
     Mutation(
         "changed-authorities-take-effect",
-        "coordinator/wire/encryption.py",
+        "coordinator/net/encryption.py",
         "files = [certificate, key, *([] if client_authorities is None else [client_authorities])]",
         "files = [certificate, key]",
-        "tests/unit/wire/test_encryption.py",
+        "tests/unit/net/test_encryption.py",
     ),
     Mutation(
         "keys-are-not-served-without-tls",

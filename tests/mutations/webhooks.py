@@ -6,7 +6,7 @@ from tests.mutations.mutation import Mutation
 
 
 def of_webhooks(name: str, module: str, old: str, new: str, test: str) -> Mutation:
-    """A mutation of `coordinator/gateways/webhooks/<module>.py`, and the unit test module that must detect it."""
+    """A mutation of `coordinator/features/webhooks/<module>.py`, and the unit test module that must detect it."""
     package = "gateways/webhooks"
     return Mutation(
         name, f"coordinator/{package}/{module}.py", old, new, f"tests/unit/{package}/test_{test}.py"

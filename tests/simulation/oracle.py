@@ -9,10 +9,10 @@ from __future__ import annotations
 from bisect import bisect_right
 from collections import Counter
 
-from coordinator.config import Limits, Timing
 from coordinator.consensus.interface import ConsensusStatus, Peer, Role
 from coordinator.node.expiry import ExpiryPolicy, is_system
 from coordinator.node.member import MemberNode
+from coordinator.settings.core import Limits, Timing
 from coordinator.state.archive import FLAGS
 from coordinator.state.commands import (
     Range,

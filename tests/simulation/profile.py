@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from coordinator.config import KIB, Limits, Timing
+from coordinator.settings.core import KIB, Limits, Timing
 from tests.simulation.chance import chance_of
 
 FAULTS = {

@@ -7,9 +7,9 @@ from collections.abc import Iterator
 
 import pytest
 
-from coordinator.config import Limits, Timing
 from coordinator.consensus.interface import ConsensusStatus, Role
 from coordinator.node.expiry import KeepNothing
+from coordinator.settings.core import Limits, Timing
 from coordinator.state.commands import (
     Command,
     Heir,

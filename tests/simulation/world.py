@@ -6,7 +6,7 @@ import asyncio
 from collections.abc import Awaitable, Callable
 from dataclasses import replace
 
-from coordinator.config import MIB
+from coordinator.settings.core import MIB
 from tests.simulation.chance import determined
 from tests.simulation.hosts import Host
 from tests.simulation.loop import simulated

@@ -31,7 +31,6 @@ from coordinator.consensus.codec import (
     TimeoutNow,
     Vote,
 )
-from coordinator.consensus.configuration import read_members
 from coordinator.consensus.engine.core import Core
 from coordinator.consensus.engine.durability import Durability
 from coordinator.consensus.engine.elections import Elections
@@ -40,6 +39,7 @@ from coordinator.consensus.engine.replication import Replication
 from coordinator.consensus.engine.snapshot_transfer import SnapshotReceiver, SnapshotSender
 from coordinator.consensus.interface import Role
 from coordinator.consensus.journal import KINDS, MEMBERS, Journal
+from coordinator.consensus.member_set import read_members
 from coordinator.errors import FatalError, FolderReplaced, MemberRemoved
 
 _log = logging.getLogger(__name__)

@@ -21,7 +21,7 @@ from coordinator.consensus.codec import AppendAck, Message, Send
 from coordinator.consensus.engine.disk_pace import DiskPace
 from coordinator.consensus.journal import Journal, JournalSync
 from coordinator.errors import FatalError
-from coordinator.measures import Histogram
+from coordinator.metrics.measures import Histogram
 
 
 class Durability:

@@ -9,7 +9,6 @@ from collections.abc import Callable
 from typing import TypeVar
 
 from coordinator.consensus.codec import Message, Payload
-from coordinator.consensus.configuration import configuration_of
 from coordinator.consensus.disk import Disk
 from coordinator.consensus.engine.core import check_release
 from coordinator.consensus.engine.disk_pace import PROOF, DiskPace
@@ -23,10 +22,11 @@ from coordinator.consensus.interface import (
     Peer,
     Role,
 )
+from coordinator.consensus.member_set import configuration_of
 from coordinator.consensus.settings import EngineConfig
 from coordinator.consensus.transport import PeerListener, TcpTransport, Transport
 from coordinator.errors import FatalError, MemberRemoved, RequestError, Status
-from coordinator.measures import Measures
+from coordinator.metrics.measures import Measures
 
 _log = logging.getLogger(__name__)
 _T = TypeVar("_T")

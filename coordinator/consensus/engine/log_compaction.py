@@ -15,14 +15,14 @@ from concurrent.futures import ThreadPoolExecutor
 from time import perf_counter
 from typing import ParamSpec, TypeVar
 
-from coordinator.consensus.configuration import ConfigurationHistory
 from coordinator.consensus.engine.core import Core
 from coordinator.consensus.interface import Application, Capture
 from coordinator.consensus.journal import Journal
+from coordinator.consensus.member_set import ConfigurationHistory
 from coordinator.consensus.settings import EngineConfig
 from coordinator.consensus.snapshots import Description, Snapshot, SnapshotStore, SnapshotWriter
 from coordinator.errors import FatalError, RequestError, Status
-from coordinator.measures import Histogram
+from coordinator.metrics.measures import Histogram
 
 _log = logging.getLogger(__name__)
 _FULL = (errno.ENOSPC, errno.EDQUOT)

@@ -5,15 +5,6 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable
 
-from coordinator.consensus.configuration import (
-    Configuration,
-    ConfigurationHistory,
-    encode_configuration,
-    moved,
-    promoted,
-    with_learner,
-    without,
-)
 from coordinator.consensus.engine.core import Core
 from coordinator.consensus.interface import (
     AddLearner,
@@ -22,6 +13,15 @@ from coordinator.consensus.interface import (
     Peer,
     Promote,
     Remove,
+)
+from coordinator.consensus.member_set import (
+    Configuration,
+    ConfigurationHistory,
+    encode_configuration,
+    moved,
+    promoted,
+    with_learner,
+    without,
 )
 from coordinator.errors import OutcomeUnknown, RequestError, Status
 

@@ -7,11 +7,6 @@ import logging
 from collections.abc import Callable, Sequence
 
 from coordinator.consensus.codec import AppendAck, Message, RemovalNotice
-from coordinator.consensus.configuration import (
-    Configuration,
-    ConfigurationHistory,
-    configuration_of,
-)
 from coordinator.consensus.engine.applier import Applier
 from coordinator.consensus.engine.core import Core
 from coordinator.consensus.engine.disk_pace import DiskPace
@@ -32,11 +27,16 @@ from coordinator.consensus.engine.snapshot_transfer import (
 )
 from coordinator.consensus.folder import Storage
 from coordinator.consensus.interface import Application, ConsensusStatus, Role
+from coordinator.consensus.member_set import (
+    Configuration,
+    ConfigurationHistory,
+    configuration_of,
+)
 from coordinator.consensus.settings import EngineConfig
 from coordinator.consensus.snapshots import Snapshot
 from coordinator.consensus.transport import Transport
 from coordinator.errors import MemberRemoved
-from coordinator.measures import Measures
+from coordinator.metrics.measures import Measures
 
 ANSWER_TURNS = 3
 """Turns of the event loop in which the answers to clients leave that a commit allows."""

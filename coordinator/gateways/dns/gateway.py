@@ -16,7 +16,7 @@ from coordinator.gateways.dns.responder import Responder
 from coordinator.gateways.dns.settings import DnsSettings
 from coordinator.gateways.dns.zone import Zone
 from coordinator.gateways.interface import Host
-from coordinator.naming import split_address
+from coordinator.net.naming import split_address
 from coordinator.node.interface import Node
 
 DNS_USER = "dns"

@@ -6,7 +6,7 @@ import asyncio
 from collections.abc import Sequence
 
 from coordinator.catalog.instances import pack_address
-from coordinator.checks.resolver import AllowedNetworks, Resolver, Unreachable
+from coordinator.net.outbound.resolver import AllowedNetworks, Resolver, Unreachable
 
 
 class HostLookup:

@@ -6,8 +6,8 @@ import ipaddress
 import re
 from dataclasses import dataclass
 
-from coordinator.config import Config
 from coordinator.errors import ConfigError
+from coordinator.settings.core import Config
 from coordinator.settings.fields import Section, address, items, limit, parse_address, text, timing
 
 LABEL_PATTERN = re.compile(r"[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?")

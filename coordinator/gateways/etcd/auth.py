@@ -12,7 +12,7 @@ from coordinator.errors import Status
 from coordinator.gateways.etcd import errors, render
 from coordinator.gateways.etcd.errors import EtcdError
 from coordinator.gateways.etcd.pb import auth_pb2 as pb
-from coordinator.rpc import Call, Service, Unary, deadline_of
+from coordinator.net.rpc import Call, Service, Unary, deadline_of
 from coordinator.state.commands import (
     AccountChange,
     AddRole,

@@ -12,9 +12,9 @@ from coordinator.errors import RequestError, Status
 from coordinator.gateways.etcd import render
 from coordinator.gateways.etcd.errors import EtcdError
 from coordinator.gateways.etcd.pb import cluster_pb2 as pb
-from coordinator.naming import check_name, split_address
+from coordinator.net.naming import check_name, split_address
+from coordinator.net.rpc import Call, Service, Unary, deadline_of
 from coordinator.node.interface import Node
-from coordinator.rpc import Call, Service, Unary, deadline_of
 
 _REASONS = {
     "MEMBER_NOT_FOUND": (Status.NOT_FOUND, "member not found"),

@@ -14,9 +14,9 @@ from typing import Any
 from coordinator.errors import RequestError, Status
 from coordinator.gateways.etcd import errors
 from coordinator.gateways.etcd.lease import open_session
+from coordinator.net.rpc import Bidi, Call, Service, Unary
 from coordinator.node.interface import Node
 from coordinator.node.watches import Compacted, Filter
-from coordinator.rpc import Bidi, Call, Service, Unary
 from coordinator.state.commands import (
     Compare,
     DeleteRange,

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 
-from coordinator.config import Limits
 from coordinator.gateways.etcd import errors
 from coordinator.gateways.etcd.pb import kv_pb2 as pb
-from coordinator.rpc import Message
+from coordinator.net.rpc import Message
+from coordinator.settings.core import Limits
 from coordinator.state.commands import (
     DEPTH_MAX,
     Compare,

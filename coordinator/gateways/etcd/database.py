@@ -17,7 +17,7 @@ from typing import IO
 from coordinator.gateways.etcd import render
 from coordinator.gateways.etcd.bbolt import BboltWriter
 from coordinator.gateways.etcd.pb import auth_pb2, maintenance_pb2, mvcc_pb2
-from coordinator.protobuf import field, varint_field
+from coordinator.net.protobuf import field, varint_field
 from coordinator.state.frozen_state import PAGE_RECORDS_MAX, PAGE_SIZE_BYTES, FrozenState
 from coordinator.state.model import (
     Access,

@@ -14,9 +14,9 @@ from coordinator.gateways.etcd.concurrency import (
     without_status_codes,
 )
 from coordinator.gateways.etcd.pb import concurrency_pb2 as pb
+from coordinator.net.rpc import Bidi, Call, Service, Stream, Unary, deadline_of
 from coordinator.node.interface import Node
 from coordinator.node.watches import Compacted, Filter
-from coordinator.rpc import Bidi, Call, Service, Stream, Unary, deadline_of
 from coordinator.state.commands import (
     Compare,
     Operator,

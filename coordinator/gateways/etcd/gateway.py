@@ -17,8 +17,8 @@ from coordinator.gateways.etcd.maintenance import MaintenanceService
 from coordinator.gateways.etcd.metrics import EtcdCollector
 from coordinator.gateways.etcd.watch import WatchService
 from coordinator.gateways.interface import Host
+from coordinator.net.rpc import Service
 from coordinator.node.interface import Node
-from coordinator.rpc import Service
 
 
 def setup(host: Host) -> None:

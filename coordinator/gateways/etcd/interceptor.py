@@ -10,8 +10,8 @@ from typing import Any
 
 from coordinator.errors import RequestError, Status
 from coordinator.gateways.etcd import errors
+from coordinator.net.rpc import Bidi, Call, Service, SplitMethod, Stream, Unary, split_method
 from coordinator.node.interface import Node
-from coordinator.rpc import Bidi, Call, Service, SplitMethod, Stream, Unary, split_method
 
 REQUIRE_LEADER = "hasleader"
 """The metadata key of calls that should fail if there is no leader."""

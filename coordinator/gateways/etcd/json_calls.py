@@ -15,8 +15,8 @@ from google.protobuf.json_format import MessageToDict, ParseDict, ParseError
 from google.protobuf.message import Message
 
 from coordinator.errors import RequestError, Status
-from coordinator.http.statuses import CLIENT_CLOSED_REQUEST, HTTP_STATUS
-from coordinator.rpc import NestedRequestType
+from coordinator.net.http.statuses import CLIENT_CLOSED_REQUEST, HTTP_STATUS
+from coordinator.net.rpc import NestedRequestType
 
 BASE64 = re.compile(r"[A-Za-z0-9+/_-]*={0,2}")
 METADATA_PREFIX = "grpc-metadata-"

@@ -8,7 +8,6 @@ from http import HTTPStatus
 
 from aiohttp import web
 
-from coordinator.config import KIB
 from coordinator.errors import RequestError, Status
 from coordinator.gateways.etcd import errors
 from coordinator.gateways.etcd.interceptor import ELECTIONS_LOST
@@ -22,9 +21,10 @@ from coordinator.gateways.etcd.json_calls import (
 from coordinator.gateways.etcd.maintenance import alarm_name
 from coordinator.gateways.etcd.versions import CLUSTER_VERSION, ETCD_VERSION
 from coordinator.gateways.interface import Site
-from coordinator.http.listener import Route, Stopping
+from coordinator.net.http.listener import Route, Stopping
+from coordinator.net.rpc import Bidi, Service, Unary
 from coordinator.node.interface import Node
-from coordinator.rpc import Bidi, Service, Unary
+from coordinator.settings.core import KIB
 
 UNENCRYPTED = RequestError(
     Status.PERMISSION_DENIED,

@@ -11,9 +11,8 @@ from coordinator.gateways.etcd.convert import Converter
 from coordinator.gateways.etcd.errors import EtcdError
 from coordinator.gateways.etcd.pb import kv_pb2 as pb
 from coordinator.gateways.etcd.render import TxnResponses
-from coordinator.node.interface import AlarmKind, Node
-from coordinator.protobuf import PartlyEncoded
-from coordinator.rpc import (
+from coordinator.net.protobuf import PartlyEncoded
+from coordinator.net.rpc import (
     Bidi,
     Call,
     LargeReply,
@@ -27,6 +26,7 @@ from coordinator.rpc import (
     deadline_of,
     send_in_time,
 )
+from coordinator.node.interface import AlarmKind, Node
 from coordinator.state.commands import ClientCommand, Compact, Range, Write
 from coordinator.state.model import KeyValue
 from coordinator.state.results import (

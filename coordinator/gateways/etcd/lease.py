@@ -8,9 +8,9 @@ import secrets
 from coordinator.gateways.etcd import errors, render
 from coordinator.gateways.etcd.maintenance import alarm_name
 from coordinator.gateways.etcd.pb import lease_pb2 as pb
+from coordinator.net.rpc import Bidi, Call, Service, Stream, Unary, deadline_of
 from coordinator.node.interface import Node
 from coordinator.node.messages import ONLY_LOOK
-from coordinator.rpc import Bidi, Call, Service, Stream, Unary, deadline_of
 from coordinator.state.commands import SessionClose, SessionOpen
 from coordinator.state.model import session_id, signed_id
 from coordinator.state.results import Code, Failure, SessionResult

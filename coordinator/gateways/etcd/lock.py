@@ -11,8 +11,8 @@ from coordinator.gateways.etcd.concurrency import (
     without_status_codes,
 )
 from coordinator.gateways.etcd.pb import concurrency_pb2 as pb
+from coordinator.net.rpc import Call, Service, Unary, deadline_of
 from coordinator.node.interface import Node
-from coordinator.rpc import Call, Service, Unary, deadline_of
 
 
 class LockService:

@@ -16,8 +16,8 @@ from coordinator.gateways.etcd.database import write_database
 from coordinator.gateways.etcd.errors import EtcdError
 from coordinator.gateways.etcd.pb import maintenance_pb2 as pb
 from coordinator.gateways.etcd.versions import ETCD_VERSION
+from coordinator.net.rpc import Bidi, Call, Service, Stream, Unary, deadline_of, send_in_time
 from coordinator.node.interface import Alarm, AlarmKind, Node
-from coordinator.rpc import Bidi, Call, Service, Stream, Unary, deadline_of, send_in_time
 from coordinator.state.commands import SetAlarm
 from coordinator.state.digest import hash_of
 from coordinator.state.model import RaisedAlarm

@@ -10,8 +10,8 @@ from prometheus_client.registry import Collector
 from coordinator.consensus.interface import Role
 from coordinator.gateways.etcd.ranges import compacted_revision
 from coordinator.gateways.etcd.versions import ETCD_VERSION
-from coordinator.gateways.metrics.families import histogram
-from coordinator.measures import Measures
+from coordinator.metrics.families import histogram
+from coordinator.metrics.measures import Measures
 from coordinator.node.interface import Node
 
 Handled = Mapping[tuple[str, str, str, str], int]

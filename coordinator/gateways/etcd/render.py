@@ -6,8 +6,8 @@ from functools import lru_cache
 
 from coordinator.gateways.etcd.pb import kv_pb2 as pb
 from coordinator.gateways.etcd.pb import mvcc_pb2
+from coordinator.net.protobuf import EncodedMessage, field, varint_field
 from coordinator.node.interface import Node
-from coordinator.protobuf import EncodedMessage, field, varint_field
 from coordinator.state.model import Event, KeyValue, signed_id
 from coordinator.state.results import DeleteResult, PutResult, RangeResult, TxnResult
 

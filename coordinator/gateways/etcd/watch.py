@@ -10,6 +10,8 @@ from dataclasses import dataclass
 from coordinator.gateways.etcd import errors, render
 from coordinator.gateways.etcd.convert import FROM_KEY
 from coordinator.gateways.etcd.pb import watch_pb2 as pb
+from coordinator.net.protobuf import EncodedMessage, PartlyEncoded
+from coordinator.net.rpc import Bidi, Service, Stream
 from coordinator.node.interface import Node
 from coordinator.node.watches import (
     Compacted,
@@ -20,8 +22,6 @@ from coordinator.node.watches import (
     Snapshot,
     Watcher,
 )
-from coordinator.protobuf import EncodedMessage, PartlyEncoded
-from coordinator.rpc import Bidi, Service, Stream
 from coordinator.state.commands import Selector
 
 WatchStream = Stream[pb.WatchRequest, pb.WatchResponse | PartlyEncoded | EncodedMessage]

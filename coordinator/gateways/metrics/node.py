@@ -9,8 +9,8 @@ from prometheus_client.registry import Collector
 
 from coordinator import __version__
 from coordinator.consensus.interface import Role
-from coordinator.gateways.metrics.families import counter, histogram
-from coordinator.measures import Measures
+from coordinator.metrics.families import counter, histogram
+from coordinator.metrics.measures import Measures
 from coordinator.node.interface import AlarmKind, Node
 
 PREFIX = "coordinator_"

@@ -19,9 +19,9 @@ from coordinator.gateways.rest.server_sent_events import (
     send_events,
 )
 from coordinator.gateways.rest.values import Base64Value, TextValue, text_of
+from coordinator.net.rpc import invalid
 from coordinator.node.channels import listing
 from coordinator.node.channels.subscriber import STREAM_COST, Delivery
-from coordinator.rpc import invalid
 
 PIECE_SIZE_BYTES = 64 * 1024
 """About how much is sent at once."""

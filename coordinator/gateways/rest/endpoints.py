@@ -21,7 +21,7 @@ import msgspec
 from msgspec import inspect
 
 from coordinator.errors import RequestError
-from coordinator.rpc import invalid
+from coordinator.net.rpc import invalid
 from coordinator_client.configuration.text import InvalidDocument, decode
 from coordinator_client.files.json_text import as_utf8
 

@@ -14,7 +14,7 @@ from msgspec import UNSET, Struct, UnsetType
 from coordinator.errors import RequestError
 from coordinator.gateways.rest.endpoints import read_document
 from coordinator.gateways.rest.values import Base64Key, Base64Value, TextKey, TextValue
-from coordinator.rpc import invalid
+from coordinator.net.rpc import invalid
 from coordinator_client.configuration.text import InvalidDocument, decode
 
 COLUMNS = ("key", "key_base64", "value", "value_base64")

@@ -10,7 +10,7 @@ from msgspec import Meta
 
 from coordinator.access.browsers import PAGE_TOKEN
 from coordinator.errors import OutcomeUnknown, RequestError, Status
-from coordinator.http.statuses import HTTP_STATUS
+from coordinator.net.http.statuses import HTTP_STATUS
 
 REVISION_MISMATCH = "REVISION_MISMATCH"
 """The reason if a key is not at a revision that `If-Match` or `If-None-Match` allows."""

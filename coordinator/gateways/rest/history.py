@@ -11,8 +11,8 @@ from coordinator.gateways.rest.endpoints import Endpoint
 from coordinator.gateways.rest.ranges import HasNext, Limit, Next
 from coordinator.gateways.rest.selection import Local, ValueLimit, one_key
 from coordinator.gateways.rest.values import Base64Value, Id, TextValue, shorten, signature, text_of
+from coordinator.net.rpc import invalid
 from coordinator.node.key_history import list_versions
-from coordinator.rpc import invalid
 from coordinator.state.commands import Selector
 from coordinator.state.model import Cause, KeyValue, signed_id
 

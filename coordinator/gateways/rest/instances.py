@@ -17,7 +17,7 @@ from coordinator.gateways.rest.calls import HttpCall
 from coordinator.gateways.rest.endpoints import Endpoint, Reply
 from coordinator.gateways.rest.sessions import Alive, TtlSeconds, milliseconds, renew
 from coordinator.gateways.rest.values import Id, session_of
-from coordinator.rpc import invalid
+from coordinator.net.rpc import invalid
 from coordinator.state.model import KeyValue, signed_id
 
 UP = "up"

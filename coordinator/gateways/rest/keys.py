@@ -17,9 +17,9 @@ from coordinator.gateways.rest.endpoints import Endpoint, Reply
 from coordinator.gateways.rest.failures import key_not_found, revision_mismatch
 from coordinator.gateways.rest.selection import AtRevision, Local, Wait, one_key
 from coordinator.gateways.rest.values import Id, session_of, signature
+from coordinator.net.rpc import invalid
 from coordinator.node.failures import error_of
 from coordinator.node.requests import check_request_size, size_of_put
-from coordinator.rpc import invalid
 from coordinator.state.commands import (
     Compare,
     DeleteRange,

@@ -16,7 +16,7 @@ from coordinator.gateways.rest.calls import HttpCall
 from coordinator.gateways.rest.cluster import Role, role_of
 from coordinator.gateways.rest.endpoints import Endpoint
 from coordinator.gateways.rest.server_sent_events import EVENT_STREAM, event, send_events
-from coordinator.measures import SHORT_S
+from coordinator.metrics.measures import SHORT_S
 from coordinator.node.interface import MemberStatus, Node
 from coordinator.node.messages import Figures
 

@@ -6,9 +6,9 @@ from collections.abc import Sequence
 
 from coordinator.errors import RequestError, Status
 from coordinator.gateways.rest.calls import HttpCall
+from coordinator.net.rpc import too_large
 from coordinator.node.failures import error_of
 from coordinator.node.interface import Node
-from coordinator.rpc import too_large
 from coordinator.state.commands import (
     Compare,
     DeleteRange,

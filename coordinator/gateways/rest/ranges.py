@@ -14,9 +14,9 @@ from coordinator.gateways.rest.calls import HttpCall
 from coordinator.gateways.rest.endpoints import Endpoint
 from coordinator.gateways.rest.selection import AtRevision, Local, Prefix, ValueLimit
 from coordinator.gateways.rest.values import Entry, entry, text_of
+from coordinator.net.rpc import invalid
 from coordinator.node.failures import error_of
 from coordinator.node.interface import Node
-from coordinator.rpc import invalid
 from coordinator.state.commands import Range, Selector
 from coordinator.state.results import Failure, RangeResult
 from coordinator.state.view import with_prefix

@@ -15,7 +15,7 @@ from coordinator.errors import RequestError
 from coordinator.gateways.rest.calls import HttpCall
 from coordinator.gateways.rest.failures import problem_of
 from coordinator.gateways.rest.parts import send_part, send_parts
-from coordinator.http.listener import Stopping
+from coordinator.net.http.listener import Stopping
 
 EVENT_STREAM = "text/event-stream"
 PING_S = 15.0

@@ -37,9 +37,9 @@ from coordinator.gateways.rest.values import (
     bytes_of,
     text_of,
 )
+from coordinator.net.rpc import invalid
 from coordinator.node.failures import error_of
 from coordinator.node.interface import Node
-from coordinator.rpc import invalid
 from coordinator.state.commands import (
     Compare,
     DeleteRange,

@@ -7,7 +7,6 @@ from typing import Annotated, Literal
 import msgspec
 from msgspec import UNSET, Meta, Struct, UnsetType
 
-from coordinator.config import Limits
 from coordinator.gateways.rest.calls import HttpCall
 from coordinator.gateways.rest.endpoints import Endpoint
 from coordinator.gateways.rest.selection import one_key
@@ -23,6 +22,7 @@ from coordinator.gateways.rest.values import (
     entry,
     session_of,
 )
+from coordinator.net.rpc import invalid
 from coordinator.node.failures import error_of
 from coordinator.node.requests import (
     check_key_size,
@@ -32,7 +32,7 @@ from coordinator.node.requests import (
     size_of_put,
     writes,
 )
-from coordinator.rpc import invalid
+from coordinator.settings.core import Limits
 from coordinator.state import commands, results
 from coordinator.state.commands import (
     DeleteRange,

@@ -30,11 +30,11 @@ from coordinator.gateways.rest.values import (
     signature,
     text_of,
 )
+from coordinator.net.rpc import invalid
 from coordinator.node.failures import error_of
 from coordinator.node.feed import compacted, follow
 from coordinator.node.interface import Node
 from coordinator.node.watches import MatchedBatch
-from coordinator.rpc import invalid
 from coordinator.state.commands import Selector
 from coordinator.state.model import Event
 from coordinator.state.results import Code, Failure

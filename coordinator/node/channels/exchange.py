@@ -16,9 +16,8 @@ from collections.abc import Callable, Sequence
 
 import msgspec
 
-from coordinator.config import Limits
 from coordinator.consensus.interface import Consensus
-from coordinator.measures import Measures
+from coordinator.metrics.measures import Measures
 from coordinator.node.channels.subscriber import Run
 from coordinator.node.messages import (
     MESSAGES_VERSION,
@@ -30,6 +29,7 @@ from coordinator.node.messages import (
     Published,
     encode_message,
 )
+from coordinator.settings.core import Limits
 
 WINDOW_BYTES = 256 << 10
 """How much may be under way to a member; more only if a single message is larger."""

@@ -20,14 +20,14 @@ from collections.abc import Callable, Generator, Iterable, Iterator
 
 import structlog
 
-from coordinator.config import Limits
 from coordinator.consensus.interface import Consensus
 from coordinator.errors import RequestError, Status
-from coordinator.measures import Measures
+from coordinator.metrics.measures import Measures
 from coordinator.node.channels.exchange import Exchange, Publication, read_runs
 from coordinator.node.channels.patterns import Pattern, Patterns
 from coordinator.node.channels.subscriber import Refuses, Run, Subscriber, too_slow
 from coordinator.node.messages import ChannelFigures, ChannelQuestion, ChannelReport, Published
+from coordinator.settings.core import Limits
 
 STEPS_PER_TURN = 100
 """How much work is done in one turn of the event loop: some 2 milliseconds. A message to one connection is a step."""

@@ -15,7 +15,7 @@ from typing import Any
 import grpc
 
 from coordinator.gateways.etcd.pb import kv_pb2, watch_pb2
-from tests.unit.wire.front.raw_client import RawClient, connected, framed
+from tests.unit.net.grpc.front.raw_client import RawClient, connected, framed
 
 KEY = b"/crowd"
 AT_ONCE = 100

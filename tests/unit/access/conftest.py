@@ -19,8 +19,8 @@ from coordinator.audit.entries import Event
 from coordinator.audit.files import Query
 from coordinator.audit.log import AuditLog
 from coordinator.catalog.catalog import Catalog
-from coordinator.config import Config, Limits
-from coordinator.gateways.webhooks.settings import WebhookSettings
+from coordinator.features.webhooks.settings import WebhookSettings
+from coordinator.settings.core import Config, Limits
 from coordinator.state.commands import (
     AccountChange,
     AddRole,

@@ -19,9 +19,9 @@ from msgspec.structs import replace
 
 from coordinator.access.user_catalog import UserCatalog
 from coordinator.access.user_node import UserNode, UserState
+from coordinator.features.webhooks import endpoints
 from coordinator.gateways.etcd import concurrency
 from coordinator.gateways.etcd.pb import watch_pb2 as etcd_watch
-from coordinator.gateways.webhooks import endpoints
 from coordinator.node.watches import WatchStream
 from coordinator.state import accounts
 from coordinator.state.accounts import Need

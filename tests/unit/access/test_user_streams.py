@@ -12,7 +12,7 @@ from coordinator.access.user_streams import UserStreams
 from coordinator.errors import RequestError
 from coordinator.gateways.etcd.pb import lease_pb2
 from coordinator.gateways.etcd.pb import watch_pb2 as etcd_watch
-from coordinator.rpc import Call
+from coordinator.net.rpc import Call
 from coordinator.state.commands import (
     AccountChange,
     AddUser,

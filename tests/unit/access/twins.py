@@ -24,7 +24,7 @@ from coordinator.gateways.dns.rate_limit import ResponseRateLimit
 from coordinator.gateways.dns.responder import Responder
 from coordinator.gateways.dns.zone import Zone
 from coordinator.gateways.etcd.json_gateway import PATHS
-from coordinator.rpc import Unary
+from coordinator.net.rpc import Unary
 from coordinator.state.accounts import Need, Rights
 from coordinator.state.commands import (
     AddRole,

@@ -5,9 +5,9 @@ from __future__ import annotations
 import pytest
 
 from coordinator.api.convert import Converter
-from coordinator.config import Limits
 from coordinator.errors import RequestError
 from coordinator.node.requests import writes
+from coordinator.settings.core import Limits
 from coordinator.state.commands import Put, Range, Selector, Txn
 from coordinator_client.pb.common_pb2 import Selector as PbSelector
 

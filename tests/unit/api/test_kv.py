@@ -6,7 +6,7 @@ import grpc
 import pytest
 
 from coordinator.api.kv import COLUMNS_KEYS_MIN
-from coordinator.protobuf import EncodedMessage, field
+from coordinator.net.protobuf import EncodedMessage, field
 from coordinator_client.calls import range_result
 from coordinator_client.pb import common_pb2, kv_pb2
 from tests.unit.api.conftest import Api, error_of

@@ -11,7 +11,7 @@ import grpc
 import pytest
 
 from coordinator.api.pipeline import CALLS
-from coordinator.config import Limits
+from coordinator.settings.core import Limits
 from coordinator.state.commands import Put, Write
 from coordinator.state.machine import StateMachine
 from coordinator_client.pb import channel_pb2, common_pb2, kv_pb2, session_pb2

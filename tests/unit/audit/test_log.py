@@ -29,8 +29,8 @@ from coordinator.audit.entries import (
 )
 from coordinator.audit.files import READ_SIZE_BYTES, AuditFiles, Query, check_file
 from coordinator.audit.log import AuditLog
-from coordinator.config import Limits
 from coordinator.errors import ConfigError
+from coordinator.settings.core import Limits
 
 SMALL = Limits(audit_file_size_bytes_max=2_000, audit_files_max=3, audit_entries_per_min_max=5)
 WRONG = Event(kind=LOGIN, user="ann", client="10.0.0.7", result="LOGIN_FAILED")

@@ -10,9 +10,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from coordinator.catalog.check_definitions import InvalidCheck, parse_check
 from coordinator.catalog.instances import CHECK_FIELDS, PASSING, parse_instance, reduce_check
-from coordinator.checks.definitions import InvalidCheck, parse_check
-from coordinator.config import Limits
+from coordinator.settings.core import Limits
 from coordinator.state.model import KeyValue
 
 VALUES = st.one_of(

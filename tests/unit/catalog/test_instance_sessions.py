@@ -7,8 +7,8 @@ import asyncio
 import pytest
 
 from coordinator.catalog import instance_sessions
-from coordinator.config import Limits, Timing
 from coordinator.errors import RequestError
+from coordinator.settings.core import Limits, Timing
 from tests.bus import Bus
 from tests.waiting import until
 

@@ -14,8 +14,8 @@ from coordinator.catalog.registration import (
     register_with_ttl,
     set_state,
 )
-from coordinator.config import Limits
 from coordinator.errors import RequestError
+from coordinator.settings.core import Limits
 from tests.bus import Bus
 
 PAY = Registration(service="pay", id="a", address="10.0.0.7", port=80)

@@ -12,12 +12,12 @@ from typing import Any
 
 from coordinator.catalog.catalog import Catalog
 from coordinator.catalog.instances import Instance
-from coordinator.checks.assignment import ROOT, ROOT_END, SLOTS, slot_key
 from coordinator.checks.runner import CheckRunner
 from coordinator.checks.settings import CheckSettings
-from coordinator.config import Config, Limits, Timing
 from coordinator.node.member import MemberNode
+from coordinator.node.slots import ROOT, ROOT_END, SLOTS, slot_key
 from coordinator.server.tasks import Supervisor
+from coordinator.settings.core import Config, Limits, Timing
 from coordinator.state.commands import DeleteRange, Put, Range, Selector, SessionOpen, Txn, Write
 from coordinator.state.results import Outcome, RangeResult
 from tests.bus import Bus

@@ -10,10 +10,10 @@ from collections.abc import AsyncIterator
 
 import pytest
 
-from coordinator.checks.definitions import HttpTarget, parse_check
+from coordinator.catalog.check_definitions import HttpTarget, parse_check
 from coordinator.checks.http_probe import HttpProbe
-from coordinator.checks.resolver import Address, look_up
-from coordinator.config import Limits
+from coordinator.net.outbound.resolver import Address, look_up
+from coordinator.settings.core import Limits
 
 BODY_MAX = 4096
 

@@ -12,11 +12,11 @@ from typing import Any
 
 import pytest
 
-from coordinator.checks import resolver
-from coordinator.checks.definitions import parse_check
+from coordinator.catalog.check_definitions import parse_check
 from coordinator.checks.probes import NOTE_SIZE_MAX, NotRun, Prober, one_line
-from coordinator.checks.resolver import Address, AllowedNetworks, Resolver
-from coordinator.config import Limits
+from coordinator.net.outbound import resolver
+from coordinator.net.outbound.resolver import Address, AllowedNetworks, Resolver
+from coordinator.settings.core import Limits
 from tests.clocks import freeze
 from tests.unit.checks.stage import target
 

@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from coordinator.checks.assignment import SLOTS, slot_key, slot_of
+from coordinator.node.slots import SLOTS, slot_key, slot_of
 from coordinator.node.watches import Filter
 from coordinator.state.commands import DeleteRange, Put, Selector
 from coordinator.state.model import Cause, Event

@@ -18,7 +18,7 @@ from coordinator.checks.scheduled_check import (
     ScheduledCheck,
     result_to_write,
 )
-from coordinator.config import Limits
+from coordinator.settings.core import Limits
 from coordinator.state.model import KeyValue
 
 pytestmark = pytest.mark.virtual_clock

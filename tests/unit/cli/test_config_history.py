@@ -7,7 +7,7 @@ import json
 import pytest
 from click.testing import CliRunner
 
-from coordinator.config import Limits
+from coordinator.settings.core import Limits
 from coordinator.state.commands import TrimArchive
 from coordinator_client import InvalidArgument, Put, connect
 from coordinator_client.cli.commands import root

@@ -16,7 +16,7 @@ from coordinator.access.gate import Gate
 from coordinator.api.services import native_services, native_services_for_users
 from coordinator.audit.log import AuditLog
 from coordinator.catalog.catalog import Catalog
-from coordinator.config import Limits
+from coordinator.settings.core import Limits
 from coordinator.state.commands import UseVersion
 from coordinator.state.machine import StateMachine
 from coordinator.state.new_cluster import as_new_cluster as reborn

@@ -5,7 +5,7 @@ import logging
 
 import pytest
 
-from coordinator.config import Limits
+from coordinator.settings.core import Limits
 from coordinator_client import (
     CacheChange,
     Cause,

@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from coordinator.config import Limits
+from coordinator.settings.core import Limits
 from coordinator.state.commands import AddUser, ChangeAccounts, EnableAuth, GrantRole
 from coordinator.state.model import SYSTEM
 from coordinator_client import (

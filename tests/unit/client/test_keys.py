@@ -2,7 +2,7 @@ from __future__ import annotations
 
 import pytest
 
-from coordinator.config import Limits
+from coordinator.settings.core import Limits
 from coordinator.state import transaction
 from coordinator_client import (
     Compacted,

@@ -6,7 +6,7 @@ from typing import Any
 import grpc
 import pytest
 
-from coordinator.config import Limits
+from coordinator.settings.core import Limits
 from coordinator.state.commands import Put, Write
 from coordinator_client import (
     Cause,

@@ -6,7 +6,7 @@ import threading
 import grpc.aio
 import pytest
 
-from coordinator.config import Limits
+from coordinator.settings.core import Limits
 from coordinator_client import Closed, ClusterMismatch, DeadlineExceeded, aio, calls, connect
 from coordinator_client._async import watch as watch_module
 from coordinator_client._async import watch_stream

@@ -25,7 +25,7 @@ from coordinator.consensus.engine.disk_pace import DiskPace
 from coordinator.consensus.engine.durability import Durability, JournalThread
 from coordinator.consensus.interface import Role
 from coordinator.consensus.journal import Journal
-from coordinator.measures import SHORT_S, Histogram
+from coordinator.metrics.measures import SHORT_S, Histogram
 from tests.unit.consensus.faults import FaultDisk
 from tests.unit.consensus.stage import Stage
 

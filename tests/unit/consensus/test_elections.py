@@ -13,7 +13,6 @@ from coordinator.consensus.codec import (
     TimeoutNow,
     Vote,
 )
-from coordinator.consensus.configuration import configuration_of, encode_configuration, without
 from coordinator.consensus.engine.elections import (
     REFUSED_S_MAX,
     START_HEARTBEATS_MAX,
@@ -22,6 +21,7 @@ from coordinator.consensus.engine.elections import (
 )
 from coordinator.consensus.interface import Peer, Role
 from coordinator.consensus.journal import MEMBERS
+from coordinator.consensus.member_set import configuration_of, encode_configuration, without
 from coordinator.errors import MemberRemoved
 from tests.unit.consensus.stage import Stage, make_peers
 

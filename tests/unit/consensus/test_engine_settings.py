@@ -5,10 +5,10 @@ from typing import Any
 
 import pytest
 
-from coordinator.config import Limits, Timing
 from coordinator.consensus.interface import Peer
 from coordinator.consensus.settings import EngineConfig, split_address
 from coordinator.errors import ConfigError
+from coordinator.settings.core import Limits, Timing
 from tests.unit.consensus.stage import make_peers
 
 

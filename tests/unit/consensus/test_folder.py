@@ -8,7 +8,6 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from coordinator.consensus.configuration import configuration_of
 from coordinator.consensus.folder import (
     FORMAT_VERSION,
     IDENTITY,
@@ -21,6 +20,7 @@ from coordinator.consensus.folder import (
 )
 from coordinator.consensus.interface import Peer
 from coordinator.consensus.journal import Journal
+from coordinator.consensus.member_set import configuration_of
 from coordinator.consensus.segments import PREFIX
 from coordinator.consensus.settings import EngineConfig
 from coordinator.consensus.snapshots import Description, SnapshotStore

@@ -6,14 +6,14 @@ from pathlib import Path
 import pytest
 
 from coordinator.consensus.codec import Append, PreVote, RemovalNotice, TermNotice
-from coordinator.consensus.configuration import (
+from coordinator.consensus.interface import AddLearner, MemberChange, Move, Peer, Promote, Remove
+from coordinator.consensus.journal import MEMBERS
+from coordinator.consensus.member_set import (
     configuration_of,
     encode_configuration,
     with_learner,
     without,
 )
-from coordinator.consensus.interface import AddLearner, MemberChange, Move, Peer, Promote, Remove
-from coordinator.consensus.journal import MEMBERS
 from coordinator.errors import MemberRemoved, OutcomeUnknown, RequestError
 from tests.unit.consensus.stage import Stage, make_peers
 

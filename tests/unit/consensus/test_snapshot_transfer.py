@@ -12,8 +12,8 @@ from pathlib import Path
 import pytest
 
 from coordinator.consensus.codec import Append, AppendAck, SnapshotAck, SnapshotChunk
-from coordinator.consensus.configuration import configuration_of
 from coordinator.consensus.engine.snapshot_transfer import NICENESS, LowPriorityThread
+from coordinator.consensus.member_set import configuration_of
 from coordinator.consensus.snapshots import Description, Snapshot, SnapshotStore
 from tests.clocks import now
 from tests.unit.consensus.faults import FaultDisk

@@ -8,7 +8,7 @@ import msgspec
 import pytest
 
 from coordinator.consensus import snapshots
-from coordinator.consensus.configuration import configuration_of
+from coordinator.consensus.member_set import configuration_of
 from coordinator.consensus.snapshots import (
     Description,
     Snapshot,

@@ -9,7 +9,6 @@ from collections.abc import Sequence
 import msgspec
 import pytest
 
-from coordinator.config import Limits
 from coordinator.errors import RequestError
 from coordinator.node.channels import exchange
 from coordinator.node.member import MemberNode
@@ -22,6 +21,7 @@ from coordinator.node.messages import (
     decode_message,
     encode_message,
 )
+from coordinator.settings.core import Limits
 from tests.bus import Bus
 
 pytestmark = pytest.mark.virtual_clock

@@ -6,8 +6,8 @@ import asyncio
 
 import pytest
 
-from coordinator.config import Limits, Timing
 from coordinator.node.compaction import NOTES_MAX, Compaction
+from coordinator.settings.core import Limits, Timing
 from coordinator.state.commands import Command, Compact, Put, Write
 from coordinator.state.machine import StateMachine
 from coordinator.state.results import Done, Outcome

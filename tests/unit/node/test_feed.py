@@ -4,9 +4,9 @@ import asyncio
 
 import pytest
 
-from coordinator.config import Limits
 from coordinator.errors import RequestError
 from coordinator.node.feed import Reload, follow, follow_prefix
+from coordinator.settings.core import Limits
 from coordinator.state.commands import Compact, Put, Write
 from coordinator.state.view import with_prefix
 from tests.bus import Bus

@@ -7,13 +7,13 @@ import asyncio
 import msgspec
 import pytest
 
-from coordinator.config import Timing
-from coordinator.consensus.configuration import Configuration, with_learner, without
 from coordinator.consensus.interface import Peer
+from coordinator.consensus.member_set import Configuration, with_learner, without
 from coordinator.errors import FatalError, RequestError
 from coordinator.node.integrity import GRACE_S, REPORTS_MAX, SKIPPED_MAX, Integrity
 from coordinator.node.interface import AlarmKind
 from coordinator.node.messages import DigestReport, decode_message
+from coordinator.settings.core import Timing
 from coordinator.state.commands import (
     Command,
     DigestCheck,

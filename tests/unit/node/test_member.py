@@ -7,10 +7,10 @@ from collections.abc import AsyncIterator
 
 import pytest
 
-from coordinator.config import Limits
 from coordinator.errors import RequestError, Status
 from coordinator.node import member
 from coordinator.node.member import TIDY_STEPS, TURNS_PER_RETURN
+from coordinator.settings.core import Limits
 from coordinator.state.commands import Compact, Put, Range, Selector, Txn, Write
 from coordinator.state.machine import StateMachine
 from coordinator.state.results import RangeResult

@@ -9,9 +9,9 @@ from collections.abc import AsyncIterator
 import msgspec
 import pytest
 
-from coordinator.config import Limits
 from coordinator.errors import OutcomeUnknown, RequestError, Status
 from coordinator.node.messages import Forward, decode_message, encode_message
+from coordinator.settings.core import Limits
 from coordinator.state.commands import (
     DeleteRange,
     Put,

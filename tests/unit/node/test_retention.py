@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import asyncio
 
-from coordinator.config import Limits, Timing
 from coordinator.node import retention
 from coordinator.node.retention import PERIOD_S, Retention
+from coordinator.settings.core import Limits, Timing
 from coordinator.state.commands import Compact, DeleteRange, Put, Selector, UseVersion, Write
 from coordinator.state.machine import StateMachine
 from coordinator.state.results import Done, Outcome

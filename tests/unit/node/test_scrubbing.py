@@ -7,9 +7,9 @@ import asyncio
 import msgspec
 import pytest
 
-from coordinator.config import Limits, Timing
 from coordinator.errors import FatalError
 from coordinator.node.scrubbing import Scrubbing
+from coordinator.settings.core import Limits, Timing
 from coordinator.state.commands import Compact, Put, Write
 from coordinator.state.machine import StateMachine
 from coordinator.state.scrub import Scrub

@@ -9,8 +9,8 @@ from typing import IO
 
 import pytest
 
-from coordinator.config import Limits
 from coordinator.errors import RequestError
+from coordinator.settings.core import Limits
 from coordinator.state.commands import Put, Write
 from coordinator.state.frozen_state import FrozenState
 from tests.bus import Bus

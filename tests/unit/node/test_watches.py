@@ -7,8 +7,8 @@ import random
 
 import pytest
 
-from coordinator.config import Limits
 from coordinator.node.watches import Compacted, Filter, Snapshot, WatchHub, WatchStream
+from coordinator.settings.core import Limits
 from coordinator.state.commands import (
     Command,
     Compact,

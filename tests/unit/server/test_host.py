@@ -17,13 +17,13 @@ import aiohttp
 import pytest
 
 from coordinator.access.logins import _hash
-from coordinator.bootstrap import find_initial_cluster
-from coordinator.config import Config
 from coordinator.errors import ConfigError
 from coordinator.gateways.interface import Gateway
 from coordinator.server import host as host_module
+from coordinator.server.bootstrap import find_initial_cluster
 from coordinator.server.host import NodeHost
 from coordinator.server.server import Server
+from coordinator.settings.core import Config
 from coordinator.settings.fields import Section, address, limit, text
 from coordinator.settings.load import load
 from coordinator.state.commands import (

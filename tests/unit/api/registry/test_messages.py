@@ -25,8 +25,8 @@ from coordinator.catalog.encoding import FieldError, field_errors
 from coordinator.catalog.instances import CHECK_FIELDS, Instance, InstanceState, parse_instance
 from coordinator.catalog.instances import STATUSES as WORDS
 from coordinator.catalog.subscriptions import Change
-from coordinator.config import Limits
 from coordinator.errors import RequestError
+from coordinator.settings.core import Limits
 from coordinator.state.model import Cause, KeyValue
 from coordinator_client import GrpcCheck, HttpCheck, TcpCheck, TtlCheck
 from coordinator_client.pb import registry_pb2 as pb

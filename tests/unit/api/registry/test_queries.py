@@ -11,7 +11,7 @@ from typing import Any
 import grpc
 import pytest
 
-from coordinator.config import Limits
+from coordinator.settings.core import Limits
 from coordinator_client.pb import common_pb2, kv_pb2
 from coordinator_client.pb import registry_pb2 as pb
 from tests.unit.api.conftest import SMALL, Api, serving

@@ -10,7 +10,7 @@ from typing import Any
 import grpc
 import pytest
 
-from coordinator.config import Limits
+from coordinator.settings.core import Limits
 from coordinator.state.model import Cause
 from coordinator.state.results import Failure
 from coordinator_client.pb import common_pb2

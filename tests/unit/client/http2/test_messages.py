@@ -13,7 +13,7 @@ from hypothesis import strategies as st
 
 from coordinator.errors import Status
 from coordinator_client.http2.messages import InvalidMessages, MessageReader
-from tests.unit.wire.front.raw_client import framed
+from tests.unit.net.grpc.front.raw_client import framed
 
 GZIP, DEFLATE = 31, 15
 

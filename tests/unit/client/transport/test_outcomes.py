@@ -6,7 +6,7 @@ import grpc
 import pytest
 
 from coordinator.errors import RequestError, Status
-from coordinator.wire.common import status_details
+from coordinator.net.grpc.common import status_details
 from coordinator_client.failures import CallFailed
 from coordinator_client.http2 import Block, ErrorCode
 from coordinator_client.transport.outcomes import (

@@ -7,8 +7,8 @@ import asyncio
 import dns.asyncquery
 import dns.message
 
-from coordinator.config import Config
 from coordinator.gateways.dns.settings import DnsSettings
+from coordinator.settings.core import Config
 from coordinator.state.commands import Put, Write
 from tests.bus import Bus
 from tests.hosting import Hosted, listed

@@ -7,10 +7,10 @@ import threading
 
 import pytest
 
-from coordinator.checks import resolver
-from coordinator.checks.resolver import Address
 from coordinator.gateways.dns.host_lookup import HostLookup
 from coordinator.gateways.dns.listener import Listener
+from coordinator.net.outbound import resolver
+from coordinator.net.outbound.resolver import Address
 from tests.unit.gateways.dns.stage import Stock, code, make_responder, texts
 from tests.unit.gateways.dns.test_listener import serving, tcp, udp
 

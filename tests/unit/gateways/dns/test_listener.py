@@ -12,13 +12,13 @@ import dns.asyncquery
 import dns.message
 import pytest
 
-from coordinator.config import Config
 from coordinator.errors import ConfigError
 from coordinator.gateways.dns import listener as module
 from coordinator.gateways.dns.forwarding import Forwarder
 from coordinator.gateways.dns.gateway import register
 from coordinator.gateways.dns.listener import Listener
 from coordinator.gateways.dns.settings import DnsSettings
+from coordinator.settings.core import Config
 from tests.bus import Bus
 from tests.hosting import Hosted, listed, trial
 from tests.ports import find_free_ports

@@ -12,9 +12,9 @@ import pytest
 
 from coordinator.access.logins import Logins
 from coordinator.access.user_node import UserNode
-from coordinator.config import Limits
 from coordinator.gateways.etcd.gateway import EtcdGateway
 from coordinator.gateways.etcd.pb import kv_pb2, watch_pb2
+from coordinator.settings.core import Limits
 from tests.bus import Bus
 from tests.hosts import grpc_server
 

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import pytest
 
-from coordinator.config import Limits
 from coordinator.gateways.etcd import convert
 from coordinator.gateways.etcd.convert import Converter, check_duplicate_keys
 from coordinator.gateways.etcd.errors import EtcdError
 from coordinator.gateways.etcd.pb import kv_pb2 as pb
+from coordinator.settings.core import Limits
 from coordinator.state.commands import Compare, Operator, Order, Selector, Target
 from coordinator.state.transaction import nests_too_deep
 

@@ -8,8 +8,8 @@ from typing import Any
 import grpc
 import pytest
 
-from coordinator.config import Timing
 from coordinator.gateways.etcd.pb import kv_pb2
+from coordinator.settings.core import Timing
 from tests.unit.gateways.etcd.conftest import Etcd, Watch
 
 WANTS: dict[str, Any] = {"metadata": (("hasleader", "true"),)}

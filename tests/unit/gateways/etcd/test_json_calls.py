@@ -19,8 +19,8 @@ from coordinator.gateways.etcd.json_calls import (
     to_json,
 )
 from coordinator.gateways.etcd.pb import kv_pb2, mvcc_pb2, watch_pb2
-from coordinator.http.statuses import HTTP_STATUS
-from coordinator.protobuf import PartlyEncoded
+from coordinator.net.http.statuses import HTTP_STATUS
+from coordinator.net.protobuf import PartlyEncoded
 
 
 def test_json_of_messages() -> None:

@@ -5,9 +5,9 @@ from __future__ import annotations
 import asyncio
 from typing import Any
 
-from coordinator.config import Limits
 from coordinator.gateways.etcd.pb import kv_pb2 as pb
-from coordinator.protobuf import EncodedMessage, field
+from coordinator.net.protobuf import EncodedMessage, field
+from coordinator.settings.core import Limits
 from tests.unit.gateways.etcd.conftest import Etcd, serving
 
 KEY_MISSING = ("INVALID_ARGUMENT", "etcdserver: key is not provided")

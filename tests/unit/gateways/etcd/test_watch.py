@@ -7,7 +7,6 @@ from typing import Any
 
 import pytest
 
-from coordinator.config import Limits, Timing
 from coordinator.gateways.etcd import render
 from coordinator.gateways.etcd import watch as watch_module
 from coordinator.gateways.etcd.pb import kv_pb2, mvcc_pb2
@@ -15,6 +14,7 @@ from coordinator.gateways.etcd.pb import watch_pb2 as pb
 from coordinator.gateways.etcd.watch import encode, fragments
 from coordinator.node.interface import Node
 from coordinator.node.watches import MatchedBatch
+from coordinator.settings.core import Limits, Timing
 from coordinator.state.commands import Put, Write
 from coordinator.state.model import Event, KeyValue
 from tests.unit.gateways.etcd.conftest import Etcd, Watch

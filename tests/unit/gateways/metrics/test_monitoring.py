@@ -12,9 +12,9 @@ import httpx
 import pytest
 from prometheus_client.parser import text_string_to_metric_families
 
-from coordinator.bootstrap import find_initial_cluster
-from coordinator.config import Config
+from coordinator.server.bootstrap import find_initial_cluster
 from coordinator.server.server import Server
+from coordinator.settings.core import Config
 from tests.ports import find_free_ports
 
 ROOT = Path(__file__).resolve().parents[4]

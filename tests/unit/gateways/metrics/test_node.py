@@ -8,10 +8,10 @@ from collections.abc import AsyncIterator
 import pytest
 from prometheus_client import CollectorRegistry
 
-from coordinator.config import Limits, Timing
 from coordinator.errors import RequestError
 from coordinator.gateways.metrics.node import NodeCollector
 from coordinator.node.watches import Filter
+from coordinator.settings.core import Limits, Timing
 from coordinator.state.commands import Put, Selector, SessionClose, SessionOpen, SetAlarm, Write
 from coordinator.state.model import RaisedAlarm
 from tests.bus import Bus

@@ -13,8 +13,8 @@ from typing import Any, Self
 import pytest
 
 from coordinator.audit.log import AuditLog
-from coordinator.config import Config, Limits, Timing
 from coordinator.gateways.redis.settings import RedisSettings
+from coordinator.settings.core import Config, Limits, Timing
 from coordinator.state.commands import AccountChange, ChangeAccounts, UseVersion
 from coordinator.state.model import SYSTEM
 from coordinator.state.results import Failure

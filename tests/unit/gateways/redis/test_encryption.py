@@ -7,10 +7,10 @@ import ssl
 from dataclasses import replace
 from pathlib import Path
 
-from coordinator.bootstrap import find_initial_cluster
-from coordinator.config import Config
 from coordinator.gateways.redis.settings import RedisSettings
+from coordinator.server.bootstrap import find_initial_cluster
 from coordinator.server.server import Server
+from coordinator.settings.core import Config
 from tests.certificates import Authority, needs_openssl
 from tests.ports import find_free_ports
 from tests.waiting import idle

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from coordinator.access.logins import _hash
-from coordinator.config import Limits, Timing
+from coordinator.settings.core import Limits, Timing
 from coordinator.state.commands import (
     AddRole,
     AddUser,

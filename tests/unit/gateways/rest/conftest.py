@@ -14,8 +14,8 @@ import pytest
 from yarl import URL
 
 from coordinator.audit.log import AuditLog
-from coordinator.config import Config, Limits, Timing
 from coordinator.gateways.rest.gateway import RestGateway
+from coordinator.settings.core import Config, Limits, Timing
 from coordinator.state.commands import AccountChange, ChangeAccounts, UseVersion
 from coordinator.state.model import SYSTEM
 from coordinator.state.results import Failure

@@ -11,7 +11,7 @@ import aiohttp
 import pytest
 
 from coordinator.access import tokens
-from coordinator.config import Limits
+from coordinator.settings.core import Limits
 from coordinator.state.commands import (
     AddUser,
     ChangePassword,

@@ -6,7 +6,7 @@ import asyncio
 import socket
 from pathlib import Path
 
-from coordinator.config import Limits, Timing
+from coordinator.settings.core import Limits, Timing
 from tests.unit.gateways.rest.conftest import Rest, serving
 from tests.waiting import until
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from coordinator.gateways.rest.live import latency_of
-from coordinator.measures import SHORT_S, Histogram
+from coordinator.metrics.measures import SHORT_S, Histogram
 from tests.unit.gateways.rest.conftest import Rest
 
 

@@ -8,8 +8,8 @@ from pathlib import Path
 
 import pytest
 
-from coordinator.config import Limits, Timing
 from coordinator.gateways.rest import watch
+from coordinator.settings.core import Limits, Timing
 from coordinator.state.commands import Compact
 from tests.unit.gateways.rest.conftest import Rest, serving
 from tests.waiting import until

@@ -1,0 +1,339 @@
+"""The endpoints for changes of configuration: history, differences, rollback, and rollouts to some programs first."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from itertools import groupby, islice
+from typing import Annotated
+
+import msgspec
+from msgspec import UNSET, Meta, Struct, UnsetType
+
+from coordinator.errors import RequestError, Status
+from coordinator.features.configuration.endpoints import ApplicationName, ApplicationPath
+from coordinator.features.configuration.reading import aside, size_of
+from coordinator.gateways.rest.calls import HttpCall
+from coordinator.gateways.rest.endpoints import Endpoint
+from coordinator.gateways.rest.keys import ATTEMPTS_MAX
+from coordinator.gateways.rest.many_keys import (
+    keys_changed,
+    nothing_new,
+    read_all,
+    run_all,
+    unchanged,
+)
+from coordinator.gateways.rest.values import Revision, signature, text_of
+from coordinator.net.rpc import invalid
+from coordinator.node.failures import error_of
+from coordinator.node.interface import Node
+from coordinator.state.commands import (
+    Compare,
+    DeleteRange,
+    Operator,
+    Put,
+    Selector,
+    Target,
+)
+from coordinator.state.model import KeyValue
+from coordinator.state.past import KEYS_MAX, revision_of
+from coordinator.state.results import Failure
+from coordinator.state.view import with_prefix
+from coordinator_client.configuration.changes import differences
+from coordinator_client.configuration.documents import read_properties
+from coordinator_client.configuration.keys import Place, faults_of, place_of, prefix_of
+from coordinator_client.configuration.rollouts import NEXT, NextVersion, read_next
+
+CHANGES_MAX = 1000
+
+DocumentKey = Annotated[str, Meta(description="The key of one document.")]
+
+
+def _selector(application: str, key: str | UnsetType) -> Selector:
+    """Returns all keys of an application, or one of them. Raises RequestError."""
+    if isinstance(key, UnsetType):
+        return with_prefix(prefix_of(application).encode())
+    if not key.startswith(prefix_of(application)):
+        raise invalid("key", f"does not belong to the application {application}")
+    return Selector(key.encode())
+
+
+# --- history ----------------------------------------------------------------------------------------
+
+
+class HistoryQuery(Struct, kw_only=True):
+    """Parameters for reading the history of an application."""
+
+    application: ApplicationName
+    limit: Annotated[int, Meta(ge=1, le=CHANGES_MAX)] = 100
+    before: Annotated[Revision, Meta(description="Only changes before this revision.")] = 0
+
+
+class ChangedKey(Struct, kw_only=True):
+    """A document or single value that was changed."""
+
+    key: str
+    deleted: bool = False
+
+
+class Change(Struct, kw_only=True):
+    """All changes of one revision."""
+
+    revision: int
+    time: str | UnsetType = UNSET
+    author: Annotated[str, Meta(description="The user who made it.")] | UnsetType = UNSET
+    keys: list[ChangedKey]
+
+
+class Changes(Struct, kw_only=True):
+    """The changes of an application that are kept, the newest first. Fewer than the limit if they are large."""
+
+    changes: list[Change]
+
+
+async def read_history(call: HttpCall, query: HistoryQuery) -> Changes:
+    """Returns who changed the configuration of an application, when, and what."""
+    await call.read()
+    changes = call.node.state.changes(_selector(query.application, UNSET), query.before)
+    if isinstance(changes, Failure):
+        raise error_of(changes)
+    found = []
+    keys_left = KEYS_MAX
+    for revision, of_revision in islice(groupby(changes, revision_of), query.limit):
+        kvs = [kv for kv, _ in of_revision]
+        keys = [
+            ChangedKey(key=kv.key.decode(errors="backslashreplace"), deleted=not kv.version)
+            for kv in kvs
+        ]
+        author, time = signature(kvs[0].stamp)
+        found.append(Change(revision=revision, time=time, author=author, keys=keys))
+        if (keys_left := keys_left - len(keys)) <= 0:
+            break
+    return Changes(changes=found)
+
+
+class DifferenceQuery(Struct, kw_only=True):
+    """Which states to compare."""
+
+    application: ApplicationName
+    start: Annotated[Revision, Meta(description="The revision before.")] = msgspec.field(
+        name="from"
+    )
+    end: Annotated[Revision, Meta(description="The revision after; 0: now.")] = msgspec.field(
+        name="to", default=0
+    )
+    key: DocumentKey | UnsetType = UNSET
+
+
+class Difference(Struct, kw_only=True):
+    """A document that differs. Text that is missing: it did not exist, or is no UTF-8."""
+
+    key: str
+    before: str | UnsetType = UNSET
+    after: str | UnsetType = UNSET
+
+
+class Differences(Struct, kw_only=True):
+    """What differs between two revisions."""
+
+    differences: list[Difference]
+
+
+async def compare(call: HttpCall, query: DifferenceQuery) -> Differences:
+    """Returns the documents of an application that differ between two revisions, before and after."""
+    await call.read()
+    selector = _selector(query.application, query.key)
+    before, after = (
+        _values(read_all(call.node, selector, revision)) for revision in (query.start, query.end)
+    )
+    found = []
+    for key, (old, new) in differences(before, after).items():
+        difference = Difference(key=key.decode(errors="backslashreplace"))
+        difference.before = UNSET if old is None else text_of(old)[0]
+        difference.after = UNSET if new is None else text_of(new)[0]
+        found.append(difference)
+    return Differences(differences=found)
+
+
+def _values(kvs: Sequence[KeyValue]) -> dict[bytes, bytes]:
+    return {kv.key: kv.value for kv in kvs}
+
+
+# --- rollback ---------------------------------------------------------------------------------------
+
+
+class Rollback(Struct, kw_only=True, forbid_unknown_fields=True):
+    """Where to go back to."""
+
+    revision: Revision
+    key: DocumentKey | UnsetType = UNSET
+
+
+class RolledBack(Struct, kw_only=True):
+    """The result of a rollback."""
+
+    revision: int
+    written: list[str]
+    deleted: list[str]
+
+
+async def roll_back(call: HttpCall, query: ApplicationPath, body: Rollback) -> RolledBack:
+    """Restores an application, or one document, as it was at a revision, in one transaction."""
+    selector = _selector(query.application, body.key)
+    for _ in range(ATTEMPTS_MAX):
+        await call.read()
+        revision = call.node.state.revision
+        now = read_all(call.node, selector)
+        then = read_all(call.node, selector, body.revision)
+        puts, deletes = [], []
+        for key, (_, value) in differences(_values(now), _values(then)).items():
+            if value is None:
+                deletes.append(DeleteRange(Selector(key)))
+            else:
+                puts.append(Put(key, value))
+        if puts or deletes:
+            compares = [nothing_new(selector, revision), *map(unchanged, now)]
+            written = await run_all(call, compares, [*deletes, *puts])
+            if written is None:
+                continue
+            revision = written
+        return RolledBack(
+            revision=revision,
+            written=[put.key.decode(errors="backslashreplace") for put in puts],
+            deleted=[each.selector.key.decode(errors="backslashreplace") for each in deletes],
+        )
+    raise keys_changed()
+
+
+# --- rollouts ---------------------------------------------------------------------------------------
+
+
+class Rollout(Struct, kw_only=True, forbid_unknown_fields=True):
+    """Who gets the next version of a document. What is missing stays as it is."""
+
+    key: DocumentKey
+    value: (
+        Annotated[str, Meta(description="The next version; only needed to begin.")] | UnsetType
+    ) = UNSET
+    percent: (
+        Annotated[
+            float, Meta(ge=0, le=100, description="100: all programs, which ends the rollout.")
+        ]
+        | UnsetType
+    ) = UNSET
+    labels: (
+        Annotated[dict[str, str], Meta(description="Instances with all these labels.")] | UnsetType
+    ) = UNSET
+    cancel: Annotated[bool, Meta(description="Nobody gets it; the rollout ends.")] = False
+
+
+class RolloutReply(Struct, kw_only=True):
+    """The state of a rollout."""
+
+    revision: int
+    key: str
+    percent: float
+    labels: dict[str, str]
+    ended: bool
+
+
+async def change_rollout(call: HttpCall, query: ApplicationPath, body: Rollout) -> RolloutReply:
+    """Gives the next version of a document to some programs first, then to more, and to all."""
+    place = _document_place(query.application, body.key)
+    if not isinstance(body.value, UnsetType):
+        content = body.value.encode()
+        await aside(size_of([content]), lambda: read_properties(place.format, content))
+    key, next_key = body.key.encode(), (body.key + NEXT).encode()
+    for _ in range(ATTEMPTS_MAX):
+        await call.read()
+        kv = call.node.state.get(next_key)
+        following = _change(None if kv is None else read_next(kv.value), body)
+        ended = body.cancel or following.percent == 100
+        operations: list[Put | DeleteRange] = [DeleteRange(Selector(next_key))]
+        if not ended:
+            operations = [Put(next_key, following.encode())]
+        elif not body.cancel:
+            operations.append(Put(key, following.document.encode()))
+        same = Compare(
+            Selector(next_key),
+            Operator.EQUAL,
+            Target.MOD_REVISION,
+            0 if kv is None else kv.mod_revision,
+        )
+        revision = await run_all(call, [same], operations)
+        if revision is not None:
+            return RolloutReply(
+                revision=revision,
+                key=body.key,
+                percent=0 if body.cancel else following.percent,
+                labels={} if ended else following.labels,
+                ended=ended,
+            )
+    raise keys_changed()
+
+
+def _document_place(application: str, key: str) -> Place:
+    place = place_of(key.encode())
+    if place is None or not place.format or place.application != application:
+        raise invalid("key", f"is no document of the application {application}")
+    return place
+
+
+def _change(before: NextVersion | None, wanted: Rollout) -> NextVersion:
+    """Returns a next version after a request. Raises RequestError if there is none."""
+    if not isinstance(wanted.value, UnsetType):
+        before = NextVersion(wanted.value)
+    elif before is None:
+        raise RequestError(
+            Status.NOT_FOUND,
+            "ROLLOUT_NOT_FOUND",
+            "the document has no next version: give its value",
+        )
+    return before.changed(
+        None if isinstance(wanted.percent, UnsetType) else wanted.percent,
+        None if isinstance(wanted.labels, UnsetType) else wanted.labels,
+    )
+
+
+# --- programs that can't use a change -----------------------------------------------------------------
+
+
+class Fault(Struct, kw_only=True):
+    """A program that keeps its settings, because newer documents don't fit it."""
+
+    instance: str
+    profiles: list[str] = []
+    label: str = ""
+    error: str
+    since_ms: Annotated[int, Meta(description="Since 1970.")] = 0
+
+
+class Faults(Struct, kw_only=True):
+    """Programs that can't use the newest documents."""
+
+    faults: list[Fault]
+
+
+async def list_faults(call: HttpCall, query: ApplicationPath) -> Faults:
+    """Returns the programs that can't use the newest documents of an application, and why."""
+    await call.read()
+    return Faults(faults=read_faults(call.node, query.application))
+
+
+def read_faults(node: Node, application: str) -> list[Fault]:
+    """Returns what programs have reported. Raises RequestError."""
+    found = []
+    for kv in read_all(node, with_prefix(faults_of(application).encode())):
+        try:
+            found.append(msgspec.json.decode(kv.value, type=Fault))
+        except (msgspec.DecodeError, UnicodeDecodeError):
+            continue
+    return found
+
+
+CHANGES = (
+    Endpoint("GET", "/config/{application}/history", read_history),
+    Endpoint("GET", "/config/{application}/diff", compare),
+    Endpoint("POST", "/config/{application}/rollback", roll_back),
+    Endpoint("POST", "/config/{application}/rollout", change_rollout),
+    Endpoint("GET", "/config/{application}/faults", list_faults),
+)

@@ -1,0 +1,241 @@
+"""The endpoints of the HTTP API for configuration. Documents are written as keys."""
+
+from __future__ import annotations
+
+from typing import Annotated, Any
+
+from msgspec import UNSET, Meta, Struct, UnsetType
+
+from coordinator.features.configuration.reading import aside, read_entries, read_keys, size_of
+from coordinator.gateways.rest.calls import HttpCall
+from coordinator.gateways.rest.endpoints import Endpoint
+from coordinator.gateways.rest.values import Base64Value, TextValue, signature, text_of
+from coordinator.net.rpc import invalid
+from coordinator.state.accounts import needs_of
+from coordinator.state.commands import Range, Selector
+from coordinator.state.model import KeyValue
+from coordinator.state.schemas import schema_key
+from coordinator_client.configuration.documents import read_properties
+from coordinator_client.configuration.keys import (
+    DEFAULT_LABEL,
+    DEFAULT_PROFILE,
+    ROOT,
+    Place,
+    place_of,
+    prefix_of,
+)
+from coordinator_client.configuration.merged import Merged as MergedSources
+from coordinator_client.configuration.profiles import NO_PLATFORM, PLATFORMS, PROFILES_MAX
+from coordinator_client.configuration.rollouts import NEXT, Program, read_next
+from coordinator_client.configuration.sources import Request, find_sources
+from coordinator_client.configuration.text import InvalidDocument
+
+ApplicationName = Annotated[str, Meta(min_length=1, description="The application.")]
+
+
+class Application(Struct, kw_only=True):
+    """An application with configuration."""
+
+    name: str
+    profiles: list[str]
+    labels: list[str]
+    documents: Annotated[int, Meta(description="The number of documents and single values.")]
+    revision: Annotated[int, Meta(description="That of the last change.")]
+
+
+class Applications(Struct, kw_only=True):
+    """All applications with configuration."""
+
+    applications: list[Application]
+
+
+async def list_applications(call: HttpCall) -> Applications:
+    """Returns the applications that have configuration."""
+    await call.read()
+    found: dict[str, list[tuple[Place, KeyValue]]] = {}
+    for kv in read_keys(call.node, ROOT):
+        if (place := place_of(kv.key)) is not None:
+            found.setdefault(place.application, []).append((place, kv))
+    return Applications(
+        applications=[
+            Application(
+                name=name,
+                profiles=sorted({place.profile for place, _ in entries}),
+                labels=sorted({place.label for place, _ in entries}),
+                documents=len(entries),
+                revision=max(kv.mod_revision for _, kv in entries),
+            )
+            for name, entries in sorted(found.items())
+        ]
+    )
+
+
+class ApplicationPath(Struct, kw_only=True):
+    """Which application."""
+
+    application: ApplicationName
+
+
+class NextReply(Struct, kw_only=True):
+    """The next version of a document."""
+
+    value: str
+    percent: Annotated[float, Meta(description="The share of all instances that have it.")]
+    labels: Annotated[dict[str, str], Meta(description="Instances with all these have it, too.")]
+    revision: int
+
+
+class Document(Struct, kw_only=True):
+    """A document, or a single value."""
+
+    key: str
+    profile: str
+    label: str
+    format: Annotated[str, Meta(description="Such as `yaml`.")] | UnsetType = UNSET
+    name: Annotated[str, Meta(description="The property, for a single value.")] | UnsetType = UNSET
+    value: TextValue | UnsetType = UNSET
+    value_base64: Base64Value | UnsetType = UNSET
+    revision: int
+    time: str | UnsetType = UNSET
+    author: Annotated[str, Meta(description="Who wrote it last.")] | UnsetType = UNSET
+    schema: (
+        Annotated[str, Meta(description="The key of its JSON Schema, if it has one.")] | UnsetType
+    ) = UNSET
+    next: (
+        Annotated[NextReply, Meta(description="The version that some programs already have.")]
+        | UnsetType
+    ) = UNSET
+    error: Annotated[str, Meta(description="Why it can't be read.")] | UnsetType = UNSET
+
+
+class Documents(Struct, kw_only=True):
+    """The documents of an application."""
+
+    documents: list[Document]
+
+
+async def list_documents(call: HttpCall, query: ApplicationPath) -> Documents:
+    """Returns the documents and single values of an application. Write them as keys."""
+    await call.read()
+    kvs = read_keys(call.node, prefix_of(query.application))
+    documents = await aside(
+        size_of(kv.value for kv in kvs),
+        lambda: [_document(place, kv) for kv in kvs if (place := place_of(kv.key)) is not None],
+    )
+    following = {
+        kv.key.decode(): (found, kv.mod_revision)
+        for kv in kvs
+        if kv.key.endswith(NEXT.encode()) and (found := read_next(kv.value)) is not None
+    }
+    for document in documents:
+        if document.key + NEXT in following:
+            found, revision = following[document.key + NEXT]
+            document.next = NextReply(
+                value=found.document,
+                percent=found.percent,
+                labels=found.labels,
+                revision=revision,
+            )
+        key = schema_key(document.key.encode())
+        readable = all(map(call.node.rights.allow, needs_of(Range(Selector(key)))))
+        if readable and call.node.state.get(key) is not None:
+            document.schema = key.decode()
+    return Documents(documents=documents)
+
+
+def _document(place: Place, kv: KeyValue) -> Document:
+    document = Document(
+        key=kv.key.decode(),
+        profile=place.profile,
+        label=place.label,
+        format=place.format or UNSET,
+        name=place.name or UNSET,
+        revision=kv.mod_revision,
+    )
+    document.value, document.value_base64 = text_of(kv.value)
+    document.author, document.time = signature(kv.stamp)
+    if place.format:
+        try:
+            read_properties(place.format, kv.value)
+        except InvalidDocument as error:
+            document.error = str(error)
+    return document
+
+
+class MergedQuery(Struct, kw_only=True):
+    """Whose configuration."""
+
+    application: ApplicationName
+    profile: Annotated[str, Meta(description="One, or several with commas: the last one wins.")] = (
+        DEFAULT_PROFILE
+    )
+    label: str = DEFAULT_LABEL
+    platform: Annotated[
+        str, Meta(description="The cloud platform of the program, such as `kubernetes`.")
+    ] = NO_PLATFORM
+    next: Annotated[bool, Meta(description="With the next versions of documents.")] = False
+    placeholders: Annotated[
+        bool, Meta(description="Leave placeholders such as `${port}` as they are.")
+    ] = False
+
+
+class Property(Struct, kw_only=True):
+    """A value, and the document that it is from."""
+
+    value: Any
+    source: str
+
+
+class Merged(Struct, kw_only=True):
+    """What a program gets."""
+
+    revision: Annotated[int, Meta(description="That of the last change of these applications.")]
+    sources: Annotated[
+        list[str], Meta(description="Documents; the one with the highest precedence first.")
+    ]
+    properties: Annotated[
+        dict[str, Property], Meta(description="By flat names such as `server.hosts[0]`.")
+    ]
+    settings: Annotated[dict[str, Any], Meta(description="The same as one document.")]
+
+
+async def read_merged(call: HttpCall, query: MergedQuery) -> Merged:
+    """Returns the configuration of a program: its documents, merged."""
+    if query.platform not in PLATFORMS:
+        raise invalid("platform", f"must be one of {', '.join(PLATFORMS)}")
+    profiles, program = profiles_in(query.profile), Program(early=query.next)
+    request = Request((query.application,), profiles, query.label, program, query.platform)
+    await call.read()
+    found = read_entries(call.node, request)
+
+    def reply() -> Merged:
+        sources = find_sources(found.entries, request)
+        merged = MergedSources(sources, resolve=not query.placeholders)
+        return Merged(
+            revision=found.revision,
+            sources=[source.title for source in sources],
+            properties={
+                str(name): Property(value=merged.properties[name], source=source.title)
+                for name, source in merged.origins.items()
+            },
+            settings=merged.settings(),
+        )
+
+    return await aside(found.size_bytes, reply)
+
+
+def profiles_in(text: str) -> tuple[str, ...]:
+    """Returns the profiles in a list with commas. Raises RequestError."""
+    found = tuple(part.strip() for part in text.split(","))
+    if not all(found):
+        raise invalid("profile", "is empty, or has an empty part")
+    if len(found) > PROFILES_MAX:
+        raise invalid("profile", f"has more than {PROFILES_MAX} parts")
+    return found
+
+
+ENDPOINTS = (
+    Endpoint("GET", "/config", list_applications),
+    Endpoint("GET", "/config/{application}", list_documents),
+    Endpoint("GET", "/config/{application}/merged", read_merged),
+)

@@ -1,0 +1,23 @@
+"""Changes a flag only if it is still as it was read."""
+
+from __future__ import annotations
+
+from coordinator.features.flags.reader import StoredFlag
+from coordinator.node.failures import error_of
+from coordinator.node.interface import Node
+from coordinator.state.commands import Compare, Operator, Put, Selector, Target, Txn, Write
+from coordinator.state.results import Failure, TxnResult
+from coordinator_client.flags.definitions import Definition, write
+
+
+async def change_flag(
+    node: Node, stored: StoredFlag, definition: Definition, deadline: float
+) -> int | None:
+    """Writes a definition. Returns its revision; None: somebody else has changed the flag. Raises RequestError."""
+    key = stored.kv.key
+    unchanged = Compare(Selector(key), Operator.EQUAL, Target.MOD_REVISION, stored.kv.mod_revision)
+    outcome = await node.propose(Write(Txn((unchanged,), (Put(key, write(definition)),))), deadline)
+    if isinstance(outcome.result, Failure):
+        raise error_of(outcome.result)
+    assert isinstance(outcome.result, TxnResult)
+    return outcome.revision if outcome.result.succeeded else None

@@ -1,0 +1,379 @@
+"""The endpoints for feature flags: list, show, write, change and delete.
+
+They check definitions before they are written. The keys can also be written directly, by those who may.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import time
+from collections.abc import Iterable, Mapping
+from itertools import islice
+from typing import Annotated, Any
+
+import msgspec
+from msgspec import UNSET, Meta, Struct, UnsetType
+
+from coordinator.audit.entries import format_time
+from coordinator.errors import RequestError, Status
+from coordinator.features.flags.changes import change_flag
+from coordinator.features.flags.reader import EVERY, FlagReader, StoredFlag, key_of
+from coordinator.features.flags.settings import FlagSettings
+from coordinator.features.flags.use import key_of_use
+from coordinator.gateways.rest.calls import HttpCall
+from coordinator.gateways.rest.conditions import Conditions
+from coordinator.gateways.rest.endpoints import Endpoint, Reply
+from coordinator.gateways.rest.failures import revision_mismatch
+from coordinator.gateways.rest.keys import (
+    ATTEMPTS_MAX,
+    Remove,
+    Replace,
+    Written,
+    delete_key,
+    write_key,
+)
+from coordinator.gateways.rest.many_keys import run_all
+from coordinator.gateways.rest.ranges import HasNext, Limit, Next, position_of, token_of
+from coordinator.gateways.rest.selection import Local
+from coordinator.gateways.rest.subtrees import Imported
+from coordinator.gateways.rest.values import signature
+from coordinator.node.interface import Node
+from coordinator.state.commands import Put, Range
+from coordinator.state.results import RangeResult
+from coordinator_client.flags import definitions
+from coordinator_client.flags.definitions import Definition, Rollout
+from coordinator_client.flags.evaluation import new_definition
+from coordinator_client.flags.faults import Fault
+from coordinator_client.flags.flagd import read_flagd, write_flagd
+from coordinator_client.flags.rollouts import active, metric_fault, stop
+from coordinator_client.flags.use import read_time
+
+_CONDITIONS = ("If-Match", "If-None-Match")
+
+
+class FlagPath(Struct, kw_only=True):
+    """Which flag."""
+
+    key: str
+
+
+class FlagQuery(FlagPath, kw_only=True):
+    """Parameters for reading a flag."""
+
+    local: Local = False
+
+
+class FlagsQuery(Struct, kw_only=True):
+    """Parameters for listing flags."""
+
+    limit: Limit = 500
+    next: Next | None = None
+    local: Local = False
+    stale_days: (
+        Annotated[
+            float,
+            Meta(
+                ge=0,
+                description="Only flags that can probably be deleted: unchanged for so many days, and not evaluated "
+                "since then, or the same for all users.",
+            ),
+        ]
+        | None
+    ) = None
+
+
+class FlagSummary(Struct, kw_only=True):
+    """A flag. If its current definition can't be used, the other fields describe the last good one."""
+
+    key: str
+    type: (
+        Annotated[str, Meta(description="`boolean`, `string`, `number` or `object`.")] | UnsetType
+    ) = UNSET
+    state: Annotated[str, Meta(description="`ENABLED` or `DISABLED`.")] | UnsetType = UNSET
+    rollout: Rollout | UnsetType = UNSET
+    constant: (
+        Annotated[bool, Meta(description="Whether all users get the same value.")] | UnsetType
+    ) = UNSET
+    evaluated: (
+        Annotated[
+            str, Meta(description="When it was last evaluated, to about an hour. Missing: never.")
+        ]
+        | UnsetType
+    ) = UNSET
+    revision: Annotated[int, Meta(description="That of the last write.")]
+    time: Annotated[str, Meta(description="When that was.")] | UnsetType = UNSET
+    author: Annotated[str, Meta(description="The user who made it.")] | UnsetType = UNSET
+    fault: (
+        Annotated[str, Meta(description="Why the current definition can't be used.")] | UnsetType
+    ) = UNSET
+
+
+class FlagDetails(FlagSummary, kw_only=True):
+    """A flag with its definition."""
+
+    definition: (
+        Annotated[Definition, Meta(description="As docs/guides/flags.md describes it.")] | UnsetType
+    ) = UNSET
+
+
+class MetricsReply(Struct, kw_only=True):
+    """The result of comparing metrics with the gates of a rollout."""
+
+    revision: Annotated[int, Meta(description="That of the flag.")]
+    stopped: Annotated[str, Meta(description="Why this ended the rollout.")] | UnsetType = UNSET
+
+
+class ImportedFlags(Imported, kw_only=True):
+    """The result of an import of flags."""
+
+    left_out: (
+        Annotated[list[str], Meta(description="What the file says, and the flags don't.")]
+        | UnsetType
+    ) = UNSET
+
+
+class Flags(Struct, kw_only=True):
+    """Flags in ascending order of their keys."""
+
+    revision: int
+    flags: list[FlagSummary]
+    next: HasNext | UnsetType = UNSET
+
+
+class FlagApi:
+    """The handlers of the endpoints."""
+
+    def __init__(self, node: Node, reader: FlagReader, settings: FlagSettings) -> None:
+        """`node`: as its own members may use it."""
+        self._node = node
+        self._reader = reader
+        self._settings = settings
+
+    def endpoints(self) -> tuple[Endpoint, ...]:
+        """Returns the endpoints."""
+        return (
+            Endpoint("GET", "/flags", self.list_flags),
+            Endpoint("GET", "/flags/{key}", self.show_flag),
+            Endpoint(
+                "PUT", "/flags/{key}", self.write_flag, headers=_CONDITIONS, statuses=(200, 201)
+            ),
+            Endpoint("PATCH", "/flags/{key}", self.change_flag, headers=_CONDITIONS),
+            Endpoint("DELETE", "/flags/{key}", self.delete_flag, headers=_CONDITIONS),
+            Endpoint("POST", "/flags/{key}/metrics", self.post_metrics),
+            Endpoint("GET", "/flagd", self.export_flagd),
+            Endpoint(
+                "POST",
+                "/flagd",
+                self.import_flagd,
+                media_types=("application/json", "application/yaml"),
+            ),
+        )
+
+    async def list_flags(self, call: HttpCall, query: FlagsQuery) -> Flags:
+        """Returns all feature flags, a page at a time."""
+        await call.read(local=query.local)
+        state = call.node.state
+        after = position_of(query.next)
+        if query.stale_days is None:
+            found = list(self._reader.all(state, after, query.limit + 1))
+        else:
+            before_s = time.time() - query.stale_days * 86_400
+            all_flags = self._reader.all(state, after)
+            stale = (each for each in all_flags if self._is_stale(each, before_s))
+            found = list(islice(stale, query.limit + 1))
+        more = len(found) > query.limit
+        del found[query.limit :]
+        return Flags(
+            revision=state.revision,
+            flags=[self._describe(each, FlagSummary) for each in found],
+            next=token_of(found[-1].kv.key) if more else UNSET,
+        )
+
+    async def show_flag(self, call: HttpCall, query: FlagQuery) -> Reply[FlagDetails]:
+        """Returns a feature flag with its definition."""
+        await call.read(local=query.local)
+        stored = self._find(call, query.key)
+        details = self._describe(stored, FlagDetails)
+        if stored.flag is not None:
+            details.definition = stored.flag.definition
+        return Reply(details, headers={"ETag": f'"{stored.kv.mod_revision}"'})
+
+    async def write_flag(
+        self, call: HttpCall, query: FlagPath, body: dict[str, Any]
+    ) -> Reply[Written]:
+        """Creates a feature flag, or replaces its definition."""
+        value, key = definitions.write(_check(query.key, body)), key_of(query.key)
+        call.node.require(Put(key, value))
+        self._check_count(call, (key,))
+        return await write_key(call, Replace(name=key), value)
+
+    async def change_flag(
+        self, call: HttpCall, query: FlagPath, body: dict[str, Any]
+    ) -> Reply[Written]:
+        """Changes some fields of a definition, as a JSON Merge Patch (RFC 7396): null removes a field.
+
+        `{"state": "DISABLED"}` makes every program use the default in its own code.
+        """
+        conditions = Conditions.of(call.request)
+        await call.read()
+        for _ in range(ATTEMPTS_MAX):
+            stored = self._find(call, query.key)
+            revision = stored.kv.mod_revision
+            if not conditions.allow(revision):
+                raise revision_mismatch(revision)
+            before = {} if stored.flag is None else msgspec.to_builtins(stored.flag.definition)
+            definition = _check(query.key, _without_passed_steps(_merge(before, body), body))
+            written = await change_flag(call.node, stored, definition, call.deadline_s())
+            if written is not None:
+                return Reply(Written(revision=written), headers={"ETag": f'"{written}"'})
+        raise _busy()
+
+    async def delete_flag(self, call: HttpCall, query: FlagPath) -> Written:
+        """Deletes a feature flag. Programs then use their own defaults."""
+        return await delete_key(call, Remove(name=key_of(query.key)))
+
+    async def post_metrics(
+        self, call: HttpCall, query: FlagPath, body: dict[str, float]
+    ) -> MetricsReply:
+        """Compares metrics, such as `{"errors": 0.02}`, with the gates of a rollout, and ends it if they cross one."""
+        call.node.require(Put(key_of(query.key), b""))
+        await call.read()
+        for _ in range(ATTEMPTS_MAX):
+            stored = self._find(call, query.key)
+            rollout = None if stored.flag is None else active(stored.flag.definition)
+            gates = () if rollout is None or not rollout.percent else rollout.gates
+            faults = filter(None, (metric_fault(gate, body) for gate in gates))
+            if stored.flag is None or (fault := next(faults, None)) is None:
+                return MetricsReply(revision=stored.kv.mod_revision)
+            stopped = stop(stored.flag.definition, fault)
+            written = await change_flag(call.node, stored, stopped, call.deadline_s())
+            if written is not None:
+                return MetricsReply(revision=written, stopped=fault)
+        raise _busy()
+
+    def _find(self, call: HttpCall, key: str) -> StoredFlag:
+        """Returns a flag. Raises RequestError."""
+        stored = self._reader.find(call.node.state, key)
+        if stored is None:
+            raise RequestError(Status.NOT_FOUND, "FLAG_NOT_FOUND", "there is no such feature flag")
+        return stored
+
+    def _evaluated_s(self, stored: StoredFlag) -> float | None:
+        """Returns when a flag was last evaluated, in seconds since 1970; None: never."""
+        kv = self._node.state.get(key_of_use(stored.name))
+        if kv is None or kv.mod_revision < stored.kv.create_revision:
+            return None
+        return read_time(kv.value)
+
+    def _is_stale(self, stored: StoredFlag, before_s: float) -> bool:
+        """Returns whether a flag has not changed since a time, and was not evaluated since, or is the same for all."""
+        if stored.kv.stamp is None or stored.kv.stamp.time_ms / 1000 > before_s:
+            return False
+        constant = stored.flag is None or stored.flag.constant
+        return constant or (self._evaluated_s(stored) or 0.0) < before_s
+
+    def _describe(self, stored: StoredFlag, kind: type[Any]) -> Any:
+        """Returns the document for a flag."""
+        author, changed = signature(stored.kv.stamp)
+        found = kind(
+            key=stored.name,
+            revision=stored.kv.mod_revision,
+            time=changed,
+            author=author,
+            fault=stored.fault or UNSET,
+        )
+        if (evaluated_s := self._evaluated_s(stored)) is not None:
+            found.evaluated = format_time(int(evaluated_s * 1000))
+        if (flag := stored.flag) is not None:
+            found.type, found.state, found.constant = (
+                flag.kind,
+                flag.definition.state,
+                flag.constant,
+            )
+            found.rollout = flag.definition.rollout or UNSET
+        return found
+
+    async def export_flagd(self, call: HttpCall) -> dict[str, Any]:
+        """Returns all feature flags as a file of flagd. Rollouts become rules; their steps and gates are left out."""
+        await call.read()
+        found = [each for each in self._reader.all(call.node.state) if each.flag is not None]
+        return write_flagd({each.name: each.flag.definition for each in found if each.flag})
+
+    async def import_flagd(self, call: HttpCall, body: bytes) -> ImportedFlags:
+        """Writes the feature flags in a file of flagd, JSON or YAML, in one transaction.
+
+        Those with the same keys are replaced.
+        """
+        call.node.require_user()
+        try:
+            found = await asyncio.to_thread(read_flagd, body)
+            puts = [
+                Put(key_of(name), definitions.write(each)) for name, each in found.flags.items()
+            ]
+        except Fault as error:
+            raise RequestError(
+                Status.INVALID_ARGUMENT, "INVALID_FLAG", str(error), {"applied": "no"}
+            ) from None
+        self._check_count(call, (put.key for put in puts))
+        revision = await run_all(call, (), puts)
+        assert revision is not None
+        return ImportedFlags(
+            revision=revision, written=len(puts), deleted=0, left_out=found.left_out or UNSET
+        )
+
+    def _check_count(self, call: HttpCall, keys: Iterable[bytes]) -> None:
+        """Raises RequestError if there would be too many flags with these."""
+        node, most = call.node, self._settings.flags_max
+        if node.rights.missing(Range(EVERY)) is not None:
+            return
+        found = node.state.range(Range(EVERY, count_only=True))
+        assert isinstance(found, RangeResult)
+        new = sum(node.state.get(key) is None for key in keys)
+        if new and found.count + new > most:
+            raise RequestError(
+                Status.RESOURCE_EXHAUSTED,
+                "TOO_MANY_FLAGS",
+                f"there are {found.count} feature flags already (flags_max)",
+                {"limit": str(most), "applied": "no"},
+            )
+
+
+def _busy() -> RequestError:
+    return RequestError(
+        Status.ABORTED, "KEY_CHANGED", "others keep changing the flag; try again", {"applied": "no"}
+    )
+
+
+def _check(key: str, document: Mapping[str, Any]) -> Definition:
+    """Returns the definition of a flag. Raises RequestError if it is wrong."""
+    try:
+        return definitions.read(new_definition(key, document))
+    except Fault as error:
+        raise RequestError(
+            Status.INVALID_ARGUMENT, "INVALID_FLAG", str(error), {"applied": "no"}
+        ) from None
+
+
+def _merge(before: Any, patch: Any) -> Any:
+    """Returns a document with the changes of a JSON Merge Patch."""
+    if not isinstance(patch, dict):
+        return patch
+    merged = dict(before) if isinstance(before, dict) else {}
+    for name, change in patch.items():
+        if change is None:
+            merged.pop(name, None)
+        else:
+            merged[name] = _merge(merged.get(name), change)
+    return merged
+
+
+def _without_passed_steps(document: Any, patch: Mapping[str, Any]) -> Any:
+    """Returns a definition without the steps that a change of the percentage has skipped."""
+    change = patch.get("rollout")
+    if isinstance(change, dict) and "percent" in change and "steps" not in change:
+        rollout = document["rollout"]
+        steps = rollout.get("steps", ())
+        with contextlib.suppress(TypeError):
+            rollout["steps"] = [step for step in steps if step["percent"] > rollout["percent"]]
+    return document

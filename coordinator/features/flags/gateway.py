@@ -1,0 +1,30 @@
+"""Serves feature flags: their endpoints and OFREP, and the background work for rollouts."""
+
+from __future__ import annotations
+
+from coordinator.features.flags.endpoints import FlagApi
+from coordinator.features.flags.ofrep import OfrepGateway
+from coordinator.features.flags.reader import FlagReader
+from coordinator.features.flags.rollouts import RolloutRunner
+from coordinator.features.flags.settings import FlagSettings
+from coordinator.features.flags.use import UseRecorder
+from coordinator.gateways.interface import Host
+from coordinator.gateways.rest.gateway import RestGateway
+from coordinator.state.model import SYSTEM
+
+
+def setup(host: Host) -> None:
+    """Registers the endpoints and tasks."""
+    reader, _ = serve_flags(host)
+    system = host.acting_as(SYSTEM)
+    RolloutRunner(system.node, system.catalog, reader).register(host)
+
+
+def serve_flags(host: Host) -> tuple[FlagReader, UseRecorder]:
+    """Registers the endpoints; returns their cache of flags, and what records which ones they evaluate."""
+    settings, node = host.config.of(FlagSettings), host.acting_as(SYSTEM).node
+    reader, use = FlagReader(), UseRecorder(node)
+    use.register(host)
+    host.shared(RestGateway).add(FlagApi(node, reader, settings).endpoints())
+    OfrepGateway(host, reader, use, settings)
+    return reader, use

@@ -1,0 +1,384 @@
+"""Evaluates flags for programs and browsers that use OpenFeature, by the OpenFeature Remote Evaluation Protocol 0.3.
+
+https://github.com/open-feature/protocol has its description. What its published clients need beyond that:
+
+- Python's needs `variant` and `reason` in every success, and `errorDetails` in every failure.
+- Python's and Java's refuse `1` where the program asks for a float, so it is sent as `1.0`.
+- JavaScript's ends for good on status 401 or 403 when it starts, and sends a tag back although attributes have changed.
+  So the tag is made of the whole answer.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import hashlib
+import time
+from collections.abc import AsyncGenerator, Callable, Sequence
+from typing import Any
+from urllib.parse import unquote
+
+import msgspec
+from aiohttp import hdrs, web
+from msgspec import UNSET, Struct, UnsetType
+
+from coordinator.access import tokens
+from coordinator.access.browsers import HEADERS
+from coordinator.access.user_node import UserNode
+from coordinator.errors import RequestError, Status
+from coordinator.features.flags.reader import EVERY, FlagReader, StoredFlag, key_of
+from coordinator.features.flags.settings import FlagSettings
+from coordinator.features.flags.use import UseRecorder
+from coordinator.gateways.interface import Host
+from coordinator.gateways.rest.calls import HttpCall
+from coordinator.gateways.rest.endpoints import read_document
+from coordinator.gateways.rest.failures import failure
+from coordinator.gateways.rest.gateway import RestGateway
+from coordinator.gateways.rest.server_sent_events import PING_S, event, ping, send_events
+from coordinator.net.http.listener import Route
+from coordinator.net.http.statuses import HTTP_STATUS
+from coordinator.net.rpc import too_large
+from coordinator.node.feed import follow
+from coordinator.state.commands import Range, Selector
+from coordinator.state.model import SYSTEM
+from coordinator_client.flags.evaluation import (
+    FLAG_NOT_FOUND,
+    GENERAL,
+    PARSE_ERROR,
+    Document,
+    Evaluation,
+    failed,
+)
+from coordinator_client.flags.table import no_definition
+from coordinator_client.flags.targeting import USER
+from coordinator_client.flags.values import user_id
+
+ROOT = "/ofrep/v1"
+EVENTS = f"{ROOT}/events"
+
+READ_S = 0.5
+"""How long an evaluation waits for what others have committed. Then it uses what this node knows."""
+TICKET_S = 3600
+"""A ticket for the stream of events is valid for one to two of these periods."""
+INACTIVITY_S = 120
+"""After this time in the background, a page closes its stream."""
+SLICE_FLAGS = 500
+"""Flags that are evaluated before other tasks get their turn."""
+
+INVALID_CONTEXT = "INVALID_CONTEXT"
+_STATUS_OF_ERROR = {FLAG_NOT_FOUND: 404}
+
+REQUEST_HEADERS = "Content-Type, Authorization, X-API-Key, If-None-Match"
+RESPONSE_HEADERS = "ETag, Retry-After"
+PREFLIGHT_S = 7200
+"""How long a browser may remember what pages of another site may do."""
+
+
+class Request(Struct):
+    """The body of a request."""
+
+    context: dict[str, Any] = {}
+    """The user and its attributes."""
+
+
+class Success(Struct, kw_only=True):
+    """The value of a flag."""
+
+    key: str
+    reason: str
+    variant: str
+    """Empty: the program uses its own default."""
+    value: Any = UNSET
+    metadata: Any = UNSET
+
+
+class Failure(Struct, kw_only=True):
+    """Why there is no value."""
+
+    key: str | UnsetType = UNSET
+    errorCode: str
+    errorDetails: str
+
+
+class Place(Struct, kw_only=True):
+    """Where a stream is: below the address that the client uses for requests."""
+
+    requestUri: str
+
+
+class EventStream(Struct, kw_only=True):
+    """A stream that says when the flags have changed."""
+
+    type: str = "sse"
+    endpoint: Place
+    inactivityDelaySec: int = INACTIVITY_S
+
+
+class Bulk(Struct, kw_only=True):
+    """All flags for one user."""
+
+    flags: Sequence[Success | Failure]
+    eventStreams: tuple[EventStream, ...]
+
+
+class OfrepGateway:
+    """Serves everything below `/ofrep/v1`."""
+
+    def __init__(
+        self,
+        host: Host,
+        reader: FlagReader,
+        use: UseRecorder,
+        settings: FlagSettings,
+    ) -> None:
+        """Registers the routes."""
+        self._node = host.acting_as(SYSTEM).node
+        self._rest = host.shared(RestGateway)
+        self._reader = reader
+        self._use = use
+        self._origins = frozenset(origin.lower() for origin in settings.flag_origins)
+        self._context_bytes_max = settings.flag_context_bytes_max
+        site = host.http(self._refusal)
+        for method, path, respond in (
+            ("POST", f"{ROOT}/evaluate/flags", self._evaluate_all),
+            # Not all clients escape a slash in the name of a flag.
+            ("POST", ROOT + r"/evaluate/flags/{key:[\s\S]+}", self._evaluate_one),
+            ("GET", EVENTS, self._send_events),
+            ("OPTIONS", ROOT + r"/{path:[\s\S]*}", self._allow),
+        ):
+            site.open_route(method, path, self._answering(respond))
+
+    def _answering(self, respond: Route) -> Route:
+        async def answer(request: web.Request) -> web.StreamResponse:
+            try:
+                response = await respond(request)
+            except _Failed as failed:
+                response = failed.response
+            if not response.prepared:
+                response.headers.update(HEADERS | self._cross_origin(request))
+            return response
+
+        return answer
+
+    def _refusal(self, error: RequestError, request: web.Request) -> web.Response:
+        response = failure(error, request)
+        response.headers.update(self._cross_origin(request))
+        return response
+
+    async def _call_of(
+        self, request: web.Request, user: Callable[[], str] | None = None
+    ) -> HttpCall:
+        """Returns a request with its user; see `Site.caller_of`. Raises RequestError."""
+        caller = await self._rest.site.caller_of(request, reads=True, user=user)
+        return self._rest.call(request, caller)
+
+    def _cross_origin(self, request: web.Request) -> dict[str, str]:
+        """Returns the headers that let a page of another site read the response, if the operator allows that."""
+        origin = request.headers.get(hdrs.ORIGIN, "")
+        if not self._origins or not origin:
+            return {}
+        if not {"*", origin.lower()} & self._origins:
+            return {hdrs.VARY: hdrs.ORIGIN}
+        return {
+            hdrs.ACCESS_CONTROL_ALLOW_ORIGIN: origin,
+            hdrs.ACCESS_CONTROL_EXPOSE_HEADERS: RESPONSE_HEADERS,
+            "Cross-Origin-Resource-Policy": "cross-origin",
+            hdrs.VARY: hdrs.ORIGIN,
+        }
+
+    async def _allow(self, request: web.Request) -> web.Response:
+        """Answers a browser that asks whether a page of another site may send a request."""
+        return web.Response(
+            status=204,
+            headers={
+                hdrs.ACCESS_CONTROL_ALLOW_METHODS: "GET, POST",
+                hdrs.ACCESS_CONTROL_ALLOW_HEADERS: REQUEST_HEADERS,
+                hdrs.ACCESS_CONTROL_MAX_AGE: str(PREFLIGHT_S),
+            },
+        )
+
+    # --- evaluation -------------------------------------------------------------------------------
+
+    async def _evaluate_one(self, request: web.Request) -> web.Response:
+        path = request.raw_path.partition("?")[0]
+        name = unquote(path.partition("/evaluate/flags/")[2], errors="surrogateescape")
+        try:
+            call = await self._call_of(request)
+            user, attributes = await self._context(request)
+            call.node.require(Range(Selector(key_of(name))))
+            await self._catch_up(call)
+            found = self._result(self._reader.find(self._node.state, name), name, user, attributes)
+        except RequestError as error:
+            raise _Failed(error, name) from None
+        status = _STATUS_OF_ERROR.get(found.errorCode, 400) if isinstance(found, Failure) else 200
+        return _document(found, status)
+
+    async def _evaluate_all(self, request: web.Request) -> web.Response:
+        try:
+            call = await self._call_of(request)
+            user, attributes = await self._context(request)
+            readable = self._readable(call.node)
+            await self._catch_up(call, request.query.get("flagConfigEtag", ""))
+            # The state may change during a pause, but what was read from it stays.
+            stored = [each for each in self._reader.all(self._node.state) if readable(each.kv.key)]
+            flags = list[Success | Failure]()
+            for count, each in enumerate(stored, 1):
+                flags.append(self._result(each, each.name, user, attributes))
+                if count % SLICE_FLAGS == 0:
+                    await asyncio.sleep(0)
+        except RequestError as error:
+            raise _Failed(error) from None
+        place = Place(requestUri=EVENTS + self._ticket(call.node.user))
+        response = _document(Bulk(flags=flags, eventStreams=(EventStream(endpoint=place),)))
+        assert isinstance(response.body, bytes)
+        tag = f'"{hashlib.blake2b(response.body, digest_size=16).hexdigest()}"'
+        if tag in request.headers.get(hdrs.IF_NONE_MATCH, ""):
+            response = web.Response(status=304)
+        response.headers[hdrs.ETAG] = tag
+        return response
+
+    async def _context(self, request: web.Request) -> tuple[str | None, dict[str, Any]]:
+        """Returns the user and its attributes. Raises RequestError."""
+        content = await self._rest.site.body_of(request)
+        most = self._context_bytes_max
+        if len(content) > most:
+            raise too_large("the size of the body in bytes", len(content), most)
+        context = read_document(Request, content or b"{}").context
+        user = context.pop(USER, None)
+        if isinstance(user, dict | list):
+            raise RequestError(
+                Status.INVALID_ARGUMENT,
+                INVALID_CONTEXT,
+                "the targetingKey is neither text nor a number",
+            )
+        return user_id(user), context
+
+    async def _catch_up(self, call: HttpCall, seen: str = "") -> None:
+        """Waits until this node knows what others have committed, so that a user who changes nodes sees no old value.
+
+        If there is no majority, an older value is better than none. `seen`: the revision in the last event.
+        """
+        if self._node.consensus_status.leader is None:
+            return
+        revision = int(seen) if seen.isascii() and seen.isdecimal() and len(seen) < 19 else 0
+        deadline = asyncio.get_running_loop().time() + READ_S
+        with contextlib.suppress(RequestError):
+            await self._node.read(local=False, min_revision=revision, deadline=deadline)
+
+    @staticmethod
+    def _readable(node: UserNode) -> Any:
+        """Returns a function that says whether a user may read a flag's key. Raises RequestError for a stranger."""
+        rights = node.rights
+        if rights.root or rights.missing(Range(EVERY)) is None:
+            return lambda key: True
+        node.require_user()
+        return lambda key: rights.missing(Range(Selector(key))) is None
+
+    def _result(
+        self, stored: StoredFlag | None, name: str, user: str | None, attributes: dict[str, Any]
+    ) -> Success | Failure:
+        if stored is None:
+            found = failed(FLAG_NOT_FOUND, f"flag {name} not found")
+        elif stored.flag is None:
+            found = no_definition(name, stored.fault)
+        else:
+            self._use.evaluated.add(name)
+            found = stored.flag.evaluate(user, attributes)
+            if stored.flag.fractions and isinstance(found.value, int):
+                with contextlib.suppress(OverflowError):
+                    found = msgspec.structs.replace(found, value=float(found.value))
+        return _describe(name, found)
+
+    # --- events -----------------------------------------------------------------------------------
+
+    def _ticket(self, user: str) -> str:
+        """Returns the query that authorises a stream: browsers can't send headers for one.
+
+        It stays the same for a while, as the clients connect again when it changes.
+        """
+        accounts = self._node.state.accounts
+        if not accounts.enabled:
+            return ""
+        expires_s = (int(time.time()) // TICKET_S + 2) * TICKET_S
+        return f"?ticket={tokens.issue_ticket(accounts, user, expires_s)}"
+
+    async def _send_events(self, request: web.Request) -> web.StreamResponse:
+        """Sends an event whenever flags have changed. A client that connects gets one, as it may have missed some."""
+        ticket = request.query.get("ticket", "")
+        call = await self._call_of(request, (lambda: self._holder(ticket)[0]) if ticket else None)
+        ends_at = float("inf")
+        if ticket:
+            ends_at = asyncio.get_running_loop().time() + self._holder(ticket)[1] - time.time()
+        self._readable(call.node)
+        events = self._events(call.node, ends_at)
+        return await send_events(call, events, self._cross_origin(request))
+
+    def _holder(self, ticket: str) -> tuple[str, int]:
+        """Returns the user of a ticket, and when it expires. Raises RequestError."""
+        found = tokens.check_ticket(self._node.state.accounts, ticket)
+        if found is None:
+            raise RequestError(
+                Status.UNAUTHENTICATED,
+                "INVALID_TICKET",
+                "the ticket has expired: evaluate again",
+            )
+        return found
+
+    async def _events(self, node: UserNode, ends_at: float) -> AsyncGenerator[bytes]:
+        loop, revision = asyncio.get_running_loop(), self._node.state.revision
+        with follow(self._node, EVERY, revision + 1) as feed:
+            yield _event(revision)
+            ping_at = loop.time() + PING_S
+            while (now := loop.time()) < ends_at:
+                batches = await feed.take(min(ping_at, ends_at) - now)
+                readable = self._readable(node)
+                seen = [each for each in batches if any(readable(e.key) for e in each.events)]
+                if seen:
+                    yield _event(seen[-1].revision)
+                elif loop.time() >= ping_at:
+                    yield ping()
+                else:
+                    # Not even a sign of life, which would show when other flags change.
+                    continue
+                ping_at = loop.time() + PING_S
+
+
+class _Failed(Exception):
+    """A request failed; with the response that the protocol wants."""
+
+    def __init__(self, error: RequestError, key: str | UnsetType = UNSET) -> None:
+        """`key`: the flag that was asked for."""
+        super().__init__(error.message)
+        status = 413 if error.reason == "LIMIT_EXCEEDED" else HTTP_STATUS[error.status]
+        code = GENERAL
+        if error.status is Status.INVALID_ARGUMENT:
+            code = error.reason if error.reason == INVALID_CONTEXT else PARSE_ERROR
+        failure = Failure(key=key, errorCode=code, errorDetails=error.message)
+        self.response = _document(failure, status)
+        if status == 429:
+            self.response.headers[hdrs.RETRY_AFTER] = "1"
+
+
+def _describe(name: str, found: Evaluation) -> Success | Failure:
+    """Returns the document for an evaluation."""
+    if found.error is not None:
+        return Failure(key=name, errorCode=found.error, errorDetails=found.message)
+    value = found.value.copy() if isinstance(found.value, Document) else found.value
+    return Success(
+        key=name,
+        reason=found.reason,
+        variant=found.variant or "",
+        value=UNSET if value is None else value,
+        metadata=found.metadata or UNSET,
+    )
+
+
+def _document(document: Struct, status: int = 200) -> web.Response:
+    return web.Response(
+        body=msgspec.json.encode(document), status=status, content_type="application/json"
+    )
+
+
+def _event(revision: int) -> bytes:
+    notice = {"type": "refetchEvaluation", "etag": str(revision), "lastModified": int(time.time())}
+    return event("message", notice, revision)

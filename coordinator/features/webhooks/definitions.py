@@ -1,0 +1,152 @@
+"""The keys of webhooks: what each delivers and where, and how far it has come.
+
+Members write them. A key that a client wrote itself counts as a webhook of that client, so that no one can use the
+rights of others.
+"""
+
+from __future__ import annotations
+
+import base64
+import binascii
+import secrets
+from collections.abc import Iterator
+
+import msgspec
+
+from coordinator.catalog.check_definitions import HttpTarget, InvalidCheck, parse_check
+from coordinator.errors import RequestError
+from coordinator.gateways.rest.selection import select
+from coordinator.node.interface import State
+from coordinator.node.slots import slot_of
+from coordinator.settings.core import Limits
+from coordinator.state.commands import Range, Selector
+from coordinator.state.model import SYSTEM, KeyValue
+from coordinator.state.results import RangeResult
+
+ROOT = b"/system/webhooks/"
+"""Changes below it are never delivered: they contain secrets, and each delivery makes some."""
+DEFINITIONS = ROOT + b"definitions/"
+# "0" is the character after "/".
+ALL_DEFINITIONS = Selector(DEFINITIONS, DEFINITIONS[:-1] + b"0")
+PROGRESS = ROOT + b"progress/"
+
+SECRET_PREFIX = "whsec_"
+SECRET_BYTES = 32
+
+
+class Definition(msgspec.Struct, frozen=True, omit_defaults=True):
+    """The value of the key that defines a webhook. Bytes are in base64."""
+
+    url: str
+    secret: str
+    owner: str = ""
+    """The user whose rights determine what it delivers; only valid in keys that a member wrote."""
+    prefix: bytes | None = None
+    key: bytes | None = None
+    service: str | None = None
+    start: int | None = None
+    """The first revision to deliver; None: the one after its creation."""
+    paused: bool = False
+
+
+class Progress(msgspec.Struct, frozen=True, omit_defaults=True):
+    """How far a webhook has come. Written by the node that delivers it."""
+
+    revision: int
+    """Everything up to it is delivered."""
+    waiting: bool = False
+    """Whether there was more to deliver at that moment."""
+    error: str = ""
+    """Why the last request failed; empty: it did not."""
+    failing_since_ms: int = 0
+
+
+class Webhook(msgspec.Struct, frozen=True):
+    """A webhook as its keys describe it."""
+
+    id: str
+    definition: Definition
+    owner: str
+    created: int
+    """The revision that created it."""
+    changed: int
+    """The revision that last changed its definition."""
+    selector: Selector
+    target: HttpTarget
+    signing_key: bytes
+
+    @property
+    def slot(self) -> int:
+        """The node that holds this slot delivers the webhook."""
+        return slot_of("webhooks", self.id)
+
+
+def new_secret() -> str:
+    """Returns a random secret, in the form of Standard Webhooks."""
+    return SECRET_PREFIX + base64.b64encode(secrets.token_bytes(SECRET_BYTES)).decode()
+
+
+def parse_url(url: str, limits: Limits) -> HttpTarget:
+    """Returns the target of a URL. Raises InvalidCheck."""
+    if not url.startswith(("http://", "https://")):
+        raise InvalidCheck("url is neither http://… nor https://…")
+    target = parse_check({"kind": "http", "url": url}, "", 0, limits).target
+    assert isinstance(target, HttpTarget)
+    return target
+
+
+def definition_key(id: str) -> bytes:
+    """Returns the key that defines a webhook."""
+    return DEFINITIONS + id.encode()
+
+
+def progress_key(id: str) -> bytes:
+    """Returns the key with the progress of a webhook."""
+    return PROGRESS + id.encode()
+
+
+def read_webhooks(state: State, limits: Limits, most: int) -> Iterator[Webhook]:
+    """Yields at most `most` webhooks, in ascending order of their ids. Invalid keys are left out."""
+    found = state.range(Range(ALL_DEFINITIONS, limit=most))
+    assert isinstance(found, RangeResult)
+    for kv in found.kvs:
+        webhook = _read(kv, limits)
+        if webhook is not None:
+            yield webhook
+
+
+def read_webhook(state: State, id: str, limits: Limits) -> Webhook | None:
+    """Returns a webhook; None: it does not exist."""
+    kv = state.get(definition_key(id))
+    return None if kv is None else _read(kv, limits)
+
+
+def read_progress(state: State, webhook: Webhook) -> Progress:
+    """Returns how far a webhook has come."""
+    kv = state.get(progress_key(webhook.id))
+    if kv is not None:
+        try:
+            return msgspec.json.decode(kv.value, type=Progress)
+        except msgspec.DecodeError:
+            pass
+    start = webhook.definition.start
+    return Progress(webhook.created if start is None else start - 1)
+
+
+def _read(kv: KeyValue, limits: Limits) -> Webhook | None:
+    try:
+        id = kv.key.removeprefix(DEFINITIONS).decode()
+        definition = msgspec.json.decode(kv.value, type=Definition)
+        selector = select(limits, definition.prefix, definition.key, definition.service)
+        target = parse_url(definition.url, limits)
+        secret = definition.secret.removeprefix(SECRET_PREFIX)
+        signing_key = base64.b64decode(secret, validate=True)
+    except (UnicodeDecodeError, msgspec.DecodeError, RequestError, InvalidCheck, binascii.Error):
+        return None
+    if len(signing_key) != SECRET_BYTES:
+        return None
+    author = "" if kv.stamp is None else kv.stamp.author
+    owner = definition.owner if author == SYSTEM else author
+    return Webhook(
+        id, definition, owner, kv.create_revision, kv.mod_revision, selector, target, signing_key
+    )

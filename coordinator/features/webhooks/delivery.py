@@ -1,0 +1,183 @@
+"""Delivers one webhook: all changes that its owner may read, in order, each until the target has accepted it.
+
+Its progress is saved about once per second, so that another node can continue there. It then repeats what was
+delivered since: at least once, not exactly once.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import random
+import time
+from collections.abc import Awaitable, Callable
+from time import perf_counter
+
+import msgspec
+import structlog
+
+from coordinator.access.user_node import UserNode
+from coordinator.errors import RequestError
+from coordinator.features.webhooks.definitions import Progress, Webhook
+from coordinator.features.webhooks.metrics import WebhookMetrics
+from coordinator.features.webhooks.requests import Request, changes_requests, compacted_request
+from coordinator.features.webhooks.sender import NotDelivered, Sender
+from coordinator.features.webhooks.settings import WebhookSettings
+from coordinator.node.feed import Feed, follow
+from coordinator.state.commands import Range
+
+SAVE_S = 1.0
+"""How long the progress may remain unsaved while requests are accepted."""
+IDLE_S = 5.0
+"""How often an idle webhook checks whether its progress should be saved."""
+RETRY_S = 1.0
+"""The pause after the first failure. It doubles with each further one."""
+JITTER = 0.2
+"""The share by which pauses vary."""
+
+Save = Callable[[Webhook, Progress], Awaitable[bool]]
+
+log = structlog.get_logger()
+
+
+class Delivery:
+    """One webhook, while this node delivers it."""
+
+    def __init__(
+        self,
+        webhook: Webhook,
+        progress: Progress,
+        owner: UserNode,
+        sender: Sender,
+        save: Save,
+        confirmed: Callable[[], bool],
+        metrics: WebhookMetrics,
+        settings: WebhookSettings,
+    ) -> None:
+        """`owner`: the node as the owner may use it. `save` returns whether the progress was written.
+
+        `confirmed`: whether it is certain that no other node delivers this webhook.
+        """
+        self.webhook = webhook
+        self._progress = self._saved = progress
+        self._owner = owner
+        self._settings = settings
+        self._sender = sender
+        self._save = save
+        self._confirmed = confirmed
+        self._metrics = metrics
+        self._save_at = 0.0
+        self._loop = asyncio.get_running_loop()
+
+    async def run(self) -> None:
+        """Delivers until it is cancelled. Then it saves the progress."""
+        try:
+            await self._deliver()
+        finally:
+            self._metrics.failing.pop(self.webhook.id, None)
+            try:
+                await self._store()
+            finally:
+                await self._sender.close()
+
+    async def _deliver(self) -> None:
+        self._metrics.failing[self.webhook.id] = bool(self._progress.error)
+        failures = 0
+        while True:
+            try:
+                await self._follow()
+            except RequestError as error:
+                if error.reason == "COMPACTED":
+                    revision = self._owner.state.compacted_revision
+                    await self._send(compacted_request(self.webhook.id, revision))
+                    failures = 0
+                    continue
+                # The owner may not read the keys, or this node has too many watches.
+                await self._note_failure(error.message)
+            failures += 1
+            await asyncio.sleep(self._pause_s(failures))
+
+    async def _store(self) -> None:
+        """Saves the progress, if it has changed."""
+        if self._progress != self._saved and await self._save(self.webhook, self._progress):
+            self._saved = self._progress
+
+    async def _follow(self) -> None:
+        """Delivers changes as they happen. Raises RequestError."""
+        with follow(self._owner, self.webhook.selector, self._progress.revision + 1) as feed:
+            while True:
+                batches = await feed.take(SAVE_S if self._progress.waiting else IDLE_S)
+                requests = changes_requests(
+                    self.webhook.id,
+                    self._progress.revision,
+                    batches,
+                    self._settings.webhook_body_bytes_max,
+                )
+                idle = True
+                for request in requests:
+                    await self._send(request)
+                    idle = False
+                if idle:
+                    await self._note_idle(feed)
+
+    async def _send(self, request: Request) -> None:
+        """Sends a request until the target accepts it."""
+        failures = 0
+        while not await self._try(request):
+            failures += 1
+            await asyncio.sleep(self._pause_s(failures))
+        if self._progress == self._saved:
+            self._save_at = self._loop.time() + SAVE_S
+        self._progress = Progress(request.revision, waiting=True)
+        self._metrics.failing[self.webhook.id] = False
+        if self._saved.error or self._loop.time() >= self._save_at:
+            await self._store()
+
+    async def _try(self, request: Request) -> bool:
+        """Sends a request once; returns whether it was accepted."""
+        if not self._confirmed():
+            return False
+        began = perf_counter()
+        try:
+            # The rights of the owner may have changed since the last attempt.
+            self._owner.require(Range(self.webhook.selector))
+            await self._sender.send(request.id, request.body)
+        except RequestError as error:
+            await self._note_failure(error.message)
+            return False
+        except NotDelivered as error:
+            self._metrics.failed += 1
+            await self._note_failure(str(error))
+            return False
+        self._metrics.accepted.observe(perf_counter() - began)
+        return True
+
+    def _pause_s(self, failures: int) -> float:
+        longest_s = self._settings.webhook_retry_ms_max / 1000
+        pause_s = min(RETRY_S * (1 << min(failures - 1, 30)), longest_s)
+        return pause_s * random.uniform(1 - JITTER, 1 + JITTER)
+
+    async def _note_failure(self, error: str) -> None:
+        if not self._progress.error:
+            log.warning("a webhook can't be delivered", webhook=self.webhook.id, reason=error)
+        self._metrics.failing[self.webhook.id] = True
+        self._progress = Progress(
+            self._progress.revision,
+            waiting=True,
+            error=error,
+            failing_since_ms=self._progress.failing_since_ms or time.time_ns() // 1_000_000,
+        )
+        await self._store()
+
+    async def _note_idle(self, feed: Feed) -> None:
+        """Saves the progress if there is nothing to deliver now."""
+        if feed.seen is None:
+            return
+        state = self._owner.state
+        if self._progress.waiting or self._progress.error:
+            self._metrics.failing[self.webhook.id] = False
+            self._progress = Progress(feed.seen)
+            await self._store()
+        # Not each time that something else has changed: only before the history after the saved revision is deleted.
+        elif self._saved.revision < (state.compacted_revision + state.revision) // 2:
+            self._progress = msgspec.structs.replace(self._progress, revision=feed.seen)
+            await self._store()

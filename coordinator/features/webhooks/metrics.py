@@ -1,0 +1,44 @@
+"""What a node measures of the webhooks that it delivers."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, Metric
+from prometheus_client.registry import Collector
+
+from coordinator.metrics.families import histogram
+from coordinator.metrics.measures import SHORT_S, Histogram
+
+
+class WebhookMetrics(Collector):
+    """The figures since the node started."""
+
+    def __init__(self) -> None:
+        self.failing: dict[str, bool] = {}
+        """The webhooks that this node delivers, and whether the last request of each failed."""
+        self.accepted = Histogram(SHORT_S)
+        """How long requests took that were accepted."""
+        self.failed = 0
+
+    def collect(self) -> Iterator[Metric]:
+        """Yields all metrics."""
+        webhooks = GaugeMetricFamily(
+            "coordinator_webhooks",
+            "Webhooks that this member delivers, by `state`: `active`, or `failing` if the last request failed.",
+            labels=["state"],
+        )
+        failing = sum(self.failing.values())
+        webhooks.add_metric(["failing"], failing)
+        webhooks.add_metric(["active"], len(self.failing) - failing)
+        yield webhooks
+        yield CounterMetricFamily(
+            "coordinator_webhook_requests_failed",
+            "Requests that the target of a webhook did not accept.",
+            value=self.failed,
+        )
+        yield histogram(
+            "coordinator_webhook_request_duration_seconds",
+            "Time until the target of a webhook accepted a request.",
+            self.accepted,
+        )

@@ -1,0 +1,153 @@
+"""Delivers the webhooks that are assigned to this node.
+
+The nodes divide them as they divide health checks. Progress is written in a transaction that compares the key of the
+slot, so a node that has lost a slot without knowing it can't set a webhook back.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from functools import partial
+
+import msgspec
+import structlog
+
+from coordinator.errors import RequestError
+from coordinator.features.webhooks.definitions import (
+    ALL_DEFINITIONS,
+    Progress,
+    Webhook,
+    definition_key,
+    progress_key,
+    read_progress,
+    read_webhooks,
+)
+from coordinator.features.webhooks.delivery import Delivery
+from coordinator.features.webhooks.metrics import WebhookMetrics
+from coordinator.features.webhooks.sender import Sender
+from coordinator.features.webhooks.settings import WebhookSettings
+from coordinator.gateways.interface import Background, Host
+from coordinator.net.outbound.resolver import Resolver
+from coordinator.node.feed import follow_prefix
+from coordinator.node.slots import SlotAssignment, slot_key, unchanged
+from coordinator.state.commands import Compare, Operator, Put, Selector, Target, Txn, Write
+from coordinator.state.model import SYSTEM
+from coordinator.state.results import TxnResult
+
+SAVE_TIMEOUT_S = 2.0
+STOP_S = 0.5
+"""How long a stopping node tries to save the progress of its webhooks."""
+RETRY_S = 1.0
+
+log = structlog.get_logger()
+
+
+class WebhookRunner:
+    """Delivers webhooks from one node."""
+
+    def __init__(self, host: Host, resolver: Resolver, metrics: WebhookMetrics) -> None:
+        config = host.config
+        self._host = host
+        self._node = host.acting_as(SYSTEM).node
+        self._resolver = resolver
+        self._settings = config.of(WebhookSettings)
+        self._metrics = metrics
+        self._loop = asyncio.get_running_loop()
+        self._assignment = SlotAssignment(
+            self._node, config.timing.checks_session_ttl_ms, self._reconcile, "deliveries"
+        )
+        self._webhooks: dict[str, Webhook] = {}
+        """Those that should be delivered, by this or another node."""
+        self._running: dict[str, tuple[Webhook, asyncio.Task[None]]] = {}
+        self._ending: dict[str, asyncio.Task[None]] = {}
+        """Cancelled deliveries that still save their progress."""
+
+    def register(self, background: Background) -> None:
+        """Registers the tasks. When the node stops, it saves the progress, and then lets other nodes take over."""
+        background.task("webhooks: hold slots", self._assignment.run)
+        background.on_stop(self._end_deliveries)
+        background.task("webhooks: follow definitions", self._follow)
+
+    async def _end_deliveries(self) -> None:
+        self._webhooks = {}
+        self._reconcile()
+        if self._ending:
+            _, late = await asyncio.wait(self._ending.values(), timeout=STOP_S)
+            for task in late:
+                task.cancel()
+            if late:
+                await asyncio.wait(late, timeout=STOP_S)
+
+    async def _follow(self) -> None:
+        """Notices new, changed and deleted webhooks."""
+        with follow_prefix(self._node, ALL_DEFINITIONS) as definitions:
+            while True:
+                await definitions.changed()
+                found = read_webhooks(
+                    self._node.state, self._node.limits, self._settings.webhooks_max
+                )
+                self._webhooks = {
+                    webhook.id: webhook for webhook in found if not webhook.definition.paused
+                }
+                self._assignment.set_needed(bool(self._webhooks))
+                self._reconcile()
+
+    def _reconcile(self) -> None:
+        """Delivers exactly the webhooks of the slots that this node holds."""
+        held = self._assignment.held
+        wanted = {id: webhook for id, webhook in self._webhooks.items() if webhook.slot in held}
+        for id, (webhook, task) in list(self._running.items()):
+            if wanted.get(id) != webhook:
+                del self._running[id]
+                self._ending[id] = task
+                task.cancel()
+        for id, webhook in wanted.items():
+            if id not in self._running:
+                task = self._loop.create_task(self._run(webhook, self._ending.get(id)))
+                task.add_done_callback(partial(self._ended, id))
+                self._running[id] = webhook, task
+
+    def _ended(self, id: str, task: asyncio.Task[None]) -> None:
+        if self._ending.get(id) is task:
+            del self._ending[id]
+
+    async def _run(self, webhook: Webhook, previous: asyncio.Task[None] | None) -> None:
+        """Delivers a webhook until it is cancelled. `previous`: delivered it before, and is ending."""
+        if previous is not None:
+            await asyncio.wait({previous})
+        while True:
+            try:
+                await self._delivery_of(webhook).run()
+            except Exception:
+                log.exception("a webhook failed unexpectedly and starts again", webhook=webhook.id)
+                await asyncio.sleep(RETRY_S)
+
+    def _delivery_of(self, webhook: Webhook) -> Delivery:
+        timeout_s = self._settings.webhook_request_ms / 1000
+        return Delivery(
+            webhook,
+            read_progress(self._node.state, webhook),
+            self._host.acting_as(webhook.owner).node,
+            Sender(webhook.target, webhook.signing_key, self._resolver, timeout_s),
+            self._save,
+            self._assignment.confirmed,
+            self._metrics,
+            self._settings,
+        )
+
+    async def _save(self, webhook: Webhook, progress: Progress) -> bool:
+        """Writes how far a webhook has come, unless it is deleted or belongs to another node by now."""
+        revision = self._assignment.held.get(webhook.slot)
+        if revision is None:
+            return False
+        definition = Selector(definition_key(webhook.id))
+        conditions = (
+            unchanged(slot_key(webhook.slot, self._assignment.root), revision),
+            Compare(definition, Operator.EQUAL, Target.CREATE_REVISION, webhook.created),
+        )
+        txn = Txn(conditions, (Put(progress_key(webhook.id), msgspec.json.encode(progress)),))
+        try:
+            outcome = await self._node.propose(Write(txn), self._loop.time() + SAVE_TIMEOUT_S)
+        except RequestError:
+            return False
+        return isinstance(outcome.result, TxnResult) and outcome.result.succeeded

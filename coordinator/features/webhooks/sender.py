@@ -1,0 +1,126 @@
+"""Sends the requests of a webhook, signed as in Standard Webhooks 1.0 (https://www.standardwebhooks.com).
+
+The host is resolved and checked by `Resolver`, and the connection goes to one of the addresses that it returned.
+Redirects are not followed, and proxies in the environment are ignored: both would lead elsewhere.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import base64
+import hashlib
+import hmac
+import time
+
+import aiohttp
+from yarl import URL
+
+from coordinator.catalog.check_definitions import HttpTarget
+from coordinator.checks.http_probe import explain
+from coordinator.checks.probes import describe, one_line
+from coordinator.net.outbound.resolver import Address, Resolver, Unreachable
+
+USER_AGENT = "coordinator-webhook"
+ANSWER_SIZE_BYTES_MAX = 16 * 1024
+"""After a longer answer, the connection is closed instead of being used again."""
+KEEP_ALIVE_S = 2.0
+"""How long an idle connection is kept. Servers close theirs after a longer time, possibly as a request arrives."""
+
+
+class NotDelivered(Exception):
+    """The target did not accept a request; the message says why."""
+
+
+def sign(key: bytes, id: str, timestamp: int, body: bytes) -> str:
+    """Returns the signature of a request."""
+    signed = hmac.digest(key, f"{id}.{timestamp}.".encode() + body, hashlib.sha256)
+    return "v1," + base64.b64encode(signed).decode()
+
+
+class Sender:
+    """The connection to one target. `key`: that of the signatures."""
+
+    def __init__(
+        self, target: HttpTarget, key: bytes, resolver: Resolver, timeout_s: float
+    ) -> None:
+        self._target = target
+        self._key = key
+        self._resolver = resolver
+        self._timeout_s = timeout_s
+        self._session: aiohttp.ClientSession | None = None
+
+    def _open(self) -> aiohttp.ClientSession:
+        if self._session is None:
+            self._session = aiohttp.ClientSession(
+                connector=aiohttp.TCPConnector(limit=1, keepalive_timeout=KEEP_ALIVE_S),
+                cookie_jar=aiohttp.DummyCookieJar(),
+                timeout=aiohttp.ClientTimeout(total=None, sock_connect=None),
+                headers={
+                    "User-Agent": USER_AGENT,
+                    "Content-Type": "application/json",
+                    "Accept-Encoding": "identity",
+                },
+                auto_decompress=False,
+                trust_env=False,
+            )
+        return self._session
+
+    async def send(self, id: str, body: bytes) -> None:
+        """Returns once the target has accepted a request. `id`: the same if it is repeated. Raises NotDelivered."""
+        try:
+            async with asyncio.timeout(self._timeout_s):
+                await self._send(id, body)
+        except TimeoutError:
+            raise NotDelivered(f"no answer within {self._timeout_s:g} s") from None
+        except Unreachable as error:
+            raise NotDelivered(one_line(str(error))) from None
+
+    async def _send(self, id: str, body: bytes) -> None:
+        failure = ""
+        for address in await self._resolver.resolve(self._target.host, self._target.port):
+            try:
+                status = await self._post(address, id, body)
+            except OSError as error:
+                # Another address of the host may work.
+                failure = f"{address}: {describe(error)}"
+                continue
+            if not 200 <= status < 300:
+                raise NotDelivered(f"status {status}")
+            return
+        raise NotDelivered(one_line(failure))
+
+    async def _post(self, address: Address, id: str, body: bytes) -> int:
+        """Returns the status of the answer. Raises NotDelivered, or OSError if there was no connection."""
+        target, now = self._target, int(time.time())
+        try:
+            async with self._open().post(
+                URL(f"{'https' if target.tls else 'http'}://{address}{target.path}", encoded=True),
+                data=body,
+                headers={
+                    "Host": target.authority,
+                    "webhook-id": id,
+                    "webhook-timestamp": str(now),
+                    "webhook-signature": sign(self._key, id, now, body),
+                },
+                allow_redirects=False,
+                server_hostname=target.host if target.tls else None,
+            ) as response:
+                await _skip(response)
+                return response.status
+        except (aiohttp.ClientError, ValueError) as error:
+            raise NotDelivered(one_line(f"{address}: {explain(error)}")) from None
+
+    async def close(self) -> None:
+        """Closes the connection."""
+        if self._session is not None:
+            await self._session.close()
+
+
+async def _skip(response: aiohttp.ClientResponse) -> None:
+    """Reads an answer to its end, or closes the connection if it is long."""
+    size = 0
+    while chunk := await response.content.readany():
+        size += len(chunk)
+        if size > ANSWER_SIZE_BYTES_MAX:
+            response.close()
+            return

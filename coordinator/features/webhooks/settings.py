@@ -1,0 +1,28 @@
+"""The settings of webhooks."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+from coordinator.settings.core import KIB
+from coordinator.settings.fields import Section, limit, networks, timing
+
+
+@dataclass(frozen=True)
+class WebhookSettings(Section):
+    """The settings of webhooks."""
+
+    webhook_networks: tuple[str, ...] = networks(
+        "Networks that webhooks may connect to; empty: webhooks are disabled."
+    )
+    webhooks_max: int = limit(100, "Webhooks of all users.")
+    webhook_body_bytes_max: int = limit(
+        256 * KIB,
+        "Approximate size of a webhook's request; values that are too large for it are truncated.",
+    )
+    webhook_request_ms: int = timing(
+        10_000, "How long the target of a webhook may take to answer a request."
+    )
+    webhook_retry_ms_max: int = timing(
+        60_000, "Longest pause between two attempts to reach the target of a webhook."
+    )

@@ -1,0 +1,1 @@
+"""What the parts of a node measure, and how that becomes metrics."""

@@ -1,0 +1,1 @@
+"""Network code that knows nothing of keys: sockets, TLS, and the gRPC and HTTP servers."""

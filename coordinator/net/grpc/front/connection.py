@@ -1,0 +1,1024 @@
+"""A client's connection and its calls: events of HTTP/2 on one side, methods of services on the other."""
+
+from __future__ import annotations
+
+import asyncio
+from collections import deque
+from collections.abc import Mapping, Sequence
+from contextvars import Context
+from itertools import islice
+from types import CoroutineType
+from typing import Any, Protocol, cast
+
+import structlog
+
+from coordinator.errors import RequestError, Status
+from coordinator.net.grpc.common import INTERNAL_MESSAGE, only_request_error
+from coordinator.net.grpc.front.http1_bridge import Exchange
+from coordinator.net.grpc.front.liveness import LivenessMonitor, Verdict
+from coordinator.net.grpc.front.request_headers import RequestHeaders, Route
+from coordinator.net.grpc.front.responses import (
+    HEADERS,
+    OK,
+    OK_TRAILERS,
+    OK_TRAILERS_ONLY,
+    FinalStatus,
+    Refusal,
+    refusal,
+    status_of_error,
+)
+from coordinator.net.grpc.front.server_state import ServerState
+from coordinator.net.protobuf import parts_of
+from coordinator.net.rpc import ENDED_BY_SERVER, LargeReply, Message, stopping
+from coordinator.settings.core import MIB
+from coordinator_client.http2.errors import ErrorCode
+from coordinator_client.http2.events import (
+    ConnectionEnded,
+    Content,
+    Headers,
+    PingAck,
+    Reset,
+    Trailers,
+)
+from coordinator_client.http2.messages import (
+    PREFIX_BYTES,
+    InvalidMessages,
+    MessageReader,
+    message_prefix,
+)
+from coordinator_client.http2.server import ServerConnection
+
+UNSENT_BYTES_MAX = 64 * 1024
+"""While more bytes of a stream wait for its window, its method has to wait."""
+FLUSH_BYTES = 128 * 1024
+"""More output than this is written at once, not at the end of the event loop's turn."""
+READING_PAUSES_BYTES = 8 * MIB
+"""While a client that reads slowly has more than this left to read, nothing is read from it, so that it requests no
+more.
+"""
+UNREAD_BYTES_FACTOR = 4
+"""A connection with this many times `connection_unread_bytes_max` is ended without waiting."""
+RESUMED_PER_TURN = 64
+"""How many waiting methods are checked and resumed in one turn of the event loop."""
+SHARED_BYTES_MIN = 4 * 1024
+"""Parts of messages from this size on are written without copying; joining smaller ones is cheaper."""
+UNFINISHED_BYTES_MAX = 64 * MIB
+"""Size of all incomplete messages of a connection."""
+KEEP_ALIVE_PING = b"are-you?"
+"""Payload of the PING that checks whether a client is still there."""
+GOAWAY_PING = b"leaving!"
+"""Payload of the PING after the first GOAWAY: a client that answers it has read both, and opens no more streams."""
+
+INTERNAL = FinalStatus(Status.INTERNAL.value, INTERNAL_MESSAGE)
+OVERDUE = FinalStatus(Status.DEADLINE_EXCEEDED.value, "Deadline Exceeded")
+NO_MESSAGE = FinalStatus(Status.UNIMPLEMENTED.value, "a call of this method has one message")
+NO_MESSAGE_IN_TIME = FinalStatus(
+    Status.DEADLINE_EXCEEDED.value, "the message of the call did not come in time"
+)
+CANCELLED = FinalStatus(Status.CANCELLED.value, "the call was cancelled")
+STOPPED = status_of_error(
+    RequestError(Status.UNAVAILABLE, "STOPPED", "this member stopped before the call ended")
+)
+"""The server stopped during the call, so its outcome is unknown."""
+STOPPING = status_of_error(stopping())
+OK_STATUS = FinalStatus(0)
+TOO_MANY = refusal(Status.RESOURCE_EXHAUSTED, "Concurrent RPC limit exceeded!")
+UNFINISHED = FinalStatus(
+    Status.RESOURCE_EXHAUSTED.value, "this connection has too many incomplete messages"
+)
+
+log = structlog.get_logger()
+
+
+class WaitingStream(Protocol):
+    """A stream that may have to wait before it sends."""
+
+    stream_id: int
+    writable: asyncio.Event | None
+    """Set when the stream may send again; None if it never had to wait."""
+
+
+class FrontConnection(asyncio.Protocol):
+    """Serves one HTTP/2 connection from its first byte on."""
+
+    def __init__(self, server: ServerState, transport: asyncio.Transport) -> None:
+        self.server = server
+        self.http2 = ServerConnection(server.http2_limits, server.statistics.abuse)
+        self._transport = transport
+        self._peer = ""
+        self.calls: dict[int, FrontCall] = {}
+        self.exchanges: dict[int, Exchange] = {}
+        """Requests that are not gRPC."""
+        self.unfinished = 0
+        """Bytes of incomplete messages."""
+        self.calls_without_message = 0
+        """Unary calls whose message was not received yet."""
+        self._without_message_since: dict[FrontCall, float] = {}
+        """Unary calls that had no message at the last check, with the time when that was first seen."""
+
+        # Writing and flow control.
+        self._flush_scheduled = False
+        """Whether a flush at the end of this turn is scheduled."""
+        self._unflushed = 0
+        """Bytes given to `http2` since the last write."""
+        self._writing_paused = False
+        """Whether the transport accepts no more data."""
+        self._reading = True
+        self._waiting_for_transport: dict[WaitingStream, None] = {}
+        """Streams that wait for the transport to accept more data."""
+        self._waiting_for_window: dict[WaitingStream, None] = {}
+        """Streams that wait for their window."""
+        self._checked_unsent_total = 0
+        """The value of `http2.unsent_total` when `_waiting_for_window` was last checked."""
+        self._unchecked_streams = 0
+        """How many of `_waiting_for_window` are still to be checked, as their window may have opened."""
+
+        # Replies that are made later, so that the client does not have too much left to read.
+        self._unread_max = server.limits.connection_unread_bytes_max
+        self._finished_calls: dict[UnaryCall, asyncio.Future[Any]] = {}
+        """Unary calls whose methods have finished, but whose replies were not made yet."""
+        self._resuming_calls = False
+        """Whether the next one of `_finished_calls` is scheduled."""
+        self._large_replies: dict[UnaryCall, LargeReply] = {}
+        """Large replies to be made, one at a time."""
+        self._making_reply = False
+        """Whether a large reply is being made."""
+
+        # The end.
+        self._liveness = LivenessMonitor(server.limits, server.timing, server.loop.time())
+        self._closing = False
+        self._goaway_read = False
+        """Whether the client has read the first GOAWAY, so that it opens no more streams."""
+        self._last_stream_sent = False
+        """Whether the client was informed which stream is the last one that is served."""
+
+    # --- the transport --------------------------------------------------------------------------------
+
+    @property
+    def transport(self) -> asyncio.Transport:
+        return self._transport
+
+    def begin(self, data: bytes) -> None:
+        """Starts the connection with the bytes that were already read."""
+        self.http2.begin()
+        if self.server.stopping.is_set():
+            self.shut_down()
+        self.data_received(data)
+
+    def data_received(self, data: bytes) -> None:
+        if self._closing:
+            return
+        self._liveness.heard_at = now = self.server.loop.time()
+        calls = self.calls
+        for event in self.http2.receive(data, now):
+            if isinstance(event, Content):
+                call = calls.get(event.stream_id)
+                if call is not None:
+                    call.receive_data(event)
+                else:
+                    self._forward_to_exchange(event)
+            elif isinstance(event, Headers):
+                self._start_call(event, now)
+            elif isinstance(event, Reset):
+                call = calls.get(event.stream_id)
+                if call is not None:
+                    self._cancel(call, Status.CANCELLED.value)
+                else:
+                    self._forward_to_exchange(event)
+            elif isinstance(event, Trailers):
+                call = calls.get(event.stream_id)
+                if call is not None:
+                    call.receive_end()
+                else:
+                    self._forward_to_exchange(event)
+            elif isinstance(event, PingAck):
+                self._goaway_read |= event.payload == GOAWAY_PING
+            elif isinstance(event, ConnectionEnded):
+                self.close()
+                return
+        if self._waiting_for_window:
+            self._resume_after_window()
+        if not self._flush_scheduled:
+            # Not yet, but after the tasks of new calls have run, so that their responses leave in the same write.
+            self.server.loop.call_soon(self.schedule_flush)
+
+    def _forward_to_exchange(self, event: Content | Reset | Trailers) -> None:
+        """Handles an event whose stream is not a call: it is an exchange, or has already ended."""
+        exchange = self.exchanges.get(event.stream_id)
+        if exchange is not None:
+            exchange.receive(event)
+
+    def pause_writing(self) -> None:
+        self._writing_paused = True
+
+    def resume_writing(self) -> None:
+        self._writing_paused = False
+        self._resume_reading()
+        self._resume_after_transport()
+        self.schedule_flush()
+
+    def connection_lost(self, error: Exception | None) -> None:
+        self._closing = True
+        self._cancel_all()
+        self.server.remove_connection(self)
+
+    def abort(self) -> None:
+        """Closes the connection at once."""
+        self._transport.abort()
+
+    # --- the start of calls ---------------------------------------------------------------------------
+
+    @property
+    def peer(self) -> str:
+        """The client's address, formatted as in gRPC."""
+        if not self._peer:
+            self._peer = peer_of(self._transport)
+        return self._peer
+
+    @property
+    def peer_certificate(self) -> Mapping[str, Any] | None:
+        """The client's certificate as from `ssl.SSLSocket.getpeercert`; None if it has none."""
+        return certificate_of(self._transport)
+
+    def _start_call(self, event: Headers, now: float) -> None:
+        server = self.server
+        headers = event.block.memo
+        if headers is None:
+            headers = event.block.memo = RequestHeaders(event.block.fields, server.routes)
+        assert type(headers) is RequestHeaders
+        refused = headers.refusal
+        if refused is None and headers.route is not None and not headers.route.unary:
+            refused = server.stopping_refusal
+        if refused is None and server.statistics.calls_open >= server.calls_max:
+            refused = TOO_MANY
+        route = headers.route
+        if refused is not None or route is None:
+            if headers.not_grpc and server.http1 is not None:
+                Exchange(self, self._transport, event).begin(server.http1)
+            else:
+                self.refuse(event.stream_id, refused or TOO_MANY)
+            return
+        stream_id = event.stream_id
+        call: FrontCall
+        if route.unary:
+            call = UnaryCall(self, stream_id, headers, route)
+            self.calls_without_message += 1
+        else:
+            call = StreamCall(self, stream_id, headers, route)
+        self.calls[stream_id] = call
+        server.statistics.calls_open += 1
+        if headers.timeout_s is not None:
+            call.deadline = now + headers.timeout_s
+            if headers.timeout_s <= 0:
+                self.abort_call(call, OVERDUE)
+                return
+            server.deadlines.add(call, call.deadline)
+        if type(call) is StreamCall:
+            call.begin()
+        if event.ended:
+            call.receive_end()
+
+    def refuse(self, stream_id: int, refused: Refusal) -> None:
+        """Sends a response that is only headers to a request that reaches no method."""
+        self.server.statistics.ended[refused.status] += 1
+        self.http2.send_headers(stream_id, refused.block, True)
+        self.schedule_flush()
+
+    def count_unfinished(self, call: FrontCall, grown: int) -> bool:
+        """Adds to the size of incomplete messages; returns False if that exceeded the limit and ended the call."""
+        self.unfinished += grown
+        if self.unfinished > UNFINISHED_BYTES_MAX:
+            self.abort_call(call, UNFINISHED)
+            return False
+        return True
+
+    # --- responses and the end of calls ---------------------------------------------------------------
+
+    def reply(self, call: UnaryCall, parts: Sequence[bytes]) -> None:
+        """Ends a unary call successfully, with its response, which is given in parts."""
+        if call.over:
+            return
+        size = sum(map(len, parts))
+        if size > self.server.send_max:
+            self.end(call, self._too_large(size))
+            return
+        self._remove_call(call, OK)
+        stream_id = call.stream_id
+        if size < SHARED_BYTES_MIN:
+            payload = b"".join((message_prefix(size), *parts))
+            self.http2.send_response(stream_id, HEADERS, payload, OK_TRAILERS)
+        else:
+            self.http2.send_headers(stream_id, HEADERS)
+            self._send_message(stream_id, size, parts)
+            self.http2.send_trailers(stream_id, OK_TRAILERS)
+        self.count_sent(size)
+
+    @property
+    def behind(self) -> bool:
+        """Whether the client has so much left to read that no further replies are made for it."""
+        return self.http2.unsent_total > self._unread_max or not self._reading
+
+    def finish_later(self, call: UnaryCall, waited: asyncio.Future[Any]) -> None:
+        """Makes and sends a reply when the client is no longer behind."""
+        self._finished_calls[call] = waited
+
+    def make_later(self, call: UnaryCall, reply: LargeReply) -> None:
+        """Makes and sends a large reply after earlier ones, when the client is no longer behind."""
+        if call.over:
+            call.fail(asyncio.CancelledError())
+            return
+        self._large_replies[call] = reply
+        self._make_next_reply()
+
+    def _resume_replies(self) -> None:
+        """Schedules the next reply that waits, if the client is no longer behind."""
+        if self._finished_calls and not self._resuming_calls and not self.behind:
+            self._resuming_calls = True
+            self.server.loop.call_soon(self._finish_next_call)
+        self._make_next_reply()
+
+    def _finish_next_call(self) -> None:
+        self._resuming_calls = False
+        if self._finished_calls and not self.behind:
+            call = next(iter(self._finished_calls))
+            call.finish(self._finished_calls.pop(call))
+        self._resume_replies()
+
+    def _make_next_reply(self) -> None:
+        if self._large_replies and not self._making_reply and not self.behind:
+            self._making_reply = True
+            call = next(iter(self._large_replies))
+            call.make(self._large_replies.pop(call)).add_done_callback(self._reply_made)
+
+    def _reply_made(self, made: asyncio.Future[Message]) -> None:
+        self._making_reply = False
+        self._make_next_reply()
+
+    def send(self, call: StreamCall, parts: Sequence[bytes]) -> bool:
+        """Sends a message, given in parts; returns whether the caller should let other tasks run now."""
+        size = sum(map(len, parts))
+        if size > self.server.send_max:
+            self.abort_call(call, self._too_large(size))
+            return False
+        if not call.headers_sent:
+            call.headers_sent = True
+            self.http2.send_headers(call.stream_id, HEADERS)
+        self._send_message(call.stream_id, size, parts)
+        return self.count_sent(size)
+
+    def _send_message(self, stream_id: int, size: int, parts: Sequence[bytes]) -> None:
+        """Gives a message to `http2`, without copying its large parts."""
+        small = [message_prefix(size)]
+        for part in parts:
+            if len(part) < SHARED_BYTES_MIN:
+                small.append(part)
+                continue
+            self.http2.send_data(stream_id, b"".join(small))
+            self.http2.send_data(stream_id, part)
+            small.clear()
+        if small:
+            self.http2.send_data(stream_id, b"".join(small))
+
+    def end(self, call: FrontCall, status: FinalStatus) -> None:
+        """Ends a call with a status, after its method has ended."""
+        if call.over:
+            return
+        call.discard_messages()
+        self._remove_call(call, status.code)
+        stream_id = call.stream_id
+        if type(call) is StreamCall and call.headers_sent:
+            trailers = OK_TRAILERS if status is OK_STATUS else status.trailers
+            self.http2.send_trailers(stream_id, trailers)
+        else:
+            headers = OK_TRAILERS_ONLY if status is OK_STATUS else status.trailers_only
+            self.http2.send_headers(stream_id, headers, True)
+        self.schedule_flush()
+
+    def abort_call(self, call: FrontCall, status: FinalStatus) -> None:
+        """Ends a call with a status, and cancels its method."""
+        if status is OVERDUE and self.http2.unsent(call.stream_id):
+            # The client does not read, so the status would wait behind the unsent messages.
+            self.http2.reset(call.stream_id, ErrorCode.CANCEL)
+            self._cancel(call, status.code)
+            self.schedule_flush()
+            return
+        self.end(call, status)
+        self._stop_method(call)
+
+    def _too_large(self, size: int) -> FinalStatus:
+        message = f"SERVER: Sent message larger than max ({size} vs. {self.server.send_max})"
+        return FinalStatus(Status.RESOURCE_EXHAUSTED.value, message)
+
+    def _remove_call(self, call: FrontCall, code: int) -> None:
+        """Removes a call that has ended, and counts it."""
+        call.over = True
+        server = self.server
+        del self.calls[call.stream_id]
+        server.statistics.calls_open -= 1
+        server.statistics.ended[code] += 1
+        if call.deadline is not None:
+            server.deadlines.remove(call)
+        if type(call) is UnaryCall:
+            if not call.message_received:
+                self.calls_without_message -= 1
+            elif self._finished_calls or self._large_replies:
+                finished = self._finished_calls.pop(call, None)
+                large = self._large_replies.pop(call, None)
+                if finished is not None or large is not None:
+                    call.fail(asyncio.CancelledError())
+
+    def _cancel(self, call: FrontCall, code: int) -> None:
+        """Ends a call whose client no longer waits for it."""
+        call.discard_messages()
+        self._remove_call(call, code)
+        self._stop_method(call)
+
+    def _cancel_all(self) -> None:
+        for call in list(self.calls.values()):
+            self._cancel(call, Status.CANCELLED.value)
+        for exchange in list(self.exchanges.values()):
+            exchange.disconnect()
+
+    def _stop_method(self, call: FrontCall) -> None:
+        if call.task is not None:
+            self.server.cancel(call.task)
+        if type(call) is StreamCall:
+            self.stop_waiting(call)
+
+    # --- writing --------------------------------------------------------------------------------------
+
+    def schedule_flush(self) -> None:
+        """Writes the output at the end of this turn of the event loop."""
+        if not self._flush_scheduled:
+            self._flush_scheduled = True
+            self.server.flushes.add(self)
+
+    def count_sent(self, size: int) -> bool:
+        """Counts bytes that were given to `http2`; returns whether the caller should let other tasks run now."""
+        self._unflushed += size
+        full = self._unflushed > FLUSH_BYTES
+        if full:
+            self.flush()
+        self.schedule_flush()
+        return full
+
+    def flush(self) -> None:
+        """Writes the output, unless the transport accepts no more data."""
+        self._flush_scheduled = False
+        if not self._writing_paused:
+            self._write()
+            if self._waiting_for_transport and not self._writing_paused:
+                self._resume_after_transport()
+            if self._waiting_for_window:
+                self._resume_after_window()
+        if self._writing_paused or self.http2.unsent_total:
+            self._check_backlog()
+        if self._finished_calls or self._large_replies:
+            self._resume_replies()
+
+    def _write(self) -> None:
+        self._unflushed = 0
+        pieces = self.http2.output()
+        if pieces and not self._transport.is_closing():
+            self._transport.writelines(pieces)
+
+    @property
+    def _unread(self) -> int:
+        """Approximately how many bytes wait for the client to read them."""
+        waiting = self._unflushed + self.http2.unsent_total
+        return self._transport.get_write_buffer_size() + waiting
+
+    def _check_backlog(self) -> None:
+        unread = self._unread
+        if (
+            self._writing_paused
+            and self._reading
+            and not self._closing
+            and unread > READING_PAUSES_BYTES
+        ):
+            self._reading = False
+            self._transport.pause_reading()
+        if unread > UNREAD_BYTES_FACTOR * self.server.limits.connection_unread_bytes_max:
+            self._abort_stalled()
+
+    def _abort_stalled(self) -> None:
+        """Closes the connection of a client that does not read, without a reason, as it would not read that either."""
+        if not self._transport.is_closing():
+            self.server.statistics.connections_stalled += 1
+            self._transport.abort()
+
+    def _resume_reading(self) -> None:
+        if not self._reading:
+            self._reading = True
+            if not self._transport.is_closing():
+                # asyncio reads in the context of this call, which may be that of another client (`rpc.CLIENT`).
+                Context().run(self._transport.resume_reading)
+
+    # --- streams that wait until they may send --------------------------------------------------------
+
+    def is_full(self, stream: WaitingStream) -> bool:
+        """Returns whether the stream must wait before it sends."""
+        return self._writing_paused or (
+            self.http2.unsent_total > 0 and self.http2.unsent(stream.stream_id) > UNSENT_BYTES_MAX
+        )
+
+    async def wait_until_writable(self, stream: WaitingStream) -> None:
+        """Waits until the stream may send, or has ended."""
+        writable = stream.writable
+        if writable is None:
+            writable = stream.writable = asyncio.Event()
+        writable.clear()
+        if self._writing_paused:
+            self._waiting_for_transport[stream] = None
+        else:
+            self._waiting_for_window[stream] = None
+        await writable.wait()
+
+    def stop_waiting(self, stream: WaitingStream) -> None:
+        """Ends `wait_until_writable` for a stream that has ended."""
+        self._waiting_for_transport.pop(stream, None)
+        self._waiting_for_window.pop(stream, None)
+        if stream.writable is not None:
+            stream.writable.set()
+
+    def _resume_after_transport(self) -> None:
+        """Resumes some of the streams that waited for the transport, in the order in which they began to wait."""
+        for stream in list(islice(self._waiting_for_transport, RESUMED_PER_TURN)):
+            del self._waiting_for_transport[stream]
+            if stream.writable is not None:
+                stream.writable.set()
+        if self._waiting_for_transport:
+            self.schedule_flush()
+
+    def _resume_after_window(self) -> None:
+        """Resumes streams whose window has opened. If very many wait, some are checked in each turn."""
+        if self.http2.unsent_total != self._checked_unsent_total:
+            self._checked_unsent_total = self.http2.unsent_total
+            self._unchecked_streams = len(self._waiting_for_window)
+        streams = list(
+            islice(self._waiting_for_window, min(self._unchecked_streams, RESUMED_PER_TURN))
+        )
+        self._unchecked_streams -= len(streams)
+        for stream in streams:
+            del self._waiting_for_window[stream]
+            if self.http2.unsent(stream.stream_id) > UNSENT_BYTES_MAX // 2:
+                self._waiting_for_window[stream] = None
+            elif stream.writable is not None:
+                stream.writable.set()
+        self._unchecked_streams = min(self._unchecked_streams, len(self._waiting_for_window))
+        if self._unchecked_streams:
+            self.schedule_flush()
+
+    # --- supervision and shutdown ---------------------------------------------------------------------
+
+    def check(self, now: float) -> None:
+        """Checks periodically that the client is still there, reads, and completes its requests."""
+        if self._waiting_for_window:
+            # If some windows opened by as much as others were used, `unsent_total` is unchanged.
+            self._unchecked_streams = len(self._waiting_for_window)
+            self.schedule_flush()
+        verdict = self._liveness.check(
+            now,
+            self._unread,
+            settings_received=self.http2.settings_received,
+            reading=self._reading,
+            closing=self._closing,
+        )
+        if verdict is Verdict.PING:
+            self.http2.ping(KEEP_ALIVE_PING)
+            self.schedule_flush()
+        elif verdict is Verdict.SILENT:
+            self.server.statistics.connections_silent += 1
+            for call in self.calls.values():
+                # The client may only be paused.
+                if type(call) is StreamCall and call.task is not None:
+                    call.task.cancel(ENDED_BY_SERVER)
+            self._transport.abort()
+        elif verdict is Verdict.STALLED:
+            self._abort_stalled()
+        elif verdict is Verdict.LINGERS:
+            self._transport.abort()
+        if not self.calls_without_message:
+            self._without_message_since.clear()
+            return
+        unbegun = [
+            call
+            for call in self.calls.values()
+            if type(call) is UnaryCall and not call.message_received
+        ]
+        self._without_message_since = {
+            call: self._without_message_since.get(call, now) for call in unbegun
+        }
+        for call, since in list(self._without_message_since.items()):
+            if now - since > self.server.timing.client_stall_ms / 1000:
+                self.abort_call(call, NO_MESSAGE_IN_TIME)
+
+    def shut_down(self) -> None:
+        """Asks the client to make new calls elsewhere, and ends streams of messages that do not end by themselves.
+
+        Unary calls that the client makes before it reads that are served (RFC 9113, section 6.8).
+        """
+        self.http2.shut_down()
+        self.http2.ping(GOAWAY_PING)
+        self.schedule_flush()
+        for call in list(self.calls.values()):
+            if not call.unary and not call.route.drains:
+                self.abort_call(call, STOPPING)
+        for exchange in list(self.exchanges.values()):
+            exchange.shut_down()
+
+    def close_if_idle(self, now: float, overdue: bool) -> None:
+        """Closes the connection if its client has read the GOAWAY and no call is in progress.
+
+        `overdue`: whether to wait no longer for clients that have not read it. One that still has calls in progress is
+        informed which stream is the last that is served, so that it may repeat later ones elsewhere.
+        """
+        if self._closing:
+            self.check(now)
+        elif not self._goaway_read and not overdue:
+            return
+        elif not self.calls and not self.exchanges and not self.http2.unsent_total:
+            self.http2.finish()
+            self.close()
+        elif overdue and not self._last_stream_sent:
+            self._last_stream_sent = True
+            self.http2.finish()
+            self.schedule_flush()
+
+    def end_calls(self) -> None:
+        """Ends all calls with a status."""
+        for call in list(self.calls.values()):
+            self.abort_call(call, STOPPED)
+        for exchange in list(self.exchanges.values()):
+            exchange.end()
+
+    def close(self) -> None:
+        """Writes the remaining output, and closes the connection for writing.
+
+        Input is read until the client closes: closing a socket with unread input could discard output for the client.
+        """
+        if self._closing:
+            return
+        self._write()
+        self._closing = True
+        self._cancel_all()
+        self._resume_reading()
+        try:
+            if self._transport.can_write_eof():
+                self._transport.write_eof()
+            else:
+                self._transport.close()
+        except OSError:
+            # The client has already closed it.
+            self._transport.abort()
+
+
+class FrontCall:
+    """The common part of unary calls and streams of messages."""
+
+    __slots__ = (
+        "_reader",
+        "connection",
+        "deadline",
+        "headers",
+        "over",
+        "request_ended",
+        "route",
+        "slot",
+        "stream_id",
+        "task",
+    )
+
+    unary: bool
+
+    def __init__(
+        self, connection: FrontConnection, stream_id: int, headers: RequestHeaders, route: Route
+    ) -> None:
+        self.connection = connection
+        self.stream_id = stream_id
+        self.headers = headers
+        self.route = route
+        self.deadline: float | None = None
+        """When the client stops waiting, in event loop time."""
+        self.slot = 0
+        self.task: asyncio.Future[Any] | None = None
+        """The running method, or the future that it waits for; it is cancelled if the call ends early."""
+        self.request_ended = False
+        """Whether the client sends no more messages."""
+        self.over = False
+        """Whether the response has ended, or the client no longer waits for it."""
+        self._reader: MessageReader | None = None
+
+    @property
+    def peer(self) -> str:
+        return self.connection.peer
+
+    @property
+    def metadata(self) -> Mapping[str, str]:
+        return self.headers.metadata
+
+    @property
+    def peer_certificate(self) -> Mapping[str, Any] | None:
+        return self.connection.peer_certificate
+
+    def expire(self) -> None:
+        """Ends the call because its deadline has passed."""
+        self.connection.abort_call(self, OVERDUE)
+
+    def feed(self, payload: bytes) -> bool:
+        """Reads messages from received content; returns False if that ended the call."""
+        reader = self._reader
+        if reader is None:
+            server = self.connection.server
+            reader = self._reader = MessageReader(server.receive_max, self.headers.window_bits)
+        before = reader.unfinished
+        try:
+            reader.feed(payload, self.take)
+        except InvalidMessages as error:
+            self.connection.unfinished -= before
+            self._reader = None
+            self.connection.abort_call(self, FinalStatus(error.code, error.message))
+            return False
+        return self.connection.count_unfinished(self, reader.unfinished - before)
+
+    def discard_messages(self) -> None:
+        """Discards an incomplete message."""
+        if self._reader is not None:
+            self.connection.unfinished -= self._reader.unfinished
+            self._reader = None
+
+    def receive_data(self, event: Content) -> None:
+        """Handles received content."""
+        raise NotImplementedError
+
+    def receive_end(self) -> None:
+        """Handles the end of a request that came without content: in trailers, or in the headers."""
+        raise NotImplementedError
+
+    def take(self, message: bytes) -> None:
+        """Handles a complete message."""
+        raise NotImplementedError
+
+
+class UnaryCall(FrontCall):
+    """A call with one request and one response."""
+
+    __slots__ = ("message_received", "parts")
+    unary = True
+
+    def __init__(
+        self, connection: FrontConnection, stream_id: int, headers: RequestHeaders, route: Route
+    ) -> None:
+        super().__init__(connection, stream_id, headers, route)
+        self.message_received = False
+        """Whether the call's message is complete."""
+        self.parts = route.parts
+
+    def receive_data(self, event: Content) -> None:
+        """Handles received content: usually the whole message and the end of the request."""
+        payload = event.payload
+        if event.ended:
+            self.request_ended = True
+        if not self.message_received:
+            if (
+                self._reader is None
+                and len(payload) >= PREFIX_BYTES
+                and not payload[0]
+                and int.from_bytes(payload[1:PREFIX_BYTES], "big") == len(payload) - PREFIX_BYTES
+                and len(payload) <= self.connection.server.receive_max
+            ):
+                self.take(payload[PREFIX_BYTES:])
+            elif payload and not self.feed(payload):
+                return
+            if self.request_ended and not self.message_received:
+                self.connection.abort_call(self, NO_MESSAGE)
+                return
+        if event.credit:
+            self.connection.http2.consume(self.stream_id, event.credit)
+
+    def receive_end(self) -> None:
+        """Handles the end of a request that came without content: in trailers, or in the headers."""
+        self.request_ended = True
+        if not self.message_received:
+            self.connection.abort_call(self, NO_MESSAGE)
+
+    def take(self, message: bytes) -> None:
+        """Calls the method with the first message; later messages are ignored."""
+        if self.message_received or self.over:
+            return
+        self.message_received = True
+        self.connection.calls_without_message -= 1
+        route = self.route
+        try:
+            request = route.parse(message)
+        except Exception as error:
+            reason = f"Unexpected {type(error)}: {error}"
+            self.connection.end(self, FinalStatus(Status.UNKNOWN.value, reason))
+            return
+        try:
+            if route.select is not None:
+                self.parts = route.select(self)
+            waited = self.parts.begin(self, request)
+        except Exception as error:
+            self.fail(error)
+            return
+        if not isinstance(waited, asyncio.Future):
+            waited = asyncio.ensure_future(waited, loop=self.connection.server.loop)
+        if waited.done():
+            self.finish(waited)
+        else:
+            self.task = waited
+            waited.add_done_callback(self.finish)
+
+    def finish(self, waited: asyncio.Future[Any]) -> None:
+        """Sends the response when the future that the method waits for is done."""
+        # Errors are small, so they don't wait.
+        if self.connection.behind and not (self.over or waited.cancelled() or waited.exception()):
+            self.connection.finish_later(self, waited)
+            return
+        try:
+            reply = self.parts.finish(waited.result())
+            if type(reply) is LargeReply:
+                self.connection.make_later(self, reply)
+                return
+            if type(reply) is CoroutineType:
+                self.task = self.connection.server.loop.create_task(reply)
+                self.task.add_done_callback(self._reply)
+                return
+            parts = parts_of(cast("Message", reply))
+        except (Exception, asyncio.CancelledError) as error:
+            self.fail(error)
+        else:
+            self.parts.ended(None)
+            self.connection.reply(self, parts)
+
+    def make(self, reply: LargeReply) -> asyncio.Future[Message]:
+        """Starts to make a large reply, which is then sent."""
+        making = self.connection.server.loop.create_task(reply.make())
+        making.add_done_callback(self._reply)
+        self.task = making
+        return making
+
+    def _reply(self, made: asyncio.Future[Any]) -> None:
+        """Sends the response of a method that continued as a task."""
+        try:
+            reply = made.result()
+            if type(reply) is LargeReply:
+                self.connection.make_later(self, reply)
+                return
+            parts = parts_of(reply)
+        except (Exception, asyncio.CancelledError) as error:
+            self.fail(error)
+        else:
+            self.parts.ended(None)
+            self.connection.reply(self, parts)
+
+    def fail(self, error: BaseException) -> None:
+        """Ends the call with an error."""
+        if isinstance(error, RequestError) and error.refused is not None:
+            error.refused(self.peer)
+        outcome = self.parts.ended(error)
+        if isinstance(outcome, RequestError):
+            self.connection.end(self, status_of_error(outcome))
+        elif isinstance(outcome, asyncio.CancelledError):
+            # If the call is not over, the method cancelled itself.
+            self.connection.end(self, CANCELLED)
+        else:
+            if not self.over:
+                log.error("a handler failed", method=self.route.name, exc_info=error)
+            self.connection.end(self, INTERNAL)
+
+
+class StreamCall(FrontCall):
+    """A call with any number of messages in both directions."""
+
+    __slots__ = ("_message_arrived", "_messages", "_unreturned", "headers_sent", "writable")
+    unary = False
+
+    def __init__(
+        self, connection: FrontConnection, stream_id: int, headers: RequestHeaders, route: Route
+    ) -> None:
+        super().__init__(connection, stream_id, headers, route)
+        self._messages: deque[bytes] = deque()
+        self._message_arrived: asyncio.Future[None] | None = None
+        self._unreturned = 0
+        """Received bytes that were not returned to the client's windows yet."""
+        self.headers_sent = False
+        """Whether the response has begun."""
+        self.writable: asyncio.Event | None = None
+        """See `WaitingStream`."""
+
+    def begin(self) -> None:
+        """Starts the method."""
+        self.task = self.connection.server.loop.create_task(self._run())
+
+    # --- requests -----------------------------------------------------------------------------------
+
+    def receive_data(self, event: Content) -> None:
+        """Handles received content."""
+        if event.ended:
+            self.request_ended = True
+        self._unreturned += event.credit
+        if event.payload and not self.feed(event.payload):
+            return
+        if not self._messages:
+            # The message is incomplete: open the window for the rest of it.
+            self._return_credit()
+        if self._messages or self.request_ended:
+            self._wake()
+
+    def receive_end(self) -> None:
+        """Handles the end of a request that came without content: in trailers, or in the headers."""
+        self.request_ended = True
+        self._wake()
+
+    def take(self, message: bytes) -> None:
+        """Queues a message until the method calls `receive`."""
+        self._messages.append(message)
+
+    def _return_credit(self) -> None:
+        owed, self._unreturned = self._unreturned, 0
+        if owed:
+            self.connection.http2.consume(self.stream_id, owed)
+            self.connection.schedule_flush()
+
+    def _wake(self) -> None:
+        arrival = self._message_arrived
+        if arrival is not None and not arrival.done():
+            arrival.set_result(None)
+
+    async def receive(self) -> Any:
+        """Returns the client's next message; None after the last one. Raises DecodeError."""
+        while not self._messages:
+            if self.request_ended:
+                return None
+            self._message_arrived = self.connection.server.loop.create_future()
+            try:
+                await self._message_arrived
+            finally:
+                self._message_arrived = None
+        message = self._messages.popleft()
+        if not self._messages:
+            self._return_credit()
+        return self.route.parse(message)
+
+    def discard_messages(self) -> None:
+        """Discards messages that the method did not receive."""
+        super().discard_messages()
+        self._messages.clear()
+        self._return_credit()
+
+    # --- responses ----------------------------------------------------------------------------------
+
+    async def send(self, response: Message) -> None:
+        """Sends a message, after waiting for a client that reads slowly. Raises RequestError if the call has ended."""
+        connection = self.connection
+        while not self.over and connection.is_full(self):
+            await connection.wait_until_writable(self)
+        if self.over:
+            raise RequestError(Status.CANCELLED, "CANCELLED", "the call has ended")
+        if connection.send(self, parts_of(response)):
+            await asyncio.sleep(0)
+
+    async def stopping(self) -> RequestError:
+        """See `rpc.DrainingStream`."""
+        await self.connection.server.stopping.wait()
+        return stopping()
+
+    async def _run(self) -> None:
+        connection = self.connection
+        try:
+            await self.route.call(self)
+            connection.end(self, OK_STATUS)
+        except RequestError as error:
+            connection.end(self, status_of_error(error))
+        except asyncio.CancelledError:
+            connection.end(self, CANCELLED)
+        except BaseExceptionGroup as group:
+            expected = only_request_error(group)
+            if expected is not None:
+                connection.end(self, status_of_error(expected))
+            else:
+                self._fail()
+        except Exception:
+            self._fail()
+
+    def _fail(self) -> None:
+        if not self.over:
+            log.exception("a handler failed", method=self.route.name)
+        self.connection.end(self, INTERNAL)
+
+
+def peer_of(transport: asyncio.Transport) -> str:
+    """Returns the address of a client, formatted as in gRPC."""
+    address = transport.get_extra_info("peername")
+    if not isinstance(address, tuple):
+        return "unknown"
+    host, port = address[:2]
+    return f"ipv6:[{host}]:{port}" if ":" in host else f"ipv4:{host}:{port}"
+
+
+def certificate_of(transport: asyncio.Transport) -> Mapping[str, Any] | None:
+    """Returns a client's certificate as from `ssl.SSLSocket.getpeercert`; None if it has none."""
+    certificate: Mapping[str, Any] | None = transport.get_extra_info("peercert")
+    return certificate or None

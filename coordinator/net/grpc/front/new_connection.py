@@ -1,0 +1,169 @@
+"""New connections, until their first bytes show whether the client uses HTTP/2, HTTP/1 or neither."""
+
+from __future__ import annotations
+
+import asyncio
+import enum
+from typing import cast
+
+from coordinator.net.encryption import ALPN_HTTP1
+from coordinator.net.grpc.front.connection import FrontConnection
+from coordinator.net.grpc.front.server_state import ServerState
+from coordinator_client.http2.frames import PREFACE
+
+QUIET_S = 0.1
+"""A server that stops closes connections that are older than this and have sent nothing."""
+HTTP1_METHODS = (
+    b"GET ",
+    b"HEAD ",
+    b"POST ",
+    b"PUT ",
+    b"DELETE ",
+    b"OPTIONS ",
+    b"PATCH ",
+    b"TRACE ",
+)
+
+HTTP1_NOT_SERVED = (
+    b"HTTP/1.1 404 Not Found\r\nConnection: close\r\nContent-Type: text/plain\r\nContent-Length: 50\r\n\r\n"
+    b"This port speaks gRPC; HTTP/1 is not served here.\n"
+)
+
+
+class ClientProtocol(enum.Enum):
+    """The protocol of a client, as far as its first bytes show."""
+
+    UNKNOWN = enum.auto()
+    """There are too few bytes yet."""
+    HTTP2 = enum.auto()
+    HTTP1 = enum.auto()
+    UNSUPPORTED = enum.auto()
+
+
+def detect_protocol(data: bytes) -> ClientProtocol:
+    """Returns the protocol to which the first bytes of a connection belong."""
+    if data.startswith(PREFACE):
+        return ClientProtocol.HTTP2
+    if data.startswith(HTTP1_METHODS):
+        return ClientProtocol.HTTP1
+    if any(word.startswith(data) for word in (PREFACE, *HTTP1_METHODS)):
+        return ClientProtocol.UNKNOWN
+    return ClientProtocol.UNSUPPORTED
+
+
+class NewConnection(asyncio.Protocol):
+    """A connection whose protocol is not known yet."""
+
+    def __init__(self, server: ServerState) -> None:
+        self._server = server
+        self._connected_at = server.loop.time()
+        self._received = b""
+        self._registered = False
+        self._transport: asyncio.Transport | None = None
+
+    @property
+    def transport(self) -> asyncio.Transport | None:
+        """None during the TLS handshake, which has a timeout of its own."""
+        return self._transport
+
+    @property
+    def connected(self) -> bool:
+        """Whether the connection is established, including TLS."""
+        return self._transport is not None
+
+    def register(self) -> bool:
+        """Counts the connection towards the limit; returns False if that is reached.
+
+        With TLS this happens before the handshake, otherwise when the connection is established.
+        """
+        statistics = self._server.statistics
+        statistics.connections_accepted += 1
+        if (
+            self._server.closed
+            or len(self._server.connections) >= self._server.limits.connections_max
+        ):
+            statistics.connections_refused += 1
+            return False
+        self._registered = True
+        self._server.add_connection(self)
+        return True
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        # uvloop's transports are no subclasses of asyncio's.
+        self._transport = transport = cast("asyncio.Transport", transport)
+        if not self._registered and not self.register():
+            transport.abort()
+            return
+        if self._server.refuses(transport):
+            transport.abort()
+            return
+        if chosen_protocol(transport) == ALPN_HTTP1:
+            self._switch_to_http1(b"")
+
+    def data_received(self, data: bytes) -> None:
+        assert self._transport is not None
+        if self._transport.is_closing():
+            return
+        self._received += data
+        kind = detect_protocol(self._received)
+        if kind is ClientProtocol.HTTP2:
+            connection = FrontConnection(self._server, self._transport)
+            self._server.remove_connection(self)
+            self._server.add_connection(connection)
+            self._transport.set_protocol(connection)
+            connection.begin(self._received)
+        elif kind is ClientProtocol.HTTP1:
+            self._switch_to_http1(self._received)
+        elif kind is ClientProtocol.UNSUPPORTED:
+            self._server.statistics.abuse.count("foreign_preface")
+            self._transport.abort()
+
+    def _switch_to_http1(self, data: bytes) -> None:
+        """Hands the connection over to the HTTP/1 server, if there is one."""
+        assert self._transport is not None
+        http1 = self._server.http1
+        if http1 is None:
+            self._transport.write(HTTP1_NOT_SERVED)
+            self._transport.close()
+            return
+        self._server.statistics.connections_handed_on += 1
+        self._server.remove_connection(self)
+        protocol = http1()
+        self._transport.set_protocol(protocol)
+        protocol.connection_made(self._transport)
+        if data:
+            protocol.data_received(data)
+
+    def connection_lost(self, error: Exception | None) -> None:
+        self._server.remove_connection(self)
+
+    def check(self, now: float) -> None:
+        """Closes the connection if its client has not sent enough in time."""
+        if (
+            self._transport is not None
+            and now - self._connected_at > self._server.timing.client_greeting_ms / 1000
+        ):
+            self._server.statistics.connections_silent += 1
+            self.abort()
+
+    def shut_down(self) -> None:
+        """Does nothing: the client has no calls yet."""
+
+    def close_if_idle(self, now: float, overdue: bool) -> None:
+        """Closes the connection, unless its client has just connected and may be about to begin."""
+        if now - self._connected_at > QUIET_S:
+            self.abort()
+
+    def end_calls(self) -> None:
+        """Does nothing, as there are none."""
+
+    def abort(self) -> None:
+        """Closes the connection at once."""
+        if self._transport is not None:
+            self._transport.abort()
+
+
+def chosen_protocol(transport: asyncio.BaseTransport) -> str | None:
+    """Returns the protocol that was negotiated with ALPN (RFC 7301); None without ALPN or TLS."""
+    encrypted = transport.get_extra_info("ssl_object")
+    return None if encrypted is None else encrypted.selected_alpn_protocol()

@@ -1,0 +1,148 @@
+"""The headers of a call: its method, timeout, encoding and metadata.
+
+They are parsed once for each distinct header block of a connection; see `Block.memo`.
+"""
+
+from __future__ import annotations
+
+import base64
+import binascii
+import re
+from collections.abc import Callable, Mapping, Sequence
+from types import MappingProxyType
+from typing import Any, cast
+
+from coordinator.errors import Status
+from coordinator.net.grpc.front.responses import Refusal, encoding_refusal, http_refusal, refusal
+from coordinator.net.rpc import Bidi, PerCaller, Service, Unary, split_method
+
+TIMEOUT = re.compile(rb"([0-9]{1,8})([HMSmun])")
+UNITS_S = {b"H": 3600.0, b"M": 60.0, b"S": 1.0, b"m": 1e-3, b"u": 1e-6, b"n": 1e-9}
+GRPC = b"application/grpc"
+WINDOW_BITS = {b"deflate": 15, b"gzip": 31}
+"""Message encodings, with their `wbits` for zlib."""
+RESERVED = frozenset(
+    {b"te", b"content-type", b"grpc-timeout", b"grpc-encoding", b"grpc-accept-encoding"}
+)
+"""Fields of the protocol itself, which are no metadata for methods."""
+
+WRONG_METHOD = http_refusal(
+    405, Status.INTERNAL, "calls of gRPC are POST requests", (b"allow", b"POST")
+)
+WRONG_TYPE = http_refusal(
+    415, Status.INVALID_ARGUMENT, "calls of gRPC have a content-type of application/grpc"
+)
+
+
+class Route:
+    """A method of a service, prepared for calls."""
+
+    __slots__ = ("call", "drains", "name", "parse", "parts", "select", "unary")
+
+    def __init__(self, method: Unary | Bidi) -> None:
+        self.name = method.name
+        self.unary = isinstance(method, Unary)
+        self.drains = isinstance(method, Bidi) and method.drains
+        self.call: Callable[..., Any] = method.call
+        self.parts = split_method(cast("Callable[..., Any]", method.call))
+        """Of a unary method."""
+        self.select = method.call.select if isinstance(method.call, PerCaller) else None
+        """Returns the parts for the caller, if they depend on it."""
+        self.parse: Callable[[bytes], Any] = method.request.FromString
+
+
+Routes = Mapping[bytes, Route]
+
+
+def routes_of(services: Sequence[Service]) -> Routes:
+    """Returns all methods by the path of their calls."""
+    return {
+        f"/{service.name}/{method.name}".encode(): Route(method)
+        for service in services
+        for method in service.methods
+    }
+
+
+class RequestHeaders:
+    """The parsed headers of a call. A `refusal` is the whole response; the other fields are then meaningless."""
+
+    __slots__ = (
+        "_fields",
+        "_metadata",
+        "not_grpc",
+        "refusal",
+        "route",
+        "timeout_s",
+        "window_bits",
+    )
+
+    def __init__(self, fields: Sequence[tuple[bytes, bytes]], routes: Routes) -> None:
+        self._fields = fields
+        self._metadata: Mapping[str, str] | None = None
+        self.timeout_s: float | None = None
+        self.window_bits = 0
+        """`wbits` of zlib for compressed messages; 0 if messages must not be compressed."""
+        self.route: Route | None = None
+        self.not_grpc = False
+        """Whether the request does not claim to be gRPC, so that the HTTP server may serve it."""
+        self.refusal: Refusal | None = self._read(dict(fields), routes)
+
+    def _read(self, named: dict[bytes, bytes], routes: Routes) -> Refusal | None:
+        posted = named.get(b":method") == b"POST"
+        content_type = named.get(b"content-type", b"")
+        if not posted or not _is_grpc(content_type):
+            # CONNECT requests have no path.
+            self.not_grpc = b":path" in named and content_type[:16].lower() != GRPC
+            return WRONG_TYPE if posted else WRONG_METHOD
+        encoding = named.get(b"grpc-encoding", b"identity")
+        if encoding != b"identity":
+            if encoding not in WINDOW_BITS:
+                return encoding_refusal(encoding.decode("ascii", "replace"))
+            self.window_bits = WINDOW_BITS[encoding]
+        if (timeout := named.get(b"grpc-timeout")) is not None:
+            found = TIMEOUT.fullmatch(timeout)
+            if found is None:
+                return refusal(Status.INTERNAL, "Error parsing 'grpc-timeout' metadata")
+            self.timeout_s = int(found[1]) * UNITS_S[found[2]]
+        for name, value in self._fields:
+            if name.endswith(b"-bin") and not all(map(_is_base64, value.split(b","))):
+                message = f"Error parsing '{name.decode()}' metadata: illegal base64 encoding"
+                return Refusal(Status.INTERNAL.value, refusal(Status.INTERNAL, message).block)
+        self.route = routes.get(named.get(b":path", b""))
+        if self.route is None:
+            return refusal(Status.UNIMPLEMENTED, "Method not found!")
+        return None
+
+    @property
+    def metadata(self) -> Mapping[str, str]:
+        """The client's metadata, without binary entries; of several with one name, the last."""
+        if self._metadata is None:
+            self._metadata = MappingProxyType(
+                {
+                    name.decode("ascii"): _text(value)
+                    for name, value in self._fields
+                    if name not in RESERVED and name[:1] != b":" and not name.endswith(b"-bin")
+                }
+            )
+        return self._metadata
+
+
+def _is_grpc(content_type: bytes) -> bool:
+    return content_type[:16].lower() == GRPC and content_type[16:17] in (b"", b"+", b";")
+
+
+def _is_base64(value: bytes) -> bool:
+    """Whether a value is base64, with padding or without."""
+    value = value.strip().rstrip(b"=")
+    try:
+        base64.b64decode(value + b"=" * (-len(value) % 4), validate=True)
+    except binascii.Error:
+        return False
+    return True
+
+
+def _text(value: bytes) -> str:
+    try:
+        return value.decode()
+    except UnicodeDecodeError:
+        return value.decode("latin-1")

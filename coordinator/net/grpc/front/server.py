@@ -1,0 +1,190 @@
+"""The default gRPC server, on our own HTTP/2."""
+
+from __future__ import annotations
+
+import asyncio
+import socket
+from collections.abc import Sequence
+
+import structlog
+from grpc_health.v1 import health_pb2
+
+from coordinator.errors import ConfigError
+from coordinator.net.encryption import Encryption
+from coordinator.net.grpc import health, reflection
+from coordinator.net.grpc.common import STOP_EXCESS_S
+from coordinator.net.grpc.front.metrics import Statistics
+from coordinator.net.grpc.front.new_connection import NewConnection
+from coordinator.net.grpc.front.server_state import Http1Factory, ServerState
+from coordinator.net.listening import listen
+from coordinator.net.rpc import Service
+from coordinator.net.tls_listener import TlsListener
+from coordinator.settings.core import Limits, Timing
+
+BACKLOG = 1024
+"""How many connections the system queues until they are accepted."""
+CHECK_INTERVAL_S = 1.0
+"""How often all connections are checked for silent and slow clients."""
+GOAWAY_SHARE = 0.5
+"""Share of the grace period in which clients may confirm the GOAWAY."""
+
+log = structlog.get_logger()
+
+
+class FrontServer:
+    """A gRPC server; it has the same methods as `GrpcAioServer`."""
+
+    def __init__(
+        self,
+        services: Sequence[Service],
+        limits: Limits,
+        timing: Timing | None = None,
+        *,
+        encryption: Encryption | None = None,
+        http1: Http1Factory | None = None,
+    ) -> None:
+        """`encryption`: TLS for all connections; None: without TLS.
+
+        `http1`: creates a protocol for each HTTP/1 connection, and for each HTTP/2 request that is not gRPC; None:
+        these are refused.
+        """
+        self.statistics = Statistics()
+        self._services = services
+        self._limits = limits
+        self._timing = timing or Timing()
+        self._encryption = encryption
+        self._http1 = http1
+        self._renewals = 0 if encryption is None else encryption.renewals
+        self._health = health.Health()
+        names = [*(s.name for s in services if s.described), health.NAME]
+        self._all_services = (
+            *services,
+            self._health.service(),
+            *reflection.Reflection(names).services(),
+        )
+        self._sockets: list[socket.socket] = []
+        self._servers: list[asyncio.Server | TlsListener] = []
+        self._state: ServerState | None = None
+        self._checking: asyncio.TimerHandle | None = None
+
+    def bind(self, address: str) -> int:
+        """Binds all addresses of the host in `address`; returns the port. Raises ConfigError if that fails."""
+        name, _, number = address.rpartition(":")
+        try:
+            self._sockets, port = listen(
+                name.strip("[]"), int(number), socket.SOCK_STREAM, backlog=BACKLOG
+            )
+        except (ValueError, socket.gaierror) as error:
+            raise ConfigError(f"can't listen for clients on {address}: {error}") from None
+        except OSError as error:
+            raise ConfigError(
+                f"can't listen for clients on {address}: the address is in use or not of this machine"
+            ) from error
+        return port
+
+    async def start(self) -> None:
+        """Starts to serve."""
+        loop = asyncio.get_running_loop()
+        state = self._state = ServerState(
+            loop,
+            self._all_services,
+            self._limits,
+            self._timing,
+            self.statistics,
+            self._http1,
+            self._encryption,
+        )
+        handshake_timeout_s = self._timing.client_greeting_ms / 1000
+
+        def make_connection() -> NewConnection:
+            return NewConnection(state)
+
+        for bound in self._sockets:
+            if self._encryption is not None:
+                self._servers.append(
+                    TlsListener(bound, make_connection, self._encryption, handshake_timeout_s)
+                )
+            else:
+                server = await loop.create_server(make_connection, sock=bound, backlog=BACKLOG)
+                self._servers.append(server)
+        self._sockets.clear()
+        self._check_connections()
+
+    def _check_connections(self) -> None:
+        """Checks all connections and the TLS certificate; repeats itself."""
+        assert self._state is not None
+        now = self._state.loop.time()
+        if self._renewed():
+            self._close_refused(self._state)
+        for connection in list(self._state.connections):
+            try:
+                connection.check(now)
+            except Exception:
+                log.exception("checking a connection failed")
+                connection.abort()
+        self._checking = self._state.loop.call_later(CHECK_INTERVAL_S, self._check_connections)
+
+    def _renewed(self) -> bool:
+        """Returns whether changed certificate files were taken into use since the last call."""
+        if self._encryption is None:
+            return False
+        self._encryption.renew()
+        before, self._renewals = self._renewals, self._encryption.renewals
+        return before != self._renewals
+
+    def _close_refused(self, state: ServerState) -> None:
+        """Closes connections whose certificate was revoked."""
+        for transport in [connection.transport for connection in state.connections]:
+            if transport is not None and state.refuses(transport):
+                transport.abort()
+
+    async def set_serving(self, serving: bool) -> None:
+        """Sets the state of all services in the health service.
+
+        The server as a whole, with the empty name, is serving until it stops.
+        """
+        state = health_pb2.HealthCheckResponse
+        for service in self._services:
+            self._health.set(service.name, state.SERVING if serving else state.NOT_SERVING)
+
+    async def stop(self, grace_s: float) -> None:
+        """Accepts no more connections, lets calls in progress finish for `grace_s`, then ends them. Idempotent.
+
+        Clients are asked at once to make new calls elsewhere. Calls that they make before they read that are served,
+        and a connection is closed when its client has read it and has all its responses. So no call is refused that a
+        client must not repeat.
+        """
+        for bound in self._sockets:
+            bound.close()
+        self._sockets.clear()
+        state = self._state
+        if state is None or state.stopping.is_set():
+            return
+        ends_at = state.loop.time() + grace_s
+        self._health.shut()
+        state.begin_stopping()
+        for connection in list(state.connections):
+            connection.shut_down()
+        # A connection that was just accepted begins in the next turn of the event loop. If its listener is closed
+        # before, it stays open without being served. So accept no more, let those begin, and then close.
+        for server in self._servers:
+            if isinstance(server, TlsListener):
+                server.stop_accepting()
+            else:
+                for listening in server.sockets:
+                    state.loop.remove_reader(listening.fileno())
+        await asyncio.sleep(0)
+        for server in self._servers:
+            server.close()
+        await state.drain(ends_at - (1 - GOAWAY_SHARE) * grace_s, ends_at)
+        if not await state.end_calls(ends_at + STOP_EXCESS_S):
+            # Some methods ignore their cancellation. Nothing acknowledged depends on them.
+            log.warning("some calls do not end; they are abandoned when the process exits")
+        # Clients may still have to read the last responses.
+        await state.drain(ends_at, ends_at + STOP_EXCESS_S)
+        state.closed = True
+        for connection in list(state.connections):
+            connection.abort()
+        if self._checking is not None:
+            self._checking.cancel()
+        state.deadlines.close()

@@ -1,0 +1,231 @@
+"""The state that all connections of a server share: methods, limits, open connections, and scheduled writes."""
+
+from __future__ import annotations
+
+import asyncio
+from collections import deque
+from collections.abc import Callable, Sequence
+from inspect import CORO_CREATED, getcoroutinestate, iscoroutine
+from typing import Any, Protocol
+
+import structlog
+
+from coordinator.net.encryption import Encryption
+from coordinator.net.grpc.common import (
+    METADATA_SIZE_BYTES_MAX,
+    receive_size_bytes_max,
+    send_size_bytes_max,
+)
+from coordinator.net.grpc.front.deadlines import Deadlines
+from coordinator.net.grpc.front.metrics import Statistics
+from coordinator.net.grpc.front.request_headers import routes_of
+from coordinator.net.grpc.front.responses import Refusal, status_of_error
+from coordinator.net.rpc import Service, stopping
+from coordinator.settings.core import MIB, Limits, Timing
+from coordinator_client.http2.limits import Http2Limits, Rate
+
+Http1Factory = Callable[[], asyncio.Protocol]
+"""Creates a protocol that serves one HTTP/1 connection."""
+
+DRAIN_INTERVAL_S = 0.02
+"""How often a server that stops checks which connections can be closed."""
+CANCELLED_PER_TURN = 64
+"""How many methods are cancelled in one turn of the event loop."""
+EXTRA_STREAMS = 1_000
+"""HTTP/2 streams of a connection beyond the limit of calls, so that excess calls can be refused with a status."""
+RESETS_PER_S, RESETS_BURST_MIN = 500, 5_000
+"""How many streams a client may reset over time, and at once."""
+STREAM_WINDOW_BYTES = 1 * MIB
+CONNECTION_WINDOW_BYTES = 16 * MIB
+UNREAD_BYTES_MAX = 16 * MIB
+"""Received content of a connection that its methods have not read yet; with more, the client has to wait."""
+
+
+log = structlog.get_logger()
+
+
+class Flushable(Protocol):
+    """A connection with output."""
+
+    def flush(self) -> None:
+        """Writes the output."""
+        ...
+
+    def abort(self) -> None:
+        """Ends it at once."""
+        ...
+
+
+class OpenConnection(Protocol):
+    """A connection as its server sees it, in any phase."""
+
+    @property
+    def transport(self) -> asyncio.Transport | None:
+        """None during the TLS handshake."""
+        ...
+
+    def check(self, now: float) -> None:
+        """Closes the connection if its client is silent or too slow; `now`: event loop time."""
+        ...
+
+    def shut_down(self) -> None:
+        """Asks the client to make new calls elsewhere, and ends streams of messages that do not end by themselves."""
+        ...
+
+    def close_if_idle(self, now: float, overdue: bool) -> None:
+        """Closes the connection if no call is in progress and its client knows that, or had enough time (`overdue`)."""
+        ...
+
+    def end_calls(self) -> None:
+        """Ends all calls with a status."""
+        ...
+
+    def abort(self) -> None:
+        """Ends it at once."""
+        ...
+
+
+class FlushQueue:
+    """Connections with output, which is written once for each at the end of the event loop's turn."""
+
+    __slots__ = ("_connections", "_loop")
+
+    def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
+        self._loop = loop
+        self._connections: list[Flushable] = []
+
+    def add(self, connection: Flushable) -> None:
+        """Adds a connection, which must not be in the queue yet."""
+        if not self._connections:
+            self._loop.call_soon(self._flush)
+        self._connections.append(connection)
+
+    def _flush(self) -> None:
+        connections, self._connections = self._connections, []
+        for connection in connections:
+            try:
+                connection.flush()
+            except Exception:
+                # A bug with one connection must not affect the others.
+                log.exception("writing failed")
+                connection.abort()
+
+
+def http2_limits(limits: Limits) -> Http2Limits:
+    """Returns the HTTP/2 limits of each connection."""
+    return Http2Limits(
+        streams_max=limits.streams_max + EXTRA_STREAMS,
+        header_list_size_bytes_max=METADATA_SIZE_BYTES_MAX,
+        stream_window_bytes=STREAM_WINDOW_BYTES,
+        connection_window_bytes=CONNECTION_WINDOW_BYTES,
+        unread_bytes_max=UNREAD_BYTES_MAX,
+        # A client may cancel all its open calls at once.
+        resets=Rate(per_s=RESETS_PER_S, burst=max(limits.streams_max, RESETS_BURST_MIN)),
+    )
+
+
+class ServerState:
+    """Shared by all connections of a server."""
+
+    def __init__(
+        self,
+        loop: asyncio.AbstractEventLoop,
+        services: Sequence[Service],
+        limits: Limits,
+        timing: Timing,
+        statistics: Statistics,
+        http1: Http1Factory | None = None,
+        encryption: Encryption | None = None,
+    ) -> None:
+        """`http1`: serves requests that are not gRPC; None: they are refused."""
+        self.encryption = encryption
+        self.loop = loop
+        self.http1 = http1
+        self.routes = routes_of(services)
+        self.limits = limits
+        self.timing = timing
+        self.http2_limits = http2_limits(limits)
+        self.receive_max = receive_size_bytes_max(limits)
+        self.send_max = send_size_bytes_max(limits)
+        self.calls_max = limits.streams_max
+        self.statistics = statistics
+        self.flushes = FlushQueue(loop)
+        self.deadlines = Deadlines(loop)
+        self.stopping = asyncio.Event()
+        self.stopping_refusal: Refusal | None = None
+        """The response to new streams of messages while the server stops. Unary calls are served to the end."""
+        self.connections: dict[OpenConnection, None] = {}
+        self.closed = False
+        """Whether the server has stopped. A connection that was still being accepted is then closed at once."""
+        self._cancelled: set[asyncio.Future[Any]] = set()
+        self._to_cancel: deque[asyncio.Future[Any]] = deque()
+
+    def refuses(self, transport: asyncio.Transport | None) -> bool:
+        """Returns whether a client may not use its connection, as its certificate is revoked."""
+        encryption = self.encryption
+        return transport is not None and encryption is not None and encryption.refuses(transport)
+
+    def begin_stopping(self) -> None:
+        """Refuses new streams of messages from now on, as they would have to end at once."""
+        status = status_of_error(stopping())
+        self.stopping_refusal = Refusal(status.code, status.trailers_only)
+        self.stopping.set()
+
+    def add_connection(self, connection: OpenConnection) -> None:
+        """Adds an open connection."""
+        self.connections[connection] = None
+        self.statistics.connections_open = len(self.connections)
+
+    def remove_connection(self, connection: OpenConnection) -> None:
+        """Removes a closed connection."""
+        self.connections.pop(connection, None)
+        self.statistics.connections_open = len(self.connections)
+
+    def cancel(self, task: asyncio.Future[Any]) -> None:
+        """Cancels the method of a call that has ended, and keeps track of it until it is done."""
+        if not task.done():
+            self._cancelled.add(task)
+            task.add_done_callback(self._cancelled.discard)
+            if not isinstance(task, asyncio.Task) or not _may_have_started(task):
+                # A future, or a task that has not started, as after an immediate reset: cancelling it is cheap.
+                task.cancel()
+                return
+            if not self._to_cancel:
+                self.loop.call_soon(self._cancel_some)
+            self._to_cancel.append(task)
+
+    def _cancel_some(self) -> None:
+        """Cancels a few methods in each turn: a client may end ten thousand calls at once, and others must not wait."""
+        for _ in range(min(len(self._to_cancel), CANCELLED_PER_TURN)):
+            self._to_cancel.popleft().cancel()
+        if self._to_cancel:
+            self.loop.call_soon(self._cancel_some)
+
+    async def drain(self, overdue_at: float, until: float) -> None:
+        """Closes connections as their calls end; returns when none is left, or at `until`, in event loop time.
+
+        `overdue_at`: from then on, connections are also closed if their client has not confirmed the GOAWAY.
+        """
+        while True:
+            now = self.loop.time()
+            for connection in list(self.connections):
+                connection.close_if_idle(now, now >= overdue_at)
+            if not self.connections or now >= until:
+                return
+            await asyncio.sleep(DRAIN_INTERVAL_S)
+
+    async def end_calls(self, until: float) -> bool:
+        """Ends all calls; returns whether all their methods ended before `until`, in event loop time."""
+        for connection in list(self.connections):
+            connection.end_calls()
+        if not self._cancelled:
+            return True
+        timeout_s = max(0.0, until - self.loop.time())
+        _, pending = await asyncio.wait(set(self._cancelled), timeout=timeout_s)
+        return not pending
+
+
+def _may_have_started(task: asyncio.Task[Any]) -> bool:
+    """Returns whether a task has started, as far as that is known: compiled coroutines don't show their state."""
+    coroutine = task.get_coro()
+    return not iscoroutine(coroutine) or getcoroutinestate(coroutine) != CORO_CREATED

@@ -1,0 +1,274 @@
+"""The alternative gRPC server, on grpcio's `grpc.aio`, with its health and reflection services."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Mapping, Sequence
+from typing import Any
+
+import grpc
+import structlog
+from grpc_health.v1 import health, health_pb2, health_pb2_grpc
+from grpc_reflection.v1alpha import reflection
+
+from coordinator.errors import ConfigError, RequestError
+from coordinator.net.encryption import Encryption
+from coordinator.net.grpc.common import (
+    INTERNAL_MESSAGE,
+    KEEP_ALIVE_S,
+    KEEP_ALIVE_TIMEOUT_S,
+    METADATA_SIZE_BYTES_MAX,
+    STATUS_METADATA,
+    STOP_EXCESS_S,
+    only_request_error,
+    receive_size_bytes_max,
+    send_size_bytes_max,
+    status_details,
+)
+from coordinator.net.rpc import Bidi, Message, Service, Unary, stopping
+from coordinator.settings.core import Limits
+
+SETTLE_S = 1.0
+"""How long the final status of a stream waits until the last message is sent."""
+
+log = structlog.get_logger()
+
+_CODES = {code.value[0]: code for code in grpc.StatusCode}
+
+
+class _AioCall:
+    """One call as methods see it; see `rpc.Call` and `rpc.Stream`."""
+
+    def __init__(
+        self,
+        context: grpc.aio.ServicerContext[Any, Any],
+        stopping: asyncio.Event | None = None,
+    ) -> None:
+        self._context = context
+        self._stopping = stopping
+        self._write: asyncio.Future[None] | None = None
+
+    @property
+    def peer(self) -> str:
+        return self._context.peer()
+
+    @property
+    def metadata(self) -> Mapping[str, str]:
+        return {k: v for k, v in self._context.invocation_metadata() or () if isinstance(v, str)}
+
+    @property
+    def peer_certificate(self) -> None:
+        return None
+
+    @property
+    def deadline(self) -> float | None:
+        left = self._context.time_remaining()
+        return None if left is None else asyncio.get_running_loop().time() + float(left)
+
+    async def receive(self) -> Any:
+        message = await self._context.read()
+        return None if message is grpc.aio.EOF else message
+
+    async def send(self, response: Any) -> None:
+        # Shielded, as grpcio accepts no status while a message is being sent, even if that was cancelled.
+        self._write = write = asyncio.ensure_future(self._context.write(response))
+        write.add_done_callback(_retrieve)
+        await asyncio.shield(write)
+
+    async def stopping(self) -> RequestError:
+        assert self._stopping is not None
+        await self._stopping.wait()
+        return stopping()
+
+    async def settle(self) -> None:
+        """Waits a moment until the last message is sent."""
+        if self._write is not None and not self._write.done():
+            await asyncio.wait([self._write], timeout=SETTLE_S)
+
+
+def _serialize(message: Message) -> bytes:
+    """Methods may return any object with this method, such as one whose encoded parts are shared by many responses."""
+    return message.SerializeToString()
+
+
+def _retrieve(write: asyncio.Future[None]) -> None:
+    """Retrieves the exception of an abandoned write, which asyncio would log otherwise."""
+    if not write.cancelled():
+        write.exception()
+
+
+async def _abort(context: grpc.aio.ServicerContext[Any, Any], error: RequestError) -> None:
+    details = ((STATUS_METADATA, status_details(error)),) if error.reason else ()
+    await context.abort(_CODES[error.status.value], error.message, details)
+
+
+async def _abort_unexpected(context: grpc.aio.ServicerContext[Any, Any], method: str) -> None:
+    log.exception("a handler failed", method=method)
+    await context.abort(grpc.StatusCode.INTERNAL, INTERNAL_MESSAGE)
+
+
+class _Handlers:
+    """Creates the handlers for `grpc.aio`, and keeps track of open streams."""
+
+    def __init__(self) -> None:
+        self._streams: set[asyncio.Task[Any]] = set()
+        self._stop = asyncio.Event()
+
+    def unary(self, method: Unary) -> Any:
+        async def run(request: Any, context: grpc.aio.ServicerContext[Any, Any]) -> Any:
+            try:
+                return await method.call(_AioCall(context), request)
+            except RequestError as error:
+                await _abort(context, error)
+            except Exception:
+                await _abort_unexpected(context, method.name)
+
+        return run
+
+    def bidi(self, method: Bidi) -> Any:
+        async def run(_: Any, context: grpc.aio.ServicerContext[Any, Any]) -> None:
+            task = asyncio.current_task()
+            assert task is not None
+            if not method.drains:
+                self._streams.add(task)
+            call = _AioCall(context, self._stop)
+            try:
+                if self._stop.is_set():
+                    raise stopping()
+                await method.call(call)
+            except RequestError as error:
+                await call.settle()
+                await _abort(context, error)
+            except BaseExceptionGroup as group:
+                await call.settle()
+                expected = only_request_error(group)
+                if expected is not None:
+                    await _abort(context, expected)
+                elif not context.done():
+                    await _abort_unexpected(context, method.name)
+            except asyncio.CancelledError:
+                if not self._stop.is_set() or context.done():
+                    raise
+                await call.settle()
+                await _abort(context, stopping())
+            except Exception:
+                await call.settle()
+                if not context.done():
+                    await _abort_unexpected(context, method.name)
+            finally:
+                self._streams.discard(task)
+
+        return run
+
+    def refuse(self) -> None:
+        """Refuses new streams from now on, and ends those that do not end by themselves, with a status."""
+        self._stop.set()
+        for task in self._streams:
+            task.cancel()
+
+    def method_handler(self, method: Unary | Bidi) -> Any:
+        deserializer = method.request.FromString
+        if isinstance(method, Unary):
+            return grpc.unary_unary_rpc_method_handler(
+                self.unary(method),
+                request_deserializer=deserializer,
+                response_serializer=_serialize,
+            )
+        return grpc.stream_stream_rpc_method_handler(
+            self.bidi(method), request_deserializer=deserializer, response_serializer=_serialize
+        )
+
+
+class GrpcAioServer:
+    """A gRPC server; it has the same methods as `FrontServer`."""
+
+    def __init__(
+        self, services: Sequence[Service], limits: Limits, *, encryption: Encryption | None = None
+    ) -> None:
+        """`encryption`: TLS for all connections; None: without TLS."""
+        self._encryption = encryption
+        self._services = services
+        self._server = grpc.aio.server(
+            options=(
+                ("grpc.max_receive_message_length", receive_size_bytes_max(limits)),
+                ("grpc.max_send_message_length", send_size_bytes_max(limits)),
+                ("grpc.max_metadata_size", METADATA_SIZE_BYTES_MAX),
+                ("grpc.so_reuseport", 0),
+                # Clients may send PINGs often, also while they have no calls.
+                ("grpc.keepalive_permit_without_calls", 1),
+                ("grpc.http2.min_recv_ping_interval_without_data_ms", 1_000),
+                ("grpc.http2.max_ping_strikes", 0),
+                # Streams of clients that vanished without closing their connection are freed.
+                ("grpc.keepalive_time_ms", int(1000 * KEEP_ALIVE_S)),
+                ("grpc.http2.ping_timeout_ms", int(1000 * KEEP_ALIVE_TIMEOUT_S)),
+            ),
+            maximum_concurrent_rpcs=limits.streams_max,
+        )
+        self._handlers = _Handlers()
+        for service in services:
+            methods = {m.name: self._handlers.method_handler(m) for m in service.methods}
+            self._server.add_generic_rpc_handlers(
+                (grpc.method_handlers_generic_handler(service.name, methods),)
+            )
+        self._health = health.aio.HealthServicer()
+        health_pb2_grpc.add_HealthServicer_to_server(self._health, self._server)
+        names = [
+            *(s.name for s in services if s.described),
+            health.SERVICE_NAME,
+            reflection.SERVICE_NAME,
+        ]
+        reflection.enable_server_reflection(names, self._server)
+
+    def bind(self, address: str) -> int:
+        """Binds the address; returns the port. Raises ConfigError if that fails."""
+        try:
+            if self._encryption is None:
+                port = self._server.add_insecure_port(address)
+            else:
+                port = self._server.add_secure_port(address, self._encryption.credentials())
+        except RuntimeError as error:
+            raise ConfigError(
+                f"can't listen for clients on {address}: the address is in use or not of this machine"
+            ) from error
+        if port == 0:
+            raise ConfigError(f"can't listen for clients on {address}")
+        return port
+
+    async def start(self) -> None:
+        """Starts to serve."""
+        await self._server.start()
+
+    async def set_serving(self, serving: bool) -> None:
+        """Sets the state of all services in the health service.
+
+        The server as a whole, with the empty name, is serving until it stops.
+        """
+        state = health_pb2.HealthCheckResponse.ServingStatus.ValueType
+        status = state(
+            health_pb2.HealthCheckResponse.SERVING
+            if serving
+            else health_pb2.HealthCheckResponse.NOT_SERVING
+        )
+        await self._health.set("", health_pb2.HealthCheckResponse.SERVING)
+        for service in self._services:
+            await self._health.set(service.name, status)
+
+    async def stop(self, grace_s: float) -> None:
+        """Accepts no more connections, lets calls in progress finish for `grace_s`, then ends them.
+
+        grpcio sends GOAWAY only when it stops accepting calls, so a call that arrives at that moment ends with
+        CANCELLED. That is rare, while refusing calls earlier would be an error for every client that continues to call.
+        """
+        try:
+            async with asyncio.timeout(grace_s + STOP_EXCESS_S):
+                await self._stop(grace_s)
+        except TimeoutError:
+            # Some methods ignore their cancellation. Nothing acknowledged depends on them.
+            log.warning("some calls do not end; they are abandoned when the process exits")
+
+    async def _stop(self, grace_s: float) -> None:
+        loop = asyncio.get_running_loop()
+        ends_at = loop.time() + grace_s
+        await self._health.enter_graceful_shutdown()
+        self._handlers.refuse()
+        await self._server.stop(max(0.0, ends_at - loop.time()))

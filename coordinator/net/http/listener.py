@@ -1,0 +1,198 @@
+"""The HTTP/1.1 server of a node. Gateways register routes before it starts."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import logging
+from collections.abc import AsyncIterator, Awaitable, Callable
+from contextlib import asynccontextmanager
+from typing import Any, cast
+
+import structlog
+from aiohttp import web
+from aiohttp.http_exceptions import HttpProcessingError
+
+from coordinator.errors import CoordinatorError
+
+KEEP_ALIVE_S = 15.0
+"""How long an idle connection stays open."""
+HEADER_SIZE_BYTES_MAX = 8 * 1024
+"""The size of the first line of a request, and of each of its headers."""
+
+STREAM_END_S = 0.5
+"""How long clients may take to read the end of endless responses."""
+
+REFUSAL = b"HTTP/1.1 503 Service Unavailable\r\nConnection: close\r\nContent-Length: 0\r\n\r\n"
+"""The response to a connection beyond the limit."""
+
+Route = Callable[[web.Request], Awaitable[web.StreamResponse]]
+
+log = structlog.get_logger()
+
+
+class _ForeignErrors(logging.Filter):
+    """Leaves out requests that are not HTTP: their sender gets an error, and could fill the log with them."""
+
+    def filter(self, record: logging.LogRecord) -> bool:
+        return not (record.exc_info and isinstance(record.exc_info[1], HttpProcessingError))
+
+
+_server_log = logging.getLogger("coordinator.net.http")
+_server_log.addFilter(_ForeignErrors())
+
+
+class Stopping(CoordinatorError):
+    """The listener stops, so an endless response has to end."""
+
+
+class HttpListener:
+    """Serves HTTP/1.1 on the connections that the host or the gRPC server passes on."""
+
+    def __init__(
+        self, body_size_bytes_max: int, connections_max: int, request_timeout_s: float
+    ) -> None:
+        """`request_timeout_s`: how long a client may take from connecting to its first request."""
+        self._app = web.Application(
+            client_max_size=body_size_bytes_max,
+            middlewares=[self._note_request, _without_traceback],
+        )
+        self._connections_max = connections_max
+        self._request_timeout_s = request_timeout_s
+        self._silent: dict[web.RequestHandler, asyncio.TimerHandle] = {}
+        """Connections without a request so far, and the timers that close them."""
+        self._runner: web.AppRunner | None = None
+        self._endless: dict[asyncio.Task[Any] | None, asyncio.Timeout | None] = {}
+        """The tasks of endless responses, and the timeouts that end them; None: the task is ending."""
+        self._ended = asyncio.Event()
+
+    @property
+    def connection_count(self) -> int:
+        """The number of open connections."""
+        server = None if self._runner is None else self._runner.server
+        return 0 if server is None else len(server.connections)
+
+    def transports(self) -> list[asyncio.Transport]:
+        """Returns those of the open connections."""
+        server = None if self._runner is None else self._runner.server
+        found = [] if server is None else [each.transport for each in server.connections]
+        return [transport for transport in found if transport is not None]
+
+    def route(self, method: str, path: str, handler: Route) -> None:
+        """Registers the handler of a method and path."""
+        self._app.router.add_route(method, path, handler)
+
+    async def start(self) -> None:
+        """Begins to serve."""
+        self._runner = web.AppRunner(
+            self._app,
+            handle_signals=False,
+            access_log=None,
+            logger=_server_log,
+            keepalive_timeout=KEEP_ALIVE_S,
+            max_line_size=HEADER_SIZE_BYTES_MAX,
+            max_field_size=HEADER_SIZE_BYTES_MAX,
+            # A handler is cancelled when its client disconnects.
+            handler_cancellation=True,
+        )
+        await self._runner.setup()
+
+    def accept(self) -> asyncio.Protocol:
+        """Returns the protocol for a new connection; with too many connections, one that refuses it."""
+        server = None if self._runner is None else self._runner.server
+        if server is None or self.connection_count >= self._connections_max:
+            return _Refusal()
+        protocol = server()
+        loop = asyncio.get_running_loop()
+        self._silent[protocol] = loop.call_later(
+            self._request_timeout_s, self._close_silent, protocol
+        )
+        return protocol
+
+    def _close_silent(self, protocol: web.RequestHandler) -> None:
+        del self._silent[protocol]
+        if protocol.transport is not None:
+            protocol.transport.abort()
+
+    @web.middleware
+    async def _note_request(self, request: web.Request, handler: Route) -> web.StreamResponse:
+        # A running timer would keep the memory of the connection, and many connections end after one request.
+        if (timer := self._silent.pop(request.protocol, None)) is not None:
+            timer.cancel()
+        try:
+            return await handler(request)
+        finally:
+            if self._endless:
+                self._endless.pop(asyncio.current_task(), None)
+                self._ended.set()
+
+    @asynccontextmanager
+    async def until_stopped(self) -> AsyncIterator[None]:
+        """Raises Stopping in the block when this listener stops: for endless responses."""
+        task = asyncio.current_task()
+        try:
+            async with asyncio.timeout(None) as end:
+                self._endless[task] = end
+                try:
+                    yield
+                finally:
+                    self._endless[task] = None
+        except TimeoutError:
+            if end.expired():
+                raise Stopping from None
+            raise
+
+    async def end_streams(self) -> None:
+        """Ends all endless responses; returns when their last part is written."""
+        now = asyncio.get_running_loop().time()
+        for task, end in self._endless.items():
+            if end is not None:
+                end.reschedule(now)
+                self._endless[task] = None
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(STREAM_END_S):
+                while self._endless:
+                    self._ended.clear()
+                    await self._ended.wait()
+
+    async def stop(self, grace_s: float) -> None:
+        """Refuses new connections, and ends requests that do not finish within the grace period. Idempotent."""
+        await self.end_streams()
+        runner, self._runner = self._runner, None
+        if runner is not None and runner.server is not None:
+            runner.server.pre_shutdown()
+            await runner.server.shutdown(max(grace_s, 0.0))
+            await runner.cleanup()
+
+
+class _Refusal(asyncio.Protocol):
+    """Refuses a connection beyond the limit."""
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        # uvloop's transports are no subclasses of asyncio's.
+        transport = cast("asyncio.Transport", transport)
+        transport.write(REFUSAL)
+        transport.close()
+
+
+@web.middleware
+async def _without_traceback(request: web.Request, handler: Route) -> web.StreamResponse:
+    """Gives every error a JSON body, without internal details."""
+    try:
+        return await handler(request)
+    except web.HTTPException as error:
+        if error.status < 400:
+            raise
+        failed = web.json_response({"error": error.reason, "code": error.status})
+        failed.set_status(error.status)
+        if "Allow" in error.headers:
+            failed.headers["Allow"] = error.headers["Allow"]
+        return failed
+    except Exception as error:
+        if isinstance(error, ConnectionError) and (
+            request.transport is None or request.transport.is_closing()
+        ):
+            # The client is gone, which aiohttp takes note of.
+            raise
+        log.exception("an HTTP request failed", path=request.path)
+        return web.json_response({"error": "internal error", "code": 500}, status=500)

@@ -1,0 +1,1 @@
+"""Connections that a node opens for its users: which networks they may reach, and names resolved accordingly."""

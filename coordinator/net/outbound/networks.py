@@ -1,0 +1,83 @@
+"""Decides to which addresses the nodes may send webhooks: only to those in networks that the operator allows.
+
+Whoever may register a webhook chooses where a node connects to. So a large network such as `10.0.0.0/8` or `0.0.0.0/0`
+does not include addresses at which services trust whoever can reach them. They have to be allowed by themselves.
+"""
+
+from __future__ import annotations
+
+import ipaddress
+from collections.abc import Sequence
+
+from coordinator.net.outbound.resolver import Address
+
+IpAddress = ipaddress.IPv4Address | ipaddress.IPv6Address
+
+_RESTRICTED = tuple(
+    map(
+        ipaddress.ip_network,
+        (
+            # This machine.
+            "0.0.0.0/8",
+            "127.0.0.0/8",
+            "::/127",
+            # Link-local. Clouds return the credentials of a machine to any client of 169.254.169.254.
+            "169.254.0.0/16",
+            "169.254.169.254/32",
+            "fe80::/10",
+            # The same services of Alibaba, Azure, Oracle, AWS, Google, Scaleway and others at other addresses.
+            "100.100.100.200/32",
+            "168.63.129.16/32",
+            "192.0.0.0/24",
+            "fd00:ec2::/32",
+            "fd20:ce::/32",
+            "fd00:c1::/32",
+            "fd00:42::/32",
+            "fd00:a9fe:a9fe::/48",
+            # Not a single machine, or reserved.
+            "224.0.0.0/4",
+            "240.0.0.0/4",
+            "ff00::/8",
+            # Tunnels, whose addresses contain others.
+            "2001::/32",
+        ),
+    )
+)
+"""Networks that must be allowed explicitly: allowing a larger network is not enough."""
+
+_NAT64 = ipaddress.IPv6Network("64:ff9b::/96")
+
+
+class WebhookNetworks:
+    """The networks that webhooks may connect to."""
+
+    def __init__(self, allowed: Sequence[str]) -> None:
+        """`allowed`: networks such as `10.0.0.0/8`; empty: none."""
+        self._allowed = [ipaddress.ip_network(network) for network in allowed]
+
+    def admit(self, address: Address) -> bool:
+        """Returns whether webhooks may connect to an address."""
+        ip = _destination(ipaddress.ip_address(address.host.partition("%")[0]))
+        restricted = [network for network in _RESTRICTED if ip in network]
+        return any(
+            ip in network and all(_includes(each, network) for each in restricted)
+            for network in self._allowed
+        )
+
+
+def _includes(one: object, other: object) -> bool:
+    """Returns whether a network includes another one."""
+    if isinstance(one, ipaddress.IPv4Network) and isinstance(other, ipaddress.IPv4Network):
+        return other.subnet_of(one)
+    if isinstance(one, ipaddress.IPv6Network) and isinstance(other, ipaddress.IPv6Network):
+        return other.subnet_of(one)
+    return False
+
+
+def _destination(ip: IpAddress) -> IpAddress:
+    """Returns the IPv4 address that an IPv6 address stands for, or else the address itself."""
+    if isinstance(ip, ipaddress.IPv4Address):
+        return ip
+    if ip in _NAT64:
+        return ipaddress.IPv4Address(int(ip) & 0xFFFFFFFF)
+    return ip.ipv4_mapped or ip.sixtofour or ip

@@ -1,0 +1,109 @@
+"""Protobuf messages put together from encoded parts (https://protobuf.dev/programming-guides/encoding/).
+
+Parts that many messages share are encoded only once.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from functools import lru_cache
+from struct import Struct
+
+from coordinator.net.rpc import Message
+
+_LENGTH_DELIMITED = 2
+"""The wire type of bytes, strings and messages."""
+
+
+def varint(number: int) -> bytes:
+    """Returns a number, 0 <= number < 2^64, encoded as a varint."""
+    if number < 0x80:
+        return _ONE_BYTE[number]
+    # Most lengths, ids and revisions take two or three bytes, for which the loop is slower.
+    if number < 1 << 14:
+        return _pack_two(number & 0x7F | 0x80, number >> 7)
+    if number < 1 << 21:
+        return _pack_three(number & 0x7F | 0x80, number >> 7 & 0x7F | 0x80, number >> 14)
+    groups = bytearray()
+    while number >= 0x80:
+        groups.append(number & 0x7F | 0x80)
+        number >>= 7
+    groups.append(number)
+    return bytes(groups)
+
+
+def varint_field(number: int, value: int) -> bytes:
+    """Returns an unsigned field of a message."""
+    return _tag(number << 3) + varint(value)
+
+
+def field(number: int, content: bytes) -> bytes:
+    """Returns a field that holds bytes or a message."""
+    return field_head(number, len(content)) + content
+
+
+def field_head(number: int, length: int) -> bytes:
+    """Returns what comes before the content of a field that holds bytes or a message."""
+    head = _ONE_BYTE[length] if length < 0x80 else varint(length)
+    return _tag(number << 3 | _LENGTH_DELIMITED) + head
+
+
+def packed_field(number: int, values: Iterable[int]) -> bytes:
+    """Returns a repeated field of unsigned numbers."""
+    return field(number, b"".join(map(varint, values)))
+
+
+_ONE_BYTE = tuple(bytes((number,)) for number in range(0x80))
+_pack_two = Struct("BB").pack
+_pack_three = Struct("BBB").pack
+_tag = lru_cache(maxsize=1024)(varint)
+
+
+class EncodedMessage:
+    """An encoded message, which may be sent to many clients."""
+
+    __slots__ = ("_content",)
+
+    def __init__(self, content: bytes) -> None:
+        self._content = content
+
+    def SerializeToString(self) -> bytes:
+        """Returns the encoded message, always the same object."""
+        return self._content
+
+    def ByteSize(self) -> int:
+        """Returns the size of the encoded message."""
+        return len(self._content)
+
+
+def parts_of(message: Message) -> Sequence[bytes]:
+    """Returns an encoded message, in parts if it consists of them."""
+    if isinstance(message, PartlyEncoded):
+        return message.parts()
+    return (message.SerializeToString(),)
+
+
+class PartlyEncoded:
+    """A message followed by further fields that are already encoded.
+
+    In protobuf, the fields of a message may come in any order, and the items of a repeated field need not be adjacent.
+    """
+
+    __slots__ = ("_head", "_parts")
+
+    def __init__(self, head: Message, parts: Sequence[bytes]) -> None:
+        """`parts`: encoded fields of the same message type as `head`."""
+        self._head = head
+        self._parts = parts
+
+    def SerializeToString(self) -> bytes:
+        """Returns the encoded message."""
+        return b"".join(self.parts())
+
+    def parts(self) -> Sequence[bytes]:
+        """Returns the encoded message in parts; those that were given are not copied."""
+        return (self._head.SerializeToString(), *self._parts)
+
+    def ByteSize(self) -> int:
+        """Returns the size of the encoded message."""
+        return self._head.ByteSize() + sum(map(len, self._parts))

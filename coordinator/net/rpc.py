@@ -1,0 +1,251 @@
+"""The interface between the handlers of RPCs and the gRPC server that calls them.
+
+A handler is an async function that takes a `Call` and its request, or a `Stream`. It returns or sends protobuf
+messages, and raises `errors.RequestError` to end a call with a status. Handlers do not depend on a server library, so
+the same ones run on both gRPC servers (`net/grpc/`).
+"""
+
+from __future__ import annotations
+
+import asyncio
+import inspect
+from collections.abc import Awaitable, Callable, Coroutine, Mapping
+from contextvars import ContextVar
+from dataclasses import dataclass
+from typing import Any, Protocol, TypeVar
+
+from coordinator.errors import RequestError, Status
+from coordinator.errors import invalid as invalid
+from coordinator.errors import too_large as too_large
+
+RequestT = TypeVar("RequestT", covariant=True)
+ResponseT = TypeVar("ResponseT", contravariant=True)
+
+
+CLIENT: ContextVar[str] = ContextVar("client", default="")
+"""The address of the client that the current task serves, as in `Call.peer`; empty: not known.
+
+Unary calls that must be fast don't set it. If one fails, the server passes the address to `RequestError.refused`.
+"""
+
+
+class Message(Protocol):
+    """The part of a protobuf message's interface that the server needs."""
+
+    def SerializeToString(self) -> bytes: ...
+
+    def ByteSize(self) -> int: ...
+
+
+ENDED_BY_SERVER = "ended by the server"
+"""The message with which a method is cancelled if the server ends its call although the client may be alive."""
+
+
+class Call(Protocol):
+    """One call of one client."""
+
+    @property
+    def peer(self) -> str:
+        """The client's address, for logs."""
+        ...
+
+    @property
+    def metadata(self) -> Mapping[str, str]:
+        """The metadata that the client sent; keys in lower case, without binary entries."""
+        ...
+
+    @property
+    def peer_certificate(self) -> Mapping[str, Any] | None:
+        """The client's certificate, as from `ssl.SSLSocket.getpeercert`; None: it sent none."""
+        ...
+
+    @property
+    def deadline(self) -> float | None:
+        """The client's deadline, as time of the event loop in seconds; None: it set none."""
+        ...
+
+
+class Stream(Call, Protocol[RequestT, ResponseT]):
+    """One bidirectional stream of one client."""
+
+    async def receive(self) -> RequestT | None:
+        """Returns the client's next message; None: the client has ended its side of the stream."""
+        ...
+
+    async def send(self, response: ResponseT) -> None:
+        """Sends a message; waits while the client reads slowly."""
+        ...
+
+
+class DrainingStream(Stream[RequestT, ResponseT], Protocol[RequestT, ResponseT]):
+    """A stream whose handler ends it by itself, for instance soon after the server has begun to stop."""
+
+    async def stopping(self) -> RequestError:
+        """Waits until the stream must end soon; returns the error with which to end it."""
+        ...
+
+
+def _identity(value: Any) -> Any:
+    return value
+
+
+@dataclass(frozen=True)
+class LargeReply:
+    """A reply that takes much memory once it is made, so a server may wait until the client has read earlier ones."""
+
+    make: Callable[[], Coroutine[Any, Any, Message]]
+
+
+@dataclass(frozen=True)
+class SplitMethod:
+    """A unary method in two parts: `begin` starts its work, and `finish` makes the reply from the result.
+
+    A server that calls the parts itself needs no task for a call. With many calls under way, it can also make each
+    reply only when it is sent. Both parts may raise RequestError.
+    """
+
+    begin: Callable[[Any, Any], Awaitable[Any]]
+    """Takes the call and its request. Returns an awaitable, whose result takes little memory.
+
+    If it is a future, it is cancelled when the call ends early.
+    """
+    finish: Callable[[Any], Message | LargeReply | Awaitable[Message | LargeReply]] = _identity
+    """Takes the result of the awaitable. Returns the reply, which may be large."""
+    ended: Callable[[BaseException | None], BaseException | None] = _identity
+    """Called once when a call has ended, with its error or None. Returns the error to send to the client."""
+
+    async def __call__(self, call: Call, request: Any) -> Message:
+        """Runs both parts, for servers that do not call them separately."""
+        try:
+            reply = await complete_reply(self.finish(await self.begin(call, request)))
+        except BaseException as error:
+            converted = self.ended(error)
+            if converted is None or converted is error:
+                raise
+            raise converted from None
+        self.ended(None)
+        return reply
+
+
+async def complete_reply(reply: Message | LargeReply | Awaitable[Message | LargeReply]) -> Message:
+    """Returns the message for a result of `SplitMethod.finish`."""
+    made = await reply if inspect.isawaitable(reply) else reply
+    return await made.make() if isinstance(made, LargeReply) else made
+
+
+def split_method(method: Callable[[Call, Any], Awaitable[Any]]) -> SplitMethod:
+    """Returns a method as a `SplitMethod`; `finish` does nothing for one that is not split."""
+    return method if isinstance(method, SplitMethod) else SplitMethod(method)
+
+
+@dataclass(frozen=True)
+class PerCaller:
+    """A unary method that is carried out differently for each caller."""
+
+    select: Callable[[Any], SplitMethod]
+    """Takes the call. May raise RequestError."""
+
+    async def __call__(self, call: Call, request: Any) -> Message:
+        """Serves a call, for servers that do not look for the method themselves."""
+        CLIENT.set(call.peer)
+        return await self.select(call)(call, request)
+
+
+class TooDeeplyNested:
+    """Takes the place of a request that is nested more deeply than the protobuf library can parse."""
+
+
+class NestedRequestType:
+    """A request type whose messages may be nested.
+
+    For a message that is nested too deeply to be parsed, the method gets `TooDeeplyNested` and can return a helpful
+    error. Otherwise the server would end the call by itself.
+    """
+
+    def __init__(self, type: type[Any]) -> None:
+        self._type = type
+        self.DESCRIPTOR = type.DESCRIPTOR
+
+    def __call__(self, **fields: Any) -> Any:
+        return self._type(**fields)
+
+    def FromString(self, data: bytes) -> Any:
+        """Parses a message, as the method of a protobuf message type does."""
+        try:
+            return self._type.FromString(data)
+        except Exception as error:
+            if MAX_DEPTH_ERROR not in str(error):
+                raise
+            return TooDeeplyNested()
+
+
+MAX_DEPTH_ERROR = "MaxDepth"
+"""Part of the protobuf library's error for a message that is nested too deeply."""
+
+
+@dataclass(frozen=True)
+class Unary:
+    """A method with one request and one response."""
+
+    name: str
+    request: type[Any] | NestedRequestType
+    response: type[Any]
+    call: Callable[[Call, Any], Awaitable[Any]]
+
+
+@dataclass(frozen=True)
+class Bidi:
+    """A method with a stream of requests and a stream of responses."""
+
+    name: str
+    request: type[Any]
+    response: type[Any]
+    call: Callable[[Any], Awaitable[None]]
+    """Takes a `Stream`."""
+    drains: bool = False
+    """Whether it takes a `DrainingStream`. The server ends all other streams when it stops."""
+
+
+@dataclass(frozen=True)
+class Service:
+    """A named set of methods."""
+
+    name: str
+    """The full name, as in the path of a call."""
+    methods: tuple[Unary | Bidi, ...]
+    described: bool = True
+    """Whether this process has the protobuf descriptor of the service, so that reflection can describe it."""
+
+
+def deadline_of(call: Call, timeout_s_default: float) -> float:
+    """Returns the deadline for the work of a call, as time of the event loop.
+
+    It is a little before the client's own deadline, so that the client still receives the error, with the information
+    whether a write may have been applied. `timeout_s_default`: for calls without a deadline.
+    """
+    now = asyncio.get_running_loop().time()
+    if call.deadline is None:
+        return now + timeout_s_default
+    return call.deadline - min(0.1, (call.deadline - now) / 10)
+
+
+async def send_in_time(
+    stream: Stream[Any, Any], message: object, what: str, stall_s: float
+) -> None:
+    """Sends a message; raises RequestError if the client does not read it in time."""
+    try:
+        async with asyncio.timeout(stall_s):
+            await stream.send(message)
+    except TimeoutError:
+        raise RequestError(
+            Status.ABORTED,
+            "CLIENT_STALLED",
+            f"the client took no piece of the {what} for {stall_s:g} seconds",
+        ) from None
+
+
+def stopping() -> RequestError:
+    """Returns the error for calls that arrive while the member stops."""
+    return RequestError(
+        Status.UNAVAILABLE, "STOPPING", "this member is stopping", {"applied": "no"}
+    )

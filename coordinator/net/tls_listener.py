@@ -1,0 +1,138 @@
+"""Accepts TLS connections, and counts them from the moment they are accepted."""
+
+from __future__ import annotations
+
+import asyncio
+import socket
+from collections.abc import Callable
+from typing import Protocol, cast
+
+import structlog
+
+from coordinator.net.encryption import Encryption
+
+ACCEPTED_PER_TURN = 64
+"""How many connections are accepted in one turn of the event loop."""
+TLS_HANDSHAKE = b"\x16"
+"""The first byte of a TLS connection (RFC 8446, section 5.1)."""
+RETRY_S = 0.1
+"""How long no connection is accepted after the system had no resources for one."""
+
+log = structlog.get_logger()
+
+
+class Accepted(Protocol):
+    """The protocol of a connection that is counted before its handshake; an `asyncio.Protocol`."""
+
+    @property
+    def connected(self) -> bool:
+        """Whether the connection is established, including TLS."""
+        ...
+
+    def register(self) -> bool:
+        """Counts the connection towards the limit; returns False if that is reached."""
+        ...
+
+    def connection_lost(self, exc: Exception | None) -> None: ...
+
+
+class TlsListener:
+    """Accepts connections and does their TLS handshakes.
+
+    asyncio's own servers report a connection only after its handshake, so a client could open any number of them.
+    """
+
+    def __init__(
+        self,
+        bound: socket.socket,
+        make_connection: Callable[[], Accepted],
+        encryption: Encryption,
+        timeout_s: float,
+        *,
+        http2: bool = True,
+    ) -> None:
+        """`bound`: a listening socket, which is closed with this object; `timeout_s`: for each handshake.
+
+        `http2`: offer HTTP/2 in the handshake.
+        """
+        self._http2 = http2
+        self._loop = asyncio.get_running_loop()
+        self._socket = bound
+        self._make_connection = make_connection
+        self._encryption = encryption
+        self._timeout_s = timeout_s
+        self._tasks: set[asyncio.Task[None]] = set()
+        self._retry: asyncio.TimerHandle | None = None
+        self._listen()
+
+    def _listen(self) -> None:
+        self._loop.add_reader(self._socket, self._accept)
+
+    def _accept(self) -> None:
+        for _ in range(ACCEPTED_PER_TURN):
+            try:
+                accepted, _ = self._socket.accept()
+            except (BlockingIOError, InterruptedError, ConnectionAbortedError):
+                return
+            except OSError as error:
+                # The system is out of descriptors or memory; the next attempt would fail, too.
+                log.warning("can't accept connections", reason=error.strerror)
+                self._loop.remove_reader(self._socket)
+                self._retry = self._loop.call_later(RETRY_S, self._listen)
+                return
+            connection = self._make_connection()
+            if not connection.register():
+                accepted.close()
+                continue
+            task = self._loop.create_task(self._encrypt(accepted, connection))
+            self._tasks.add(task)
+            task.add_done_callback(self._tasks.discard)
+
+    async def _encrypt(self, accepted: socket.socket, connection: Accepted) -> None:
+        accepted.setblocking(False)
+        try:
+            encryption = self._encryption
+            uses_tls = encryption.required or await self._begins_tls(accepted)
+            context = encryption.context if self._http2 else encryption.context_without_http2
+            await self._loop.connect_accepted_socket(
+                lambda: cast("asyncio.Protocol", connection),
+                accepted,
+                ssl=context if uses_tls else None,
+                ssl_handshake_timeout=self._timeout_s if uses_tls else None,
+            )
+        except OSError:
+            # The client does not speak TLS, has no valid certificate, is too slow, or has disconnected.
+            return
+        finally:
+            if not connection.connected:
+                connection.connection_lost(None)
+
+    async def _begins_tls(self, accepted: socket.socket) -> bool:
+        """Returns whether the client starts a TLS handshake. If it is silent, closes the socket and raises OSError."""
+        readable = asyncio.Event()
+        self._loop.add_reader(accepted, readable.set)
+        first = None
+        try:
+            async with asyncio.timeout(self._timeout_s):
+                await readable.wait()
+            first = accepted.recv(1, socket.MSG_PEEK)
+        finally:
+            self._loop.remove_reader(accepted)
+            if first is None:
+                accepted.close()
+        return first == TLS_HANDSHAKE
+
+    def stop_accepting(self) -> None:
+        """Accepts no more connections; handshakes in progress go on."""
+        if self._retry is not None:
+            self._retry.cancel()
+        self._loop.remove_reader(self._socket)
+
+    def close(self) -> None:
+        """Closes the socket, and ends handshakes in progress. Call it a turn of the event loop after `stop_accepting`.
+
+        The handshake of a connection that was just accepted has not begun, and could not clean up if it was cancelled.
+        """
+        self._socket.close()
+        for task in self._tasks:
+            task.cancel()

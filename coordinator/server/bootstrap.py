@@ -1,0 +1,210 @@
+"""Finds out which member of which cluster this node is: from its data folder, the configuration, or the cluster.
+
+If the data folder was used before, it alone decides: `identity.json` has the cluster as it was when the member first
+started, and the log has the present members. With an empty folder, the node is one of the first members of the cluster
+that the configuration lists, or joins a running cluster to which it was added.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import hashlib
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
+import grpc
+import grpc.aio
+import structlog
+
+from coordinator.consensus.folder import Identity, read_identity
+from coordinator.consensus.interface import Peer
+from coordinator.errors import ConfigError
+from coordinator.settings.core import Config, Member
+from coordinator_client.errors import InvalidArgument
+from coordinator_client.pb import cluster_pb2
+from coordinator_client.tls import Secured, Tls, explain, secured
+
+ASK_TIMEOUT_S = 5.0
+PAUSE_S = 0.3
+_REFUSALS = (
+    grpc.StatusCode.FAILED_PRECONDITION,
+    grpc.StatusCode.INVALID_ARGUMENT,
+    grpc.StatusCode.UNAUTHENTICATED,
+)
+"""Trying again would not help."""
+
+log = structlog.get_logger()
+
+
+@dataclass(frozen=True)
+class InitialCluster:
+    """The cluster as it was when this member first started."""
+
+    cluster_key: int
+    name: str
+    peers: tuple[Peer, ...]
+    """All members, including this one."""
+
+    @property
+    def this(self) -> Peer:
+        return next(peer for peer in self.peers if peer.name == self.name)
+
+    @property
+    def joined(self) -> bool:
+        """Whether this member joined a running cluster."""
+        return not self.this.voter
+
+
+def member_id(token: str, name: str) -> int:
+    """Returns the id of one of the first members. All members compute the same; it is never 0."""
+    digest = hashlib.sha256(f"member\0{token}\0{name}".encode()).digest()
+    return int.from_bytes(digest[:8], "big") >> 1 or 1
+
+
+def cluster_key(token: str, names: tuple[str, ...]) -> int:
+    """Returns the number by which members recognise their cluster, derived from the names of its first members."""
+    text = "\0".join(("cluster", token, *sorted(names)))
+    return int.from_bytes(hashlib.sha256(text.encode()).digest()[:8], "big")
+
+
+async def find_initial_cluster(config: Config) -> InitialCluster:
+    """Returns the initial cluster of this member.
+
+    Raises ConfigError if the configuration doesn't allow to start, or the data folder belongs to another member, and
+    DamageError.
+    """
+    identity = read_identity(Path(config.data_dir))
+    if identity is not None:
+        return _from_identity(identity, config)
+    return await join(config) if config.join else first_members(config)
+
+
+def first_members(config: Config) -> InitialCluster:
+    """Returns the initial cluster that the configuration lists."""
+    members = config.cluster or (Member(config.name, config.peer_address),)
+    first = (
+        Peer(member_id(config.cluster_token, m.name), m.name, m.peer_address)
+        for m in sorted(members, key=lambda m: m.name)
+    )
+    key = cluster_key(config.cluster_token, tuple(m.name for m in members))
+    return InitialCluster(key, config.name, tuple(first))
+
+
+def _from_identity(identity: Identity, config: Config) -> InitialCluster:
+    folder = config.data_dir
+    if identity.name != config.name:
+        raise ConfigError(
+            f"the data folder {folder} belongs to member {identity.name!r}, not {config.name!r}: "
+            "name the folder of this member"
+        )
+    initial = InitialCluster(identity.cluster_key, identity.name, identity.configuration.peers)
+    names = tuple(peer.name for peer in initial.peers)
+    # The key of a cluster that was made from the last survivor of another one does not follow from the configuration.
+    derived_key = not initial.joined and not identity.reborn
+    if derived_key and cluster_key(config.cluster_token, names) != initial.cluster_key:
+        raise ConfigError(
+            f"the data folder {folder} belongs to another cluster: check the cluster token, or name "
+            "another folder"
+        )
+    if config.join or (config.cluster and {m.name for m in config.cluster} != set(names)):
+        log.info(
+            "the data folder was used before, so the settings cluster and join are ignored",
+            data_dir=folder,
+        )
+    return initial
+
+
+async def join(config: Config) -> InitialCluster:
+    """Asks the members of a running cluster, to which this node was added. Raises ConfigError."""
+    loop = asyncio.get_running_loop()
+    deadline = loop.time() + config.timing.join_ms / 1_000
+    logged = False
+    encrypted = _secured(config)
+    while True:
+        for address in config.join:
+            reply = await _ask(address, config, encrypted)
+            if isinstance(reply, str):
+                error = reply
+                continue
+            leader = next((m for m in reply.members if m.leader), None)
+            if leader is not None and leader.client_address and leader.id != reply.header.member_id:
+                # Only the leader certainly knows whether a member with this id ran before.
+                confirmed = await _ask(leader.client_address, config, encrypted)
+                reply = reply if isinstance(confirmed, str) else confirmed
+            return _joined(config, reply)
+        if loop.time() > deadline:
+            raise ConfigError(
+                f"join: no member of the cluster could answer at {', '.join(config.join)} within "
+                f"{config.timing.join_ms / 1_000:g} seconds: {error}"
+            )
+        if not logged:
+            logged = True
+            log.info(
+                "waiting for a member of the cluster to answer",
+                addresses=config.join,
+                error=error,
+            )
+        await asyncio.sleep(PAUSE_S)
+
+
+def _secured(config: Config) -> Secured | None:
+    """Returns the TLS settings for connections to other members; None if this node has no TLS. Raises ConfigError."""
+    if not config.tls_cert_file:
+        return None
+    authorities = config.tls_join_ca_file or config.tls_client_ca_file or None
+    try:
+        return secured(Tls(authorities, config.tls_cert_file, config.tls_key_file))
+    except InvalidArgument as error:
+        raise ConfigError(str(error)) from None
+
+
+def _channel(address: str, encrypted: Secured | None) -> grpc.aio.Channel:
+    if encrypted is None:
+        return grpc.aio.insecure_channel(address)
+    return grpc.aio.secure_channel(address, encrypted.credentials)
+
+
+async def _ask(
+    address: str, config: Config, encrypted: Secured | None
+) -> cluster_pb2.JoinResponse | str:
+    """Asks one member; returns a message if it can't answer now.
+
+    Raises ConfigError if the cluster refuses this node.
+    """
+    async with _channel(address, encrypted) as channel:
+        call: Any = channel.unary_unary(
+            "/coordinator.v1.Cluster/Join",
+            request_serializer=cluster_pb2.JoinRequest.SerializeToString,
+            response_deserializer=cluster_pb2.JoinResponse.FromString,
+        )
+        request = cluster_pb2.JoinRequest(name=config.name, join_secret=config.join_secret)
+        try:
+            reply: cluster_pb2.JoinResponse = await call(request, timeout=ASK_TIMEOUT_S)
+            return reply
+        except grpc.aio.AioRpcError as error:
+            code, message = error.code(), explain(error.details() or error.code().name)
+    if code is grpc.StatusCode.NOT_FOUND:
+        raise ConfigError(
+            f"join: the cluster at {address} has no member {config.name}: add it first, with "
+            f"`coordctl member add {config.name} {config.peer_address}`"
+        )
+    if code is grpc.StatusCode.UNIMPLEMENTED:
+        raise ConfigError(f"join: the server at {address} is not a member of a Coordinator cluster")
+    if code in _REFUSALS:
+        raise ConfigError(f"join: the cluster at {address} refuses: {message}")
+    return message
+
+
+def _joined(config: Config, reply: cluster_pb2.JoinResponse) -> InitialCluster:
+    peers = tuple(Peer(m.id, m.name, m.peer_address, m.voter) for m in reply.members)
+    own = next((p for p in peers if (p.id, p.name) == (reply.member_id, config.name)), None)
+    if own is None or own.voter:
+        raise ConfigError("join: the cluster's reply does not include this member")
+    if own.address != config.peer_address:
+        log.warning(
+            "the other members have another address for this one; correct it with `coordctl member update-address`",
+            known=own.address,
+            peer_address=config.peer_address,
+        )
+    return InitialCluster(reply.cluster_key, config.name, peers)

@@ -1,0 +1,75 @@
+"""Raises the limit of open files of this process, or lowers the connection limits to fit it."""
+
+from __future__ import annotations
+
+import contextlib
+import resource
+from dataclasses import replace
+
+import structlog
+
+from coordinator.settings.core import Config
+from coordinator.settings.fields import Section, addresses, declared
+
+RESERVED = 256
+"""File descriptors for files, other members, listeners, and libraries."""
+OPEN_MAX = 10_240
+"""What macOS allows even if it refuses more; a process starts there with 256."""
+
+log = structlog.get_logger()
+
+
+def fit_open_files(config: Config) -> Config:
+    """Raises the limit of open files to what the connection limits need; returns the settings to use.
+
+    If the system allows fewer open files, the connection limits are reduced in proportion: a node without a free file
+    descriptor can't write its journal, and uvloop may stop listening.
+    """
+    configured = {
+        name: count
+        for section in config.sections
+        for name, count in _connection_limits(section).items()
+    }
+    needed = RESERVED + sum(configured.values())
+    allowed = _raise_to(needed)
+    if allowed >= needed:
+        return config
+    share = (allowed - min(RESERVED, allowed // 2)) / (needed - RESERVED)
+    reduced = {name: max(1, int(share * count)) for name, count in configured.items()}
+    log.warning(
+        "the system allows fewer open files than the connection limits need, so these are reduced; raise the hard "
+        "limit (ulimit -Hn, LimitNOFILE=)",
+        allowed=allowed,
+        needed=needed,
+        **reduced,
+    )
+    return config.having(
+        *(
+            replace(section, **{name: reduced[name] for name in names})
+            for section in config.sections
+            if (names := _connection_limits(section))
+        )
+    )
+
+
+def _connection_limits(section: Section) -> dict[str, int]:
+    """Returns the limits that take file descriptors; none if the section has addresses and all of them are empty."""
+    settings = list(declared(type(section)))
+    if any(each.listening for each in settings) and not any(addresses(section)):
+        return {}
+    return {each.name: getattr(section, each.name) for each in settings if each.descriptors}
+
+
+def _raise_to(needed: int) -> int:
+    """Raises the soft limit of open files if necessary and possible; returns the new limit."""
+    soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
+    if soft == resource.RLIM_INFINITY or soft >= needed:
+        return needed
+    raised = needed if hard == resource.RLIM_INFINITY else min(needed, hard)
+    # Some systems have a further limit, which can't be queried.
+    for wanted in (raised, min(raised, OPEN_MAX)):
+        with contextlib.suppress(OSError, ValueError):
+            if wanted > soft:
+                resource.setrlimit(resource.RLIMIT_NOFILE, (wanted, hard))
+                return wanted
+    return soft

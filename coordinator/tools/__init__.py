@@ -1,0 +1,1 @@
+"""The commands of `coordinator` that do not run a node."""

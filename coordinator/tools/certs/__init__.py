@@ -1,0 +1,1 @@
+"""`coordinator certs`: creates and revokes certificates."""

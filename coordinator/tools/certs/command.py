@@ -1,0 +1,213 @@
+"""The command line `coordinator certs`."""
+
+from __future__ import annotations
+
+import re
+import sys
+from collections.abc import Callable, Sequence
+from pathlib import Path
+from typing import Any
+
+import click
+
+from coordinator.certificates.names import check_host
+from coordinator.errors import ConfigError
+from coordinator.net.naming import check_name
+from coordinator.tools.certs.folder import AUTHORITY, CertificateFolder
+from coordinator_client.printing import visible
+
+EXIT_USAGE = 2
+AUTHORITY_DAYS = 3650
+CERTIFICATE_DAYS = 365
+DAYS_MAX = 36_500
+COMMON_NAME_BYTES_MAX = 64
+"""RFC 5280, appendix A.1."""
+SERIAL_NUMBER = re.compile("[0-9A-Fa-f]{1,40}")
+"""At most 20 bytes (RFC 5280, section 4.1.2.2)."""
+
+
+class Verbs(click.Group):
+    """Prints errors as one line."""
+
+    def invoke(self, ctx: click.Context) -> Any:
+        try:
+            return super().invoke(ctx)
+        except ConfigError as error:
+            click.echo(f"coordinator: {visible(str(error))}", err=True)
+            sys.exit(EXIT_USAGE)
+
+
+def _checked(check: Callable[[str], None]) -> Callable[..., Any]:
+    """Returns a callback that lets click report what `check` raises about a word, or about one of several."""
+
+    def callback(ctx: click.Context, param: click.Parameter, value: Any) -> Any:
+        try:
+            for word in (value,) if isinstance(value, str) else value:
+                check(word)
+        except ValueError as error:
+            raise click.BadParameter(visible(str(error))) from None
+        return value
+
+    return callback
+
+
+def _serial_numbers(
+    ctx: click.Context, param: click.Parameter, value: tuple[str, ...]
+) -> tuple[int, ...]:
+    """Reads positive numbers in hexadecimal, with or without colons."""
+    found = []
+    for text in value:
+        digits = text.replace(":", "")
+        if not SERIAL_NUMBER.fullmatch(digits) or not int(digits, 16):
+            raise click.BadParameter(visible(f"{text!r} is not a number in hexadecimal"))
+        found.append(int(digits, 16))
+    return tuple(found)
+
+
+def _check_user(name: str) -> None:
+    # It also becomes part of the names of files.
+    if not name.isprintable() or name != name.strip() or "/" in name:
+        raise ValueError(f"{name!r} must consist of printable characters except for slashes")
+    _check_length(name)
+
+
+def _check_service(name: str) -> None:
+    check_host(name)
+    if name.startswith("*"):
+        raise ValueError(f"{name!r} is not the name of a service: give it as a HOST")
+    _check_length(name)
+
+
+def _check_length(name: str) -> None:
+    if not 1 <= len(name.encode()) <= COMMON_NAME_BYTES_MAX:
+        raise ValueError(f"{name!r} must have 1 to {COMMON_NAME_BYTES_MAX} bytes")
+
+
+def _validity(default: int) -> Callable[[Any], Any]:
+    return click.option(
+        "--days",
+        type=click.IntRange(1, DAYS_MAX),
+        default=default,
+        show_default=True,
+        help="How long the certificate is valid.",
+    )
+
+
+in_folder = click.argument("folder", metavar="DIR", type=click.Path(path_type=Path))
+force = click.option("--force", is_flag=True, help="Replace existing files.")
+
+
+@click.group("certs", cls=Verbs, context_settings={"help_option_names": ["-h", "--help"]})
+def certs() -> None:
+    """Creates an authority, and certificates for nodes, users and services.
+
+    Each is written to the folder DIR as a certificate (.pem) and its private key (.key), which only you can read.
+    """
+
+
+@certs.command("ca")
+@in_folder
+@_validity(AUTHORITY_DAYS)
+@force
+def ca_command(folder: Path, days: int, force: bool) -> None:
+    """Creates the authority that signs all other certificates in DIR."""
+    place = CertificateFolder(folder)
+    if not force:
+        place.refuse_existing(AUTHORITY)
+    # Slow to import.
+    from coordinator.tools.certs.authority import create_authority
+
+    issued = create_authority(days)
+    pair = place.store(AUTHORITY, issued, replace=force)
+    _report(pair.certificate, pair.key, f"{issued.expires:%Y-%m-%d}")
+    click.echo("No node needs this key. It can sign any certificate: keep it in a safe place.")
+
+
+@certs.command("node")
+@in_folder
+@click.argument("name", callback=_checked(check_name))
+@click.argument("hosts", metavar="HOST...", nargs=-1, required=True, callback=_checked(check_host))
+@_validity(CERTIFICATE_DAYS)
+@force
+def node_command(folder: Path, name: str, hosts: tuple[str, ...], days: int, force: bool) -> None:
+    """Creates the certificate of node NAME.
+
+    The node shows it to clients and to other nodes. HOST: the IP addresses and DNS names that clients connect to.
+    """
+    _issue(folder, "node", name, hosts, days, force)
+
+
+@certs.command("user")
+@in_folder
+@click.argument("name", callback=_checked(_check_user))
+@_validity(CERTIFICATE_DAYS)
+@force
+def user_command(folder: Path, name: str, days: int, force: bool) -> None:
+    """Creates the certificate of user NAME.
+
+    A user is a person or program that connects to the nodes as a client.
+    """
+    _issue(folder, "user", name, (), days, force)
+
+
+@certs.command("service")
+@in_folder
+@click.argument("name", callback=_checked(_check_service))
+@click.argument("hosts", metavar="[HOST]...", nargs=-1, callback=_checked(check_host))
+@_validity(CERTIFICATE_DAYS)
+@force
+def service_command(
+    folder: Path, name: str, hosts: tuple[str, ...], days: int, force: bool
+) -> None:
+    """Creates the certificate of service NAME.
+
+    Instances of the service show it to their own clients. It is valid for NAME and for each HOST. To register, an
+    instance is a client of the nodes and needs the certificate of a user.
+    """
+    _issue(folder, "service", name, (name, *hosts), days, force)
+
+
+@certs.command("revoke")
+@in_folder
+@click.argument("files", metavar="[FILE]...", nargs=-1, type=click.Path(path_type=Path))
+@click.option(
+    "--serial",
+    "serial_numbers",
+    multiple=True,
+    metavar="HEX",
+    callback=_serial_numbers,
+    help="Serial number of a certificate whose file is lost, as openssl prints it.",
+)
+def revoke_command(folder: Path, files: tuple[Path, ...], serial_numbers: tuple[int, ...]) -> None:
+    """Revokes the certificates in FILE.
+
+    Writes a list of all revoked certificates to DIR/revoked.pem. Nodes refuse them when the list is in their files of
+    authorities.
+    """
+    if not files and not serial_numbers:
+        raise click.UsageError("name a FILE, or a serial number with --serial")
+    changed = CertificateFolder(folder).revoke(files, serial_numbers)
+    for file in files:
+        click.echo(visible(f"{file}  revoked"))
+    for number in serial_numbers:
+        click.echo(f"{number:X}  revoked")
+    click.echo(visible(f"{changed}  for the files of authorities of all nodes"))
+
+
+def _issue(
+    folder: Path, kind: str, name: str, hosts: Sequence[str], days: int, force: bool
+) -> None:
+    place, file = CertificateFolder(folder), f"{kind}-{name}"
+    if not force:
+        place.refuse_existing(file)
+    authority = place.authority()
+    from coordinator.tools.certs.authority import Use
+
+    issued = authority.issue(Use[kind.upper()], name, tuple(dict.fromkeys(hosts)), days)
+    pair = place.store(file, issued, replace=force)
+    _report(pair.certificate, pair.key, f"{issued.expires:%Y-%m-%d}")
+
+
+def _report(certificate: Path, key: Path, expires: str) -> None:
+    click.echo(visible(f"{certificate}  valid until {expires}"))
+    click.echo(visible(f"{key}  its private key"))

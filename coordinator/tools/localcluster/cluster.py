@@ -1,0 +1,309 @@
+"""The operations on a local cluster. Each updates cluster.json."""
+
+from __future__ import annotations
+
+import signal
+import time
+from collections.abc import Callable, Sequence
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from coordinator.tools.localcluster import certificates, launch
+from coordinator.tools.localcluster.layout import (
+    EXIT_USAGE,
+    ClusterError,
+    Folder,
+    Launch,
+    Node,
+    plan_next_node,
+    plan_nodes,
+    port_of,
+    require_free_ports,
+)
+
+if TYPE_CHECKING:
+    from coordinator.tools.localcluster.probe import Probe
+
+NODES_DEFAULT = 3
+BASE_PORT_DEFAULT = 2379
+READY_TIMEOUT_S = 30.0
+POLL_S = 0.05
+LOG_TAIL_LINES = 5
+
+Spawn = Callable[[Node, Sequence[Node], Launch], tuple[int, str]]
+"""Starts a node of a cluster with these nodes; returns its pid and its `launch.identity`."""
+
+
+class LocalCluster:
+    """A cluster whose nodes run on this machine, with its data in one folder. Several processes may use it at once.
+
+    Every method may raise ClusterError, whose message is shown to users.
+    """
+
+    def __init__(self, path: Path, spawn: Spawn = launch.spawn) -> None:
+        """`spawn` starts the process of a node."""
+        self.folder = Folder(path)
+        self._start = spawn
+
+    @property
+    def nodes(self) -> list[Node]:
+        """The nodes, as of the last operation."""
+        return self.folder.nodes
+
+    def start(
+        self, count: int | None = None, base_port: int | None = None, tls: bool | None = None
+    ) -> None:
+        """Starts all nodes of a new or stopped cluster. Does not wait until they serve.
+
+        `tls`: whether clients and nodes use TLS; None: as before, and not in a new cluster.
+        """
+        fresh = not self.folder.path.exists()
+        try:
+            with self.folder.locked(create=True):
+                self._refresh()
+                nodes = self._plan(count, base_port)
+                require_free_ports(nodes)
+                self.folder.nodes = nodes
+                self.folder.launch.stopped = False
+                if tls is not None:
+                    self.folder.launch.tls = tls
+                self.folder.write()
+                for node in nodes:
+                    self._spawn(node)
+        except ClusterError:
+            if fresh and self.folder.path.is_dir() and not self.folder.exists:
+                (self.folder.path / "lock").unlink(missing_ok=True)
+                self.folder.path.rmdir()
+            raise
+
+    def stop(self) -> None:
+        """Stops all nodes. Does nothing if none runs."""
+        with self.folder.locked():
+            self._refresh()
+            if self.folder.exists:
+                self._end(self.nodes)
+                self.folder.launch.stopped = True
+                self.folder.write()
+
+    def kill(self, number: int) -> None:
+        """Kills node `number` (SIGKILL)."""
+        with self.folder.locked():
+            node = self._refreshed(number)
+            launch.kill(self._running([node]))
+            self._refresh()
+
+    def end(self, number: int) -> None:
+        """Shuts down node `number` (SIGTERM), which first finishes its requests."""
+        with self.folder.locked():
+            self._end([self._refreshed(number)])
+
+    def pause(self, number: int) -> None:
+        """Suspends node `number` (SIGSTOP)."""
+        with self.folder.locked():
+            node = self._refreshed(number)
+            launch.send(self._pid(node), signal.SIGSTOP)
+            self._wait(lambda: self.is_paused(node) or self._ended(node))
+
+    def resume(self, number: int) -> None:
+        with self.folder.locked():
+            node = self._refreshed(number)
+            launch.send(self._pid(node), signal.SIGCONT)
+            self._wait(lambda: not self.is_paused(node))
+
+    def restart(self, number: int) -> None:
+        """Stops node `number` if it runs, starts it, and returns when it serves."""
+        with self.folder.locked():
+            node = self._refreshed(number)
+            self._end([node])
+            require_free_ports([node])
+            self.folder.launch.stopped = False
+            self._spawn(node)
+        self.wait_serving(node)
+
+    def join(self, number: int | None = None) -> Node:
+        """Starts a node that was added to the cluster as a member, and returns when it serves.
+
+        This is a new node, or node `number`, which must be stopped and whose data is deleted first.
+        """
+        with self.folder.locked():
+            self._refresh()
+            known = None if number is None else self.folder.node(number)
+            if not self.nodes:
+                raise ClusterError(f"there is no cluster in {self.folder.path}: start one first")
+            node = known or plan_next_node(self.folder.path, self.nodes)
+            if node.pid is not None:
+                raise ClusterError(
+                    f"{node.name} is running: kill it before it joins again", EXIT_USAGE
+                )
+            require_free_ports([node])
+            if known is None:
+                self.folder.nodes.append(node)
+            # Delete its data, but not its log.
+            for path in Path(node.data_dir).glob("*"):
+                if path != node.log:
+                    path.unlink()
+            if node.name not in self.folder.launch.joined:
+                self.folder.launch.joined.append(node.name)
+            self._spawn(node)
+        try:
+            self.wait_serving(node)
+        except ClusterError:
+            if known is None:
+                self._drop(node)
+            raise
+        return node
+
+    def forget(self, number: int) -> None:
+        """Deletes a stopped node, which was removed from the cluster, from the list of nodes."""
+        with self.folder.locked():
+            node = self._refreshed(number)
+            if node.pid is not None:
+                raise ClusterError(f"{node.name} is running", EXIT_USAGE)
+        self._drop(node)
+
+    def move(self, number: int, peer: str) -> None:
+        """Changes the address where node `number` listens for other nodes, from its next start."""
+        with self.folder.locked():
+            self.folder.node(number).peer = peer
+            self.folder.write()
+
+    def _drop(self, node: Node) -> None:
+        with self.folder.locked():
+            self._end([n for n in self.nodes if n.name == node.name])
+            self.folder.nodes = [n for n in self.nodes if n.name != node.name]
+            started, joined = self.folder.launch.started, self.folder.launch.joined
+            started.pop(node.name, None)
+            self.folder.launch.joined = [name for name in joined if name != node.name]
+            self.folder.write()
+
+    def refresh(self) -> None:
+        """Updates the list of nodes: clears the pids of those that have ended."""
+        with self.folder.locked():
+            self._refresh()
+
+    def is_paused(self, node: Node) -> bool:
+        return node.pid is not None and launch.is_paused(node.pid)
+
+    def probe(self) -> Probe:
+        """Returns connections to the nodes, with TLS if they use it."""
+        from coordinator.tools.localcluster.probe import (
+            Probe,  # slow to import, and most operations don't need it
+        )
+
+        tls = self.folder.launch.tls
+        return Probe(certificates.client_tls(self.folder.path) if tls else None)
+
+    def wait_leader(self, between: Callable[[], None] = lambda: None) -> str:
+        """Returns the leader's name once every running node knows it. Calls `between` between two checks."""
+        deadline = time.monotonic() + READY_TIMEOUT_S
+        with self.probe() as probe:
+            while True:
+                between()
+                running = [node for node in self.nodes if node.pid is not None]
+                for node in running:
+                    self._require_running(node)
+                name = probe.leader([node.client for node in running])
+                if name is not None:
+                    return name
+                if time.monotonic() > deadline:
+                    logs = ", ".join(str(node.log) for node in running)
+                    raise ClusterError(
+                        f"no leader was elected within {READY_TIMEOUT_S:.0f} seconds; see {logs}"
+                    )
+                time.sleep(POLL_S)
+
+    def wait_serving(self, node: Node) -> None:
+        deadline = time.monotonic() + READY_TIMEOUT_S
+        running = sum(o.pid is not None and not self.is_paused(o) for o in self.nodes)
+        majority = running > len(self.nodes) / 2
+        with self.probe() as probe:
+            # Without a majority there is no leader to wait for.
+            while (status := probe.status(node.client)) is None or (
+                majority and not status.leader_id
+            ):
+                self._require_running(node)
+                if time.monotonic() > deadline:
+                    raise ClusterError(
+                        f"{node.name} did not start to serve within {READY_TIMEOUT_S:.0f} seconds;"
+                        f" see {node.log}"
+                    )
+                time.sleep(POLL_S)
+
+    def _plan(self, count: int | None, base_port: int | None) -> list[Node]:
+        if not self.folder.exists:
+            return plan_nodes(
+                self.folder.path,
+                NODES_DEFAULT if count is None else count,
+                BASE_PORT_DEFAULT if base_port is None else base_port,
+            )
+        running = [node.name for node in self.nodes if node.pid is not None]
+        if running:
+            raise ClusterError(
+                f"the cluster in {self.folder.path} is already running ({', '.join(running)});"
+                " start single nodes with `restart N`"
+            )
+        port = port_of(self.nodes[0].client)
+        if count not in (None, len(self.nodes)) or base_port not in (None, port):
+            raise ClusterError(
+                f"the cluster in {self.folder.path} already has {len(self.nodes)} nodes, from port {port}"
+                " on; choose another --data-dir to create another cluster",
+                EXIT_USAGE,
+            )
+        return self.nodes
+
+    def _spawn(self, node: Node) -> None:
+        if self.folder.launch.tls:
+            certificates.prepare(self.folder.path, node)
+        node.pid, started = self._start(node, self.nodes, self.folder.launch)
+        self.folder.launch.started[node.name] = started
+        self.folder.write()
+
+    def _end(self, nodes: Sequence[Node]) -> None:
+        launch.end(self._running(nodes))
+        self._refresh()
+
+    def _refresh(self) -> None:
+        for node in self.nodes:
+            if node.pid is not None and self._ended(node):
+                node.pid = None
+                self.folder.launch.started.pop(node.name, None)
+        if self.folder.exists:
+            self.folder.write()
+
+    def _refreshed(self, number: int) -> Node:
+        self._refresh()
+        return self.folder.node(number)
+
+    def _running(self, nodes: Sequence[Node]) -> list[tuple[int, str]]:
+        started = self.folder.launch.started
+        return [(n.pid, started.get(n.name, "")) for n in nodes if n.pid is not None]
+
+    def _ended(self, node: Node) -> bool:
+        return not any(launch.is_running(*one) for one in self._running([node]))
+
+    def _pid(self, node: Node) -> int:
+        if node.pid is None:
+            raise ClusterError(f"{node.name} is not running")
+        return node.pid
+
+    def _require_running(self, node: Node) -> None:
+        if self._ended(node):
+            raise ClusterError(
+                f"{node.name} has ended; the last lines of {node.log} are\n{tail(node.log)}"
+            )
+
+    def _wait(self, condition: Callable[[], bool]) -> None:
+        deadline = time.monotonic() + launch.END_TIMEOUT_S
+        while not condition():
+            if time.monotonic() > deadline:
+                raise ClusterError("the node did not react to the signal")
+            time.sleep(launch.POLL_S)
+
+
+def tail(log: Path, lines: int = LOG_TAIL_LINES) -> str:
+    """Returns the last lines of a log, indented."""
+    try:
+        text = log.read_text(errors="replace")
+    except OSError:
+        return ""
+    return "\n".join(f"    {line}" for line in text.splitlines()[-lines:])

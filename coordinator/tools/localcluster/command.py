@@ -1,0 +1,279 @@
+"""The command `coordinator cluster`; in a checkout, `scripts/cluster`."""
+
+from __future__ import annotations
+
+import signal
+import time
+from collections.abc import Callable
+from pathlib import Path
+from types import FrameType
+from typing import Any
+
+import click
+
+from coordinator.tools.localcluster.cluster import BASE_PORT_DEFAULT, NODES_DEFAULT, LocalCluster
+from coordinator.tools.localcluster.layout import (
+    EXIT_FAILED,
+    FOLDER_VARIABLE,
+    ClusterError,
+    default_folder,
+)
+from coordinator.tools.localcluster.terminal import (
+    LogView,
+    colour,
+    command,
+    data_dir_option,
+    instructions,
+    print_lines,
+)
+
+FOREGROUND_POLL_S = 0.1
+DIM = 2
+
+
+class Interrupted(Exception):
+    """A signal arrived that ends this program and its nodes."""
+
+
+class ErrorExits(click.Group):
+    """A group of commands that prints errors as one line and exits with the matching code."""
+
+    def invoke(self, ctx: click.Context) -> Any:
+        try:
+            return super().invoke(ctx)
+        except ClusterError as error:
+            click.echo(f"{ctx.command_path}: {error}", err=True)
+            ctx.exit(error.exit_code)
+        except KeyboardInterrupt:
+            ctx.exit(EXIT_FAILED)
+
+
+def _number(ctx: click.Context, param: click.Parameter, node: str | None) -> int | None:
+    """Parses the number of a node: 2 and n2 are the second one."""
+    try:
+        return None if node is None else int(node.removeprefix("n"))
+    except ValueError:
+        raise click.BadParameter(f"{node!r} is not a node: write 2 or n2 for the second") from None
+
+
+def _open(ctx: click.Context, param: click.Parameter, folder: Path | None) -> LocalCluster:
+    return LocalCluster(default_folder() if folder is None else folder)
+
+
+in_folder = click.option(
+    "--data-dir",
+    "cluster",
+    type=click.Path(path_type=Path),
+    callback=_open,
+    metavar="DIR",
+    help=f"Folder of the cluster.  [default: ${FOLDER_VARIABLE}, or .cluster in a checkout, or "
+    "~/.local/state/coordinator/cluster]",
+)
+of_node = click.argument("node", callback=_number, metavar="N")
+
+
+@click.group("cluster", cls=ErrorExits, context_settings={"help_option_names": ["-h", "--help"]})
+def cluster() -> None:
+    """Runs a cluster of several nodes on this machine.
+
+    N is the number of a node, counted from 1: 2 or n2 is the second one.
+    """
+
+
+@cluster.command("start")
+@in_folder
+@click.option("--nodes", type=int, help=f"Number of nodes.  [default: {NODES_DEFAULT}]")
+@click.option(
+    "--base-port",
+    type=int,
+    metavar="PORT",
+    help="Client port of the first node; that of each further node is 10 higher.  "
+    f"[default: {BASE_PORT_DEFAULT}]",
+)
+@click.option(
+    "--tls/--no-tls",
+    default=None,
+    help="Use TLS for clients and nodes, and create the certificates.  [default: as at the last start; "
+    "in a new cluster, no]",
+)
+@click.option(
+    "--detach", is_flag=True, help="Return when the cluster is ready; the nodes keep running."
+)
+@click.pass_context
+def start_command(
+    ctx: click.Context,
+    cluster: LocalCluster,
+    nodes: int | None,
+    base_port: int | None,
+    tls: bool | None,
+    detach: bool,
+) -> None:
+    """Starts all nodes. Shows their logs until Ctrl-C, which stops the nodes."""
+    interruptions = Interruptions()
+    try:
+        cluster.start(nodes, base_port, tls)
+        view = LogView(cluster.nodes)
+
+        def show_logs() -> None:
+            interruptions.check()
+            if not detach:
+                print_lines(*view.read())
+
+        try:
+            leader = cluster.wait_leader(between=show_logs)
+            print_lines(instructions(cluster.nodes, leader, tls=cluster.folder.launch.tls))
+            if detach:
+                called = ctx.parent.command_path if ctx.parent else ""
+                if called == "coordinator cluster":
+                    called = f"{command('coordinator', 'coordinator')} cluster"
+                print_lines(f"Stop them with: {called} stop{data_dir_option(cluster.folder.path)}")
+                return
+            print_lines("Ctrl-C stops them.\n")
+            _wait_until_stopped(cluster, show_logs)
+        except Interrupted:
+            # A second Ctrl-C has no effect: it must not interrupt this.
+            cluster.stop()
+        except BaseException:
+            cluster.stop()
+            raise
+        print_lines(*view.read())
+        print_lines("All nodes have stopped.")
+    finally:
+        interruptions.restore()
+
+
+@cluster.command("stop")
+@in_folder
+def stop_command(cluster: LocalCluster) -> None:
+    """Stops all nodes."""
+    cluster.stop()
+
+
+@cluster.command("status")
+@in_folder
+def status_command(cluster: LocalCluster) -> None:
+    """Shows the state of each process, and the status that its node reports."""
+    from coordinator.tools.localcluster.probe import ROLES  # slow to import
+
+    cluster.refresh()
+    if not cluster.nodes:
+        raise ClusterError(f"there is no cluster in {cluster.folder.path}")
+    click.echo(f"{'NAME':<6}{'PID':<9}{'STATE':<10}{'CLIENT':<22}{'ROLE':<10}{'TERM':<6}REVISION")
+    with cluster.probe() as probe:
+        for node in cluster.nodes:
+            paused = cluster.is_paused(node)
+            state = "stopped" if node.pid is None else "paused" if paused else "running"
+            status = probe.status(node.client) if state == "running" else None
+            role = "" if status is None else ROLES.get(status.role, "")
+            term, revision = ("", "") if status is None else (status.term, status.revision)
+            click.echo(
+                f"{node.name:<6}{node.pid or '':<9}{state:<10}{node.client:<22}"
+                f"{role:<10}{term!s:<6}{revision}"
+            )
+
+
+@cluster.command("kill")
+@in_folder
+@of_node
+def kill_command(cluster: LocalCluster, node: int) -> None:
+    """Kills a node (SIGKILL), which ends like in a crash."""
+    cluster.kill(node)
+
+
+@cluster.command("pause")
+@in_folder
+@of_node
+def pause_command(cluster: LocalCluster, node: int) -> None:
+    """Suspends a node (SIGSTOP)."""
+    cluster.pause(node)
+
+
+@cluster.command("resume")
+@in_folder
+@of_node
+def resume_command(cluster: LocalCluster, node: int) -> None:
+    """Resumes a paused node."""
+    cluster.resume(node)
+
+
+@cluster.command("restart")
+@in_folder
+@of_node
+def restart_command(cluster: LocalCluster, node: int) -> None:
+    """Stops a node if it runs, starts it, and waits until it serves."""
+    cluster.restart(node)
+
+
+@cluster.command("join")
+@in_folder
+@click.argument("node", callback=_number, metavar="[N]", required=False)
+def join_command(cluster: LocalCluster, node: int | None) -> None:
+    """Starts a node that was added with `coordctl member add`.
+
+    Without N, this is a new node. With N, it is that node, which must be stopped and loses its data.
+    """
+    joined = cluster.join(node)
+    click.echo(
+        f"{joined.name} serves at {joined.client}; `coordctl member promote {joined.name}` makes it a voter."
+    )
+
+
+@cluster.command("forget")
+@in_folder
+@of_node
+def forget_command(cluster: LocalCluster, node: int) -> None:
+    """Deletes a stopped node from the list, after `coordctl member remove`."""
+    cluster.forget(node)
+
+
+@cluster.command("logs")
+@in_folder
+@of_node
+@click.option("-f", "--follow", is_flag=True, help="Keep printing new lines.")
+def logs_command(cluster: LocalCluster, node: int, follow: bool) -> None:
+    """Prints the log of a node."""
+    cluster.refresh()
+    shown = cluster.folder.node(node)
+    view = LogView([shown])
+    if shown.log.exists():
+        click.echo(shown.log.read_text(errors="replace"), nl=False)
+    while follow:
+        for line in view.read():
+            click.echo(line)
+        time.sleep(FOREGROUND_POLL_S)
+
+
+class Interruptions:
+    """Records SIGINT, SIGTERM and SIGHUP, so that the program can react where it is safe."""
+
+    NUMBERS = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
+
+    def __init__(self) -> None:
+        self._seen = False
+        self._before = {number: signal.signal(number, self._note) for number in self.NUMBERS}
+
+    def restore(self) -> None:
+        """Restores the previous signal handlers."""
+        for number, action in self._before.items():
+            signal.signal(number, action)
+
+    def _note(self, number: int, frame: FrameType | None) -> None:
+        self._seen = True
+
+    def check(self) -> None:
+        """Raises Interrupted if a signal has arrived."""
+        if self._seen:
+            raise Interrupted
+
+
+def _wait_until_stopped(cluster: LocalCluster, show_logs: Callable[[], None]) -> None:
+    """Returns when the whole cluster is stopped; single nodes may stop and start meanwhile."""
+    ended: set[str] = set()
+    while not cluster.folder.launch.stopped:
+        show_logs()
+        time.sleep(FOREGROUND_POLL_S)
+        cluster.refresh()
+        now = {node.name for node in cluster.nodes if node.pid is None}
+        for name in sorted(now - ended):
+            print_lines(colour(f"{name} has ended", DIM))
+        ended = now

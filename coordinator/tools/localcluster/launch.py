@@ -1,0 +1,155 @@
+"""Starts, finds, signals and ends the processes of nodes.
+
+The system reuses pids. So each pid is stored together with the start time of its process, and only counts as the same
+process if both match.
+"""
+
+from __future__ import annotations
+
+import os
+import signal
+import subprocess
+import sys
+import time
+from collections.abc import Sequence
+from pathlib import Path
+
+from coordinator.tools.localcluster import certificates
+from coordinator.tools.localcluster.layout import ClusterError, Launch, Node
+
+END_TIMEOUT_S = 10.0
+POLL_S = 0.02
+
+_children: dict[int, subprocess.Popen[bytes]] = {}
+"""Child processes of this process, which has to collect their exit codes; otherwise they stay as zombies."""
+
+
+def server_command() -> list[str]:
+    """Returns the command that runs the server of this installation."""
+    # Without -P, Python would import a folder called `coordinator` in the current folder instead.
+    return [sys.executable, "-P", "-m", "coordinator"]
+
+
+def serve_arguments(node: Node, nodes: Sequence[Node], launch: Launch) -> list[str]:
+    joined = launch.joined
+    if node.name in joined:
+        cluster = f"--join={','.join(n.client for n in nodes if n is not node)}"
+    else:
+        cluster = (
+            f"--cluster={','.join(f'{n.name}={n.peer}' for n in nodes if n.name not in joined)}"
+        )
+    return [
+        "serve",
+        f"--name={node.name}",
+        f"--data-dir={node.data_dir}",
+        *(
+            f"--{name.replace('_', '-')}-address={address}"
+            for name, address in node.addresses.items()
+            if address
+        ),
+        cluster,
+        f"--cluster-token={launch.token}",
+        *(certificates.serve_options(node) if launch.tls else ()),
+    ]
+
+
+def spawn(node: Node, nodes: Sequence[Node], launch: Launch) -> tuple[int, str]:
+    """Starts a node, whose output goes to its log. Returns its pid and identity."""
+    node.log.parent.mkdir(parents=True, exist_ok=True)
+    with node.log.open("ab") as log:
+        try:
+            # In a session of its own, so that Ctrl-C only reaches the program that started the node.
+            child = subprocess.Popen(
+                [*server_command(), *serve_arguments(node, nodes, launch)],
+                stdin=subprocess.DEVNULL,
+                stdout=log,
+                stderr=subprocess.STDOUT,
+                start_new_session=True,
+            )
+        except OSError as error:
+            raise ClusterError(f"can't run {server_command()[0]}: {error}") from error
+    _children[child.pid] = child
+    return child.pid, identity(child.pid)
+
+
+def identity(pid: int) -> str:
+    """Returns the start time of a process, which distinguishes it from others with the same pid; empty if it ended."""
+    fields = _stat(pid)
+    if fields is not None:
+        return "" if fields[0] in "ZX" and not _has_threads(pid) else fields[19]
+    shown = _ps(pid, "lstart")
+    return "" if _ps(pid, "stat").startswith("Z") else shown
+
+
+def is_running(pid: int, started: str) -> bool:
+    child = _children.get(pid)
+    if child is not None and child.poll() is not None:
+        del _children[pid]
+        return False
+    return identity(pid) == started != ""
+
+
+def is_paused(pid: int) -> bool:
+    fields = _stat(pid)
+    return (fields[0] if fields is not None else _ps(pid, "stat")[:1]) == "T"
+
+
+def _stat(pid: int) -> list[str] | None:
+    """Returns the fields of Linux' /proc/PID/stat from `state` on (man 5 proc); None if there is no such file."""
+    try:
+        # The name of the command stands before them, in parentheses. It may contain any character.
+        return Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
+    except OSError:
+        return None
+
+
+def _has_threads(pid: int) -> bool:
+    """Returns whether threads besides the first are left. Until they end, ports and files stay in use."""
+    try:
+        return len(os.listdir(f"/proc/{pid}/task")) > 1
+    except OSError:
+        return False
+
+
+def _ps(pid: int, column: str) -> str:
+    if Path("/proc/self/stat").exists():
+        return ""
+    command = ["ps", "-o", f"{column}=", "-p", str(pid)]
+    return subprocess.run(command, capture_output=True, text=True, check=False).stdout.strip()
+
+
+def send(pid: int, number: signal.Signals) -> None:
+    """Sends a signal. Does nothing if the process has ended."""
+    try:
+        os.kill(pid, number)
+    except ProcessLookupError:
+        return
+
+
+def end(running: Sequence[tuple[int, str]], timeout_s: float = END_TIMEOUT_S) -> None:
+    """Sends SIGTERM to processes, each given as pid and identity, and SIGKILL to those left after the timeout."""
+    for pid, _ in running:
+        send(pid, signal.SIGTERM)
+        # A paused process handles SIGTERM only after it continues.
+        send(pid, signal.SIGCONT)
+    left = _wait_for_end(running, timeout_s)
+    kill(left)
+
+
+def kill(running: Sequence[tuple[int, str]]) -> None:
+    """Kills processes, and returns when they have ended."""
+    for pid, _ in running:
+        send(pid, signal.SIGKILL)
+    left = _wait_for_end(running, END_TIMEOUT_S)
+    if left:
+        raise ClusterError(f"process {left[0][0]} did not end after SIGKILL")
+
+
+def _wait_for_end(running: Sequence[tuple[int, str]], timeout_s: float) -> list[tuple[int, str]]:
+    """Waits until processes have ended; returns those that have not ended in time."""
+    deadline = time.monotonic() + timeout_s
+    left = [one for one in running if is_running(*one)]
+    while left and time.monotonic() < deadline:
+        time.sleep(POLL_S)
+        left = [one for one in left if is_running(*one)]
+    return left

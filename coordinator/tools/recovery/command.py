@@ -1,0 +1,116 @@
+"""The commands that work on the data folder of a stopped node: `force-new-cluster`, `restore` and `inspect`.
+
+They raise ConfigError and FatalError, which `coordinator.cli` prints.
+"""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Iterable
+from pathlib import Path
+from typing import Any
+
+import click
+import msgspec
+
+from coordinator.server.gateways import SECTIONS
+from coordinator.settings.core import Member
+from coordinator.settings.fields import parse_address
+from coordinator.settings.load import load
+from coordinator.tools.recovery import new_cluster
+from coordinator.tools.recovery.inspection import inspect
+from coordinator.tools.recovery.new_cluster import REVISION_BUMP_DEFAULT
+from coordinator.tools.recovery.render import new_cluster_lines, report_lines
+from coordinator_client.printing import escape_json, visible
+
+EXIT_FAILED = 1
+
+REVISION_BUMP = click.option(
+    "--bump-revision",
+    type=click.IntRange(1, 10**15),
+    default=REVISION_BUMP_DEFAULT,
+    show_default=True,
+    help="Number to add to the revision. It must exceed the number of revisions that the old cluster "
+    "wrote after this data.",
+)
+
+
+@click.command("force-new-cluster")
+@click.option("--data-dir", required=True, help="Data folder of the last surviving member.")
+@click.option(
+    "--peer-address", help="New host:port where it listens for other nodes.  [default: as before]"
+)
+@REVISION_BUMP
+def force_command(data_dir: str, peer_address: str | None, bump_revision: int) -> None:
+    """Makes a stopped node the only member of a new cluster.
+
+    Use it for the last surviving member of a cluster that has lost its majority for good. Writes that other members
+    acknowledged and this node never received are lost. Writes that it received are kept, even if they were never
+    committed.
+    """
+    if peer_address is not None:
+        parse_address("peer_address", peer_address)
+    reborn = new_cluster.force_new_cluster(
+        Path(data_dir), peer_address, revision_bump=bump_revision
+    )
+    _print(new_cluster_lines(reborn, data_dir))
+
+
+@click.command("restore")
+@click.argument("snapshot", metavar="FILE")
+@click.option("--config", "file", metavar="FILE", help="TOML file with the node's settings.")
+@click.option("--name", help="Name of this node.  [default: n1]")
+@click.option("--data-dir", help="Data folder to create.  [default: coordinator-data]")
+@click.option(
+    "--peer-address",
+    help="Without --cluster: host:port where the single node listens for other nodes.  "
+    "[default: 127.0.0.1:2380]",
+)
+@click.option(
+    "--cluster", help="All nodes of the new cluster with their peer addresses, name=host:port,..."
+)
+@click.option(
+    "--cluster-token",
+    help="With another token, the same file becomes a different cluster.  [default: coordinator]",
+)
+@REVISION_BUMP
+def restore_command(snapshot: str, file: str | None, bump_revision: int, **flags: Any) -> None:
+    """Creates the data folder of one node of a new cluster from a snapshot FILE.
+
+    Run it for every node of the cluster, with the same FILE, --cluster, --cluster-token and --bump-revision; then start
+    the nodes. Like `coordinator serve`, it also reads settings from the TOML file and the environment.
+    """
+    # `serve` checks whether the node may listen on its addresses; this command does not listen.
+    config = load({**flags, "insecure": True}, file=file, sections=SECTIONS)
+    reborn = new_cluster.restore(
+        Path(snapshot),
+        Path(config.data_dir),
+        config.name,
+        config.cluster or (Member(config.name, config.peer_address),),
+        token=config.cluster_token,
+        revision_bump=bump_revision,
+    )
+    _print(new_cluster_lines(reborn, config.data_dir))
+
+
+@click.command("inspect")
+@click.argument("path", metavar="DATA_DIR|FILE")
+@click.option("--json", "as_json", is_flag=True, help="Print one JSON document.")
+def inspect_command(path: str, as_json: bool) -> None:
+    """Checks a node's data folder or a snapshot file. It reads every byte, describes the content and changes nothing.
+
+    Exits with 1 if something is damaged.
+    """
+    report = inspect(Path(path))
+    if as_json:
+        found = {"ok": report.ok, **msgspec.to_builtins(report)}
+        _print([escape_json(msgspec.json.encode(found).decode())])
+    else:
+        _print(report_lines(report))
+    if not report.ok:
+        sys.exit(EXIT_FAILED)
+
+
+def _print(lines: Iterable[str]) -> None:
+    for line in lines:
+        click.echo(visible(line))

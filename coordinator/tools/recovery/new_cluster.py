@@ -1,0 +1,199 @@
+"""Creates a new cluster from a snapshot of an old one, or from its last surviving member."""
+
+from __future__ import annotations
+
+import hashlib
+import secrets
+from collections.abc import Sequence
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Literal
+
+from coordinator.consensus.disk import Disk
+from coordinator.consensus.folder import (
+    FORMAT_VERSION,
+    Identity,
+    MemberFolder,
+    read_identity,
+    replace_content,
+    unusable,
+)
+from coordinator.consensus.interface import Peer
+from coordinator.consensus.journal import NO_OP
+from coordinator.consensus.member_set import configuration_of
+from coordinator.consensus.snapshots import Description
+from coordinator.errors import ConfigError
+from coordinator.settings.core import Member
+from coordinator.state.machine import StateMachine
+from coordinator.state.new_cluster import as_new_cluster
+from coordinator.tools.recovery.stored_state import MemberData, SnapshotFile, open_snapshot
+
+REVISION_BUMP_DEFAULT = 1_000_000_000
+"""More than a cluster writes between the snapshot and its loss: ten thousand writes a second for a day."""
+_USED = ("identity.json", "folders.json", "journal-", "snapshot-")
+_BITS_63 = (1 << 63) - 1
+
+
+@dataclass(frozen=True)
+class NewClusterMember:
+    """The member whose data folder was created or converted, and its state."""
+
+    name: str
+    cluster_key: int
+    """The number by which the members recognise each other."""
+    index: int
+    """The last log entry of the old cluster that the state contains."""
+    revision_before: int
+    revision: int
+    key_count: int
+    session_count: int
+    members: tuple[Peer, ...]
+
+
+def restore(
+    file: Path,
+    data_dir: Path,
+    name: str,
+    cluster: Sequence[Member],
+    *,
+    token: str,
+    revision_bump: int = REVISION_BUMP_DEFAULT,
+    disk: Disk | None = None,
+) -> NewClusterMember:
+    """Creates the data folder of member `name` of the new cluster `cluster` from a snapshot file.
+
+    Called for each member with the same file and arguments, except for folder and name, it gives all of them the same
+    state and cluster key. The cluster id, by which clients recognise a cluster, is drawn when the first leader is
+    elected. So clients can distinguish two clusters that were restored from the same file.
+
+    `disk` replaces the files of the folder, for tests. Raises ConfigError if the folder is not empty or in use, or a
+    file can't be read or written; DamageError if the snapshot is damaged.
+    """
+    source = open_snapshot(file)
+    folder = MemberFolder(data_dir, disk)
+    try:
+        if any(found.startswith(_USED) for found in folder.disk.names()):
+            raise ConfigError(
+                f"the data folder {data_dir} is not empty: name another one, or move its content away"
+            )
+        machine = source.load()
+        seed = _derived(_checksum(source), token, str(revision_bump), *_names(cluster))
+        peers = tuple(
+            Peer(_derived("member", str(seed), m.name), m.name, m.peer_address) for m in cluster
+        )
+        # Early releases also wrote a cluster id into the state. Their key differs, so that members restored by them and
+        # by this release, whose states differ, don't form one cluster.
+        key = _derived("key of an unnamed cluster", str(seed))
+        identity = _identity(key, name, peers, "restored")
+        description = Description(
+            source.snapshot.index, source.snapshot.term, identity.configuration
+        )
+        term = source.snapshot.term
+        return _write_folder(folder, identity, description, term, machine, revision_bump)
+    except OSError as error:
+        raise unusable(data_dir, error) from error
+    finally:
+        folder.release()
+
+
+def force_new_cluster(
+    data_dir: Path,
+    peer_address: str | None = None,
+    *,
+    name: str | None = None,
+    revision_bump: int = REVISION_BUMP_DEFAULT,
+    disk: Disk | None = None,
+) -> NewClusterMember:
+    """Makes the member of a data folder the only member of a new cluster, with everything in its log.
+
+    That includes entries that were never committed. `peer_address`: its new address for peers; None: the old one.
+    `name`: the name that the member must have; None: any. Raises ConfigError if the folder is in use, or contains no
+    member, another one or one that was removed; DamageError if it is damaged.
+    """
+    identity = read_identity(data_dir, disk)
+    if identity is None:
+        raise ConfigError(f"the data folder {data_dir} holds no member")
+    if name not in (None, identity.name):
+        raise ConfigError(
+            f"the data folder {data_dir} belongs to member {identity.name!r}, not {name!r}: name the "
+            "folder of this member"
+        )
+    folder = MemberFolder(data_dir, disk)
+    try:
+        found = read_identity(data_dir, folder.disk)
+        assert found is not None
+        data = MemberData(folder.disk, found)
+        if data.last_index <= 1:
+            raise ConfigError(
+                f"the data folder {data_dir} holds no log entries: there is nothing to recover"
+            )
+        own = data.members.get(found.member_id)
+        if own is None:
+            raise ConfigError(
+                f"member {found.name} was removed from its cluster, so its data is outdated: choose another member"
+            )
+        machine = data.load()
+        peer = Peer(secrets.randbits(63) or 1, found.name, peer_address or own.address)
+        identity = _identity(secrets.randbits(63), found.name, (peer,), "forced")
+        description = Description(data.last_index, data.last_term, identity.configuration)
+        term = max(data.journal.term, data.last_term)
+        return _write_folder(folder, identity, description, term, machine, revision_bump)
+    except OSError as error:
+        raise unusable(data_dir, error) from error
+    finally:
+        folder.release()
+
+
+def was_forced(data_dir: Path) -> bool:
+    """Returns whether `force_new_cluster` created the cluster of this folder. Raises ConfigError or DamageError."""
+    identity = read_identity(data_dir)
+    return identity is not None and identity.reborn == "forced"
+
+
+def _write_folder(
+    folder: MemberFolder,
+    identity: Identity,
+    description: Description,
+    term: int,
+    machine: StateMachine,
+    revision_bump: int,
+) -> NewClusterMember:
+    result = NewClusterMember(
+        name=identity.name,
+        cluster_key=identity.cluster_key,
+        index=description.index,
+        revision_before=machine.revision,
+        revision=machine.revision + revision_bump,
+        key_count=machine.key_count,
+        session_count=machine.session_count,
+        members=identity.configuration.peers,
+    )
+    try:
+        slices = as_new_cluster(machine, revision_bump)
+        replace_content(folder.disk, identity, description, slices, term=term, opening=NO_OP)
+    except ValueError as error:
+        raise ConfigError(f"bump-revision: {error}") from None
+    return result
+
+
+def _identity(
+    key: int, name: str, peers: tuple[Peer, ...], how: Literal["restored", "forced"]
+) -> Identity:
+    this = next(peer for peer in peers if peer.name == name)
+    return Identity(FORMAT_VERSION, key, this.id, name, configuration_of(peers), how)
+
+
+def _checksum(source: SnapshotFile) -> str:
+    """Returns the checksum at the end of the file, which was verified."""
+    size = source.snapshot.size
+    return source.store.read(source.snapshot, size - 16, 16).hex()
+
+
+def _names(cluster: Sequence[Member]) -> list[str]:
+    return [f"{m.name}={m.peer_address}" for m in sorted(cluster, key=lambda m: m.name)]
+
+
+def _derived(*parts: str) -> int:
+    """Returns a number of 63 bits, never 0, that depends only on these texts."""
+    digest = hashlib.sha256("\0".join(("coordinator", *parts)).encode()).digest()
+    return int.from_bytes(digest[:8], "big") & _BITS_63 or 1

@@ -1,0 +1,99 @@
+"""Formats reports of `inspect` and of new clusters as text."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from coordinator.tools.recovery.inspection import (
+    JournalReport,
+    MemberReport,
+    Report,
+    SnapshotReport,
+    StateReport,
+)
+from coordinator.tools.recovery.new_cluster import NewClusterMember
+
+_ORIGINS = {
+    "restored": "a snapshot of another cluster",
+    "forced": "the last survivor of another cluster",
+}
+"""By `Identity.reborn`."""
+
+
+def report_lines(report: Report) -> Iterator[str]:
+    """Yields the lines of a report."""
+    for warning in report.warnings:
+        yield f"warning: {warning}"
+    if report.identity is not None:
+        yield "member    {name}, id {member_id}, of cluster key {cluster_key:x}".format(
+            **report.identity
+        )
+        if origin := _ORIGINS.get(report.identity["reborn"]):
+            yield f"          its cluster was created from {origin}"
+    yield from map(_member_line, report.members)
+    if report.journal is not None:
+        yield from _journal_lines(report.journal)
+    for snapshot in report.snapshots:
+        yield from _snapshot_lines(snapshot, with_members=report.identity is None)
+    for damage in report.damage:
+        yield f"damage    {damage.what}"
+    yield "ok" if report.ok else "DAMAGED"
+
+
+def new_cluster_lines(member: NewClusterMember, data_dir: str) -> Iterator[str]:
+    """Yields the lines that describe a new member and its cluster."""
+    yield (
+        f"{data_dir} holds member {member.name} of the new cluster {member.cluster_key:x}, "
+        f"which begins after entry {member.index}"
+    )
+    yield (
+        f"{member.key_count} keys, {member.session_count} sessions; the revision rose from "
+        f"{member.revision_before} to {member.revision}, up to which history is compacted"
+    )
+    for peer in member.members:
+        yield f"member    {peer.name} at {peer.address}"
+
+
+def _member_line(member: MemberReport) -> str:
+    kind = "voter" if member.voter else "learner"
+    return f"          {member.name} at {member.peer_address}, {kind}, id {member.id}"
+
+
+def _journal_lines(journal: JournalReport) -> Iterator[str]:
+    size = sum(segment.size_bytes for segment in journal.segments)
+    yield f"journal   {len(journal.segments)} files, {size} bytes"
+    if journal.ok:
+        last = f", the last one of term {journal.last_term}" if journal.last_term else ""
+        yield (
+            f"          entries {journal.first_index} to {journal.last_index}{last}, committed up to "
+            f"{journal.commit_index} at least; term {journal.term}, vote {journal.vote or 'none'}"
+        )
+    if (tail := journal.torn_tail) is not None:
+        yield (
+            f"          torn tail: {tail.size_bytes} bytes of {tail.file} from byte {tail.offset} on, "
+            "a write that was not acknowledged; the next start removes them"
+        )
+
+
+def _snapshot_lines(snapshot: SnapshotReport, *, with_members: bool) -> Iterator[str]:
+    if not snapshot.ok:
+        yield f"snapshot  {snapshot.file}, {snapshot.size_bytes} bytes, damaged"
+        return
+    yield (
+        f"snapshot  {snapshot.file}, {snapshot.size_bytes} bytes, of entry {snapshot.index}, "
+        f"term {snapshot.term}"
+    )
+    if with_members:
+        yield from map(_member_line, snapshot.members)
+    if snapshot.state is not None:
+        yield from _state_lines(snapshot.state)
+
+
+def _state_lines(state: StateReport) -> Iterator[str]:
+    yield (
+        f"          cluster {state.cluster_id:x}, revision {state.revision}, compacted up to "
+        f"{state.compacted_revision}"
+    )
+    yield f"          {state.key_count} keys, {state.session_count} sessions, digest {state.digest}"
+    if state.archive_size_bytes:
+        yield f"          {state.archive_size_bytes} bytes of earlier versions of documents and flags"

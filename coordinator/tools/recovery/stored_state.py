@@ -1,0 +1,102 @@
+"""Loads the state from a snapshot file, or from the data folder of a stopped member."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from dataclasses import dataclass
+from pathlib import Path
+
+from coordinator.consensus.disk import WAY_OUT, Disk, LocalDisk
+from coordinator.consensus.folder import Identity, check_consistent
+from coordinator.consensus.journal import APPLICATION_KINDS, Journal
+from coordinator.consensus.member_set import Configuration, ConfigurationHistory
+from coordinator.consensus.snapshots import Snapshot, SnapshotStore
+from coordinator.errors import ConfigError, DamageError
+from coordinator.settings.core import MIB
+from coordinator.state.machine import StateMachine
+
+
+def load_state(slices: Iterable[bytes]) -> StateMachine:
+    """Returns the state in a snapshot, given in slices. Raises DamageError."""
+    machine = StateMachine()
+    machine.restore(machine.prepare(slices))
+    return machine
+
+
+@dataclass(frozen=True)
+class SnapshotFile:
+    """A snapshot file whose checksum was verified."""
+
+    path: Path
+    store: SnapshotStore
+    snapshot: Snapshot
+
+    def load(self) -> StateMachine:
+        """Returns the state in it. Raises DamageError or ConfigError."""
+        try:
+            return load_state(self.store.slices(self.snapshot))
+        except OSError as error:
+            raise _unreadable(self.path, error) from error
+        except DamageError as error:
+            raise damaged(self.path, error) from error
+
+
+def open_snapshot(path: Path) -> SnapshotFile:
+    """Reads and checks a snapshot file. Raises ConfigError if it can't be read, DamageError if it is damaged."""
+    store = SnapshotStore(LocalDisk(path.parent))
+    try:
+        return SnapshotFile(path, store, store.check(path.name))
+    except OSError as error:
+        raise _unreadable(path, error) from error
+    except DamageError as error:
+        raise damaged(path, error) from error
+
+
+def damaged(path: Path, error: DamageError) -> DamageError:
+    """Returns the error for a file outside of data folders, without the advice for damaged members."""
+    return DamageError(str(error).removesuffix(f". {WAY_OUT}"), str(path), error.offset)
+
+
+def _unreadable(path: Path, error: OSError) -> ConfigError:
+    return ConfigError(f"can't read {path}: {error.strerror or error}")
+
+
+class MemberData:
+    """The log and the newest snapshot in a member's data folder, with entries that may not be committed."""
+
+    def __init__(self, disk: Disk, identity: Identity) -> None:
+        """Reads the journal and the newest snapshot as the member itself does. Raises DamageError or OSError."""
+        self._store = SnapshotStore(disk)
+        self.journal = Journal(disk, MIB)
+        self.newest = self._store.newest()
+        check_consistent(self.journal, self.newest, used_before=True)
+        self.members = members_of(self.journal, self.newest, identity)
+
+    @property
+    def last_index(self) -> int:
+        return max(self.journal.last_index, self.newest.index if self.newest is not None else 0)
+
+    @property
+    def last_term(self) -> int:
+        """The term of the last entry."""
+        entry = self.journal.entry(self.last_index)
+        if entry is not None:
+            return entry.term
+        return self.newest.term if self.newest is not None else 0
+
+    def load(self) -> StateMachine:
+        """Returns the state after all entries, committed or not. Raises DamageError or OSError."""
+        machine, applied = StateMachine(), 0
+        if self.newest is not None:
+            machine, applied = load_state(self._store.slices(self.newest)), self.newest.index
+        for entry in self.journal.entries:
+            if entry.index > applied and entry.content[:1] in APPLICATION_KINDS:
+                machine.apply(entry.content[1:])
+        return machine
+
+
+def members_of(journal: Journal, newest: Snapshot | None, identity: Identity) -> Configuration:
+    """Returns the members according to the last entry about them, committed or not. Raises FatalError."""
+    if newest is None:
+        return ConfigurationHistory(identity.configuration, journal, 1).newest
+    return ConfigurationHistory(newest.description.configuration, journal, newest.index).newest

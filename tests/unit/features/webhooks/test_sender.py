@@ -1,0 +1,171 @@
+"""Single requests to a target on this machine: where they go, how they are signed, and what counts as accepted."""
+
+from __future__ import annotations
+
+import asyncio
+import base64
+import contextlib
+import socket
+from collections.abc import AsyncIterator
+
+import pytest
+from aiohttp import web
+
+from coordinator.features.webhooks.definitions import parse_url
+from coordinator.features.webhooks.sender import NotDelivered, Sender, sign
+from coordinator.net.outbound import resolver as resolver_module
+from coordinator.net.outbound.networks import WebhookNetworks
+from coordinator.net.outbound.resolver import Address, Resolver
+from coordinator.settings.core import Limits
+from tests.unit.features.webhooks.conftest import Target, open_target
+
+KEY = b"k" * 32
+
+
+@contextlib.asynccontextmanager
+async def open_sender(
+    url: str, networks: tuple[str, ...] = ("127.0.0.0/8",), timeout_s: float = 5.0
+) -> AsyncIterator[Sender]:
+    resolver = Resolver(WebhookNetworks(networks), "webhooks")
+    sender = Sender(parse_url(url, Limits()), KEY, resolver, timeout_s)
+    try:
+        yield sender
+    finally:
+        await sender.close()
+        resolver.close()
+
+
+def test_signatures_are_those_of_standard_webhooks() -> None:
+    # The example of the libraries at https://github.com/standard-webhooks/standard-webhooks.
+    key = base64.b64decode("MfKQ9r8GKYqrTwjUPD8ILPZIo2LaLaSw")
+    signature = sign(key, "msg_p5jXN8AQM9LWM0D4loKWxJek", 1614265330, b'{"test": 2432232314}')
+    assert signature == "v1,g0hM9SsE+OTPJTGt/tmIKtSyZlE3uFJELVlNIOLJ1OE="
+
+
+async def test_a_request_is_signed_and_its_connection_used_again(target: Target) -> None:
+    async with open_sender(target.url("/hook?a=%2F")) as sender:
+        ports = set()
+        for number in range(2):
+            await sender.send(f"id-{number}", b'{"n": 1}')
+            request = await target.wait()
+            assert request.transport is not None
+            ports.add(request.transport.get_extra_info("peername")[1])
+            assert request.method == "POST" and request.raw_path == "/hook?a=%2F"
+            headers = request.headers
+            assert headers["webhook-id"] == f"id-{number}"
+            time = int(headers["webhook-timestamp"])
+            assert headers["webhook-signature"] == sign(KEY, f"id-{number}", time, b'{"n": 1}')
+        assert len(ports) == 1
+
+
+@pytest.mark.parametrize("status", [300, 404, 410, 500])
+async def test_only_a_status_of_success_counts(target: Target, status: int) -> None:
+    async def answer(request: web.Request) -> web.Response:
+        return web.Response(status=status)
+
+    target.answer = answer
+    async with open_sender(target.url()) as sender:
+        with pytest.raises(NotDelivered, match=f"^status {status}$"):
+            await sender.send("id", b"{}")
+
+
+async def test_redirects_are_not_followed(target: Target) -> None:
+    async with open_target() as elsewhere:
+
+        async def redirect(request: web.Request) -> web.Response:
+            return web.Response(status=307, headers={"Location": elsewhere.url()})
+
+        target.answer = redirect
+        async with open_sender(target.url()) as sender:
+            with pytest.raises(NotDelivered, match="status 307"):
+                await sender.send("id", b"{}")
+        assert not elsewhere.bodies
+
+
+async def test_proxies_in_the_environment_are_ignored(
+    target: Target, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async with open_target() as proxy:
+        for name in ("http_proxy", "HTTP_PROXY", "all_proxy", "ALL_PROXY"):
+            monkeypatch.setenv(name, proxy.url())
+        monkeypatch.setenv("no_proxy", "")
+        async with open_sender(target.url()) as sender:
+            await sender.send("id", b"{}")
+        assert len(target.bodies) == 1 and not proxy.bodies
+
+
+async def test_the_address_that_was_checked_is_the_one_connected_to(
+    target: Target, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    answers = ["127.0.0.2", "127.0.0.1"]
+    lookups = []
+
+    def look_up(host: str, port: int, flags: int = 0) -> list[Address]:
+        if flags:
+            raise socket.gaierror("no address")
+        lookups.append(host)
+        return [Address(socket.AF_INET, address, port) for address in answers]
+
+    monkeypatch.setattr(resolver_module, "look_up", look_up)
+    async with (
+        open_target("127.0.0.2", target.port) as forbidden,
+        open_sender(f"http://shop.test:{target.port}/", ("127.0.0.1/32",)) as sender,
+    ):
+        await sender.send("id", b"{}")
+        assert (await target.wait()).headers["Host"] == f"shop.test:{target.port}"
+        assert lookups == ["shop.test"]
+        answers.remove("127.0.0.1")
+        with pytest.raises(NotDelivered, match=r"127\.0\.0\.2: outside of the networks"):
+            await sender.send("id", b"{}")
+        assert not forbidden.bodies
+
+
+async def test_without_an_allowed_network_nothing_is_sent(target: Target) -> None:
+    for networks in ((), ("10.0.0.0/8",), ("0.0.0.0/0",)):
+        async with open_sender(target.url(), networks) as sender:
+            with pytest.raises(NotDelivered, match="outside of the networks that webhooks may"):
+                await sender.send("id", b"{}")
+    assert not target.bodies
+
+
+async def test_a_target_that_does_not_answer_times_out(target: Target) -> None:
+    ended = asyncio.Event()
+
+    async def hang(request: web.Request) -> web.StreamResponse:
+        await ended.wait()
+        return web.Response()
+
+    target.answer = hang
+    async with open_sender(target.url(), timeout_s=0.1) as sender:
+        with pytest.raises(NotDelivered, match=r"^no answer within 0\.1 s$"):
+            await sender.send("id", b"{}")
+    ended.set()
+
+
+async def test_only_the_beginning_of_an_answer_is_read(target: Target) -> None:
+    written = 0
+
+    async def flood(request: web.Request) -> web.StreamResponse:
+        nonlocal written
+        response = web.StreamResponse()
+        await response.prepare(request)
+        with contextlib.suppress(ConnectionError):
+            while True:
+                await response.write(bytes(65_536))
+                written += 65_536
+        return response
+
+    target.answer = flood
+    async with open_sender(target.url()) as sender:
+        await sender.send("id", b"{}")
+        await target.wait()
+    assert written < 50 << 20
+
+
+async def test_a_closed_port_is_named(target: Target) -> None:
+    # Bound, so that no other program has it, but not listening.
+    with socket.socket() as bound:
+        bound.bind(("127.0.0.1", 0))
+        async with open_sender(f"http://127.0.0.1:{bound.getsockname()[1]}") as sender:
+            with pytest.raises(NotDelivered, match=r"^127\.0\.0\.1:\d+: Connection refused$"):
+                await sender.send("id", b"{}")

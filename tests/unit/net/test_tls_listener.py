@@ -1,0 +1,132 @@
+"""Connections count and are limited from the start of their TLS handshake, and are removed when it fails."""
+
+from __future__ import annotations
+
+import asyncio
+import errno
+import socket
+import struct
+from typing import Any
+
+import pytest
+
+from coordinator.net import tls_listener
+from coordinator.net.encryption import Encryption
+from coordinator.net.grpc.front import server
+from coordinator.settings.core import Limits, Timing
+from tests.certificates import Authority, needs_openssl
+from tests.unit.net.grpc.echoing import put, serving
+from tests.unit.net.grpc.front.raw_client import connected, framed
+from tests.waiting import until
+
+pytestmark = needs_openssl
+ECHO = "/test.Service/Echo"
+
+
+@pytest.fixture(scope="module")
+def authority(tmp_path_factory: pytest.TempPathFactory) -> Authority:
+    return Authority(tmp_path_factory.mktemp("certificates"))
+
+
+async def test_handshakes_count_as_connections(authority: Authority) -> None:
+    encryption = Encryption(*authority.issue("localhost"))
+    context = authority.client_context("h2")
+    async with serving(limits=Limits(connections_max=2), encryption=encryption) as (front, _, port):
+        statistics: Any = front.statistics  # type: ignore[union-attr]  # a front server
+        silent = [await asyncio.open_connection("127.0.0.1", port) for _ in range(2)]
+        await until(lambda: statistics.connections_open == 2)
+        reader, writer = await asyncio.open_connection("127.0.0.1", port)
+        assert await asyncio.wait_for(reader.read(), 5) == b""
+        writer.close()
+        assert statistics.connections_refused == 1
+        silent[0][1].close()
+        await until(lambda: statistics.connections_open == 1)
+        # One free slot is enough, as a connection counts only once.
+        async with connected(port, context=context) as client:
+            assert (await client.call(ECHO, framed(put(b"x")))).status == "0"
+            assert statistics.connections_open == 2 and statistics.connections_accepted == 4
+        silent[1][1].close()
+        await until(lambda: statistics.connections_open == 0)
+
+
+@pytest.mark.parametrize("expected", [b"", b"\x16\x03\x01", b"GET / HTTP/1.1\r\n\r\n"])
+async def test_failed_and_slow_handshakes_are_removed(
+    authority: Authority, expected: bytes, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(server, "CHECK_INTERVAL_S", 0.02)
+    encryption = Encryption(*authority.issue("localhost"))
+    timing = Timing(client_greeting_ms=200)
+    async with serving(timing=timing, encryption=encryption) as (front, _, port):
+        statistics: Any = front.statistics  # type: ignore[union-attr]  # a front server
+        reader, writer = await asyncio.open_connection("127.0.0.1", port)
+        writer.write(expected)
+        await until(lambda: statistics.connections_accepted == 1)
+        await asyncio.wait_for(reader.read(), 5)
+        writer.close()
+        await until(lambda: statistics.connections_open == 0)
+
+
+@pytest.mark.idle_clock
+async def test_clients_may_connect_without_tls_if_it_is_optional(authority: Authority) -> None:
+    encryption = Encryption(*authority.issue("localhost"), authority.file, required=False)
+    with_certificate = authority.client_context("h2", shown=authority.issue("somebody"))
+    timing = Timing(client_greeting_ms=300)
+    async with serving(timing=timing, encryption=encryption) as (front, _, port):
+        for context in (None, with_certificate):
+            async with connected(port, context=context) as client:
+                assert (await client.call(ECHO, framed(put(b"x")))).status == "0"
+        statistics: Any = front.statistics  # type: ignore[union-attr]  # a front server
+        silent, writer = await asyncio.open_connection("127.0.0.1", port)
+        assert await asyncio.wait_for(silent.read(), 5) == b""
+        writer.close()
+        await until(lambda: statistics.connections_open == 0)
+
+
+async def test_handshakes_of_vanished_clients_are_removed(authority: Authority) -> None:
+    encryption = Encryption(*authority.issue("localhost"))
+    async with serving(encryption=encryption) as (front, _, port):
+        statistics: Any = front.statistics  # type: ignore[union-attr]  # a front server
+        for expected in (b"", b"\x16\x03\x01"):
+            for _ in range(50):
+                with socket.create_connection(("127.0.0.1", port)) as client:
+                    client.sendall(expected)
+                    # Closing sends a reset.
+                    client.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
+        await until(lambda: statistics.connections_accepted == 100)
+        await until(lambda: statistics.connections_open == 0)
+
+
+async def test_a_stopping_server_does_not_wait_for_handshakes(authority: Authority) -> None:
+    encryption = Encryption(*authority.issue("localhost"))
+    async with serving(encryption=encryption) as (front, _, port):
+        statistics: Any = front.statistics  # type: ignore[union-attr]  # a front server
+        reader, writer = await asyncio.open_connection("127.0.0.1", port)
+        await until(lambda: statistics.connections_open == 1)
+        async with asyncio.timeout(5):
+            await front.stop(60)
+            assert await reader.read() == b""
+        writer.close()
+
+
+async def test_the_listener_continues_after_a_lack_of_file_descriptors(
+    authority: Authority, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    failures: list[OSError] = []
+
+    class Short(socket.socket):
+        """Fails to accept the first connection."""
+
+        def accept(self) -> tuple[socket.socket, Any]:
+            if not failures:
+                failures.append(error := OSError(errno.EMFILE, "Too many open files"))
+                raise error
+            return super().accept()
+
+    monkeypatch.setattr(tls_listener, "RETRY_S", 0.01)
+    monkeypatch.setattr(socket, "socket", Short)
+    encryption = Encryption(*authority.issue("localhost"))
+    async with serving(encryption=encryption) as (_, _, port):
+        monkeypatch.undo()
+        async with connected(port, context=authority.client_context("h2")) as client:
+            assert (await client.call(ECHO, framed(put(b"x")))).status == "0"
+        assert failures

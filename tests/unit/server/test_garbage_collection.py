@@ -1,0 +1,66 @@
+from __future__ import annotations
+
+import gc
+
+from coordinator.server.garbage_collection import KEYS_MIN, NEW_WATCHES_MIN, GcFreezer
+
+
+def test_only_present_objects_are_frozen() -> None:
+    freezer = GcFreezer()
+    before: list[object] = [[] for _ in range(100)]
+    freezer.freeze()
+    after: list[object] = [[]]
+    seen = {id(one) for one in gc.get_objects()}
+    assert not seen & {id(one) for one in before}
+    assert id(after) in seen
+
+
+def test_garbage_is_collected_before_freezing() -> None:
+    class Cycle:
+        def __del__(self) -> None:
+            gone.append(True)
+
+    gone: list[bool] = []
+    cycle = Cycle()
+    cycle.self = cycle  # type: ignore[attr-defined]  # creates the cycle
+    del cycle
+    GcFreezer().freeze()
+    assert gone == [True]
+
+
+def test_objects_are_frozen_when_the_state_has_doubled() -> None:
+    freezer = GcFreezer()
+    sizes = [0, KEYS_MIN - 1, KEYS_MIN, KEYS_MIN + 1, 2 * KEYS_MIN - 1, 2 * KEYS_MIN, 10]
+    assert [freezer.update(size) for size in sizes] == [
+        False,
+        False,
+        True,
+        False,
+        False,
+        True,
+        False,
+    ]
+
+
+def test_objects_are_frozen_when_many_watches_were_added_or_ended() -> None:
+    freezer, more = GcFreezer(), NEW_WATCHES_MIN
+    counts = [0, more - 1, more, 2 * more - 1, 2 * more, more, 2 * more, more // 5, more // 5 - 1]
+    worth = [False, False, True, False, True, False, False, False, True]
+    assert [freezer.update(0, count) for count in counts] == worth
+
+
+def test_reference_cycles_of_ended_watches_are_collected() -> None:
+    class Circle:
+        def __del__(self) -> None:
+            gone.append(True)
+
+    gone: list[bool] = []
+    circle = Circle()
+    circle.self = circle  # type: ignore[attr-defined]  # creates the cycle
+    freezer = GcFreezer()
+    assert freezer.update(0, NEW_WATCHES_MIN)
+    del circle
+    gc.collect()
+    assert not gone
+    assert freezer.update(0, 0)
+    assert gone == [True]

@@ -1,0 +1,219 @@
+"""Creating a new cluster from a snapshot or a folder. A crash leaves either the old state or the new one."""
+
+from __future__ import annotations
+
+import random
+from pathlib import Path
+
+import pytest
+
+from coordinator.consensus.disk import LocalDisk
+from coordinator.consensus.folder import MemberFolder, read_identity
+from coordinator.errors import ConfigError, DamageError
+from coordinator.settings.core import Member
+from coordinator.state.commands import LeaderElected, encode_bundle, encode_proposal
+from coordinator.state.machine import StateMachine
+from coordinator.state.results import Failure
+from coordinator.tools.recovery.inspection import inspect
+from coordinator.tools.recovery.new_cluster import (
+    NewClusterMember,
+    force_new_cluster,
+    restore,
+    was_forced,
+)
+from coordinator.tools.recovery.stored_state import MemberData
+from tests.unit.consensus.faults import Crash, FaultDisk
+from tests.unit.tools.recovery.stage import IDENTITY, PEERS, TERM, write_member, write_snapshot
+
+CLUSTER = tuple(Member(f"m{i}", f"127.0.0.1:{8000 + i}") for i in (1, 2, 3))
+BUMP = 1_000
+
+
+@pytest.fixture
+def file(tmp_path: Path) -> Path:
+    folder = tmp_path / "backups"
+    folder.mkdir()
+    return folder / write_snapshot(LocalDisk(folder), 20).name
+
+
+def make(
+    file: Path, folder: Path, name: str = "m1", token: str = "t", bump: int = BUMP
+) -> NewClusterMember:
+    return restore(file, folder, name, CLUSTER, token=token, revision_bump=bump)
+
+
+def contents_of(folder: Path) -> tuple[MemberData, StateMachine]:
+    identity = read_identity(folder)
+    assert identity is not None
+    data = MemberData(LocalDisk(folder), identity)
+    return data, data.load()
+
+
+def test_all_members_of_a_restored_cluster_start_with_the_same_state(
+    file: Path, tmp_path: Path
+) -> None:
+    made = [make(file, tmp_path / m.name, m.name) for m in CLUSTER]
+    digests, keys, ids = set(), set(), set()
+    for member in CLUSTER:
+        data, machine = contents_of(tmp_path / member.name)
+        digests.add(machine.digest())
+        identity = read_identity(tmp_path / member.name)
+        assert identity is not None and identity.reborn == "restored"
+        keys.add(identity.cluster_key)
+        ids.add(identity.member_id)
+        assert (data.last_index, data.last_term, data.journal.term) == (22, TERM, TERM)
+        assert (data.journal.vote, data.journal.commit_index) == (0, 22)
+        assert [p.name for p in data.members.peers] == ["m1", "m2", "m3"]
+        assert inspect(tmp_path / member.name).ok
+    assert (len(digests), len(keys), len(ids)) == (1, 1, 3)
+    assert {one.cluster_key for one in made} == keys
+
+
+def test_keys_and_sessions_are_kept_and_old_revisions_compacted(file: Path, tmp_path: Path) -> None:
+    made = make(file, tmp_path / "d")
+    _, machine = contents_of(tmp_path / "d")
+    assert (
+        (machine.key_count, machine.session_count)
+        == (20, 1)
+        == (
+            made.key_count,
+            made.session_count,
+        )
+    )
+    assert machine.session_keys(7) == (b"/k0",)
+    assert made.revision_before == 21
+    assert machine.revision == machine.compacted_revision == 21 + BUMP == made.revision
+    # The first leader sets the id of the cluster, so a second cluster from the same file gets another one.
+    assert machine.cluster_id == 0
+    machine.apply(encode_bundle([encode_proposal(1, 1, LeaderElected(TERM + 1, 9))]))
+    assert machine.cluster_id == 9
+    for seen in (2, 21, 22, 21 + BUMP):
+        assert isinstance(machine.batches(seen, 1), Failure)
+    assert machine.batches(22 + BUMP, 1) == []
+
+
+def test_another_token_or_bump_gives_another_cluster(file: Path, tmp_path: Path) -> None:
+    made = [
+        make(file, tmp_path / "a"),
+        make(file, tmp_path / "b", token="u"),
+        make(file, tmp_path / "c", bump=BUMP + 1),
+        restore(file, tmp_path / "d", "m1", CLUSTER[:1], token="t", revision_bump=BUMP),
+    ]
+    assert len({one.cluster_key for one in made}) == 4
+    keys = {getattr(read_identity(tmp_path / name), "cluster_key", None) for name in "abcd"}
+    assert len(keys) == 4 and IDENTITY.cluster_key not in keys
+
+
+def test_a_folder_with_content_is_refused_and_not_changed(file: Path, tmp_path: Path) -> None:
+    write_member_in(tmp_path / "d")
+    before = inspect(tmp_path / "d")
+    with pytest.raises(ConfigError, match="not empty"):
+        make(file, tmp_path / "d")
+    after = inspect(tmp_path / "d")
+    assert after.identity == before.identity and after.journal == before.journal
+
+
+def test_a_damaged_file_is_refused(file: Path, tmp_path: Path) -> None:
+    good = file.read_bytes()
+    for offset in range(len(good)):
+        file.write_bytes(good[:offset] + bytes((good[offset] ^ 0x10,)) + good[offset + 1 :])
+        with pytest.raises(DamageError, match="damaged"):
+            make(file, tmp_path / "d")
+    for size in range(len(good)):
+        file.write_bytes(good[:size])
+        with pytest.raises(DamageError):
+            make(file, tmp_path / "d")
+    assert not (tmp_path / "d").exists()
+
+
+def test_a_missing_file_and_an_invalid_bump_are_refused(file: Path, tmp_path: Path) -> None:
+    with pytest.raises(ConfigError, match="can't read"):
+        make(tmp_path / "nothing", tmp_path / "d")
+    with pytest.raises(ConfigError, match="bump-revision"):
+        make(file, tmp_path / "d", bump=1 << 62)
+    make(file, tmp_path / "d")
+
+
+# From the last surviving member.
+
+
+def write_member_in(folder: Path, snapshot_of: int = 0) -> None:
+    folder.mkdir()
+    write_member(LocalDisk(folder), snapshot_of=snapshot_of)
+
+
+@pytest.mark.parametrize("snapshot_of", [0, 3])
+def test_the_last_survivor_keeps_all_its_data(tmp_path: Path, snapshot_of: int) -> None:
+    write_member_in(tmp_path / "d", snapshot_of)
+    assert not was_forced(tmp_path / "d")
+    made = force_new_cluster(tmp_path / "d", "127.0.0.1:9", revision_bump=BUMP)
+    data, machine = contents_of(tmp_path / "d")
+    identity = read_identity(tmp_path / "d")
+    # According to the journal, entry 5 of 7 is committed.
+    assert machine.key_count == 5 and machine.session_count == 1
+    assert machine.revision == machine.compacted_revision == 6 + BUMP == made.revision
+    assert [(p.name, p.address, p.voter) for p in data.members.peers] == [
+        ("n1", "127.0.0.1:9", True)
+    ]
+    assert identity is not None
+    assert identity.cluster_key != IDENTITY.cluster_key
+    assert identity.member_id not in {peer.id for peer in PEERS}
+    assert was_forced(tmp_path / "d") and inspect(tmp_path / "d").ok
+
+
+def test_the_wrong_folder_is_refused(tmp_path: Path) -> None:
+    with pytest.raises(ConfigError, match="holds no member"):
+        force_new_cluster(tmp_path / "nothing")
+    assert not (tmp_path / "nothing").exists()
+    write_member_in(tmp_path / "d")
+    with pytest.raises(ConfigError, match="belongs to member 'n1'"):
+        force_new_cluster(tmp_path / "d", name="n2")
+    held = MemberFolder(tmp_path / "d")
+    with pytest.raises(ConfigError, match="in use"):
+        force_new_cluster(tmp_path / "d")
+    held.release()
+    assert not was_forced(tmp_path / "d")
+
+
+def digest_on(disk: FaultDisk) -> str | None:
+    """Returns the digest of a member that starts on this disk; None if the disk is empty."""
+    folder = MemberFolder(Path("nowhere"), disk)
+    identity = read_identity(folder.path, folder.disk)
+    if identity is None:
+        assert not disk.names()
+        return None
+    return MemberData(disk, identity).load().digest()
+
+
+@pytest.mark.parametrize("power_lost", [False, True])
+@pytest.mark.parametrize("what", ["restore", "force"])
+def test_a_crash_at_any_operation_leaves_the_old_or_the_new(
+    what: str, power_lost: bool, file: Path
+) -> None:
+    seen: set[str] = set()
+    at = 0
+    while True:
+        at += 1
+        disk = FaultDisk()
+        if what == "force":
+            write_member(disk, snapshot_of=3)
+        disk.sync_folder()
+        old = digest_on(disk)
+        disk.crash_at = disk.operations + at
+        try:
+            if what == "force":
+                force_new_cluster(Path("nowhere"), disk=disk, revision_bump=BUMP)
+            else:
+                restore(
+                    file, Path("nowhere"), "m1", CLUSTER, token="t", disk=disk, revision_bump=BUMP
+                )
+        except Crash:
+            disk.crash_at = None
+            if power_lost:
+                disk.lose_power(random.Random(at))
+            seen.add("old" if digest_on(disk) == old else "new")
+            continue
+        disk.lose_power(random.Random(at))
+        assert digest_on(disk) not in (old, None)
+        break
+    assert at > 15 and seen == {"old", "new"}
