@@ -42,7 +42,7 @@ MODULES = (
     "wire/front/responses",
     "wire/front/server_state",
 )
-"""They call each other without the interpreter. Compiling `coordinator_client.http2` as well made nothing faster."""
+"""They call each other without the interpreter. Compiling `coordinator_client._shared.http2` as well made nothing faster."""
 
 
 class CompilingHook(BuildHookInterface[Any]):

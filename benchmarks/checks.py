@@ -20,7 +20,7 @@ from pathlib import Path
 sys.path.insert(0, str(Path(__file__).resolve().parent.parent))
 
 from coordinator_client import aio
-from coordinator_client.operations import Put
+from coordinator_client._model.operations import Put
 from tests.cluster.harness import Cluster
 
 LISTENERS = """

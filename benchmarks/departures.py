@@ -27,7 +27,7 @@ from pathlib import Path
 sys.path.insert(0, str(Path(__file__).resolve().parent.parent))
 
 from coordinator_client import aio
-from coordinator_client.instances import definition_key
+from coordinator_client._services.instances import definition_key
 from tests.cluster.harness import Cluster
 
 PROGRAM = """

@@ -17,9 +17,9 @@ from coordinator.errors import ConfigError, FatalError
 from coordinator.server.gateways import GATEWAYS, SECTIONS
 from coordinator.settings.core import Config
 from coordinator.settings.load import all_settings, load
-from coordinator_client.printing import visible
-from coordinator_client.quick_imports import quick_imports
-from coordinator_client.standard_streams import drop_output, open_missing
+from coordinator_client._shared.printing import visible
+from coordinator_client._shared.quick_imports import quick_imports
+from coordinator_client._shared.standard_streams import drop_output, open_missing
 
 # grpc reads this when it is imported. Its own log messages would only repeat our errors.
 os.environ.setdefault("GRPC_VERBOSITY", "NONE")

@@ -58,11 +58,11 @@ PACKAGES = {
     ),
     "schemas": allow(
         "errors state.commands state.schemas",
-        "msgspec coordinator_client.configuration",
+        "msgspec coordinator_client._shared.configuration",
     ),
     "audit": allow(
         "errors settings.core state.commands state.view",
-        "msgspec structlog coordinator_client.printing",
+        "msgspec structlog coordinator_client._shared.printing",
     ),
     "access": allow(
         "errors settings.core net.rpc audit catalog certificates.names node.messages state.accounts state.past state.view "
@@ -71,7 +71,7 @@ PACKAGES = {
     ),
     "catalog": allow(
         f"errors settings.core catalog.check_definitions node.expiry state.machine state.view {NODE}",
-        "msgspec structlog coordinator_client.service_rules coordinator_client.validation",
+        "msgspec structlog coordinator_client._shared.service_rules coordinator_client._shared.validation",
     ),
     "checks": allow(
         GATEWAY,
@@ -80,11 +80,11 @@ PACKAGES = {
     "api": allow(
         "errors settings.core net.rpc net.protobuf net.naming access audit catalog catalog.check_definitions node.expiry node.messages "
         f"state.past state.view {NODE}",
-        "coordinator_client.pb coordinator_client.service_rules google.protobuf structlog",
+        "coordinator_client.pb coordinator_client._shared.service_rules google.protobuf structlog",
     ),
     "net.grpc.front": allow(
         "errors settings.core net.listening net.protobuf net.rpc net.grpc",
-        "coordinator_client.http2 google grpc_health prometheus_client structlog",
+        "coordinator_client._shared.http2 google grpc_health prometheus_client structlog",
     ),
     "net.grpc": allow(
         "errors settings.core net.rpc certificates.files certificates.revocation",
@@ -100,19 +100,19 @@ PACKAGES = {
     ),
     "features.flags": allow(
         f"net.http access audit.entries gateways.rest {GATEWAY}",
-        "aiohttp msgspec structlog coordinator_client.flags",
+        "aiohttp msgspec structlog coordinator_client._shared.flags",
     ),
     "gateways.kit": allow(NODE, ""),
     "gateways.metrics": allow(f"metrics.measures {GATEWAY}", "aiohttp prometheus_client"),
     "gateways.redis": allow(f"access.changes audit.entries {GATEWAY}", "msgspec structlog"),
     "gateways.rest": allow(
         f"metrics.measures net.http access audit.entries {GATEWAY}",
-        "aiohttp msgspec coordinator_client.service_rules "
-        "coordinator_client.configuration.text coordinator_client.files.json_text",
+        "aiohttp msgspec coordinator_client._shared.service_rules "
+        "coordinator_client._shared.configuration.text coordinator_client._shared.files.json_text",
     ),
     "features.configuration": allow(
         f"net.http access checks gateways.rest features.webhooks state.schemas {GATEWAY}",
-        "aiohttp msgspec structlog yaml coordinator_client.configuration",
+        "aiohttp msgspec structlog yaml coordinator_client._shared.configuration",
     ),
     "features.webhooks": allow(
         f"metrics.measures access audit.entries checks gateways.metrics gateways.rest {GATEWAY}",
@@ -137,13 +137,15 @@ PACKAGES = {
     "errors": allow("", ""),
     "metrics.measures": allow("", ""),
     "settings.core": allow("errors net.naming settings.fields", ""),
-    "settings": allow("settings.core errors net.naming", "coordinator_client.configuration.text"),
+    "settings": allow(
+        "settings.core errors net.naming", "coordinator_client._shared.configuration.text"
+    ),
     "tools.localcluster": allow(
         "errors certificates server.gateways settings",
-        "click grpc coordinator_client.pb coordinator_client.standard_streams coordinator_client.tls",
+        "click grpc coordinator_client.pb coordinator_client._shared.standard_streams coordinator_client._shared.tls",
     ),
     "certificates": allow(
-        "errors net.naming", "click cryptography structlog coordinator_client.printing"
+        "errors net.naming", "click cryptography structlog coordinator_client._shared.printing"
     ),
     "net.naming": allow("", ""),
     "server.garbage_collection": allow("", ""),
@@ -151,17 +153,17 @@ PACKAGES = {
     "server.open_files": allow("settings.core settings.fields", "structlog"),
     "server.bootstrap": allow(
         "settings.core errors consensus.folder consensus.interface",
-        "structlog grpc coordinator_client.pb coordinator_client.tls coordinator_client.errors",
+        "structlog grpc coordinator_client.pb coordinator_client._shared.tls coordinator_client.errors",
     ),
     "tools.migration": allow(
         "errors net.naming gateways.etcd.pb",
-        "click grpc coordinator_client.tls coordinator_client.errors coordinator_client.printing",
+        "click grpc coordinator_client._shared.tls coordinator_client.errors coordinator_client._shared.printing",
     ),
     "tools.recovery": allow(
         "errors settings.core server.gateways settings consensus state",
-        "click msgspec coordinator_client.printing",
+        "click msgspec coordinator_client._shared.printing",
     ),
-    "server.logs": allow("settings.core errors", "structlog coordinator_client.printing"),
+    "server.logs": allow("settings.core errors", "structlog coordinator_client._shared.printing"),
 }
 """The packages of docs/develop/architecture.md. The longest name that fits a module decides."""
 
@@ -177,11 +179,11 @@ CLIENT_PACKAGES = {
         "coordinator_client", "dotenv javaproperties jsonschema_rs msgspec yaml"
     ),
     "flags": allow(
-        "coordinator_client.configuration coordinator_client.files coordinator_client.flags "
-        "coordinator_client.validation",
+        "coordinator_client._shared.configuration coordinator_client._shared.files coordinator_client._shared.flags "
+        "coordinator_client._shared.validation",
         "mmh3 msgspec",
     ),
-    "http2": allow("coordinator_client.http2", "hpack msgspec"),
+    "http2": allow("coordinator_client._shared.http2", "hpack msgspec"),
     "model": allow("", "msgspec"),
     "openfeature": allow("coordinator_client", "openfeature"),
     "pb": allow("coordinator_client.pb", "grpc google"),

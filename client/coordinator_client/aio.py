@@ -25,7 +25,38 @@ from coordinator_client._async.session import Session
 from coordinator_client._async.topics import Topic, TopicReader
 from coordinator_client._async.txn import Txn
 from coordinator_client._async.watch import Watch
-from coordinator_client.balancing import (
+from coordinator_client._model.cached_keys import CacheChange
+from coordinator_client._model.channel_messages import ChannelInfo, ChannelMessage
+from coordinator_client._model.compares import Compare, Key, Prefix, Span
+from coordinator_client._model.operations import Delete, Get, Nested, Operation, Put, Range
+from coordinator_client._model.values import (
+    Access,
+    AccessExplanation,
+    Alarm,
+    AuthStatus,
+    Cause,
+    DeleteResult,
+    Event,
+    EventBatch,
+    EventType,
+    KeyValue,
+    KeyVersion,
+    Member,
+    MemberStatus,
+    Permission,
+    PutResult,
+    RangeResult,
+    Role,
+    SavedSnapshot,
+    SessionRecord,
+    Token,
+    TxnResult,
+    User,
+)
+from coordinator_client._recipes.leaders import Leader
+from coordinator_client._recipes.queue_items import QueueItem
+from coordinator_client._recipes.topic_messages import TopicMessage
+from coordinator_client._services.balancing import (
     Balancer,
     Call,
     ConsistentHash,
@@ -37,9 +68,7 @@ from coordinator_client.balancing import (
     Weighted,
     ZoneFirst,
 )
-from coordinator_client.cached_keys import CacheChange
-from coordinator_client.channel_messages import ChannelInfo, ChannelMessage
-from coordinator_client.checks import (
+from coordinator_client._services.checks import (
     Check,
     CheckResult,
     GrpcCheck,
@@ -47,7 +76,11 @@ from coordinator_client.checks import (
     TcpCheck,
     TtlCheck,
 )
-from coordinator_client.compares import Compare, Key, Prefix, Span
+from coordinator_client._services.grpc_channels.aio_channel import grpc_channel
+from coordinator_client._services.instances import Instance, InstanceState
+from coordinator_client._services.service_table import Change, ChangeType
+from coordinator_client._shared.flags.evaluation import Evaluation
+from coordinator_client._shared.tls import Tls
 from coordinator_client.errors import (
     AlreadyExists,
     Closed,
@@ -75,39 +108,6 @@ from coordinator_client.errors import (
     TlsMismatch,
     Unavailable,
 )
-from coordinator_client.flags.evaluation import Evaluation
-from coordinator_client.grpc_channels.aio_channel import grpc_channel
-from coordinator_client.instances import Instance, InstanceState
-from coordinator_client.leaders import Leader
-from coordinator_client.model import (
-    Access,
-    AccessExplanation,
-    Alarm,
-    AuthStatus,
-    Cause,
-    DeleteResult,
-    Event,
-    EventBatch,
-    EventType,
-    KeyValue,
-    KeyVersion,
-    Member,
-    MemberStatus,
-    Permission,
-    PutResult,
-    RangeResult,
-    Role,
-    SavedSnapshot,
-    SessionRecord,
-    Token,
-    TxnResult,
-    User,
-)
-from coordinator_client.operations import Delete, Get, Nested, Operation, Put, Range
-from coordinator_client.queue_items import QueueItem
-from coordinator_client.service_table import Change, ChangeType
-from coordinator_client.tls import Tls
-from coordinator_client.topic_messages import TopicMessage
 
 __all__ = [
     "Access",

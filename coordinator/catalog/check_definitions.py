@@ -1,7 +1,7 @@
 """Parses and validates the health checks in the definition of an instance (docs/reference/keys.md has the fields).
 
 Clients may write any definition, so each error has a message for users. The client library refuses the same errors when
-a program registers (`coordinator_client.checks`).
+a program registers (`coordinator_client._services.checks`).
 """
 
 from __future__ import annotations

@@ -9,7 +9,7 @@ from coordinator.catalog.check_definitions import InvalidCheck, parse_check
 from coordinator.catalog.encoding import FieldError
 from coordinator.catalog.health import TTL
 from coordinator.settings.core import Limits
-from coordinator_client import service_rules as rules
+from coordinator_client._shared import service_rules as rules
 
 Fits = Callable[[object], bool]
 

@@ -15,7 +15,7 @@ from coordinator.catalog.instances import (
     parse_state,
 )
 from coordinator.errors import invalid
-from coordinator_client import service_rules as rules
+from coordinator_client._shared import service_rules as rules
 
 
 class FieldError(Exception):

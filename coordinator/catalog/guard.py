@@ -38,7 +38,7 @@ from coordinator.state.commands import Heir, Keep, Range, Selector
 from coordinator.state.machine import StateMachine
 from coordinator.state.model import Cause, KeyValue
 from coordinator.state.results import RangeResult
-from coordinator_client.service_rules import OPERATORS_STATUSES
+from coordinator_client._shared.service_rules import OPERATORS_STATUSES
 
 KEPT_SIZE_BYTES_MAX = 4 * 1024 * 1024
 """The size of the instances that one command keeps, about 10,000: it must fit into a message between members."""

@@ -1,6 +1,6 @@
 """Derives the state of an instance from its state key and the results of its health checks (docs/reference/keys.md).
 
-The client library does the same (`coordinator_client.checks`), by the same rules.
+The client library does the same (`coordinator_client._services.checks`), by the same rules.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ import msgspec
 
 from coordinator.catalog.instances import Instance, InstanceState, parse_state
 from coordinator.state.model import KeyValue
-from coordinator_client import service_rules as rules
+from coordinator_client._shared import service_rules as rules
 
 TTL = "ttl"
 """The kind of check whose result the service itself reports."""

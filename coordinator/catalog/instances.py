@@ -20,17 +20,17 @@ from typing import Any
 import msgspec
 
 from coordinator.state.model import KeyValue
-from coordinator_client import service_rules as rules
-from coordinator_client.service_rules import CHECKS as CHECKS
-from coordinator_client.service_rules import DEFINITIONS as DEFINITIONS
-from coordinator_client.service_rules import HEALTHY as HEALTHY
-from coordinator_client.service_rules import PROTOCOL as PROTOCOL
-from coordinator_client.service_rules import SETTINGS as SETTINGS
-from coordinator_client.service_rules import STATES as STATES
-from coordinator_client.service_rules import STATUSES as STATUSES
-from coordinator_client.service_rules import split_check_key as split_check_key
-from coordinator_client.service_rules import split_key as split_key
-from coordinator_client.validation import json_object
+from coordinator_client._shared import service_rules as rules
+from coordinator_client._shared.service_rules import CHECKS as CHECKS
+from coordinator_client._shared.service_rules import DEFINITIONS as DEFINITIONS
+from coordinator_client._shared.service_rules import HEALTHY as HEALTHY
+from coordinator_client._shared.service_rules import PROTOCOL as PROTOCOL
+from coordinator_client._shared.service_rules import SETTINGS as SETTINGS
+from coordinator_client._shared.service_rules import STATES as STATES
+from coordinator_client._shared.service_rules import STATUSES as STATUSES
+from coordinator_client._shared.service_rules import split_check_key as split_check_key
+from coordinator_client._shared.service_rules import split_key as split_key
+from coordinator_client._shared.validation import json_object
 
 ROOT = rules.ROOT.encode()
 ROOT_END = b"/services0"

@@ -8,7 +8,7 @@ import msgspec
 
 from coordinator.catalog.instances import PASSING, Instance, parse_fields, parse_object
 from coordinator.state.model import KeyValue
-from coordinator_client.service_rules import PROXIES_MAX, is_id, proxy_id
+from coordinator_client._shared.service_rules import PROXIES_MAX, is_id, proxy_id
 
 
 class ServiceSettings(msgspec.Struct, frozen=True, gc=False):

@@ -12,7 +12,7 @@ import sys
 import msgspec
 
 from coordinator.schemas.frames import read_frame, write_frame
-from coordinator_client.configuration.schemas.checks import Unfit, check
+from coordinator_client._shared.configuration.schemas.checks import Unfit, check
 
 Question = tuple[bytes, bytes | None, bytes]
 """A key, the document, and the schema; see `checks.check`."""

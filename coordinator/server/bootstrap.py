@@ -21,9 +21,9 @@ from coordinator.consensus.folder import Identity, read_identity
 from coordinator.consensus.interface import Peer
 from coordinator.errors import ConfigError
 from coordinator.settings.core import Config, Member
+from coordinator_client._shared.tls import Secured, Tls, explain, secured
 from coordinator_client.errors import InvalidArgument
 from coordinator_client.pb import cluster_pb2
-from coordinator_client.tls import Secured, Tls, explain, secured
 
 ASK_TIMEOUT_S = 5.0
 PAUSE_S = 0.3

@@ -10,7 +10,7 @@ from typing import TextIO, cast
 
 import structlog
 
-from coordinator_client.printing import visible
+from coordinator_client._shared.printing import visible
 
 
 class LossyStream(io.TextIOBase):

@@ -18,9 +18,9 @@ from openfeature.flag_evaluation import FlagEvaluationDetails
 
 from coordinator.tools.localcluster.layout import Node
 from coordinator_client import connect
-from coordinator_client.flags.definitions import write
-from coordinator_client.flags.faults import Fault
-from coordinator_client.flags.flagd import read_flagd
+from coordinator_client._shared.flags.definitions import write
+from coordinator_client._shared.flags.faults import Fault
+from coordinator_client._shared.flags.flagd import read_flagd
 from coordinator_client.openfeature import FlagProvider
 from tests.clients.packages import crate
 

@@ -11,7 +11,7 @@ from collections.abc import Iterable
 import pytest
 
 from coordinator_client import aio
-from coordinator_client.model import Cause
+from coordinator_client._model.values import Cause
 from tests.cluster.harness import Cluster
 
 FLEET = """

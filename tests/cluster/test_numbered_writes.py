@@ -10,8 +10,8 @@ import pytest
 
 import coordinator_client
 from coordinator_client import Put, aio
-from coordinator_client.calls import Method, Reply, Request
-from coordinator_client.failures import CallFailed, Failure
+from coordinator_client._model.calls import Method, Reply, Request
+from coordinator_client._transport.failures import CallFailed, Failure
 from tests.cluster.harness import Cluster, wait_until
 
 CALLERS = 32

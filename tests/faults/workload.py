@@ -10,9 +10,9 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field
 
 from coordinator_client import aio
-from coordinator_client.compares import Key
-from coordinator_client.operations import Get as GetOperation
-from coordinator_client.operations import Put as PutOperation
+from coordinator_client._model.compares import Key
+from coordinator_client._model.operations import Get as GetOperation
+from coordinator_client._model.operations import Put as PutOperation
 from tests.linearizability.history import Operation
 from tests.linearizability.models import (
     Add,

@@ -24,8 +24,8 @@ from coordinator.gateways.dns.responder import Forward
 from coordinator.settings.core import Limits
 from coordinator.state.model import KeyValue
 from coordinator_client import KeyValue as ClientKeyValue
-from coordinator_client import service_settings, stored_views
-from coordinator_client.service_table import ServiceTable
+from coordinator_client._services import service_settings, stored_views
+from coordinator_client._services.service_table import ServiceTable
 from tests.fuzz.target import Target, pack, unpack
 from tests.unit.gateways.dns.stage import CLIENT, Stock, make_responder, query
 

@@ -15,8 +15,8 @@ def of_client(name: str, module: str, old: str, new: str, tests: str) -> Mutatio
 
 
 def of_transport(name: str, module: str, old: str, new: str, tests: str) -> Mutation:
-    """A mutation of `client/coordinator_client/transport/`, and the unit tests that must detect it."""
-    return Mutation(name, f"client/coordinator_client/transport/{module}.py", old, new, tests)
+    """A mutation of `client/coordinator_client/_transport/`, and the unit tests that must detect it."""
+    return Mutation(name, f"client/coordinator_client/_transport/{module}.py", old, new, tests)
 
 
 MUTATIONS = [
@@ -39,7 +39,7 @@ MUTATIONS = [
         "clock",
         "self._part_s if paused else passed_s",
         "passed_s",
-        "tests/unit/client/test_clock.py",
+        "tests/unit/client/process/test_clock.py",
     ),
     of_client(
         "answers-are-read-before-a-session-is-lost",
@@ -53,7 +53,7 @@ MUTATIONS = [
         "_async/joint_keys",
         "part.state_at(revision) for part",
         "part.state_at(part.revision) for part",
-        "tests/unit/client/test_joint_keys.py",
+        "tests/unit/client/keys/test_joint_keys.py",
     ),
     of_transport(
         "no-call-is-sent-to-a-node-that-does-not-answer",

@@ -31,10 +31,10 @@ MUTATIONS = [
     ),
     Mutation(
         "a-backup-is-private",
-        "client/coordinator_client/files/private.py",
+        "client/coordinator_client/_shared/files/private.py",
         "0o600",
         "0o644",
-        "tests/unit/client/test_snapshots.py",
+        "tests/unit/client/model/test_snapshots.py",
     ),
     of_flags(
         "a-step-of-a-rollout-is-taken-once",

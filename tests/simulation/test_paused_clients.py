@@ -13,10 +13,10 @@ from coordinator.api.session import SessionService
 from coordinator.errors import RequestError
 from coordinator.state.commands import Put, SessionOpen, Write
 from coordinator.state.model import Cause
-from coordinator_client import _io_async as io
-from coordinator_client import calls
 from coordinator_client._async.keepalive import KeepAlive
-from coordinator_client.keepalive_schedule import Lifetime
+from coordinator_client._model import calls
+from coordinator_client._model.keepalive_schedule import Lifetime
+from coordinator_client._transport import io_async as io
 from tests.bus import Bus
 from tests.simulation.loop import Life, SimLoop, simulated
 

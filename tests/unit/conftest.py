@@ -10,7 +10,7 @@ from types import SimpleNamespace
 import pytest
 from pysyncobj import syncobj
 
-from coordinator_client import clock
+from coordinator_client._process import clock
 from tests.clocks import ControlledLoop, IdleClockLoop, VirtualClockLoop
 
 

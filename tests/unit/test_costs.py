@@ -19,7 +19,7 @@ from coordinator.state.commands import (
 )
 from coordinator.state.machine import StateMachine
 from coordinator_client import aio
-from coordinator_client.pipelining import CALLS_TOGETHER
+from coordinator_client._transport.pipelining import CALLS_TOGETHER
 from tests import hosts
 from tests.unit.client.stage import Stage
 from tests.waiting import idle

@@ -12,14 +12,16 @@ from typing import NamedTuple
 
 import httpx
 
-from coordinator_client import _io_async as io
-from coordinator_client import errors, forks, validation
-from coordinator_client.balancing import Balancer, Call, Ejection, Policy
-from coordinator_client.grpc_channels.subchannels import target_of
-from coordinator_client.grpc_channels.view import View
-from coordinator_client.http_retries import Attempts, blames_instance, retry_after_s
-from coordinator_client.instances import Instance
-from coordinator_client.service_table import accepting, usable
+from coordinator_client import errors
+from coordinator_client._process import forks
+from coordinator_client._services.balancing import Balancer, Call, Ejection, Policy
+from coordinator_client._services.grpc_channels.subchannels import target_of
+from coordinator_client._services.grpc_channels.view import View
+from coordinator_client._services.http_retries import Attempts, blames_instance, retry_after_s
+from coordinator_client._services.instances import Instance
+from coordinator_client._services.service_table import accepting, usable
+from coordinator_client._shared import validation
+from coordinator_client._transport import io_async as io
 
 __all__ = ["BalancedTransport", "Connections"]
 

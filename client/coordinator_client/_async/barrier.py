@@ -6,15 +6,16 @@ from collections.abc import Callable
 from types import TracebackType
 from typing import Self
 
-from coordinator_client import _io_async as io
-from coordinator_client import errors, validation
+from coordinator_client import errors
 from coordinator_client._async.deadline import Deadline
 from coordinator_client._async.key_changes import await_change
 from coordinator_client._async.keys import KeySpace
 from coordinator_client._async.session import Session
-from coordinator_client.compares import Key, Prefix
-from coordinator_client.model import EventBatch, KeyValue, RangeResult, TxnResult
-from coordinator_client.operations import Delete, Get, Nested, Put, Range, owner_id
+from coordinator_client._model.compares import Key, Prefix
+from coordinator_client._model.operations import Delete, Get, Nested, Put, Range, owner_id
+from coordinator_client._model.values import EventBatch, KeyValue, RangeResult, TxnResult
+from coordinator_client._shared import validation
+from coordinator_client._transport import io_async as io
 
 
 class Barrier(io.LoopBound):

@@ -5,15 +5,16 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 from typing import Self
 
-from coordinator_client import _io_async as io
-from coordinator_client import errors, validation
+from coordinator_client import errors
 from coordinator_client._async.deadline import Deadline
 from coordinator_client._async.live_view import LiveView, OnError, Reader
 from coordinator_client._async.single_flight import SingleFlight
 from coordinator_client._async.watch import Watch
-from coordinator_client.cached_keys import CacheChange, CacheChangeBuffer, SortedKeys
-from coordinator_client.failures import Backoff
-from coordinator_client.model import EventBatch, KeyValue
+from coordinator_client._model.cached_keys import CacheChange, CacheChangeBuffer, SortedKeys
+from coordinator_client._model.values import EventBatch, KeyValue
+from coordinator_client._shared import validation
+from coordinator_client._transport import io_async as io
+from coordinator_client._transport.failures import Backoff
 
 FILL_TIMEOUT_S = 60.0
 

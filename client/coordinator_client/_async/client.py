@@ -8,9 +8,7 @@ from collections.abc import Callable, Mapping, Sequence
 from types import TracebackType
 from typing import Any, Self
 
-from coordinator_client import _io_async as io
-from coordinator_client import calls, channel_messages, errors, model, validation
-from coordinator_client import instances as layout
+from coordinator_client import errors
 from coordinator_client._async.accounts import Accounts
 from coordinator_client._async.administration import Administration
 from coordinator_client._async.barrier import Barrier, DoubleBarrier
@@ -32,20 +30,25 @@ from coordinator_client._async.session import Session, open_request
 from coordinator_client._async.topics import Topic
 from coordinator_client._async.view_saver import ViewSaver
 from coordinator_client._async.writes import Writes
-from coordinator_client.cached_keys import CacheChange
-from coordinator_client.channel_messages import ChannelInfo
-from coordinator_client.checks import Check, definitions_of
-from coordinator_client.credentials import Credentials, find_credentials
-from coordinator_client.flags.definitions import ROOT as FLAGS
-from coordinator_client.flags.evaluation import new_definition
-from coordinator_client.flags.faults import Fault
-from coordinator_client.instances import Instance, InstanceState
-from coordinator_client.operations import LEASE_ID_MIN, owner_id
+from coordinator_client._model import calls, channel_messages
+from coordinator_client._model import values as model
+from coordinator_client._model.cached_keys import CacheChange
+from coordinator_client._model.channel_messages import ChannelInfo
+from coordinator_client._model.operations import LEASE_ID_MIN, owner_id
+from coordinator_client._services import instances as layout
+from coordinator_client._services.checks import Check, definitions_of
+from coordinator_client._services.instances import Instance, InstanceState
+from coordinator_client._services.service_settings import make_proxies, read_proxies
+from coordinator_client._services.service_table import ServiceTable, accepting, read_instances
+from coordinator_client._services.stored_views import path_of
+from coordinator_client._shared import validation
+from coordinator_client._shared.flags.definitions import ROOT as FLAGS
+from coordinator_client._shared.flags.evaluation import new_definition
+from coordinator_client._shared.flags.faults import Fault
+from coordinator_client._shared.tls import Tls
+from coordinator_client._transport import io_async as io
+from coordinator_client._transport.credentials import Credentials, find_credentials
 from coordinator_client.pb import channel_pb2, cluster_pb2, registry_pb2, session_pb2
-from coordinator_client.service_settings import make_proxies, read_proxies
-from coordinator_client.service_table import ServiceTable, accepting, read_instances
-from coordinator_client.stored_views import path_of
-from coordinator_client.tls import Tls
 
 
 class Client(Coordination, Configuration, Administration, Accounts, io.Awaited):

@@ -6,9 +6,9 @@ import logging
 from collections.abc import Sequence
 from typing import Protocol
 
-from coordinator_client import _io_async as io
 from coordinator_client import errors
 from coordinator_client._async.single_flight import SingleFlight
+from coordinator_client._transport import io_async as io
 
 _log = logging.getLogger("coordinator_client")
 

@@ -8,22 +8,23 @@ import socket
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any, overload
 
-from coordinator_client import errors, validation
+from coordinator_client import errors
 from coordinator_client._async.fault_reporter import FaultReporter
 from coordinator_client._async.keys import KeySpace
 from coordinator_client._async.live_config import KEEP_WAIT_S, LiveConfig
 from coordinator_client._async.session import Session, open_request
 from coordinator_client._async.view_saver import ViewSaver
-from coordinator_client.configuration.keys import (
+from coordinator_client._services.stored_views import path_of
+from coordinator_client._shared import validation
+from coordinator_client._shared.configuration.keys import (
     DEFAULT_LABEL,
     DEFAULT_PROFILE,
     faults_of,
     prefix_of,
 )
-from coordinator_client.configuration.rollouts import Program
-from coordinator_client.configuration.sources import Request
-from coordinator_client.configuration.typed import SettingsT
-from coordinator_client.stored_views import path_of
+from coordinator_client._shared.configuration.rollouts import Program
+from coordinator_client._shared.configuration.sources import Request
+from coordinator_client._shared.configuration.typed import SettingsT
 
 REPORT_TTL_S = 10.0
 """How long the report of a program outlives it at most."""

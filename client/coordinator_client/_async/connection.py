@@ -9,16 +9,22 @@ from collections.abc import Callable, Sequence
 import grpc
 from google.protobuf.message import Message
 
-from coordinator_client import _io_async as io
-from coordinator_client import calls, errors, forks, validation
+from coordinator_client import errors
 from coordinator_client._async.cluster_identity import ClusterIdentity
 from coordinator_client._async.keepalive import KeepAlive
 from coordinator_client._async.login import Login
 from coordinator_client._async.single_flight import SingleFlight
 from coordinator_client._async.watch_stream import Subscription, WatchStream
-from coordinator_client.calls import Method, Reply, Request
-from coordinator_client.credentials import Credentials
-from coordinator_client.failures import (
+from coordinator_client._model import calls
+from coordinator_client._model.calls import Method, Reply, Request
+from coordinator_client._model.keepalive_schedule import Lifetime
+from coordinator_client._process import forks
+from coordinator_client._shared import validation
+from coordinator_client._shared.tls import Tls, explain, is_distrust, is_unclear, secured
+from coordinator_client._transport import io_async as io
+from coordinator_client._transport.choice import choose
+from coordinator_client._transport.credentials import Credentials
+from coordinator_client._transport.failures import (
     DEFECT_ATTEMPTS_MAX,
     RETRY_TIME_S_MIN,
     TLS_MISMATCH,
@@ -30,10 +36,7 @@ from coordinator_client.failures import (
     decide,
     error_of,
 )
-from coordinator_client.keepalive_schedule import Lifetime
-from coordinator_client.tls import Tls, explain, is_distrust, is_unclear, secured
-from coordinator_client.tls_probe import find_tls_fault
-from coordinator_client.transport.choice import choose
+from coordinator_client._transport.tls_probe import find_tls_fault
 
 FIND_LEADER_TIMEOUT_S = 0.5
 """How long a node may take to answer which node leads."""

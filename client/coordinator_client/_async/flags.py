@@ -14,10 +14,10 @@ from coordinator_client._async.keys import KeySpace
 from coordinator_client._async.live_view import LiveView, OnError, Reader
 from coordinator_client._async.view_saver import ViewSaver
 from coordinator_client._async.watch import Watch
-from coordinator_client.flags.evaluation import SCALARS, Evaluation, fit
-from coordinator_client.flags.table import PREFIX, FlagTable, encode_name
-from coordinator_client.model import EventBatch, KeyValue
-from coordinator_client.stored_views import StoredView
+from coordinator_client._model.values import EventBatch, KeyValue
+from coordinator_client._services.stored_views import StoredView
+from coordinator_client._shared.flags.evaluation import SCALARS, Evaluation, fit
+from coordinator_client._shared.flags.table import PREFIX, FlagTable, encode_name
 
 FILL_TIMEOUT_S = 10.0
 KEEP_WAIT_S = 1.0

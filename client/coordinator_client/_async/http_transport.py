@@ -6,8 +6,8 @@ import importlib.util
 import ssl
 from typing import TYPE_CHECKING
 
-from coordinator_client.balancing import Ejection, Policy
-from coordinator_client.grpc_channels.view import View
+from coordinator_client._services.balancing import Ejection, Policy
+from coordinator_client._services.grpc_channels.view import View
 
 if TYPE_CHECKING:
     import httpx

@@ -7,7 +7,7 @@ from collections.abc import Callable
 from coordinator_client import errors
 from coordinator_client._async.deadline import Deadline
 from coordinator_client._async.keys import KeySpace
-from coordinator_client.model import EventBatch
+from coordinator_client._model.values import EventBatch
 
 
 async def await_change(

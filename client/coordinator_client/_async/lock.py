@@ -13,18 +13,21 @@ from dataclasses import dataclass
 from types import TracebackType
 from typing import Any, Self
 
-from coordinator_client import _io_async as io
-from coordinator_client import errors, forks, model, validation
+from coordinator_client import errors
 from coordinator_client._async.deadline import Deadline
 from coordinator_client._async.keepalive import CLUSTER_REPLACED
 from coordinator_client._async.keys import KeySpace
 from coordinator_client._async.session import SESSION_UNKNOWN, Session
 from coordinator_client._async.watch import Watch
-from coordinator_client.compares import Compare, Key
-from coordinator_client.failures import Backoff
-from coordinator_client.lock_rules import Rule, Wait, describe_program, make_key
-from coordinator_client.model import KeyValue, RangeResult
-from coordinator_client.operations import Get, Owner, Put, Range
+from coordinator_client._model import values as model
+from coordinator_client._model.compares import Compare, Key
+from coordinator_client._model.operations import Get, Owner, Put, Range
+from coordinator_client._model.values import KeyValue, RangeResult
+from coordinator_client._process import forks
+from coordinator_client._recipes.lock_rules import Rule, Wait, describe_program, make_key
+from coordinator_client._shared import validation
+from coordinator_client._transport import io_async as io
+from coordinator_client._transport.failures import Backoff
 
 _log = logging.getLogger("coordinator_client")
 

@@ -6,14 +6,18 @@ import enum
 from collections import deque
 from dataclasses import dataclass
 
-from coordinator_client import _io_async as io
-from coordinator_client import calls, errors, failures, forks, validation
+from coordinator_client import errors
 from coordinator_client._async.connection import Connection
 from coordinator_client._async.session import SESSION_UNKNOWN, Session
 from coordinator_client._async.single_flight import SingleFlight
 from coordinator_client._async.writes import Writes
-from coordinator_client.calls import Method, Reply, Request
-from coordinator_client.failures import Backoff, CallFailed, Failure, NumberedDecision
+from coordinator_client._model import calls
+from coordinator_client._model.calls import Method, Reply, Request
+from coordinator_client._process import forks
+from coordinator_client._shared import validation
+from coordinator_client._transport import failures
+from coordinator_client._transport import io_async as io
+from coordinator_client._transport.failures import Backoff, CallFailed, Failure, NumberedDecision
 from coordinator_client.pb import common_pb2, session_pb2
 
 METADATA = {"purpose": "numbered writes"}

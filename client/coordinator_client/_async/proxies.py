@@ -8,11 +8,11 @@ from coordinator_client import errors
 from coordinator_client._async.connection import Connection
 from coordinator_client._async.txn import Txn
 from coordinator_client._async.writes import Writes
-from coordinator_client.compares import Key
-from coordinator_client.instances import Instance
-from coordinator_client.model import KeyValue
-from coordinator_client.operations import Delete, Get, Put
-from coordinator_client.service_settings import settings_key, with_proxies
+from coordinator_client._model.compares import Key
+from coordinator_client._model.operations import Delete, Get, Put
+from coordinator_client._model.values import KeyValue
+from coordinator_client._services.instances import Instance
+from coordinator_client._services.service_settings import settings_key, with_proxies
 
 WRITE_ATTEMPTS_MAX = 10
 

@@ -8,17 +8,18 @@ from dataclasses import dataclass, replace
 from types import TracebackType
 from typing import Self
 
-from coordinator_client import _io_async as io
-from coordinator_client import errors, validation
+from coordinator_client import errors
 from coordinator_client._async.deadline import Deadline
 from coordinator_client._async.key_changes import await_change
 from coordinator_client._async.keys import KeySpace
 from coordinator_client._async.session import SESSION_UNKNOWN, Session
 from coordinator_client._async.txn import Txn
-from coordinator_client.compares import Key
-from coordinator_client.model import DeleteResult, KeyValue, RangeResult, TxnResult
-from coordinator_client.operations import Delete, Get, Operation, Put, Range, owner_id
-from coordinator_client.queue_items import Layout, QueueItem, Spread, item, priority_prefix
+from coordinator_client._model.compares import Key
+from coordinator_client._model.operations import Delete, Get, Operation, Put, Range, owner_id
+from coordinator_client._model.values import DeleteResult, KeyValue, RangeResult, TxnResult
+from coordinator_client._recipes.queue_items import Layout, QueueItem, Spread, item, priority_prefix
+from coordinator_client._shared import validation
+from coordinator_client._transport import io_async as io
 
 _log = logging.getLogger("coordinator_client")
 

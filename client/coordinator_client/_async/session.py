@@ -8,14 +8,17 @@ from collections.abc import Callable, Mapping
 from types import TracebackType
 from typing import Self
 
-from coordinator_client import _io_async as io
-from coordinator_client import calls, errors, forks, validation
+from coordinator_client import errors
 from coordinator_client._async.connection import Connection
 from coordinator_client._async.keepalive import KeepAlive
 from coordinator_client._async.writes import Writes
-from coordinator_client.keepalive_schedule import Lifetime
-from coordinator_client.model import PutResult
-from coordinator_client.operations import Put
+from coordinator_client._model import calls
+from coordinator_client._model.keepalive_schedule import Lifetime
+from coordinator_client._model.operations import Put
+from coordinator_client._model.values import PutResult
+from coordinator_client._process import forks
+from coordinator_client._shared import validation
+from coordinator_client._transport import io_async as io
 from coordinator_client.pb import session_pb2
 
 _log = logging.getLogger("coordinator_client")

@@ -8,17 +8,30 @@ from dataclasses import replace
 from types import TracebackType
 from typing import Self
 
-from coordinator_client import _io_async as io
-from coordinator_client import errors, forks
+from coordinator_client import errors
 from coordinator_client._async.connection import Connection
 from coordinator_client._async.deadline import Deadline
 from coordinator_client._async.watch_stream import Lagged, Subscription
-from coordinator_client.clock import Patience
-from coordinator_client.compares import describe
-from coordinator_client.failures import Backoff, CallFailed, Decision, Failure, decide, error_of
-from coordinator_client.model import EventBatch
-from coordinator_client.tls import explain
-from coordinator_client.watch_cursor import NodeUnsuited, OtherCluster, WatchCursor, WatchSpec
+from coordinator_client._model.compares import describe
+from coordinator_client._model.values import EventBatch
+from coordinator_client._model.watch_cursor import (
+    NodeUnsuited,
+    OtherCluster,
+    WatchCursor,
+    WatchSpec,
+)
+from coordinator_client._process import forks
+from coordinator_client._process.clock import Patience
+from coordinator_client._shared.tls import explain
+from coordinator_client._transport import io_async as io
+from coordinator_client._transport.failures import (
+    Backoff,
+    CallFailed,
+    Decision,
+    Failure,
+    decide,
+    error_of,
+)
 
 CREATE_TIMEOUT_S_MIN = 1.0
 """How long a node may at least take to start a watch before another node is tried."""

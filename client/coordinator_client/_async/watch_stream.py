@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import itertools
 
-from coordinator_client import _io_async as io
-from coordinator_client.failures import CallFailed, Failure
+from coordinator_client._model.watch_cursor import Update, read_updates
+from coordinator_client._transport import io_async as io
+from coordinator_client._transport.failures import CallFailed, Failure
 from coordinator_client.pb import watch_pb2
-from coordinator_client.watch_cursor import Update, read_updates
 
 SUBSCRIPTIONS_MAX = 1_000
 """Watches on one stream; for more, a client opens another stream."""

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from coordinator_client._async.connection import Connection
-from coordinator_client.calls import Method, Reply, Request
+from coordinator_client._model.calls import Method, Reply, Request
 
 
 class Writes:

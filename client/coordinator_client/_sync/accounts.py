@@ -6,11 +6,14 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from typing import Any
 
-from coordinator_client import _io_sync as io
-from coordinator_client import calls, errors, model, validation
+from coordinator_client import errors
+from coordinator_client._model import calls
+from coordinator_client._model import values as model
+from coordinator_client._model.calls import Method
+from coordinator_client._model.compares import selector
+from coordinator_client._shared import validation
 from coordinator_client._sync.connection import Connection
-from coordinator_client.calls import Method
-from coordinator_client.compares import selector
+from coordinator_client._transport import io_sync as io
 from coordinator_client.pb import auth_pb2
 
 

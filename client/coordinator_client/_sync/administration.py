@@ -9,10 +9,13 @@ import os
 from collections.abc import Callable, Sequence
 from pathlib import Path
 
-from coordinator_client import _io_sync as io
-from coordinator_client import calls, errors, model, snapshots, validation
+from coordinator_client import errors
+from coordinator_client._model import calls, snapshots
+from coordinator_client._model import values as model
+from coordinator_client._shared import validation
 from coordinator_client._sync.connection import Connection
-from coordinator_client.failures import CallFailed, Decision, decide, error_of
+from coordinator_client._transport import io_sync as io
+from coordinator_client._transport.failures import CallFailed, Decision, decide, error_of
 from coordinator_client.pb import cluster_pb2
 
 PROMOTE_PAUSE_S = 0.2

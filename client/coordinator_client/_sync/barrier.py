@@ -7,15 +7,16 @@ from collections.abc import Callable
 from types import TracebackType
 from typing import Self
 
-from coordinator_client import _io_sync as io
-from coordinator_client import errors, validation
+from coordinator_client import errors
+from coordinator_client._model.compares import Key, Prefix
+from coordinator_client._model.operations import Delete, Get, Nested, Put, Range, owner_id
+from coordinator_client._model.values import EventBatch, KeyValue, RangeResult, TxnResult
+from coordinator_client._shared import validation
 from coordinator_client._sync.deadline import Deadline
 from coordinator_client._sync.key_changes import await_change
 from coordinator_client._sync.keys import KeySpace
 from coordinator_client._sync.session import Session
-from coordinator_client.compares import Key, Prefix
-from coordinator_client.model import EventBatch, KeyValue, RangeResult, TxnResult
-from coordinator_client.operations import Delete, Get, Nested, Put, Range, owner_id
+from coordinator_client._transport import io_sync as io
 
 
 class Barrier(io.LoopBound):

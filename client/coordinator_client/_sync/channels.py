@@ -9,13 +9,22 @@ from collections.abc import Sequence
 from types import TracebackType
 from typing import Self
 
-from coordinator_client import _io_sync as io
-from coordinator_client import calls, errors, forks
+from coordinator_client import errors
+from coordinator_client._model import calls
+from coordinator_client._model.channel_messages import ChannelMessage, read_messages
+from coordinator_client._process import forks
+from coordinator_client._process.clock import Patience
 from coordinator_client._sync.connection import Connection
 from coordinator_client._sync.deadline import Deadline
-from coordinator_client.channel_messages import ChannelMessage, read_messages
-from coordinator_client.clock import Patience
-from coordinator_client.failures import Backoff, CallFailed, Decision, Failure, decide, error_of
+from coordinator_client._transport import io_sync as io
+from coordinator_client._transport.failures import (
+    Backoff,
+    CallFailed,
+    Decision,
+    Failure,
+    decide,
+    error_of,
+)
 from coordinator_client.pb import channel_pb2
 
 CONFIRM_TIMEOUT_S = 1.0

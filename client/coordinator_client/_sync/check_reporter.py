@@ -6,17 +6,19 @@ from __future__ import annotations
 import contextlib
 from collections.abc import Mapping
 
-from coordinator_client import _io_sync as io
-from coordinator_client import calls, errors, forks
+from coordinator_client import errors
+from coordinator_client._model import calls
+from coordinator_client._model.calls import Reply, Request
+from coordinator_client._model.compares import selector
+from coordinator_client._model.operations import Put
+from coordinator_client._process import forks
+from coordinator_client._process.clock import Patience
+from coordinator_client._services.checks import CheckResult, result_json
 from coordinator_client._sync.connection import Connection
 from coordinator_client._sync.single_flight import SingleFlight
 from coordinator_client._sync.writes import Writes
-from coordinator_client.calls import Reply, Request
-from coordinator_client.checks import CheckResult, result_json
-from coordinator_client.clock import Patience
-from coordinator_client.compares import selector
-from coordinator_client.failures import Backoff, CallFailed
-from coordinator_client.operations import Put
+from coordinator_client._transport import io_sync as io
+from coordinator_client._transport.failures import Backoff, CallFailed
 from coordinator_client.pb import kv_pb2, session_pb2
 
 ANSWER_TIMEOUT_S = 2.0

@@ -5,14 +5,16 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from coordinator_client import lock_rules, model, validation
+from coordinator_client._model import values as model
+from coordinator_client._model.compares import Key
+from coordinator_client._model.operations import Owner, Put
+from coordinator_client._recipes import lock_rules
+from coordinator_client._recipes.lock_rules import Exclusive, Rule, Shared
+from coordinator_client._shared import validation
 from coordinator_client._sync.election import Election
 from coordinator_client._sync.keys import KeySpace
 from coordinator_client._sync.lock import ContenderQueue, Lock, RWLock, Semaphore, put_guarded
 from coordinator_client._sync.session import Session, open_request
-from coordinator_client.compares import Key
-from coordinator_client.lock_rules import Exclusive, Rule, Shared
-from coordinator_client.operations import Owner, Put
 
 
 class Coordination(KeySpace):

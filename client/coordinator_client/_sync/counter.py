@@ -6,12 +6,13 @@ from __future__ import annotations
 import random
 import re
 
-from coordinator_client import _io_sync as io
-from coordinator_client import errors, validation
+from coordinator_client import errors
+from coordinator_client._model.compares import Key
+from coordinator_client._model.operations import Get, Put
+from coordinator_client._model.values import KeyValue
+from coordinator_client._shared import validation
 from coordinator_client._sync.keys import KeySpace
-from coordinator_client.compares import Key
-from coordinator_client.model import KeyValue
-from coordinator_client.operations import Get, Put
+from coordinator_client._transport import io_sync as io
 
 PAUSE_S_MAX = 0.1
 """The longest pause before another attempt when other programs were faster."""

@@ -6,16 +6,17 @@ from __future__ import annotations
 import logging
 from typing import Self
 
-from coordinator_client import errors, validation
+from coordinator_client import errors
+from coordinator_client._model.values import EventBatch
+from coordinator_client._services.balancing import Balancer, Ejection, Policy
+from coordinator_client._services.instances import Instance
+from coordinator_client._services.service_table import Change, ChangeBuffer, ServiceTable
+from coordinator_client._services.stored_views import StoredView
+from coordinator_client._shared import validation
 from coordinator_client._sync.deadline import Deadline
 from coordinator_client._sync.live_view import LiveView, OnError, Reader
 from coordinator_client._sync.view_saver import ViewSaver
 from coordinator_client._sync.watch import Watch
-from coordinator_client.balancing import Balancer, Ejection, Policy
-from coordinator_client.instances import Instance
-from coordinator_client.model import EventBatch
-from coordinator_client.service_table import Change, ChangeBuffer, ServiceTable
-from coordinator_client.stored_views import StoredView
 
 FILL_TIMEOUT_S = 10.0
 KEEP_WAIT_S = 1.0

@@ -6,13 +6,14 @@ from __future__ import annotations
 from types import TracebackType
 from typing import Self
 
-from coordinator_client import _io_sync as io
-from coordinator_client import errors, model
+from coordinator_client import errors
+from coordinator_client._model import values as model
+from coordinator_client._model.operations import Put
+from coordinator_client._recipes.leaders import Leader, LeaderTable, leader_of
 from coordinator_client._sync.deadline import Deadline
 from coordinator_client._sync.lock import BaseLock, put_guarded
 from coordinator_client._sync.watch import Watch
-from coordinator_client.leaders import Leader, LeaderTable, leader_of
-from coordinator_client.operations import Put
+from coordinator_client._transport import io_sync as io
 
 
 class Leaders(io.LoopBound):

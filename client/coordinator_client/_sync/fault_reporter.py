@@ -6,9 +6,10 @@ from __future__ import annotations
 import logging
 from collections.abc import Callable
 
-from coordinator_client import _io_sync as io
-from coordinator_client import errors, forks
+from coordinator_client import errors
+from coordinator_client._process import forks
 from coordinator_client._sync.session import Session
+from coordinator_client._transport import io_sync as io
 
 RETRY_S = 10.0
 JOIN_TIMEOUT_S = 10.0

@@ -6,13 +6,14 @@ from __future__ import annotations
 import logging
 import time
 
-from coordinator_client import _io_sync as io
-from coordinator_client import errors, forks
+from coordinator_client import errors
+from coordinator_client._model.operations import Put
+from coordinator_client._model.values import KeyValue
+from coordinator_client._process import forks
+from coordinator_client._shared.flags import use
+from coordinator_client._shared.flags.table import FlagTable, encode_name
 from coordinator_client._sync.keys import KeySpace
-from coordinator_client.flags import use
-from coordinator_client.flags.table import FlagTable, encode_name
-from coordinator_client.model import KeyValue
-from coordinator_client.operations import Put
+from coordinator_client._transport import io_sync as io
 
 FIRST_S = 30.0
 PERIOD_S = 600.0

@@ -12,15 +12,15 @@ import contextlib
 from collections import deque
 from collections.abc import Callable, Mapping
 
-from coordinator_client import _io_sync as io
 from coordinator_client import errors
+from coordinator_client._model.cached_keys import CacheChange
+from coordinator_client._model.values import EventBatch, KeyValue
 from coordinator_client._sync.cache import Cache
 from coordinator_client._sync.deadline import Deadline
 from coordinator_client._sync.live_view import OnError
 from coordinator_client._sync.watch import Watch
-from coordinator_client.cached_keys import CacheChange
-from coordinator_client.failures import Backoff
-from coordinator_client.model import EventBatch, KeyValue
+from coordinator_client._transport import io_sync as io
+from coordinator_client._transport.failures import Backoff
 
 STATES_MAX = 256
 """How many states of a prefix are kept while the watch of another one is behind."""

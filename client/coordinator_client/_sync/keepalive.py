@@ -14,13 +14,14 @@ from typing import Protocol
 
 import grpc
 
-from coordinator_client import _io_sync as io
-from coordinator_client import calls, errors
+from coordinator_client import errors
+from coordinator_client._model import calls
+from coordinator_client._model.calls import Method, Reply, Request
+from coordinator_client._model.keepalive_schedule import KeepAliveSchedule, Lifetime
 from coordinator_client._sync.cluster_identity import ClusterIdentity
 from coordinator_client._sync.login import Login
-from coordinator_client.calls import Method, Reply, Request
-from coordinator_client.failures import CallFailed, Failure
-from coordinator_client.keepalive_schedule import KeepAliveSchedule, Lifetime
+from coordinator_client._transport import io_sync as io
+from coordinator_client._transport.failures import CallFailed, Failure
 from coordinator_client.pb import session_pb2
 
 SESSIONS_MAX = 1_000

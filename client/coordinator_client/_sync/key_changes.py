@@ -6,9 +6,9 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from coordinator_client import errors
+from coordinator_client._model.values import EventBatch
 from coordinator_client._sync.deadline import Deadline
 from coordinator_client._sync.keys import KeySpace
-from coordinator_client.model import EventBatch
 
 
 def await_change(

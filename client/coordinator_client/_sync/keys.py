@@ -6,16 +6,19 @@ from __future__ import annotations
 import builtins
 from collections.abc import Callable, Generator
 
-from coordinator_client import _io_sync as io
-from coordinator_client import calls, errors, model, validation
+from coordinator_client import errors
+from coordinator_client._model import calls
+from coordinator_client._model import values as model
+from coordinator_client._model.compares import selector
+from coordinator_client._model.operations import Delete, Owner, Put
+from coordinator_client._model.watch_cursor import WatchSpec
+from coordinator_client._shared import validation
 from coordinator_client._sync.connection import Connection
 from coordinator_client._sync.txn import Txn
 from coordinator_client._sync.watch import Watch
 from coordinator_client._sync.writes import Writes
-from coordinator_client.compares import selector
-from coordinator_client.operations import Delete, Owner, Put
+from coordinator_client._transport import io_sync as io
 from coordinator_client.pb import kv_pb2
-from coordinator_client.watch_cursor import WatchSpec
 
 DELETED_KEYS_MAX = 100_000
 """The most keys that the cluster deletes in one revision."""

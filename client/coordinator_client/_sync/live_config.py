@@ -12,8 +12,15 @@ from dataclasses import dataclass
 from types import TracebackType
 from typing import Generic, Self
 
-from coordinator_client import _io_sync as io
-from coordinator_client import errors, forks
+from coordinator_client import errors
+from coordinator_client._model.values import EventBatch, KeyValue
+from coordinator_client._process import forks
+from coordinator_client._shared.configuration.keys import prefix_of
+from coordinator_client._shared.configuration.merged import Merged
+from coordinator_client._shared.configuration.sources import Request, find_sources
+from coordinator_client._shared.configuration.text import InvalidDocument
+from coordinator_client._shared.configuration.typed import Binding, SettingsT, bind
+from coordinator_client._shared.configuration.values import Properties
 from coordinator_client._sync.cache import FILL_TIMEOUT_S
 from coordinator_client._sync.deadline import Deadline
 from coordinator_client._sync.fault_reporter import FaultReporter
@@ -21,13 +28,7 @@ from coordinator_client._sync.joint_keys import JointKeys
 from coordinator_client._sync.live_view import JOIN_TIMEOUT_S, OnError
 from coordinator_client._sync.view_saver import ViewSaver
 from coordinator_client._sync.watch import Watch
-from coordinator_client.configuration.keys import prefix_of
-from coordinator_client.configuration.merged import Merged
-from coordinator_client.configuration.sources import Request, find_sources
-from coordinator_client.configuration.text import InvalidDocument
-from coordinator_client.configuration.typed import Binding, SettingsT, bind
-from coordinator_client.configuration.values import Properties
-from coordinator_client.model import EventBatch, KeyValue
+from coordinator_client._transport import io_sync as io
 
 KEEP_WAIT_S = 1.0
 """How long a configuration waits for a node before it opens with the documents that its file contains."""

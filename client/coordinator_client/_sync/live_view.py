@@ -9,11 +9,12 @@ from collections.abc import Callable, Iterable
 from types import TracebackType
 from typing import Any, Generic, Protocol, Self, TypeVar
 
-from coordinator_client import _io_sync as io
-from coordinator_client import errors, forks
+from coordinator_client import errors
+from coordinator_client._model.values import EventBatch
+from coordinator_client._process import forks
 from coordinator_client._sync.deadline import Deadline
 from coordinator_client._sync.watch import Watch
-from coordinator_client.model import EventBatch
+from coordinator_client._transport import io_sync as io
 
 _log = logging.getLogger("coordinator_client")
 

@@ -7,11 +7,11 @@ from dataclasses import replace
 
 import grpc
 
-from coordinator_client import _io_sync as io
-from coordinator_client import calls
+from coordinator_client._model import calls
 from coordinator_client._sync.single_flight import SingleFlight
-from coordinator_client.credentials import Credentials
-from coordinator_client.failures import RETRY_TIME_S_MIN, CallFailed, Failure
+from coordinator_client._transport import io_sync as io
+from coordinator_client._transport.credentials import Credentials
+from coordinator_client._transport.failures import RETRY_TIME_S_MIN, CallFailed, Failure
 from coordinator_client.pb import auth_pb2
 
 REFUSED_S = 1.0

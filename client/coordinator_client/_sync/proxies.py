@@ -6,14 +6,14 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from coordinator_client import errors
+from coordinator_client._model.compares import Key
+from coordinator_client._model.operations import Delete, Get, Put
+from coordinator_client._model.values import KeyValue
+from coordinator_client._services.instances import Instance
+from coordinator_client._services.service_settings import settings_key, with_proxies
 from coordinator_client._sync.connection import Connection
 from coordinator_client._sync.txn import Txn
 from coordinator_client._sync.writes import Writes
-from coordinator_client.compares import Key
-from coordinator_client.instances import Instance
-from coordinator_client.model import KeyValue
-from coordinator_client.operations import Delete, Get, Put
-from coordinator_client.service_settings import settings_key, with_proxies
 
 WRITE_ATTEMPTS_MAX = 10
 

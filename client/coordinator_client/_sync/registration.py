@@ -10,19 +10,15 @@ from dataclasses import replace
 from types import TracebackType
 from typing import Self
 
-from coordinator_client import _io_sync as io
-from coordinator_client import calls, errors, forks, validation
-from coordinator_client._sync.check_reporter import CheckReporter
-from coordinator_client._sync.connection import Connection
-from coordinator_client._sync.keepalive import CLUSTER_REPLACED
-from coordinator_client._sync.session import SESSION_UNKNOWN, Session
-from coordinator_client._sync.txn import Txn
-from coordinator_client._sync.watch import Watch
-from coordinator_client._sync.writes import Writes
-from coordinator_client.checks import CheckResult, TtlCheck, result_json
-from coordinator_client.compares import Compare, Key, selector
-from coordinator_client.failures import Backoff
-from coordinator_client.instances import (
+from coordinator_client import errors
+from coordinator_client._model import calls
+from coordinator_client._model.compares import Compare, Key, selector
+from coordinator_client._model.operations import Get, Put
+from coordinator_client._model.values import Cause, Event, KeyValue
+from coordinator_client._model.watch_cursor import WatchSpec
+from coordinator_client._process import forks
+from coordinator_client._services.checks import CheckResult, TtlCheck, result_json
+from coordinator_client._services.instances import (
     Instance,
     InstanceState,
     check_key,
@@ -31,11 +27,18 @@ from coordinator_client.instances import (
     validate_id,
     validate_service,
 )
-from coordinator_client.model import Cause, Event, KeyValue
-from coordinator_client.operations import Get, Put
+from coordinator_client._shared import validation
+from coordinator_client._shared.service_rules import OPERATORS_STATUSES, definition_fault
+from coordinator_client._sync.check_reporter import CheckReporter
+from coordinator_client._sync.connection import Connection
+from coordinator_client._sync.keepalive import CLUSTER_REPLACED
+from coordinator_client._sync.session import SESSION_UNKNOWN, Session
+from coordinator_client._sync.txn import Txn
+from coordinator_client._sync.watch import Watch
+from coordinator_client._sync.writes import Writes
+from coordinator_client._transport import io_sync as io
+from coordinator_client._transport.failures import Backoff
 from coordinator_client.pb import registry_pb2
-from coordinator_client.service_rules import OPERATORS_STATUSES, definition_fault
-from coordinator_client.watch_cursor import WatchSpec
 
 _log = logging.getLogger("coordinator_client")
 

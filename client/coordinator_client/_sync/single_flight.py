@@ -3,8 +3,8 @@
 
 from __future__ import annotations
 
-from coordinator_client import _io_sync as io
-from coordinator_client import forks
+from coordinator_client._process import forks
+from coordinator_client._transport import io_sync as io
 
 
 class SingleFlight:

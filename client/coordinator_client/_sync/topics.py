@@ -8,15 +8,17 @@ from collections import deque
 from types import TracebackType
 from typing import Self
 
-from coordinator_client import _io_sync as io
-from coordinator_client import calls, errors, validation
+from coordinator_client import errors
+from coordinator_client._model import calls
+from coordinator_client._model.values import PutResult
+from coordinator_client._recipes.topic_messages import SLACK, TopicMessage, first_kept, new_messages
+from coordinator_client._shared import validation
 from coordinator_client._sync.connection import Connection
 from coordinator_client._sync.deadline import Deadline
 from coordinator_client._sync.keys import KeySpace
 from coordinator_client._sync.session import open_request
 from coordinator_client._sync.watch import Watch
-from coordinator_client.model import PutResult
-from coordinator_client.topic_messages import SLACK, TopicMessage, first_kept, new_messages
+from coordinator_client._transport import io_sync as io
 
 
 class Topic(io.LoopBound):

@@ -5,14 +5,15 @@ from __future__ import annotations
 
 from typing import NoReturn, Self
 
-from coordinator_client import _io_sync as io
-from coordinator_client import calls, validation
+from coordinator_client._model import calls
+from coordinator_client._model.compares import Compare
+from coordinator_client._model.operations import Nested, Operation, only_reads
+from coordinator_client._model.values import TxnResult
+from coordinator_client._shared import validation
 from coordinator_client._sync.connection import Connection
 from coordinator_client._sync.writes import Writes
-from coordinator_client.compares import Compare
+from coordinator_client._transport import io_sync as io
 from coordinator_client.errors import InvalidArgument
-from coordinator_client.model import TxnResult
-from coordinator_client.operations import Nested, Operation, only_reads
 
 
 class Txn(io.LoopBound):

@@ -8,10 +8,11 @@ import logging
 from collections.abc import Sequence
 from pathlib import Path
 
-from coordinator_client import _io_sync as io
-from coordinator_client import forks, stored_views
-from coordinator_client.model import EventBatch
-from coordinator_client.stored_views import KeyCopy, StoredView
+from coordinator_client._model.values import EventBatch
+from coordinator_client._process import forks
+from coordinator_client._services import stored_views
+from coordinator_client._services.stored_views import KeyCopy, StoredView
+from coordinator_client._transport import io_sync as io
 
 SAVE_PAUSE_S = 1.0
 """The shortest time between two writes of the file."""

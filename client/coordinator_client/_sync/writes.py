@@ -3,8 +3,8 @@
 
 from __future__ import annotations
 
+from coordinator_client._model.calls import Method, Reply, Request
 from coordinator_client._sync.connection import Connection
-from coordinator_client.calls import Method, Reply, Request
 
 
 class Writes:

@@ -8,8 +8,8 @@ import os
 import signal
 import sys
 
-from coordinator_client.quick_imports import quick_imports
-from coordinator_client.standard_streams import open_missing
+from coordinator_client._shared.quick_imports import quick_imports
+from coordinator_client._shared.standard_streams import open_missing
 
 EXIT_USAGE = 2
 

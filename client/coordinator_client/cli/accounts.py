@@ -9,12 +9,12 @@ from typing import Any, BinaryIO
 import click
 
 from coordinator_client import Access
-from coordinator_client.calls import parse_endpoints
+from coordinator_client._model.calls import parse_endpoints
+from coordinator_client._transport.credentials import USER_VARIABLE, StoredTokens
 from coordinator_client.cli import arguments, output
 from coordinator_client.cli.options import options, shared_options
 from coordinator_client.cli.passwords import password_file, read_password
 from coordinator_client.cli.permissions import chosen, keys_options, permission_json, spell
-from coordinator_client.credentials import USER_VARIABLE, StoredTokens
 
 ACCESS = click.Choice([access.value for access in Access])
 

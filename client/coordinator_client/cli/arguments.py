@@ -7,7 +7,7 @@ from typing import Any
 
 import click
 
-from coordinator_client.printing import read_key, visible
+from coordinator_client._shared.printing import read_key, visible
 
 INT64_MAX = (1 << 63) - 1
 

@@ -10,7 +10,8 @@ from typing import Any, NamedTuple
 
 import click
 
-from coordinator_client import Client, calls, errors
+from coordinator_client import Client, errors
+from coordinator_client._model import calls
 from coordinator_client.cli import arguments, output
 from coordinator_client.cli.options import (
     EXIT_UNAVAILABLE,

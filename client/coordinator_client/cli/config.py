@@ -10,12 +10,8 @@ from typing import Any, BinaryIO
 import click
 
 from coordinator_client import Client, Delete, InvalidArgument, Key, KeyValue, PermissionDenied, Put
-from coordinator_client.cli import arguments, output
-from coordinator_client.cli.config_files import review
-from coordinator_client.cli.config_files.stored import SCHEMAS
-from coordinator_client.cli.options import EXIT_FAILED, options, print_error, shared_options
-from coordinator_client.configuration.documents import FORMATS
-from coordinator_client.configuration.keys import (
+from coordinator_client._shared.configuration.documents import FORMATS
+from coordinator_client._shared.configuration.keys import (
     DEFAULT_LABEL,
     DEFAULT_PROFILE,
     ROOT,
@@ -24,13 +20,17 @@ from coordinator_client.configuration.keys import (
     place_of,
     prefix_of,
 )
-from coordinator_client.configuration.merged import Merged
-from coordinator_client.configuration.placeholders import text_of
-from coordinator_client.configuration.profiles import NO_PLATFORM, PLATFORMS
-from coordinator_client.configuration.rollouts import NEXT, NextVersion, Program, read_next
-from coordinator_client.configuration.sources import Request, find_sources
-from coordinator_client.configuration.text import InvalidDocument, decode
-from coordinator_client.validation import json_object
+from coordinator_client._shared.configuration.merged import Merged
+from coordinator_client._shared.configuration.placeholders import text_of
+from coordinator_client._shared.configuration.profiles import NO_PLATFORM, PLATFORMS
+from coordinator_client._shared.configuration.rollouts import NEXT, NextVersion, Program, read_next
+from coordinator_client._shared.configuration.sources import Request, find_sources
+from coordinator_client._shared.configuration.text import InvalidDocument, decode
+from coordinator_client._shared.validation import json_object
+from coordinator_client.cli import arguments, output
+from coordinator_client.cli.config_files import review
+from coordinator_client.cli.config_files.stored import SCHEMAS
+from coordinator_client.cli.options import EXIT_FAILED, options, print_error, shared_options
 
 
 def _profile_option(command: Any) -> Any:

@@ -20,11 +20,11 @@ from coordinator_client import (
     KeyVersion,
     Put,
 )
+from coordinator_client._shared.configuration.changes import differences, show_difference
+from coordinator_client._shared.configuration.keys import ROOT, prefix_of
 from coordinator_client.cli import arguments, output
 from coordinator_client.cli.config import check_unchanged
 from coordinator_client.cli.options import options, shared_options
-from coordinator_client.configuration.changes import differences, show_difference
-from coordinator_client.configuration.keys import ROOT, prefix_of
 
 HISTORY_TIMEOUT_S = 30.0
 

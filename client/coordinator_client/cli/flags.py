@@ -13,21 +13,28 @@ import click
 import msgspec
 
 from coordinator_client import Client, KeyValue
+from coordinator_client._model.compares import Key
+from coordinator_client._model.operations import Put
+from coordinator_client._shared.configuration.text import InvalidDocument, decode
+from coordinator_client._shared.files import private
+from coordinator_client._shared.files.json_text import read_json
+from coordinator_client._shared.flags import use
+from coordinator_client._shared.flags.definitions import (
+    DISABLED,
+    ENABLED,
+    ROOT,
+    Definition,
+    Rollout,
+    write,
+)
+from coordinator_client._shared.flags.evaluation import Flag, new_definition
+from coordinator_client._shared.flags.faults import Fault
+from coordinator_client._shared.flags.flagd import not_exported, read_flagd, write_flagd
+from coordinator_client._shared.flags.table import FlagTable
 from coordinator_client.cli import arguments
 from coordinator_client.cli.keys import fail_not_found
 from coordinator_client.cli.options import options, print_error, shared_options
-from coordinator_client.compares import Key
-from coordinator_client.configuration.text import InvalidDocument, decode
 from coordinator_client.errors import CoordinatorError, InvalidArgument, LimitExceeded, NotFound
-from coordinator_client.files import private
-from coordinator_client.files.json_text import read_json
-from coordinator_client.flags import use
-from coordinator_client.flags.definitions import DISABLED, ENABLED, ROOT, Definition, Rollout, write
-from coordinator_client.flags.evaluation import Flag, new_definition
-from coordinator_client.flags.faults import Fault
-from coordinator_client.flags.flagd import not_exported, read_flagd, write_flagd
-from coordinator_client.flags.table import FlagTable
-from coordinator_client.operations import Put
 
 PART_FLAGS = 100
 PART_SIZE_BYTES = 1024 * 1024

@@ -18,6 +18,8 @@ from coordinator_client import (
     RangeResult,
     TxnResult,
 )
+from coordinator_client._model.operations import Nested
+from coordinator_client._shared.printing import visible
 from coordinator_client.cli import arguments, output
 from coordinator_client.cli.options import (
     EXIT_NOT_FOUND,
@@ -28,8 +30,6 @@ from coordinator_client.cli.options import (
 )
 from coordinator_client.cli.signals import closing_on_interrupt
 from coordinator_client.cli.transaction import TransactionError, parse
-from coordinator_client.operations import Nested
-from coordinator_client.printing import visible
 
 PAGE_KEYS_MIN = 256
 """Size of the first page. Pages grow to PAGE_KEYS_MAX while their values take less than PAGE_SIZE_BYTES."""

@@ -13,14 +13,14 @@ from urllib.parse import unquote
 import click
 
 from coordinator_client import Client, Tls, connect, errors
-from coordinator_client.calls import parse_endpoints
+from coordinator_client._model.calls import parse_endpoints
+from coordinator_client._shared.printing import visible
+from coordinator_client._shared.standard_streams import drop_output
+from coordinator_client._shared.tls import NOT_CONNECTED, VARIABLES
+from coordinator_client._transport.credentials import PASSWORD_VARIABLE, USER_VARIABLE, has_password
 from coordinator_client.cli import arguments
 from coordinator_client.cli.output import Printer
 from coordinator_client.cli.passwords import read_password
-from coordinator_client.credentials import PASSWORD_VARIABLE, USER_VARIABLE, has_password
-from coordinator_client.printing import visible
-from coordinator_client.standard_streams import drop_output
-from coordinator_client.tls import NOT_CONNECTED, VARIABLES
 
 ENDPOINTS_VARIABLE = "COORDINATOR_ENDPOINTS"
 ENDPOINTS_DEFAULT = "127.0.0.1:2379"

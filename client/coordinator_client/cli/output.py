@@ -31,8 +31,8 @@ from coordinator_client import (
     SessionRecord,
     TxnResult,
 )
-from coordinator_client.instances import join_ports
-from coordinator_client.printing import json_line, spell_key, visible
+from coordinator_client._services.instances import join_ports
+from coordinator_client._shared.printing import json_line, spell_key, visible
 
 TABLE_PART_ROWS = 1000
 """Rows that are formatted together. Columns are as wide as needed so far, so later rows may be wider."""

@@ -8,7 +8,7 @@ from typing import BinaryIO
 
 import click
 
-from coordinator_client.configuration.text import InvalidDocument, decode
+from coordinator_client._shared.configuration.text import InvalidDocument, decode
 
 password_file = click.option(
     "--password-file",

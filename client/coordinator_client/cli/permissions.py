@@ -12,10 +12,10 @@ from typing import Any, TypeVar
 import click
 
 from coordinator_client import Access, Permission
+from coordinator_client._model.values import prefix_end
+from coordinator_client._services.instances import ROOT, service_prefix
+from coordinator_client._shared.service_rules import CHECKS, DEFINITIONS, STATES
 from coordinator_client.cli import arguments, output
-from coordinator_client.instances import ROOT, service_prefix
-from coordinator_client.model import prefix_end
-from coordinator_client.service_rules import CHECKS, DEFINITIONS, STATES
 
 CONFIGURATION = b"/config/"
 """Where keys usually are that programs only read; below it, permissions are shown as `--config`."""

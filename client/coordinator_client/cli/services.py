@@ -20,17 +20,17 @@ from coordinator_client import (
     HttpCheck,
     Instance,
     TcpCheck,
-    validation,
 )
+from coordinator_client._services.instances import ROOT, service_prefix, unlisted_because
+from coordinator_client._services.service_table import ServiceTable
+from coordinator_client._shared import validation
+from coordinator_client._shared.service_rules import DEFINITIONS
 from coordinator_client.cli import arguments, output
 from coordinator_client.cli.child import Child
 from coordinator_client.cli.keys import fail_not_found
 from coordinator_client.cli.options import name_address, options, print_error, shared_options
 from coordinator_client.cli.signals import closing_on_interrupt, wait_for_signal
 from coordinator_client.errors import InvalidArgument
-from coordinator_client.instances import ROOT, service_prefix, unlisted_because
-from coordinator_client.service_rules import DEFINITIONS
-from coordinator_client.service_table import ServiceTable
 
 INSTANCE_COLUMNS = ("id", "endpoint", "state", "zone", "version", "metadata")
 START_WAIT_S = 1.0

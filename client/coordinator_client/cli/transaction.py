@@ -19,10 +19,10 @@ from coordinator_client import (
     Range,
     Span,
 )
+from coordinator_client._shared.configuration.text import InvalidDocument, decode
+from coordinator_client._shared.files.json_text import read_json
 from coordinator_client.cli.arguments import INT64_MAX, is_utf8
-from coordinator_client.configuration.text import InvalidDocument, decode
 from coordinator_client.errors import InvalidArgument
-from coordinator_client.files.json_text import read_json
 
 OPERATORS: dict[str, Callable[[Any, Any], Any]] = {
     "==": operator.eq,

@@ -38,10 +38,10 @@ from coordinator.state.model import KeyValue
 from coordinator.state.past import KEYS_MAX, revision_of
 from coordinator.state.results import Failure
 from coordinator.state.view import with_prefix
-from coordinator_client.configuration.changes import differences
-from coordinator_client.configuration.documents import read_properties
-from coordinator_client.configuration.keys import Place, faults_of, place_of, prefix_of
-from coordinator_client.configuration.rollouts import NEXT, NextVersion, read_next
+from coordinator_client._shared.configuration.changes import differences
+from coordinator_client._shared.configuration.documents import read_properties
+from coordinator_client._shared.configuration.keys import Place, faults_of, place_of, prefix_of
+from coordinator_client._shared.configuration.rollouts import NEXT, NextVersion, read_next
 
 CHANGES_MAX = 1000
 

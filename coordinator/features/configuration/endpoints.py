@@ -15,8 +15,8 @@ from coordinator.state.accounts import needs_of
 from coordinator.state.commands import Range, Selector
 from coordinator.state.model import KeyValue
 from coordinator.state.schemas import schema_key
-from coordinator_client.configuration.documents import read_properties
-from coordinator_client.configuration.keys import (
+from coordinator_client._shared.configuration.documents import read_properties
+from coordinator_client._shared.configuration.keys import (
     DEFAULT_LABEL,
     DEFAULT_PROFILE,
     ROOT,
@@ -24,11 +24,11 @@ from coordinator_client.configuration.keys import (
     place_of,
     prefix_of,
 )
-from coordinator_client.configuration.merged import Merged as MergedSources
-from coordinator_client.configuration.profiles import NO_PLATFORM, PLATFORMS, PROFILES_MAX
-from coordinator_client.configuration.rollouts import NEXT, Program, read_next
-from coordinator_client.configuration.sources import Request, find_sources
-from coordinator_client.configuration.text import InvalidDocument
+from coordinator_client._shared.configuration.merged import Merged as MergedSources
+from coordinator_client._shared.configuration.profiles import NO_PLATFORM, PLATFORMS, PROFILES_MAX
+from coordinator_client._shared.configuration.rollouts import NEXT, Program, read_next
+from coordinator_client._shared.configuration.sources import Request, find_sources
+from coordinator_client._shared.configuration.text import InvalidDocument
 
 ApplicationName = Annotated[str, Meta(min_length=1, description="The application.")]
 

@@ -12,9 +12,9 @@ from coordinator.gateways.rest.many_keys import read_all
 from coordinator.node.interface import Node
 from coordinator.state.model import KeyValue
 from coordinator.state.view import with_prefix
-from coordinator_client.configuration.keys import DEFAULT_LABEL, SHARED, place_of, prefix_of
-from coordinator_client.configuration.sources import Request
-from coordinator_client.configuration.text import InvalidDocument
+from coordinator_client._shared.configuration.keys import DEFAULT_LABEL, SHARED, place_of, prefix_of
+from coordinator_client._shared.configuration.sources import Request
+from coordinator_client._shared.configuration.text import InvalidDocument
 
 ResultT = TypeVar("ResultT")
 

@@ -28,7 +28,7 @@ from coordinator.node.watches import MatchedBatch, Snapshot
 from coordinator.settings.core import Config
 from coordinator.state.model import SYSTEM
 from coordinator.state.view import with_prefix
-from coordinator_client.configuration.keys import ROOT, SHARED, place_of
+from coordinator_client._shared.configuration.keys import ROOT, SHARED, place_of
 
 PATH = "refresh"
 """The name in the metadata of an instance."""

@@ -30,13 +30,13 @@ from coordinator.gateways.rest.calls import HttpCall
 from coordinator.gateways.rest.failures import failure
 from coordinator.gateways.rest.gateway import RestGateway
 from coordinator.net.rpc import invalid
-from coordinator_client.configuration.documents import Leaf, Properties, nest
-from coordinator_client.configuration.keys import DEFAULT_LABEL, FILES, Place
-from coordinator_client.configuration.merged import Merged
-from coordinator_client.configuration.placeholders import text_of
-from coordinator_client.configuration.sources import Documents, Request, Source, precedence
-from coordinator_client.configuration.text import InvalidDocument, decode
-from coordinator_client.configuration.yaml_text import scalar
+from coordinator_client._shared.configuration.documents import Leaf, Properties, nest
+from coordinator_client._shared.configuration.keys import DEFAULT_LABEL, FILES, Place
+from coordinator_client._shared.configuration.merged import Merged
+from coordinator_client._shared.configuration.placeholders import text_of
+from coordinator_client._shared.configuration.sources import Documents, Request, Source, precedence
+from coordinator_client._shared.configuration.text import InvalidDocument, decode
+from coordinator_client._shared.configuration.yaml_text import scalar
 
 PREFIX = "/spring"
 WITH_ORIGINS = "application/vnd.spring-cloud.config-server.v2+json"

@@ -7,7 +7,7 @@ from coordinator.node.failures import error_of
 from coordinator.node.interface import Node
 from coordinator.state.commands import Compare, Operator, Put, Selector, Target, Txn, Write
 from coordinator.state.results import Failure, TxnResult
-from coordinator_client.flags.definitions import Definition, write
+from coordinator_client._shared.flags.definitions import Definition, write
 
 
 async def change_flag(

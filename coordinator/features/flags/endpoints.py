@@ -41,13 +41,13 @@ from coordinator.gateways.rest.values import signature
 from coordinator.node.interface import Node
 from coordinator.state.commands import Put, Range
 from coordinator.state.results import RangeResult
-from coordinator_client.flags import definitions
-from coordinator_client.flags.definitions import Definition, Rollout
-from coordinator_client.flags.evaluation import new_definition
-from coordinator_client.flags.faults import Fault
-from coordinator_client.flags.flagd import read_flagd, write_flagd
-from coordinator_client.flags.rollouts import active, metric_fault, stop
-from coordinator_client.flags.use import read_time
+from coordinator_client._shared.flags import definitions
+from coordinator_client._shared.flags.definitions import Definition, Rollout
+from coordinator_client._shared.flags.evaluation import new_definition
+from coordinator_client._shared.flags.faults import Fault
+from coordinator_client._shared.flags.flagd import read_flagd, write_flagd
+from coordinator_client._shared.flags.rollouts import active, metric_fault, stop
+from coordinator_client._shared.flags.use import read_time
 
 _CONDITIONS = ("If-Match", "If-None-Match")
 

@@ -41,7 +41,7 @@ from coordinator.net.rpc import too_large
 from coordinator.node.feed import follow
 from coordinator.state.commands import Range, Selector
 from coordinator.state.model import SYSTEM
-from coordinator_client.flags.evaluation import (
+from coordinator_client._shared.flags.evaluation import (
     FLAG_NOT_FOUND,
     GENERAL,
     PARSE_ERROR,
@@ -49,9 +49,9 @@ from coordinator_client.flags.evaluation import (
     Evaluation,
     failed,
 )
-from coordinator_client.flags.table import no_definition
-from coordinator_client.flags.targeting import USER
-from coordinator_client.flags.values import user_id
+from coordinator_client._shared.flags.table import no_definition
+from coordinator_client._shared.flags.targeting import USER
+from coordinator_client._shared.flags.values import user_id
 
 ROOT = "/ofrep/v1"
 EVENTS = f"{ROOT}/events"

@@ -10,8 +10,8 @@ from coordinator.state.commands import Range
 from coordinator.state.model import KeyValue
 from coordinator.state.results import RangeResult
 from coordinator.state.view import with_prefix
-from coordinator_client.flags.evaluation import Flag
-from coordinator_client.flags.table import PREFIX, FlagTable, encode_name, name_of
+from coordinator_client._shared.flags.evaluation import Flag
+from coordinator_client._shared.flags.table import PREFIX, FlagTable, encode_name, name_of
 
 EVERY = with_prefix(PREFIX)
 """The keys of all flags."""

@@ -22,8 +22,8 @@ from coordinator.features.flags.reader import EVERY, FlagReader, StoredFlag
 from coordinator.gateways.interface import Background
 from coordinator.node.feed import follow_prefix
 from coordinator.node.interface import Node
-from coordinator_client.flags.definitions import Rollout
-from coordinator_client.flags.rollouts import active, advance, service_fault, stop
+from coordinator_client._shared.flags.definitions import Rollout
+from coordinator_client._shared.flags.rollouts import active, advance, service_fault, stop
 
 OTHERS_S = 0.4
 """How much later than the leader other nodes act."""

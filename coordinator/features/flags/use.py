@@ -11,8 +11,8 @@ from coordinator.errors import RequestError
 from coordinator.gateways.interface import Background
 from coordinator.node.interface import Node
 from coordinator.state.commands import Put, Txn, Write
-from coordinator_client.flags import use
-from coordinator_client.flags.table import encode_name
+from coordinator_client._shared.flags import use
+from coordinator_client._shared.flags.table import encode_name
 
 PERIOD_S = 60.0
 WRITE_S = 5.0

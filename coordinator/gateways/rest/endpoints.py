@@ -22,8 +22,8 @@ from msgspec import inspect
 
 from coordinator.errors import RequestError
 from coordinator.net.rpc import invalid
-from coordinator_client.configuration.text import InvalidDocument, decode
-from coordinator_client.files.json_text import as_utf8
+from coordinator_client._shared.configuration.text import InvalidDocument, decode
+from coordinator_client._shared.files.json_text import as_utf8
 
 PREFIX = "/api/v1"
 

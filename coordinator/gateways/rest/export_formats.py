@@ -15,7 +15,7 @@ from coordinator.errors import RequestError
 from coordinator.gateways.rest.endpoints import read_document
 from coordinator.gateways.rest.values import Base64Key, Base64Value, TextKey, TextValue
 from coordinator.net.rpc import invalid
-from coordinator_client.configuration.text import InvalidDocument, decode
+from coordinator_client._shared.configuration.text import InvalidDocument, decode
 
 COLUMNS = ("key", "key_base64", "value", "value_base64")
 CSV_HEADER = ",".join(COLUMNS).encode() + b"\r\n"

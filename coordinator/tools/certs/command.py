@@ -14,7 +14,7 @@ from coordinator.certificates.names import check_host
 from coordinator.errors import ConfigError
 from coordinator.net.naming import check_name
 from coordinator.tools.certs.folder import AUTHORITY, CertificateFolder
-from coordinator_client.printing import visible
+from coordinator_client._shared.printing import visible
 
 EXIT_USAGE = 2
 AUTHORITY_DAYS = 3650

@@ -12,8 +12,8 @@ os.environ.setdefault("GRPC_VERBOSITY", "NONE")
 
 import grpc
 
+from coordinator_client._shared.tls import Tls, secured
 from coordinator_client.pb import cluster_pb2, cluster_pb2_grpc
-from coordinator_client.tls import Tls, secured
 
 PROBE_TIMEOUT_S = 0.5
 CHANNEL_OPTIONS = (

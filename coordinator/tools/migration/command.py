@@ -11,9 +11,9 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from coordinator.net.naming import split_address
+from coordinator_client._shared.printing import visible
+from coordinator_client._shared.tls import Secured, Tls, secured
 from coordinator_client.errors import InvalidArgument
-from coordinator_client.printing import visible
-from coordinator_client.tls import Secured, Tls, secured
 
 if TYPE_CHECKING:  # loaded by every node, so it should not import gRPC
     from coordinator.tools.migration.mirror import Report

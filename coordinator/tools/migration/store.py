@@ -11,7 +11,7 @@ import grpc
 
 from coordinator.errors import CoordinatorError
 from coordinator.gateways.etcd.pb import kv_pb2, lease_pb2, mvcc_pb2, watch_pb2
-from coordinator_client.tls import Secured, explain
+from coordinator_client._shared.tls import Secured, explain
 
 CALL_S = 10.0
 RETRY_TIMEOUT_S = 30.0

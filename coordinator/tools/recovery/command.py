@@ -21,7 +21,7 @@ from coordinator.tools.recovery import new_cluster
 from coordinator.tools.recovery.inspection import inspect
 from coordinator.tools.recovery.new_cluster import REVISION_BUMP_DEFAULT
 from coordinator.tools.recovery.render import new_cluster_lines, report_lines
-from coordinator_client.printing import escape_json, visible
+from coordinator_client._shared.printing import escape_json, visible
 
 EXIT_FAILED = 1
 

@@ -16,7 +16,7 @@ from coordinator.state.model import KeyValue
 from coordinator_client import EventBatch
 from coordinator_client import Instance as ClientInstance
 from coordinator_client import KeyValue as ClientKeyValue
-from coordinator_client.service_table import ServiceTable
+from coordinator_client._services.service_table import ServiceTable
 
 DEFINITION = {"address": "10.0.0.1", "port": 1}
 CHECKS: list[Any] = [

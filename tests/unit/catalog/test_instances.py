@@ -25,7 +25,7 @@ from coordinator_client import Instance as ClientInstance
 from coordinator_client import InstanceState as ClientState
 from coordinator_client import InvalidArgument
 from coordinator_client import KeyValue as ClientKeyValue
-from coordinator_client import instances as layout
+from coordinator_client._services import instances as layout
 
 PLAIN: dict[str, Any] = {"address": "10.0.0.7", "port": 80}
 

@@ -13,7 +13,7 @@ from coordinator.catalog.service_settings import NO_SETTINGS, PROXIES_MAX, parse
 from coordinator.state.model import KeyValue
 from coordinator_client import Instance as ClientInstance
 from coordinator_client import KeyValue as ClientKeyValue
-from coordinator_client import service_settings as layout
+from coordinator_client._services import service_settings as layout
 
 KEY = b"/services/pay/settings"
 PLAIN: dict[str, Any] = {"address": "10.0.0.9", "port": 443}

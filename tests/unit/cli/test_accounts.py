@@ -22,6 +22,7 @@ from coordinator_client import (
     Token,
     User,
 )
+from coordinator_client._transport.credentials import StoredTokens
 from coordinator_client.cli.options import Options
 from coordinator_client.cli.permissions import (
     DISCOVERING_ALL,
@@ -30,7 +31,6 @@ from coordinator_client.cli.permissions import (
     registering,
     spell,
 )
-from coordinator_client.credentials import StoredTokens
 from tests.unit.cli.conftest import Coordctl
 
 

@@ -12,9 +12,9 @@ import pytest
 from click.testing import CliRunner, Result
 
 import coordinator_client
+from coordinator_client._shared.flags import use
 from coordinator_client.cli.commands import root
 from coordinator_client.cli.options import Options
-from coordinator_client.flags import use
 from tests.unit.client.stage import StageThread
 
 

@@ -3,9 +3,9 @@ from __future__ import annotations
 import pytest
 
 from coordinator_client import Tls, errors
+from coordinator_client._model.values import RangeResult
 from coordinator_client.cli.commands import root
 from coordinator_client.cli.options import ENDPOINTS_DEFAULT, ENDPOINTS_VARIABLE, exit_code
-from coordinator_client.model import RangeResult
 from tests.unit.cli.conftest import Coordctl
 
 

@@ -13,7 +13,7 @@ from typing import Any
 
 import pytest
 
-from coordinator_client.transport.choice import GRPCIO, choose
+from coordinator_client._transport.choice import GRPCIO, choose
 
 CHILD_S = 30
 ATTEMPTS_MAX = 5

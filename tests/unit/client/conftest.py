@@ -8,7 +8,8 @@ from contextlib import AsyncExitStack
 import pytest
 
 import coordinator_client
-from coordinator_client import aio, grpc_start
+from coordinator_client import aio
+from coordinator_client._process import grpc_start
 from tests.unit.client.ledger import Ledger
 from tests.unit.client.scripted import scripted
 from tests.unit.client.stage import Stage, StageThread

@@ -6,9 +6,10 @@ from collections.abc import Awaitable, Callable
 
 import grpc
 
-from coordinator_client import aio, calls
-from coordinator_client.calls import Method, Reply, Request
-from coordinator_client.failures import CallFailed, Failure
+from coordinator_client import aio
+from coordinator_client._model import calls
+from coordinator_client._model.calls import Method, Reply, Request
+from coordinator_client._transport.failures import CallFailed, Failure
 from coordinator_client.pb import kv_pb2
 
 

@@ -13,9 +13,10 @@ from google.protobuf.message import Message
 
 from coordinator.errors import RequestError, Status
 from coordinator.net.grpc.common import STATUS_METADATA, status_details
-from coordinator_client import calls, pipelining
-from coordinator_client.calls import Method
-from coordinator_client.failures import failure_from
+from coordinator_client._model import calls
+from coordinator_client._model.calls import Method
+from coordinator_client._transport import pipelining
+from coordinator_client._transport.failures import failure_from
 from coordinator_client.pb import pipeline_pb2
 
 Context = grpc.aio.ServicerContext[Any, Any]

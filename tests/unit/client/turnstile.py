@@ -6,7 +6,8 @@ import asyncio
 from collections.abc import Awaitable, Callable
 from typing import Any
 
-from coordinator_client import aio, calls
+from coordinator_client import aio
+from coordinator_client._model import calls
 
 WAIT_S = 10
 

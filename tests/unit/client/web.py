@@ -16,7 +16,7 @@ from h2.errors import ErrorCodes
 from h2.events import StreamEnded
 
 from coordinator_client import Instance
-from tests.unit.client.grpc_channels.echoes import WAIT_S, instance
+from tests.unit.client.services.grpc_channels.echoes import WAIT_S, instance
 
 
 class WebServer:

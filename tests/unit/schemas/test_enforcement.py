@@ -27,7 +27,7 @@ from coordinator.state.commands import (
 )
 from coordinator.state.results import Outcome
 from coordinator.state.schemas import NEXT, Get, schema_key
-from coordinator_client.configuration.rollouts import NextVersion
+from coordinator_client._shared.configuration.rollouts import NextVersion
 from tests.bus import Bus
 
 KEY = b"/config/orders/default.yaml"

@@ -11,6 +11,16 @@ from typing import Any, NoReturn
 import click
 
 from coordinator_client import Client, Delete, Key, LimitExceeded, PermissionDenied, Put
+from coordinator_client._shared.configuration.changes import show_difference
+from coordinator_client._shared.configuration.documents import FORMATS
+from coordinator_client._shared.configuration.keys import (
+    DEFAULT_LABEL,
+    Place,
+    place_of,
+    prefix_of,
+)
+from coordinator_client._shared.configuration.rollouts import NEXT
+from coordinator_client._shared.configuration.text import InvalidDocument
 from coordinator_client.cli import arguments, output
 from coordinator_client.cli.config_files import review
 from coordinator_client.cli.config_files.folder import Folder, read_folder
@@ -30,16 +40,6 @@ from coordinator_client.cli.options import (
     print_error,
     shared_options,
 )
-from coordinator_client.configuration.changes import show_difference
-from coordinator_client.configuration.documents import FORMATS
-from coordinator_client.configuration.keys import (
-    DEFAULT_LABEL,
-    Place,
-    place_of,
-    prefix_of,
-)
-from coordinator_client.configuration.rollouts import NEXT
-from coordinator_client.configuration.text import InvalidDocument
 
 
 @dataclass(frozen=True)

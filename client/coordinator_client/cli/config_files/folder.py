@@ -10,10 +10,10 @@ from fnmatch import fnmatchcase
 from pathlib import Path, PurePosixPath
 from typing import NoReturn
 
+from coordinator_client._shared.configuration.documents import read_properties
+from coordinator_client._shared.configuration.text import InvalidDocument
+from coordinator_client._shared.files import private
 from coordinator_client.cli.config_files.layout import format_of, is_document
-from coordinator_client.configuration.documents import read_properties
-from coordinator_client.configuration.text import InvalidDocument
-from coordinator_client.files import private
 
 UNMENTIONED = ("*.md", "readme*", "license*", "codeowners")
 """Files of which nobody needs to be told that they are no documents."""

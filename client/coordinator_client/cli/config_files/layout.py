@@ -14,8 +14,8 @@ from fnmatch import fnmatchcase
 from pathlib import PurePosixPath
 from urllib.parse import unquote
 
-from coordinator_client.configuration.documents import FORMATS
-from coordinator_client.configuration.keys import DEFAULT_PROFILE, SHARED, Place
+from coordinator_client._shared.configuration.documents import FORMATS
+from coordinator_client._shared.configuration.keys import DEFAULT_PROFILE, SHARED, Place
 
 USUAL_PROFILES = frozenset(
     {DEFAULT_PROFILE, "dev", "development", "local", "test", "qa", "uat", "stage", "staging"}

@@ -5,13 +5,13 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
 
+from coordinator_client._shared.configuration.documents import FORMATS, read_properties
+from coordinator_client._shared.configuration.keys import Place
+from coordinator_client._shared.configuration.merged import Merged
+from coordinator_client._shared.configuration.rollouts import NEXT
+from coordinator_client._shared.configuration.sources import Documents, Request
+from coordinator_client._shared.configuration.text import InvalidDocument, decode
 from coordinator_client.cli.options import print_error
-from coordinator_client.configuration.documents import FORMATS, read_properties
-from coordinator_client.configuration.keys import Place
-from coordinator_client.configuration.merged import Merged
-from coordinator_client.configuration.rollouts import NEXT
-from coordinator_client.configuration.sources import Documents, Request
-from coordinator_client.configuration.text import InvalidDocument, decode
 
 NAMES_SHOWN = 5
 
@@ -96,7 +96,7 @@ def check_schema(place: Place, content: bytes, schemas: Mapping[bytes, bytes]) -
                 yield f"{place.key}: the schema of {other} does not apply to it"
         return
     try:
-        from coordinator_client.configuration.schemas.checks import Unfit, check
+        from coordinator_client._shared.configuration.schemas.checks import Unfit, check
     except ModuleNotFoundError:
         yield f"{place.key}: only a real push checks its schema, unless you install jsonschema-rs"
         return

@@ -7,7 +7,7 @@ from collections.abc import Collection, Iterable
 from dataclasses import dataclass, field
 
 from coordinator_client import Client, KeyValue, NotFound, PermissionDenied
-from coordinator_client.configuration.keys import ROOT, Place, place_of, prefix_of
+from coordinator_client._shared.configuration.keys import ROOT, Place, place_of, prefix_of
 
 SCHEMAS = "/system/schemas"
 """The key of a schema is this, followed by that of the document."""

@@ -31,8 +31,8 @@ from coordinator.net.grpc.front.server_state import ServerState
 from coordinator.net.protobuf import parts_of
 from coordinator.net.rpc import ENDED_BY_SERVER, LargeReply, Message, stopping
 from coordinator.settings.core import MIB
-from coordinator_client.http2.errors import ErrorCode
-from coordinator_client.http2.events import (
+from coordinator_client._shared.http2.errors import ErrorCode
+from coordinator_client._shared.http2.events import (
     ConnectionEnded,
     Content,
     Headers,
@@ -40,13 +40,13 @@ from coordinator_client.http2.events import (
     Reset,
     Trailers,
 )
-from coordinator_client.http2.messages import (
+from coordinator_client._shared.http2.messages import (
     PREFIX_BYTES,
     InvalidMessages,
     MessageReader,
     message_prefix,
 )
-from coordinator_client.http2.server import ServerConnection
+from coordinator_client._shared.http2.server import ServerConnection
 
 UNSENT_BYTES_MAX = 64 * 1024
 """While more bytes of a stream wait for its window, its method has to wait."""

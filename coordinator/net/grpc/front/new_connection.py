@@ -9,7 +9,7 @@ from typing import cast
 from coordinator.net.encryption import ALPN_HTTP1
 from coordinator.net.grpc.front.connection import FrontConnection
 from coordinator.net.grpc.front.server_state import ServerState
-from coordinator_client.http2.frames import PREFACE
+from coordinator_client._shared.http2.frames import PREFACE
 
 QUIET_S = 0.1
 """A server that stops closes connections that are older than this and have sent nothing."""

@@ -22,7 +22,7 @@ from coordinator.net.grpc.front.request_headers import routes_of
 from coordinator.net.grpc.front.responses import Refusal, status_of_error
 from coordinator.net.rpc import Service, stopping
 from coordinator.settings.core import MIB, Limits, Timing
-from coordinator_client.http2.limits import Http2Limits, Rate
+from coordinator_client._shared.http2.limits import Http2Limits, Rate
 
 Http1Factory = Callable[[], asyncio.Protocol]
 """Creates a protocol that serves one HTTP/1 connection."""

@@ -12,7 +12,7 @@ from typing import Protocol, Self
 
 import uvloop
 
-from coordinator_client.http2 import (
+from coordinator_client._shared.http2 import (
     Content,
     Counters,
     Event,
@@ -20,9 +20,9 @@ from coordinator_client.http2 import (
     ServerConnection,
     encode_block,
 )
-from coordinator_client.http2.messages import message_prefix
-from coordinator_client.tls import Secured
-from coordinator_client.transport import http2_async, http2_sync
+from coordinator_client._shared.http2.messages import message_prefix
+from coordinator_client._shared.tls import Secured
+from coordinator_client._transport import http2_async, http2_sync
 
 HEAD = encode_block([(b":status", b"200"), (b"content-type", b"application/grpc")])
 TAIL = encode_block([(b"grpc-status", b"0")])

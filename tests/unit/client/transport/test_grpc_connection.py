@@ -7,8 +7,7 @@ from collections.abc import Callable
 import grpc
 import pytest
 
-from coordinator_client.failures import Failure
-from coordinator_client.http2 import (
+from coordinator_client._shared.http2 import (
     Content,
     Counters,
     ErrorCode,
@@ -18,8 +17,9 @@ from coordinator_client.http2 import (
     ServerConnection,
     encode_block,
 )
-from coordinator_client.http2.messages import message_prefix
-from coordinator_client.transport.grpc_connection import (
+from coordinator_client._shared.http2.messages import message_prefix
+from coordinator_client._transport.failures import Failure
+from coordinator_client._transport.grpc_connection import (
     ANSWER_S,
     LIMITS,
     SILENCE_S,
@@ -27,8 +27,8 @@ from coordinator_client.transport.grpc_connection import (
     GrpcConnection,
     deliver,
 )
-from coordinator_client.transport.outcomes import NO_STATUS, REFUSED
-from coordinator_client.transport.request_heads import RequestHeads
+from coordinator_client._transport.outcomes import NO_STATUS, REFUSED
+from coordinator_client._transport.request_heads import RequestHeads
 
 ASK = RequestHeads("n1", False).find("/s/M", None)
 HEAD = encode_block([(b":status", b"200"), (b"content-type", b"application/grpc")])

@@ -16,8 +16,7 @@ import pytest
 
 import coordinator_client
 from coordinator_client import Tls
-from coordinator_client.failures import CallFailed, Failure
-from coordinator_client.http2 import (
+from coordinator_client._shared.http2 import (
     Content,
     ErrorCode,
     Event,
@@ -26,8 +25,9 @@ from coordinator_client.http2 import (
     Reset,
     ServerConnection,
 )
-from coordinator_client.tls import secured
-from coordinator_client.transport import grpc_connection, http2_async, http2_sync, sockets
+from coordinator_client._shared.tls import secured
+from coordinator_client._transport import grpc_connection, http2_async, http2_sync, sockets
+from coordinator_client._transport.failures import CallFailed, Failure
 from tests.certificates import Authority, needs_openssl
 from tests.unit.client.children import Child
 from tests.unit.client.stage import StageThread

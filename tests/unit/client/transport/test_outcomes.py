@@ -7,9 +7,9 @@ import pytest
 
 from coordinator.errors import RequestError, Status
 from coordinator.net.grpc.common import status_details
-from coordinator_client.failures import CallFailed
-from coordinator_client.http2 import Block, ErrorCode
-from coordinator_client.transport.outcomes import (
+from coordinator_client._shared.http2 import Block, ErrorCode
+from coordinator_client._transport.failures import CallFailed
+from coordinator_client._transport.outcomes import (
     REFUSED,
     check_size,
     failure_of_reset,

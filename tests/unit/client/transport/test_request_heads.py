@@ -4,7 +4,7 @@ import hpack
 from hypothesis import given
 from hypothesis import strategies as st
 
-from coordinator_client.transport.request_heads import HEADS_MAX, RequestHeads, rounded_ms
+from coordinator_client._transport.request_heads import HEADS_MAX, RequestHeads, rounded_ms
 
 
 def decoded(block: bytes) -> dict[bytes, bytes]:

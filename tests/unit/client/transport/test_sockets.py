@@ -6,9 +6,9 @@ import time
 
 import pytest
 
-from coordinator_client.tls import explain, is_distrust, is_unclear
-from coordinator_client.transport import sockets
-from coordinator_client.transport.sockets import (
+from coordinator_client._shared.tls import explain, is_distrust, is_unclear
+from coordinator_client._transport import sockets
+from coordinator_client._transport.sockets import (
     NotConnected,
     connect,
     not_connected,

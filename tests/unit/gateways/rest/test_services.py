@@ -6,7 +6,7 @@ import asyncio
 from typing import Any
 
 from coordinator.catalog.instances import parse_object
-from coordinator_client.instances import Instance as ClientInstance
+from coordinator_client._services.instances import Instance as ClientInstance
 from tests.unit.gateways.rest.conftest import Rest
 from tests.waiting import until
 

@@ -16,7 +16,7 @@ from coordinator.net.grpc.front.http1_bridge import ResponseReader, chunk, reque
 from coordinator.net.grpc.front.server import FrontServer
 from coordinator.net.http.listener import HttpListener
 from coordinator.settings.core import Limits
-from coordinator_client.http2.events import Field
+from coordinator_client._shared.http2.events import Field
 from tests.certificates import Authority, needs_openssl
 from tests.unit.net.grpc.echoing import put, serving
 from tests.unit.net.grpc.front.raw_client import (

@@ -17,7 +17,7 @@ from coordinator.net.grpc.front import server
 from coordinator.net.grpc.front.new_connection import ClientProtocol, NewConnection, detect_protocol
 from coordinator.net.http.listener import HttpListener
 from coordinator.settings.core import Limits, Timing
-from coordinator_client.http2.frames import PREFACE
+from coordinator_client._shared.http2.frames import PREFACE
 from tests.certificates import Authority, needs_openssl
 from tests.unit.net.grpc.echoing import put, serving
 from tests.unit.net.grpc.front.raw_client import RawClient, connected, framed

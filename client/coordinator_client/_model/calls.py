@@ -1,0 +1,523 @@
+"""The methods of the API, and the conversion of replies to the client's own types."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
+from datetime import UTC, datetime, timedelta
+from typing import Generic, TypeVar
+
+from google.protobuf.message import Message
+
+from coordinator_client._model import values as model
+from coordinator_client._model.operations import Delete, Get, Nested, Operation, Put, Range
+from coordinator_client._shared import validation
+from coordinator_client.errors import CoordinatorError, InvalidArgument
+from coordinator_client.pb import (
+    auth_pb2,
+    channel_pb2,
+    cluster_pb2,
+    common_pb2,
+    kv_pb2,
+    registry_pb2,
+    session_pb2,
+    watch_pb2,
+)
+
+Request = TypeVar("Request", bound=Message)
+Reply = TypeVar("Reply", bound=Message)
+
+_EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
+_TIME_MS_MAX = 253_402_300_800_000
+"""The beginning of the year 10000, which `datetime` does not know."""
+MESSAGE_SIZE_BYTES_MAX = 16 * 1024 * 1024
+ENDPOINTS_MAX = 64
+
+# Options of connections. With pings, a node that disappeared silently is noticed within seconds, also on idle
+# connections. Each client has its own connections, so that it is not delayed by the back-off of another one.
+CHANNEL_OPTIONS: tuple[tuple[str, int], ...] = (
+    ("grpc.max_send_message_length", MESSAGE_SIZE_BYTES_MAX),
+    ("grpc.max_receive_message_length", MESSAGE_SIZE_BYTES_MAX),
+    ("grpc.keepalive_time_ms", 4_000),
+    ("grpc.keepalive_timeout_ms", 3_000),
+    # Current versions of gRPC wait a minute for the answer to a ping unless this is set, too.
+    ("grpc.http2.ping_timeout_ms", 3_000),
+    ("grpc.keepalive_permit_without_calls", 1),
+    ("grpc.http2.max_pings_without_data", 0),
+    ("grpc.initial_reconnect_backoff_ms", 50),
+    ("grpc.max_reconnect_backoff_ms", 500),
+    # In spite of its name, this is the timeout of one attempt to connect.
+    ("grpc.min_reconnect_backoff_ms", 1_000),
+    ("grpc.use_local_subchannel_pool", 1),
+    ("grpc.enable_http_proxy", 0),
+)
+
+
+@dataclass(frozen=True)
+class Method(Generic[Request, Reply]):
+    """One method of the API, unary or streaming."""
+
+    path: str
+    request: type[Request]
+    reply: type[Reply]
+    kind: str = ""
+    """The field for the request in a pipelined call; empty: the method can't be pipelined."""
+    anonymous: bool = False
+    """Whether it is called without the user's token."""
+
+    def encode(self, request: Request) -> bytes:
+        """Returns the encoded request."""
+        return request.SerializeToString()
+
+    def decode(self, reply: bytes) -> Reply:
+        """Returns the decoded reply; raises DecodeError."""
+        return self.reply.FromString(reply)
+
+
+RANGE = Method("/coordinator.v1.KV/Range", kv_pb2.RangeRequest, kv_pb2.RangeResponse, "range")
+PUT = Method("/coordinator.v1.KV/Put", kv_pb2.PutRequest, kv_pb2.PutResponse, "put")
+DELETE_RANGE = Method(
+    "/coordinator.v1.KV/DeleteRange",
+    kv_pb2.DeleteRangeRequest,
+    kv_pb2.DeleteRangeResponse,
+    "delete_range",
+)
+TXN = Method("/coordinator.v1.KV/Txn", kv_pb2.TxnRequest, kv_pb2.TxnResponse, "txn")
+COMPACT = Method(
+    "/coordinator.v1.KV/Compact", kv_pb2.CompactRequest, kv_pb2.CompactResponse, "compact"
+)
+HISTORY = Method("/coordinator.v1.KV/History", kv_pb2.HistoryRequest, kv_pb2.HistoryResponse)
+WATCH = Method("/coordinator.v1.Watch/Watch", watch_pb2.WatchRequest, watch_pb2.WatchResponse)
+SESSION_OPEN = Method(
+    "/coordinator.v1.Session/Open",
+    session_pb2.SessionOpenRequest,
+    session_pb2.SessionOpenResponse,
+    "session_open",
+)
+SESSION_KEEP_ALIVE = Method(
+    "/coordinator.v1.Session/KeepAlive",
+    session_pb2.SessionKeepAliveRequest,
+    session_pb2.SessionKeepAliveResponse,
+)
+SESSION_CLOSE = Method(
+    "/coordinator.v1.Session/Close",
+    session_pb2.SessionCloseRequest,
+    session_pb2.SessionCloseResponse,
+    "session_close",
+)
+SESSION_GET = Method(
+    "/coordinator.v1.Session/Get",
+    session_pb2.SessionGetRequest,
+    session_pb2.SessionGetResponse,
+    "session_get",
+)
+SESSION_LIST = Method(
+    "/coordinator.v1.Session/List", session_pb2.SessionListRequest, session_pb2.SessionListResponse
+)
+PUBLISH = Method(
+    "/coordinator.v1.Channel/Publish",
+    channel_pb2.PublishRequest,
+    channel_pb2.PublishResponse,
+    "publish",
+)
+SUBSCRIBE = Method(
+    "/coordinator.v1.Channel/Subscribe",
+    channel_pb2.SubscribeRequest,
+    channel_pb2.SubscribeResponse,
+)
+CHANNEL_LIST = Method(
+    "/coordinator.v1.Channel/List",
+    channel_pb2.ChannelListRequest,
+    channel_pb2.ChannelListResponse,
+)
+DEREGISTER = Method(
+    "/coordinator.v1.Registry/Deregister",
+    registry_pb2.DeregisterRequest,
+    registry_pb2.DeregisterResponse,
+)
+SET_STATE = Method(
+    "/coordinator.v1.Registry/SetState", registry_pb2.SetStateRequest, registry_pb2.SetStateResponse
+)
+STATUS = Method(
+    "/coordinator.v1.Cluster/Status", cluster_pb2.StatusRequest, cluster_pb2.StatusResponse
+)
+MEMBER_LIST = Method(
+    "/coordinator.v1.Cluster/MemberList",
+    cluster_pb2.MemberListRequest,
+    cluster_pb2.MemberListResponse,
+)
+MEMBER_ADD = Method(
+    "/coordinator.v1.Cluster/MemberAdd", cluster_pb2.MemberAddRequest, cluster_pb2.MemberAddResponse
+)
+MEMBER_PROMOTE = Method(
+    "/coordinator.v1.Cluster/MemberPromote",
+    cluster_pb2.MemberPromoteRequest,
+    cluster_pb2.MemberPromoteResponse,
+)
+MEMBER_REMOVE = Method(
+    "/coordinator.v1.Cluster/MemberRemove",
+    cluster_pb2.MemberRemoveRequest,
+    cluster_pb2.MemberRemoveResponse,
+)
+MEMBER_UPDATE_ADDRESS = Method(
+    "/coordinator.v1.Cluster/MemberUpdateAddress",
+    cluster_pb2.MemberUpdateAddressRequest,
+    cluster_pb2.MemberUpdateAddressResponse,
+)
+TRANSFER_LEADERSHIP = Method(
+    "/coordinator.v1.Cluster/TransferLeadership",
+    cluster_pb2.TransferLeadershipRequest,
+    cluster_pb2.TransferLeadershipResponse,
+)
+SNAPSHOT_SAVE = Method(
+    "/coordinator.v1.Cluster/SnapshotSave",
+    cluster_pb2.SnapshotSaveRequest,
+    cluster_pb2.SnapshotSaveResponse,
+)
+
+LOGIN = Method(
+    "/coordinator.v1.Auth/Login", auth_pb2.LoginRequest, auth_pb2.LoginResponse, anonymous=True
+)
+
+AUTH_STATUS = Method(
+    "/coordinator.v1.Auth/Status", auth_pb2.AuthStatusRequest, auth_pb2.AuthStatusResponse
+)
+AUTH_ENABLE = Method(
+    "/coordinator.v1.Auth/Enable", auth_pb2.AuthEnableRequest, auth_pb2.AuthResponse
+)
+AUTH_DISABLE = Method(
+    "/coordinator.v1.Auth/Disable", auth_pb2.AuthDisableRequest, auth_pb2.AuthResponse
+)
+ADD_USER = Method("/coordinator.v1.Auth/AddUser", auth_pb2.AddUserRequest, auth_pb2.AuthResponse)
+DELETE_USER = Method(
+    "/coordinator.v1.Auth/DeleteUser", auth_pb2.DeleteUserRequest, auth_pb2.AuthResponse
+)
+CHANGE_PASSWORD = Method(
+    "/coordinator.v1.Auth/ChangePassword", auth_pb2.ChangePasswordRequest, auth_pb2.AuthResponse
+)
+GET_USER = Method("/coordinator.v1.Auth/GetUser", auth_pb2.GetUserRequest, auth_pb2.GetUserResponse)
+LIST_USERS = Method(
+    "/coordinator.v1.Auth/ListUsers", auth_pb2.ListUsersRequest, auth_pb2.ListUsersResponse
+)
+GRANT_ROLE = Method(
+    "/coordinator.v1.Auth/GrantRole", auth_pb2.GrantRoleRequest, auth_pb2.AuthResponse
+)
+REVOKE_ROLE = Method(
+    "/coordinator.v1.Auth/RevokeRole", auth_pb2.RevokeRoleRequest, auth_pb2.AuthResponse
+)
+ADD_ROLE = Method("/coordinator.v1.Auth/AddRole", auth_pb2.AddRoleRequest, auth_pb2.AuthResponse)
+DELETE_ROLE = Method(
+    "/coordinator.v1.Auth/DeleteRole", auth_pb2.DeleteRoleRequest, auth_pb2.AuthResponse
+)
+GET_ROLE = Method("/coordinator.v1.Auth/GetRole", auth_pb2.GetRoleRequest, auth_pb2.GetRoleResponse)
+LIST_ROLES = Method(
+    "/coordinator.v1.Auth/ListRoles", auth_pb2.ListRolesRequest, auth_pb2.ListRolesResponse
+)
+GRANT_PERMISSION = Method(
+    "/coordinator.v1.Auth/GrantPermission", auth_pb2.GrantPermissionRequest, auth_pb2.AuthResponse
+)
+REVOKE_PERMISSION = Method(
+    "/coordinator.v1.Auth/RevokePermission", auth_pb2.RevokePermissionRequest, auth_pb2.AuthResponse
+)
+EXPLAIN = Method("/coordinator.v1.Auth/Explain", auth_pb2.ExplainRequest, auth_pb2.ExplainResponse)
+
+# Transactions without operations, which need no permission.
+LOCAL_PROBE = kv_pb2.TxnRequest(local=True)
+"""A cheap request that shows whether a node answers, and which one leads."""
+LINEARIZABLE_PROBE = kv_pb2.TxnRequest()
+"""A cheap request that a node can only answer together with a majority of its cluster."""
+ANONYMOUS_TXN = Method(TXN.path, kv_pb2.TxnRequest, kv_pb2.TxnResponse, anonymous=True)
+"""For probes of a node that may belong to another cluster, where the token is not valid."""
+
+
+def token_metadata(token: str) -> tuple[tuple[str, str], ...] | None:
+    """Returns the metadata of a call or stream of a user; None without a token."""
+    return (("token", token),) if token else None
+
+
+def parse_endpoints(endpoints: str | Sequence[str]) -> tuple[str, ...]:
+    """Returns the addresses in `endpoints`: a sequence, or text with host:port, separated by commas or white space.
+
+    Raises InvalidArgument if there is none, or one has no port.
+    """
+    listed = [endpoints] if isinstance(endpoints, str) else endpoints
+    # In environment variables, they are often on separate lines.
+    parts = ",".join(validation.texts(listed, "endpoints")).replace(",", " ").split()
+    found = tuple(dict.fromkeys(parts))
+    if not found:
+        raise InvalidArgument("no endpoint given: pass host:port, or several separated by commas")
+    if len(found) > ENDPOINTS_MAX:
+        raise InvalidArgument(f"more than {ENDPOINTS_MAX} endpoints")
+    for endpoint in found:
+        host, colon, port = endpoint.rpartition(":")
+        bracketed = host.startswith("[") and host.endswith("]")
+        odd = "/" in host or any(letter.isspace() or not letter.isprintable() for letter in host)
+        if not colon or not host or (":" in host and not bracketed) or odd:
+            raise InvalidArgument(f"endpoint {endpoint!r} is not host:port")
+        if not (port.isascii() and port.isdigit() and len(port) <= 5 and 0 < int(port) < 65536):
+            raise InvalidArgument(f"endpoint {endpoint!r} has no port between 1 and 65535")
+    return found
+
+
+def parse_endpoint(endpoint: str) -> str:
+    """Returns the one address in `endpoint`; raises InvalidArgument."""
+    found = parse_endpoints(endpoint)
+    if len(found) > 1:
+        raise InvalidArgument(f"endpoint {validation.shown(endpoint)} is more than one")
+    return found[0]
+
+
+def milliseconds(seconds: float, name: str) -> int:
+    """Converts seconds for the API; raises InvalidArgument unless it is a number >= 0."""
+    return round(validation.wait(seconds, name) * 1000)
+
+
+# --- replies ------------------------------------------------------------------------------------
+
+
+def key_value(kv: common_pb2.KeyValue) -> model.KeyValue:
+    """Converts a key."""
+    return model.KeyValue(
+        kv.key, kv.value, kv.create_revision, kv.mod_revision, kv.version, kv.session
+    )
+
+
+def time_of(time_ms: int) -> datetime | None:
+    """Converts a time; None if it is not known."""
+    # Not `fromtimestamp`, which some systems limit, and which rounds.
+    return _EPOCH + timedelta(milliseconds=time_ms) if 0 < time_ms < _TIME_MS_MAX else None
+
+
+def event_batch(batch: common_pb2.EventBatch) -> model.EventBatch:
+    """Converts the events of one revision."""
+    author, time = batch.author, time_of(batch.time_ms)
+    return model.EventBatch(
+        batch.revision, tuple(event(message, author, time) for message in batch.events)
+    )
+
+
+def event(message: common_pb2.Event, author: str = "", time: datetime | None = None) -> model.Event:
+    """Converts an event."""
+    is_put = message.type == common_pb2.Event.PUT
+    return model.Event(
+        model.EventType.PUT if is_put else model.EventType.DELETE,
+        key_value(message.kv),
+        key_value(message.prev_kv) if message.HasField("prev_kv") else None,
+        cause(message.cause),
+        author,
+        time,
+    )
+
+
+def key_version(message: kv_pb2.KeyVersion) -> model.KeyVersion:
+    """Converts a version of a key."""
+    return model.KeyVersion(
+        key_value(message.kv),
+        message.deleted,
+        cause(message.cause),
+        message.author,
+        time_of(message.time_ms),
+    )
+
+
+_ACCESS = {
+    auth_pb2.ACCESS_READ: model.Access.READ,
+    auth_pb2.ACCESS_WRITE: model.Access.WRITE,
+    auth_pb2.ACCESS_READ_WRITE: model.Access.READ_WRITE,
+}
+
+
+def permission(message: auth_pb2.Permission) -> model.Permission:
+    """Converts a permission."""
+    found = _ACCESS.get(message.access, model.Access.READ)
+    return model.Permission(found, message.selector.key, message.selector.range_end)
+
+
+def permission_message(
+    access: model.Access | str, selector: common_pb2.Selector
+) -> auth_pb2.Permission:
+    """Returns a permission for the API; raises InvalidArgument."""
+    for number, known in _ACCESS.items():
+        if access in (known, known.value):
+            return auth_pb2.Permission(selector=selector, access=number)
+    raise InvalidArgument(f"access is {validation.shown(access)}, not read, write or read-write")
+
+
+_CAUSES: dict[int, model.Cause] = {
+    common_pb2.CAUSE_DELETED: model.Cause.DELETED,
+    common_pb2.CAUSE_SESSION_CLOSED: model.Cause.SESSION_CLOSED,
+    common_pb2.CAUSE_SESSION_EXPIRED: model.Cause.SESSION_EXPIRED,
+    common_pb2.CAUSE_CONNECTION_LOST: model.Cause.CONNECTION_LOST,
+    common_pb2.CAUSE_CHECK_FAILED: model.Cause.CHECK_FAILED,
+    common_pb2.CAUSE_DEREGISTERED: model.Cause.DEREGISTERED,
+}
+
+
+def cause(number: int) -> model.Cause:
+    """Converts the cause of a delete; UNSPECIFIED if this version does not know it."""
+    return _CAUSES.get(number, model.Cause.UNSPECIFIED)
+
+
+def put_result(reply: kv_pb2.PutResponse, revision: int) -> model.PutResult:
+    """Converts the reply to a put."""
+    prev = key_value(reply.prev_kv) if reply.HasField("prev_kv") else None
+    return model.PutResult(reply.key, revision, prev)
+
+
+def delete_result(reply: kv_pb2.DeleteRangeResponse, revision: int) -> model.DeleteResult:
+    """Converts the reply to a delete."""
+    prevs = tuple(key_value(kv) for kv in reply.prev_kvs)
+    return model.DeleteResult(reply.deleted, revision, prevs)
+
+
+def range_result(reply: kv_pb2.RangeResponse, revision: int) -> model.RangeResult:
+    """Converts the reply to a range."""
+    columns = reply.columns
+    return model.RangeResult(
+        tuple(_from_columns(columns) if columns.keys else [key_value(kv) for kv in reply.kvs]),
+        reply.count,
+        reply.more,
+        revision,
+        tuple(reply.children),
+        reply.header.cluster_id,
+    )
+
+
+def _from_columns(columns: kv_pb2.KeyColumns) -> Iterator[model.KeyValue]:
+    # Slices are lists, which are made much faster than by iterating over the fields.
+    return map(
+        model.KeyValue,
+        columns.keys[:],
+        columns.values[:],
+        columns.create_revisions[:],
+        columns.mod_revisions[:],
+        columns.versions[:],
+        columns.sessions[:],
+    )
+
+
+def txn_result(nested: Nested, reply: kv_pb2.TxnResponse, revision: int) -> model.TxnResult:
+    """Converts the reply to a transaction; `nested` is the transaction that was sent."""
+    ran = nested.then if reply.succeeded else nested.otherwise
+    if len(ran) != len(reply.responses):
+        raise CoordinatorError("the reply does not fit the transaction that was sent")
+    responses = tuple(
+        _response(operation, response, revision)
+        for operation, response in zip(ran, reply.responses, strict=True)
+    )
+    return model.TxnResult(reply.succeeded, revision, responses, reply.header.cluster_id)
+
+
+def _response(
+    operation: Operation, reply: kv_pb2.ResponseOp, revision: int
+) -> (
+    model.KeyValue
+    | model.RangeResult
+    | model.PutResult
+    | model.DeleteResult
+    | model.TxnResult
+    | None
+):
+    match operation:
+        case Put():
+            return put_result(reply.put, revision)
+        case Get():
+            return key_value(reply.range.kvs[0]) if reply.range.kvs else None
+        case Range():
+            return range_result(reply.range, revision)
+        case Delete():
+            return delete_result(reply.delete_range, revision)
+        case Nested():
+            return txn_result(operation, reply.txn, revision)
+
+
+def session_record(
+    record: session_pb2.SessionRecord, keys: Sequence[bytes] = ()
+) -> model.SessionRecord:
+    """Converts a session."""
+    grace = record.disconnect_grace_ms / 1000 if record.HasField("disconnect_grace_ms") else None
+    return model.SessionRecord(
+        record.id,
+        record.ttl_ms / 1000,
+        grace,
+        dict(record.metadata),
+        record.key_count,
+        record.open_revision,
+        tuple(keys),
+    )
+
+
+def member(message: cluster_pb2.Member) -> model.Member:
+    """Converts a member."""
+    return model.Member(
+        message.id,
+        message.name,
+        message.peer_address,
+        message.client_address,
+        message.leader,
+        message.connected,
+        message.voter,
+        message.lag if message.HasField("lag") else None,
+    )
+
+
+_ROLES = {
+    cluster_pb2.StatusResponse.FOLLOWER: "follower",
+    cluster_pb2.StatusResponse.CANDIDATE: "candidate",
+    cluster_pb2.StatusResponse.LEADER: "leader",
+    cluster_pb2.StatusResponse.LEARNER: "learner",
+}
+
+_ALARMS = {
+    cluster_pb2.Alarm.DIVERGED: "diverged",
+    cluster_pb2.Alarm.DISAGREEMENT: "disagreement",
+    cluster_pb2.Alarm.SPACE_QUOTA: "space-quota",
+    cluster_pb2.Alarm.DISK: "disk",
+    cluster_pb2.Alarm.RAISED_NO_SPACE: "raised-no-space",
+    cluster_pb2.Alarm.RAISED_CORRUPT: "raised-corrupt",
+}
+
+
+def member_status(reply: cluster_pb2.StatusResponse, endpoint: str) -> model.MemberStatus:
+    """Converts the status of a member."""
+    return model.MemberStatus(
+        cluster_id=reply.header.cluster_id,
+        member_id=reply.header.member_id,
+        name=reply.name,
+        version=reply.version,
+        role=_ROLES.get(reply.role, "unknown"),
+        leader_id=reply.leader_id,
+        leader_name=reply.leader_name,
+        term=reply.term,
+        commit_index=reply.commit_index,
+        applied_index=reply.applied_index,
+        revision=reply.revision,
+        compacted_revision=reply.compacted_revision,
+        snapshot_index=reply.snapshot_index,
+        journal_size_bytes=reply.journal_size_bytes,
+        snapshot_size_bytes=reply.snapshot_size_bytes,
+        key_count=reply.key_count,
+        session_count=reply.session_count,
+        watch_count=reply.watch_count,
+        digest=reply.digest,
+        uptime_s=reply.uptime_s,
+        state_size_bytes=reply.state_size_bytes,
+        history_size_bytes=reply.history_size_bytes,
+        state_size_bytes_max=reply.state_size_bytes_max,
+        disk_free_bytes=reply.disk_free_bytes if reply.HasField("disk_free_bytes") else None,
+        alarms=tuple(
+            model.Alarm(_ALARMS.get(alarm.kind, "unknown"), alarm.member_id, alarm.message)
+            for alarm in reply.alarms
+        ),
+        endpoint=endpoint,
+    )
+
+
+def child_names(path: bytes, reply: model.RangeResult) -> list[bytes]:
+    """Returns the names of the children of `path`, which ends with "/", in one page, without duplicates."""
+    names: dict[bytes, None] = {}
+    for key in sorted([kv.key for kv in reply.kvs] + list(reply.children)):
+        name = key[len(path) :].removesuffix(b"/")
+        if name:
+            names[name] = None
+    return list(names)

@@ -1,0 +1,54 @@
+"""Channels and their messages, as programs get them."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+from dataclasses import dataclass
+
+from coordinator_client._shared import validation
+from coordinator_client.errors import InvalidArgument
+from coordinator_client.pb import channel_pb2
+
+__all__ = ["ChannelInfo", "ChannelMessage"]
+
+
+@dataclass(frozen=True)
+class ChannelMessage:
+    """A message that was published to a channel."""
+
+    channel: bytes
+    """The name of the channel."""
+    value: bytes
+    pattern: bytes | None = None
+    """The pattern because of which it came; None: the program has subscribed to the channel itself."""
+
+    @property
+    def text(self) -> str:
+        """The value as UTF-8 text; raises UnicodeDecodeError if it is not."""
+        return self.value.decode()
+
+
+@dataclass(frozen=True)
+class ChannelInfo:
+    """A channel that is in use."""
+
+    name: bytes
+    subscribers: int
+    """Without those who get its messages because of a pattern."""
+    rate: float
+    """Messages per second, averaged over some ten seconds."""
+
+
+def read_messages(response: channel_pb2.SubscribeResponse) -> Iterator[ChannelMessage]:
+    """Yields the messages in a response."""
+    for messages in response.messages:
+        pattern = messages.pattern if messages.HasField("pattern") else None
+        for value in messages.messages:
+            yield ChannelMessage(messages.channel, value, pattern)
+
+
+def names(given: Iterable[str | bytes], argument: str) -> tuple[bytes, ...]:
+    """Returns the names of channels, or patterns, as bytes; raises InvalidArgument."""
+    if isinstance(given, str | bytes) or not isinstance(given, Iterable):
+        raise InvalidArgument(f"{argument} is {validation.shown(given)}, not a sequence of names")
+    return tuple(dict.fromkeys(validation.to_bytes(name, argument) for name in given))

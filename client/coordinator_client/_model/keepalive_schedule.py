@@ -1,0 +1,280 @@
+"""When the keep-alives of sessions are due, and what the answers mean. Does no input or output.
+
+How long a session certainly lives is counted on the client's own clock. The cluster counts the TTL from when it
+received a keep-alive, the client from when it sent it, and only after it was confirmed. So the client's time always
+ends first: a program that stops working when its session is lost stops before the cluster deletes the session's keys.
+With a TTL of 9 s: sent at 3.0 s, confirmed at 3.4 s, the session certainly lives until 12.0 s.
+
+The next keep-alive is due after a third of the TTL, here at 6.0 s. The message then also contains the sessions whose
+last keep-alive is at least 1.5 s old, so the sessions of a program are soon kept alive together, however they were
+opened. The first keep-alive of a session with a disconnect grace is sent alone, so that opening many sessions does not
+look at all of them each time.
+"""
+
+from __future__ import annotations
+
+import heapq
+import math
+from collections import deque
+from collections.abc import Sequence
+
+from coordinator_client._process.clock import LAST_LOOK_S, Patience, overslept
+from coordinator_client.pb import session_pb2
+
+EARLY_SHARE = 1 / 6
+"""A keep-alive may be sent early, together with others, by this share of the TTL."""
+
+
+class Lifetime:
+    """How long one session certainly lives. All times are in seconds, on one monotonic clock."""
+
+    ANSWER_S_MAX = 2.0
+
+    def __init__(self, ttl_s: float, confirmed_s: float) -> None:
+        self.ttl_s = ttl_s
+        self._confirmed_s = confirmed_s
+        self._sent_s = confirmed_s
+
+    @property
+    def answer_timeout_s(self) -> float:
+        """How long to wait for the answer to a keep-alive before another node is tried."""
+        return min(self.ttl_s / 5, self.ANSWER_S_MAX)
+
+    @property
+    def pause_s(self) -> float:
+        """The pause between failed attempts."""
+        return min(self.ttl_s / 20, 0.25)
+
+    def sent(self, now_s: float) -> None:
+        """Called when a keep-alive is sent."""
+        self._sent_s = now_s
+
+    def confirmed(self, sent_s: float, ttl_s: float) -> None:
+        """Called when the keep-alive sent at `sent_s` was confirmed with the TTL `ttl_s`."""
+        self._confirmed_s = max(self._confirmed_s, sent_s)
+        if ttl_s > 0:
+            self.ttl_s = ttl_s
+
+    @property
+    def ends_s(self) -> float:
+        """Until when the session certainly lives."""
+        return self._confirmed_s + self.ttl_s
+
+    @property
+    def ends_at_best_s(self) -> float:
+        """Until when it lives if the last keep-alive is confirmed."""
+        return self._sent_s + self.ttl_s
+
+    def remaining_s(self, now_s: float) -> float:
+        """How long the session still certainly lives; 0 when that time is over."""
+        return max(0.0, self.ends_s - now_s)
+
+    def until_next_s(self, now_s: float) -> float:
+        """How long it takes until the next keep-alive is due."""
+        return max(0.0, min(self._sent_s + self.ttl_s / 3 - now_s, self.remaining_s(now_s)))
+
+
+class _Entry:
+    """One session."""
+
+    __slots__ = ("due_s", "last_look_s", "life", "pending", "queued_s", "repeat", "tied", "untied")
+
+    def __init__(self, life: Lifetime, due_s: float, tied: bool) -> None:
+        self.life = life
+        self.due_s = due_s
+        """When the next keep-alive is due."""
+        self.pending = False
+        """Whether a keep-alive was sent and not answered yet."""
+        self.last_look_s = 0.0
+        """If its TTL passed during a pause of the program: until when the answer to that keep-alive may be read."""
+        self.repeat = False
+        """Whether another keep-alive is due as soon as that one is answered."""
+        self.tied = tied
+        self.untied = tied
+        """Whether the first keep-alive, which ties the session to its stream, is still to be sent at once and alone."""
+        self.queued_s = math.inf
+        """The time of its valid entry in the heap."""
+
+    @property
+    def lost_s(self) -> float:
+        """When the session is lost without an answer."""
+        return max(self.life.ends_s, self.last_look_s)
+
+    @property
+    def next_s(self) -> float:
+        """When something has to be done for the session."""
+        return self.lost_s if self.pending else min(self.due_s, self.life.ends_s)
+
+
+class _Request:
+    """A message that was not answered yet."""
+
+    __slots__ = ("ids", "patience", "sent_s")
+
+    def __init__(self, ids: list[int], sent_s: float, timeout_s: float) -> None:
+        self.ids = ids
+        self.sent_s = sent_s
+        self.patience = Patience(timeout_s, sent_s)
+
+
+class KeepAliveSchedule:
+    """The sessions of one stream. All times are in seconds, on one monotonic clock."""
+
+    def __init__(self) -> None:
+        self._entries: dict[int, _Entry] = {}
+        """By session id, like all others here."""
+        self._requests: deque[_Request] = deque()
+        """Unanswered messages, the oldest first."""
+        self._heap: list[tuple[float, int]] = []
+        """When to look at which session. An item is outdated if its time is not the session's `queued_s`."""
+        self._ready: dict[int, _Entry] = {}
+        """Sessions for which something has to be done now."""
+
+    def __len__(self) -> int:
+        return len(self._entries)
+
+    def ids(self) -> list[int]:
+        """Returns the ids of all sessions."""
+        return list(self._entries)
+
+    def add(self, session_id: int, life: Lifetime, now_s: float, tied: bool = True) -> bool:
+        """Adds a session; returns whether it is the next one for which something has to be done.
+
+        `tied`: the session ends soon after its stream breaks. Its first keep-alive, which ties it to a stream, is due
+        now.
+        """
+        before_s = self._next_s()
+        due_s = now_s if tied else now_s + life.until_next_s(now_s)
+        entry = self._entries[session_id] = _Entry(life, due_s, tied)
+        self._queue(session_id, entry)
+        return entry.next_s < before_s
+
+    def remove(self, session_id: int) -> None:
+        """Removes a session. Idempotent."""
+        self._entries.pop(session_id, None)
+        self._ready.pop(session_id, None)
+
+    def _queue(self, session_id: int, entry: _Entry) -> None:
+        next_s = entry.next_s
+        if next_s != entry.queued_s:
+            entry.queued_s = next_s
+            heapq.heappush(self._heap, (next_s, session_id))
+
+    def _next_s(self) -> float:
+        """Returns when something has to be done for the next session."""
+        heap = self._heap
+        while heap:
+            at_s, session_id = heap[0]
+            entry = self._entries.get(session_id)
+            if entry is not None and entry.queued_s == at_s:
+                return at_s
+            heapq.heappop(heap)
+        return math.inf
+
+    def _collect_ready(self, now_s: float) -> None:
+        while self._next_s() <= now_s:
+            _, session_id = heapq.heappop(self._heap)
+            entry = self._entries[session_id]
+            entry.queued_s = math.inf
+            self._ready[session_id] = entry
+
+    def _requeue(self, session_id: int, entry: _Entry) -> None:
+        """Called when everything was done for a session that was ready."""
+        self._ready.pop(session_id, None)
+        self._queue(session_id, entry)
+
+    def due(self, now_s: float) -> list[int]:
+        """Returns the sessions whose keep-alives the caller has to send now, in one message; they count as sent."""
+        self._collect_ready(now_s)
+        due = []
+        for session_id, entry in list(self._ready.items()):
+            if not entry.pending and entry.due_s <= now_s:
+                due.append((session_id, entry))
+            elif entry.lost_s > now_s:
+                self._requeue(session_id, entry)
+        if not all(entry.untied for _, entry in due):
+            due = [
+                (i, entry)
+                for i, entry in self._entries.items()
+                if not entry.pending and entry.due_s <= now_s + entry.life.ttl_s * EARLY_SHARE
+            ]
+        if not due:
+            return []
+        timeout_s = math.inf
+        for session_id, entry in due:
+            life = entry.life
+            entry.pending, entry.untied, entry.repeat = True, False, False
+            life.sent(now_s)
+            timeout_s = min(timeout_s, life.answer_timeout_s, life.remaining_s(now_s))
+            self._requeue(session_id, entry)
+        ids = [session_id for session_id, _ in due]
+        self._requests.append(_Request(ids, now_s, timeout_s))
+        return ids
+
+    def answered(
+        self, results: Sequence[session_pb2.SessionKeepAliveResponse.Result], now_s: float
+    ) -> list[int]:
+        """Called with the answer to the oldest unanswered message; returns the sessions that have ended."""
+        if not self._requests:
+            return []
+        request = self._requests.popleft()
+        by_id = {result.id: result for result in results}
+        ended = []
+        for session_id in request.ids:
+            entry = self._entries.get(session_id)
+            if entry is None:
+                continue
+            entry.pending, entry.last_look_s = False, 0.0
+            result = by_id.get(session_id)
+            if result is None:
+                entry.due_s = now_s + entry.life.pause_s
+            elif result.alive:
+                entry.life.confirmed(request.sent_s, result.ttl_ms / 1000)
+                entry.due_s = now_s + (0 if entry.repeat else entry.life.until_next_s(now_s))
+            else:
+                ended.append(session_id)
+            self._requeue(session_id, entry)
+        return ended
+
+    def late(self, now_s: float) -> bool:
+        """Whether an answer is overdue. Pauses of the program don't count."""
+        return any(not request.patience.wait_s(now_s) for request in self._requests)
+
+    def tie_again(self, now_s: float) -> None:
+        """Called when an earlier stream may have renewed the sessions last, which tied them to that one."""
+        for session_id, entry in self._entries.items():
+            if entry.tied:
+                entry.due_s, entry.repeat = min(entry.due_s, now_s), True
+                self._queue(session_id, entry)
+
+    def failed(self, now_s: float) -> None:
+        """Called when the stream has ended. All sessions need a keep-alive on another stream at once.
+
+        The cluster may also have noticed that the stream ended, and then gives sessions only their disconnect grace.
+        """
+        self._requests.clear()
+        self._heap.clear()
+        self._ready.clear()
+        for session_id, entry in self._entries.items():
+            entry.due_s = now_s + (entry.life.pause_s if entry.pending else 0)
+            entry.pending, entry.last_look_s = False, 0.0
+            entry.queued_s = math.inf
+            self._queue(session_id, entry)
+
+    def expired(self, now_s: float) -> list[int]:
+        """Returns the sessions that no node confirmed within their TTL."""
+        self._collect_ready(now_s)
+        for entry in self._ready.values():
+            life = entry.life
+            unread = entry.pending and overslept(life.ends_s, now_s) and life.ends_at_best_s > now_s
+            if unread and not entry.last_look_s:
+                entry.last_look_s = now_s + LAST_LOOK_S
+        return [i for i, entry in self._ready.items() if entry.lost_s <= now_s]
+
+    def wait_s(self, now_s: float) -> float | None:
+        """Returns in how many seconds something has to be done; None: not before an answer arrives."""
+        if self._ready:
+            return 0.0
+        wait_s = min((r.patience.wait_s(now_s) for r in self._requests), default=math.inf)
+        wait_s = min(wait_s, self._next_s() - now_s)
+        return None if wait_s == math.inf else max(0.0, wait_s)

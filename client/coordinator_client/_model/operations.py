@@ -1,0 +1,181 @@
+"""The operations of a transaction: what `Txn.then` and `Txn.otherwise` take."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from dataclasses import dataclass
+from typing import Any, Protocol
+
+from coordinator_client._model.compares import Compare, selector
+from coordinator_client._process import forks
+from coordinator_client._shared import validation
+from coordinator_client.errors import InvalidArgument, SessionLost
+from coordinator_client.pb import kv_pb2
+
+__all__ = ["Delete", "Get", "Nested", "Operation", "Owner", "Put", "Range", "owner_id"]
+
+
+class Owner(Protocol):
+    """An open session, of the blocking or the asyncio client."""
+
+    @property
+    def id(self) -> int:
+        """The session id."""
+        ...
+
+
+LEASE_ID_MIN = -(1 << 63)
+"""The lowest session id: those that etcd's clients open as leases may be negative."""
+
+
+def owner_id(session: Owner | int | None, name: str = "session", at_least: int = 0) -> int:
+    """Returns the id of a session, which is given as an object or an id; 0 for None.
+
+    Raises SessionLost if the session belongs to the process that this one was forked from.
+    """
+    if session is None:
+        return 0
+    if not isinstance(session, int) and getattr(session, "inherited", False):
+        raise SessionLost(f"{name} is lost: {forks.INHERITED}", session.id)
+    try:
+        number = session if isinstance(session, int) else session.id
+    except AttributeError:
+        shown = validation.shown(session)
+        raise InvalidArgument(f"{name} is {shown}, neither a session nor a session id") from None
+    if number == 0 and not isinstance(session, int):
+        # With the id 0, the key would stay after the session ends.
+        raise InvalidArgument(f"{name} is not open: open it first")
+    return validation.whole(number, name, at_least)
+
+
+@dataclass(frozen=True)
+class Put:
+    """Writes a key. Returns a PutResult."""
+
+    key: str | bytes
+    value: str | bytes = b""
+    session: Owner | int | None = None
+    sequence: bool = False
+    prev: bool = False
+
+    def message(self) -> kv_pb2.PutRequest:
+        """Returns the request for the API."""
+        return kv_pb2.PutRequest(**self.fields())
+
+    def fields(self) -> dict[str, Any]:
+        """Returns the fields of the request."""
+        key = validation.to_bytes(self.key, "key")
+        if not key:
+            raise InvalidArgument("the key is empty")
+        return {
+            "key": key,
+            "value": validation.to_bytes(self.value, "value"),
+            "session": owner_id(self.session),
+            "sequence": validation.flag(self.sequence, "sequence"),
+            "prev_kv": validation.flag(self.prev, "prev"),
+        }
+
+
+@dataclass(frozen=True)
+class Get:
+    """Reads one key. Returns a KeyValue, or None."""
+
+    key: str | bytes
+
+    def message(self) -> kv_pb2.RangeRequest:
+        """Returns the request for the API."""
+        return kv_pb2.RangeRequest(selector=selector(self.key))
+
+
+@dataclass(frozen=True)
+class Range:
+    """Reads many keys. Returns a RangeResult."""
+
+    key: str | bytes
+    prefix: bool = False
+    range_end: str | bytes | None = None
+    limit: int = 0
+    keys_only: bool = False
+    count_only: bool = False
+
+    def message(self) -> kv_pb2.RangeRequest:
+        """Returns the request for the API."""
+        return kv_pb2.RangeRequest(
+            selector=selector(self.key, prefix=self.prefix, range_end=self.range_end),
+            limit=validation.whole(self.limit, "limit"),
+            keys_only=validation.flag(self.keys_only, "keys_only"),
+            count_only=validation.flag(self.count_only, "count_only"),
+        )
+
+
+@dataclass(frozen=True)
+class Delete:
+    """Deletes one key or many. Returns a DeleteResult."""
+
+    key: str | bytes
+    prefix: bool = False
+    range_end: str | bytes | None = None
+    prev: bool = False
+
+    def message(self) -> kv_pb2.DeleteRangeRequest:
+        """Returns the request for the API."""
+        return kv_pb2.DeleteRangeRequest(
+            selector=selector(self.key, prefix=self.prefix, range_end=self.range_end),
+            prev_kv=validation.flag(self.prev, "prev"),
+        )
+
+
+NESTED_DEPTH_MAX = 32
+"""The limit for nested transactions, as a protobuf message has at most 100 levels, and each one needs 3."""
+
+
+@dataclass(frozen=True)
+class Nested:
+    """A transaction within a transaction. Returns a TxnResult."""
+
+    when: tuple[Compare, ...] = ()
+    then: tuple[Operation, ...] = ()
+    otherwise: tuple[Operation, ...] = ()
+
+    def message(self, depth: int = 1) -> kv_pb2.TxnRequest:
+        """Returns the request for the API; `depth` is the number of nested transactions up to this one."""
+        if depth > NESTED_DEPTH_MAX:
+            raise InvalidArgument(f"more than {NESTED_DEPTH_MAX} transactions within each other")
+        for name in ("when", "then", "otherwise"):
+            if not isinstance(getattr(self, name), (tuple, list)):
+                raise InvalidArgument(f"{name} is not a tuple; with a single item, write (x,)")
+        for compare in self.when:
+            if not isinstance(compare, Compare):
+                raise InvalidArgument(f"when has {validation.shown(compare)}, not a compare")
+        # Protobuf copies messages that become part of another one, by encoding them. Fields are set at once.
+        return kv_pb2.TxnRequest(
+            compares=[compare.fields() for compare in self.when],
+            success=[_wrap(operation, depth) for operation in self.then],
+            failure=[_wrap(operation, depth) for operation in self.otherwise],
+        )
+
+
+Operation = Put | Get | Range | Delete | Nested
+
+
+def _wrap(operation: Operation, depth: int) -> dict[str, Any]:
+    """Returns the fields of a `RequestOp`."""
+    match operation:
+        case Put():
+            return {"put": operation.fields()}
+        case Get() | Range():
+            return {"range": operation.message()}
+        case Delete():
+            return {"delete_range": operation.message()}
+        case Nested():
+            return {"txn": operation.message(depth + 1)}
+    raise InvalidArgument(f"{validation.shown(operation)} is not an operation of a transaction")
+
+
+def only_reads(operations: Iterable[Operation]) -> bool:
+    """Whether all operations are reads."""
+    return all(
+        isinstance(op, (Get, Range))
+        or (isinstance(op, Nested) and only_reads((*op.then, *op.otherwise)))
+        for op in operations
+    )

@@ -1,0 +1,85 @@
+"""Writes a snapshot from a member to a temporary file, verifies it, and then renames it."""
+
+from __future__ import annotations
+
+import contextlib
+import hashlib
+import os
+from pathlib import Path
+
+from coordinator_client._model import values as model
+from coordinator_client._shared.files import private
+from coordinator_client._shared.files.private import check_target as check_target
+from coordinator_client.errors import CoordinatorError
+from coordinator_client.pb import cluster_pb2 as pb
+
+_TRAILER_MAGIC = b"\xc0End"
+_TRAILER_SIZE = 20
+"""The magic bytes, and the BLAKE2b hash (16 bytes) of everything before them."""
+
+
+class SnapshotDamaged(CoordinatorError):
+    """The received snapshot is damaged. It was deleted."""
+
+
+class IncomingSnapshot:
+    """Receives the parts of one file. Methods raise OSError. `finish` and `discard` remove the temporary file."""
+
+    def __init__(self, path: Path, about: pb.SnapshotAbout) -> None:
+        self._path = path
+        self._temporary = path.with_name(path.name + ".part")
+        self._about = about
+        self._digest = hashlib.blake2b(digest_size=16)
+        self._tail = b""
+        self._file = private.create(self._temporary)
+        self.received = 0
+        """Bytes."""
+
+    @property
+    def complete(self) -> bool:
+        return self.received >= self._about.size_bytes
+
+    @property
+    def size(self) -> int:
+        return self._about.size_bytes
+
+    def add(self, chunk: bytes) -> None:
+        """Writes the next part."""
+        self._file.write(chunk)
+        self.received += len(chunk)
+        pending = self._tail + chunk
+        self._digest.update(pending[:-_TRAILER_SIZE])
+        self._tail = pending[-_TRAILER_SIZE:]
+
+    def finish(self) -> model.SavedSnapshot:
+        """Verifies the file, syncs it to disk and renames it. Raises SnapshotDamaged."""
+        whole = self.received == self._about.size_bytes
+        if not whole or self._tail != _TRAILER_MAGIC + self._digest.digest():
+            self.discard()
+            raise SnapshotDamaged("the received snapshot is damaged: save it again")
+        self._file.flush()
+        os.fsync(self._file.fileno())
+        self._file.close()
+        os.replace(self._temporary, self._path)
+        folder = os.open(self._path.parent, os.O_RDONLY)
+        try:
+            os.fsync(folder)
+        finally:
+            os.close(folder)
+        about = self._about
+        return model.SavedSnapshot(
+            str(self._path),
+            about.header.cluster_id,
+            about.header.member_id,
+            about.index,
+            about.term,
+            about.revision,
+            about.size_bytes,
+            self._digest.hexdigest(),
+        )
+
+    def discard(self) -> None:
+        """Deletes the temporary file. Idempotent."""
+        self._file.close()
+        with contextlib.suppress(FileNotFoundError):
+            self._temporary.unlink()

@@ -1,0 +1,231 @@
+"""What a watch has received, and how it continues on another node. Does no input or output.
+
+Suppose that a watch started at revision 5, and has received all of revisions 5 and 7 and the first part of 8 when its
+node fails. `request()` then asks another node to continue at 8, after it has applied revision 7, and contains the id of
+the cluster. The first part of 8 was not returned yet, and is dropped, because it will be sent again.
+
+The revisions of one cluster have no meaning in another one: there, a watch with a snapshot starts with a new cursor.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Iterator
+from dataclasses import dataclass
+
+from coordinator_client import errors
+from coordinator_client._model import calls
+from coordinator_client._model.values import Event, EventBatch, KeyValue
+from coordinator_client._shared import validation
+from coordinator_client.pb import common_pb2, watch_pb2
+
+
+@dataclass(frozen=True)
+class WatchSpec:
+    """The arguments of a watch."""
+
+    selector: common_pb2.Selector
+    start_revision: int = 0
+    snapshot: bool = False
+    prev: bool = False
+    puts: bool = True
+    deletes: bool = True
+    progress: bool = False
+    local: bool = False
+    min_revision: int = 0
+    cluster_id: int = 0
+    """The cluster that `start_revision` belongs to; 0: not known."""
+
+    def __post_init__(self) -> None:
+        validation.whole(self.start_revision, "start_revision")
+        validation.whole(self.min_revision, "min_revision")
+        validation.whole(self.cluster_id, "cluster_id")
+        for name in ("snapshot", "prev", "puts", "deletes", "progress", "local"):
+            validation.flag(getattr(self, name), name)
+        if self.snapshot and self.start_revision:
+            raise errors.InvalidArgument("a watch with a snapshot has no start_revision")
+        if not self.puts and not self.deletes:
+            raise errors.InvalidArgument("a watch for neither puts nor deletes reports nothing")
+
+
+class Update:
+    """A message for one or several watches, which share the decoded events."""
+
+    __slots__ = ("_batches", "cluster_id", "kind", "response", "revision", "size_bytes")
+
+    def __init__(
+        self, response: watch_pb2.WatchResponse, cluster_id: int, revision: int = 0
+    ) -> None:
+        """`cluster_id` and `revision` are those in the header."""
+        self.response = response
+        self.cluster_id = cluster_id
+        self.revision = revision
+        self.kind = response.WhichOneof("response")
+        self.size_bytes = response.ByteSize()
+        self._batches: list[tuple[EventBatch, bool]] | None = None
+
+    def batches(self) -> list[tuple[EventBatch, bool]]:
+        """Returns the batches of events, each with whether further events of its revision follow."""
+        batches = self._batches
+        if batches is None:
+            batches = self._batches = [
+                (calls.event_batch(batch), batch.partial) for batch in self.response.events.batches
+            ]
+        return batches
+
+
+def read_updates(message: watch_pb2.WatchResponse) -> Iterator[tuple[Update, list[int]]]:
+    """Yields the updates in a message, in order, each with the ids of its watches."""
+    cluster_id, revision = message.header.cluster_id, message.header.revision
+    for response in (message, *message.grouped):
+        if response.WhichOneof("response") is not None:
+            yield Update(response, cluster_id, revision), [response.watch_id, *response.watch_ids]
+
+
+class NodeUnsuited(Exception):
+    """The node can't serve the watch now; another one may be able to."""
+
+
+class OtherCluster(Exception):
+    """The node serves another cluster than the one that the watch belongs to."""
+
+    def __init__(self, message: str, cluster_id: int) -> None:
+        super().__init__(message)
+        self.cluster_id = cluster_id
+
+
+class WatchCursor:
+    """The state of one watch, which continues on other streams."""
+
+    def __init__(self, spec: WatchSpec) -> None:
+        self.spec = spec
+        self.created = False
+        """Whether the node has confirmed the watch on the current stream."""
+        self._ready: deque[EventBatch] = deque()
+        self._next_revision = spec.start_revision
+        self._cluster_id = spec.cluster_id
+        self._seen_revision = 0
+        """The highest revision that the cluster is known to have."""
+        self._snapshot_wanted = spec.snapshot
+        self._snapshot: list[KeyValue] = []
+        self._partial: list[Event] = []
+
+    @property
+    def next_revision(self) -> int:
+        """The first revision that was not completely received; 0: not known yet."""
+        return self._next_revision
+
+    @property
+    def cluster_id(self) -> int:
+        """The cluster that `next_revision` belongs to; 0: not known yet."""
+        return self._cluster_id
+
+    def request(self) -> watch_pb2.WatchCreate:
+        """Returns the request for a new stream; drops revisions that were received only in part."""
+        self.created = False
+        self._snapshot.clear()
+        self._partial.clear()
+        spec = self.spec
+        return watch_pb2.WatchCreate(
+            selector=spec.selector,
+            start_revision=0 if self._snapshot_wanted else self._next_revision,
+            with_snapshot=self._snapshot_wanted,
+            prev_kv=spec.prev,
+            no_put=not spec.puts,
+            no_delete=not spec.deletes,
+            progress_notify=True,
+            min_revision=self._min_revision(),
+            local=spec.local,
+            cluster_id=self._cluster_id,
+            seen_revision=self._seen_revision,
+        )
+
+    def _min_revision(self) -> int:
+        # `spec.min_revision` only matters for the first node; and a node must not wait for a start revision in the
+        # future.
+        if not self._seen_revision:
+            return self.spec.min_revision
+        return min(self._next_revision - 1, self._seen_revision)
+
+    def receive(self, update: Update) -> None:
+        """Applies an update; `take` returns the batches that it completes.
+
+        When the node cancels the watch, this raises Compacted, InvalidArgument, LimitExceeded, PermissionDenied,
+        OtherCluster, or NodeUnsuited.
+        """
+        known = self._cluster_id
+        if known and update.cluster_id not in (0, known):
+            raise OtherCluster(
+                f"the watch belongs to cluster {known:x}, the node to {update.cluster_id:x}",
+                update.cluster_id,
+            )
+        self._cluster_id = update.cluster_id or known
+        message = update.response
+        match update.kind:
+            case "created":
+                self.created = True
+                if not self._snapshot_wanted and not self._next_revision:
+                    self._next_revision = message.created.start_revision
+            case "snapshot":
+                self._add_snapshot(message.snapshot)
+            case "events":
+                for batch, partial in update.batches():
+                    self._add_batch(batch, partial)
+            case "progressed":
+                self._add_progress(message.progressed.revision)
+            case "canceled":
+                self._cancel(message.canceled)
+        if update.kind != "created":
+            self._seen_revision = max(self._seen_revision, self._next_revision - 1)
+        self._seen_revision = max(self._seen_revision, update.revision)
+
+    def take(self) -> EventBatch | None:
+        """Removes and returns the next complete batch; None if there is none."""
+        return self._ready.popleft() if self._ready else None
+
+    def _add_snapshot(self, part: watch_pb2.WatchSnapshot) -> None:
+        self._snapshot.extend(calls.key_value(kv) for kv in part.kvs)
+        if part.last:
+            kvs = tuple(self._snapshot)
+            self._snapshot.clear()
+            self._snapshot_wanted = False
+            self._next_revision = part.revision + 1
+            self._ready.append(EventBatch(part.revision, snapshot=True, kvs=kvs))
+
+    def _add_batch(self, batch: EventBatch, partial: bool) -> None:
+        if batch.revision < self._next_revision:
+            return
+        if partial or self._partial:
+            self._partial.extend(batch.events)
+            if partial:
+                return
+            batch = EventBatch(batch.revision, tuple(self._partial))
+            self._partial.clear()
+        self._next_revision = batch.revision + 1
+        self._ready.append(batch)
+
+    def _add_progress(self, revision: int) -> None:
+        if self._snapshot_wanted or revision < self._next_revision:
+            return
+        self._next_revision = revision + 1
+        if self.spec.progress:
+            self._ready.append(EventBatch(revision, progress=True))
+
+    def _cancel(self, canceled: watch_pb2.WatchCanceled) -> None:
+        message = canceled.message or watch_pb2.WatchCanceled.Reason.Name(canceled.reason)
+        match canceled.reason:
+            case watch_pb2.WatchCanceled.REASON_COMPACTED:
+                if self.spec.snapshot:
+                    self._snapshot_wanted = True
+                    raise NodeUnsuited(message)
+                raise errors.Compacted(message, canceled.compacted_revision)
+            case watch_pb2.WatchCanceled.REASON_INVALID:
+                raise errors.InvalidArgument(message)
+            case watch_pb2.WatchCanceled.REASON_LIMIT:
+                raise errors.LimitExceeded(message)
+            case watch_pb2.WatchCanceled.REASON_PERMISSION_DENIED:
+                raise errors.PermissionDenied(message, "PERMISSION_DENIED")
+            case watch_pb2.WatchCanceled.REASON_CLUSTER:
+                raise OtherCluster(message, self._cluster_id)
+            case _:
+                raise NodeUnsuited(message)

@@ -1,0 +1,52 @@
+"""Who leads an election, as its keys show: the candidate whose key was created first."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from dataclasses import dataclass
+
+from coordinator_client._model.values import EventBatch, KeyValue, apply_batch
+
+__all__ = ["Leader"]
+
+
+@dataclass(frozen=True, slots=True)
+class Leader:
+    """The leader of an election."""
+
+    key: bytes
+    """The leader's key, which exists as long as it leads."""
+    value: bytes
+    """What it proclaims."""
+    fence: int
+    """A number that is greater for every later leader."""
+    session: int
+    """The id of the session with which the leadership ends."""
+
+    @property
+    def text(self) -> str:
+        """The value as UTF-8 text; raises UnicodeDecodeError if it is not."""
+        return self.value.decode()
+
+
+class LeaderTable:
+    """The candidates of an election, and so its leader, kept up to date by a watch that began with a snapshot."""
+
+    def __init__(self) -> None:
+        self._candidates: dict[bytes, KeyValue] = {}
+        self.leader: Leader | None = None
+        """None while there is no candidate."""
+
+    def apply(self, batch: EventBatch) -> bool:
+        """Applies a batch of the watch; returns whether the leader, or what it proclaims, changed."""
+        self._candidates = apply_batch(self._candidates, batch)
+        before, self.leader = self.leader, leader_of(self._candidates.values())
+        return before != self.leader
+
+
+def leader_of(candidates: Iterable[KeyValue]) -> Leader | None:
+    """Returns the leader among the candidates; None if there are none."""
+    first = min(candidates, key=lambda kv: kv.create_revision, default=None)
+    if first is None:
+        return None
+    return Leader(first.key, first.value, first.create_revision, first.session)

@@ -1,0 +1,1 @@
+"""Instances, their checks, and balancing calls over them, for both clients."""

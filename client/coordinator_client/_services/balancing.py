@@ -1,0 +1,410 @@
+"""Chooses the instance of a service for each call, and temporarily ejects instances that fail.
+
+Does no input or output: instances usually come from a view, and the program makes the calls itself.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import random
+import threading
+import time
+from bisect import bisect_left
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass
+from types import TracebackType
+from typing import Protocol, Self
+
+from coordinator_client._process import forks
+from coordinator_client._services.instances import Instance
+from coordinator_client._services.service_table import accepting, usable
+from coordinator_client._shared import validation
+from coordinator_client.errors import InvalidArgument, NoInstance
+
+__all__ = [
+    "Balancer",
+    "Call",
+    "ConsistentHash",
+    "Ejection",
+    "LeastOutstanding",
+    "Policy",
+    "PowerOfTwo",
+    "RoundRobin",
+    "Weighted",
+    "ZoneFirst",
+]
+
+WEIGHT = 1
+"""The weight of an instance that specifies none."""
+RING_POINTS = 64
+"""The number of points on the ring of a consistent hash for an instance of weight 1."""
+RING_WEIGHT_MAX = 16
+"""On the ring, weights are scaled down so that the largest one is not greater than this."""
+
+Load = Callable[[Instance], int]
+"""Returns the number of calls of this program that are under way on an instance."""
+
+
+class Policy(Protocol):
+    """Chooses one of several instances. A balancer calls it while it holds its lock, and with at least one instance."""
+
+    def choose(self, among: Sequence[Instance], load: Load, key: bytes) -> Instance:
+        """Returns one of `among`, which is the same object as long as nothing changes. `key`: see `Balancer.pick`."""
+        ...
+
+
+class RoundRobin:
+    """One after the other."""
+
+    def __init__(self) -> None:
+        # Random, so that not all clients start with the same instance.
+        self._count = 0
+        self.restart_in_child()
+        forks.register(self)
+
+    def restart_in_child(self) -> None:
+        """See `forks`: child processes start with different instances, too."""
+        self._count = random.randrange(1 << 16)
+
+    def choose(self, among: Sequence[Instance], load: Load, key: bytes) -> Instance:
+        """See `Policy`."""
+        self._count += 1
+        return among[self._count % len(among)]
+
+
+class Weighted:
+    """Each instance in proportion to its weight, evenly mixed; weight 0 only if there is no other."""
+
+    def __init__(self) -> None:
+        self._credit: dict[str, int] = {}
+
+    def choose(self, among: Sequence[Instance], load: Load, key: bytes) -> Instance:
+        """See `Policy`."""
+        weights = [_weight(instance) for instance in among]
+        total = sum(weights)
+        if not total:
+            weights, total = [1] * len(among), len(among)
+        # Limited, and none for weight 0, because old credit may come from other weights or removed instances.
+        credit = {
+            instance.id: max(-total, min(self._credit.get(instance.id, 0), total)) + weight
+            for instance, weight in zip(among, weights, strict=True)
+            if weight
+        }
+        chosen = max(
+            (instance for instance in among if instance.id in credit),
+            key=lambda instance: credit[instance.id],
+        )
+        credit[chosen.id] -= total
+        self._credit = credit
+        return chosen
+
+
+class LeastOutstanding:
+    """The instance with the fewest calls of this program under way, relative to its weight."""
+
+    def choose(self, among: Sequence[Instance], load: Load, key: bytes) -> Instance:
+        """See `Policy`."""
+        start = random.randrange(len(among))
+        turned = (*among[start:], *among[:start])
+        return min(turned, key=lambda instance: _pressure(instance, load))
+
+
+class PowerOfTwo:
+    """The less busy one of two random instances: almost as even as comparing all of them (Mitzenmacher 2001).
+
+    Unlike with LeastOutstanding, many clients do not choose the same instance at once.
+    """
+
+    def choose(self, among: Sequence[Instance], load: Load, key: bytes) -> Instance:
+        """See `Policy`."""
+        if len(among) == 1:
+            return among[0]
+        first, second = random.sample(among, 2)
+        if not (_weight(first) or _weight(second)):
+            # Choose one with a weight, if there is any.
+            weighted = [instance for instance in among if _weight(instance)]
+            return random.choice(weighted or among)
+        return min(first, second, key=lambda instance: _pressure(instance, load))
+
+
+class ConsistentHash:
+    """The same key always goes to the same instance. A new or removed instance moves few keys (Karger 1997)."""
+
+    def __init__(self) -> None:
+        self._among: Sequence[Instance] = ()
+        self._points: list[int] = []
+        self._owners: list[Instance] = []
+
+    def choose(self, among: Sequence[Instance], load: Load, key: bytes) -> Instance:
+        """See `Policy`."""
+        if among is not self._among:
+            self._build(among)
+        at = bisect_left(self._points, _hash(key))
+        return self._owners[at % len(self._owners)]
+
+    def _build(self, among: Sequence[Instance]) -> None:
+        heaviest = max(map(_weight, among))
+        scale = min(1.0, RING_WEIGHT_MAX / heaviest) if heaviest else 0.0
+        # Instances with weight 0 are on the ring only if there are no others.
+        placed = [instance for instance in among if _weight(instance)] or among
+        ring = sorted(
+            (
+                (_hash(f"{instance.id}#{number}".encode()), instance)
+                for instance in placed
+                for number in range(max(1, round(RING_POINTS * scale * _weight(instance))))
+            ),
+            key=lambda point: (point[0], point[1].id),
+        )
+        self._points = [point for point, _ in ring]
+        self._owners = [owner for _, owner in ring]
+        self._among = among
+
+
+class ZoneFirst:
+    """Instances of one zone if there are enough, else all. Another policy chooses one of them."""
+
+    def __init__(self, zone: str, then: Policy | None = None, *, at_least: int = 1) -> None:
+        """`at_least`: with fewer instances in the zone, those of all zones are used."""
+        self._zone = zone
+        self._then = then or RoundRobin()
+        self._at_least = validation.whole(at_least, "at_least", at_least=1)
+        self._among: Sequence[Instance] = ()
+        self._near: Sequence[Instance] = ()
+
+    def choose(self, among: Sequence[Instance], load: Load, key: bytes) -> Instance:
+        """See `Policy`."""
+        if among is not self._among:
+            near = tuple(instance for instance in among if instance.zone == self._zone)
+            self._near = near if len(near) >= self._at_least else among
+            self._among = among
+        return self._then.choose(self._near, load, key)
+
+
+@dataclass(frozen=True)
+class Ejection:
+    """When an instance whose calls fail gets no more calls for a while, although it is healthy for the cluster."""
+
+    failures: int = 5
+    """After this number of failed calls in a row."""
+    pause_s: float = 10.0
+    """For how long; if it then fails again at once, two times, three times… as long."""
+    pause_s_max: float = 300.0
+    share_max: float = 0.5
+    """The largest share of the instances that is ejected at once; of two or more, always at least one can be."""
+
+    def __post_init__(self) -> None:
+        validation.whole(self.failures, "failures", at_least=1)
+        validation.wait(self.pause_s, "pause_s")
+        validation.wait(self.pause_s_max, "pause_s_max")
+        if not 0 <= self.share_max <= 1:
+            raise InvalidArgument(f"share_max is {self.share_max!r}, not between 0 and 1")
+
+
+class _Record:
+    """What this program knows about an instance from its own calls."""
+
+    __slots__ = ("ejections", "failures", "outstanding", "until")
+
+    def __init__(self) -> None:
+        self.outstanding = 0
+        self.failures = 0
+        """In a row."""
+        self.ejections = 0
+        """In a row."""
+        self.until = 0.0
+        """It is ejected until this time."""
+
+
+class Call:
+    """One call to an instance. As a context manager, it reports the result: an exception is a failure of the instance.
+
+    A cancellation or Ctrl-C, which are no `Exception`, is neither a success nor a failure.
+    """
+
+    def __init__(self, balancer: Balancer, instance: Instance) -> None:
+        self.instance = instance
+        self._balancer: Balancer | None = balancer
+
+    @property
+    def endpoint(self) -> str:
+        """address:port of the instance."""
+        return self.instance.endpoint
+
+    def done(self, ok: bool | None = True) -> None:
+        """Reports the result of the call, without a block; None: not known. Only the first report counts."""
+        balancer, self._balancer = self._balancer, None
+        if balancer is not None:
+            balancer.note(self.instance, ok)
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(
+        self,
+        kind: type[BaseException] | None,
+        error: BaseException | None,
+        traceback: TracebackType | None,
+    ) -> None:
+        self.done(True if error is None else False if isinstance(error, Exception) else None)
+
+
+class Balancer:
+    """Spreads calls over the healthy instances of a service. Thread-safe; never waits.
+
+    Instances are healthy if they are passing or warning. Those whose calls fail for this program are ejected for a
+    while. If no instance is healthy, the spare ones get the calls (`Instance.spare`).
+    """
+
+    def __init__(
+        self,
+        instances: Callable[[], Sequence[Instance]],
+        policy: Policy | None = None,
+        *,
+        tag: str | None = None,
+        zone: str | None = None,
+        ejection: Ejection | None = Ejection(),  # frozen
+        clock: Callable[[], float] = time.monotonic,
+    ) -> None:
+        """`instances`: returns all instances, like `ServiceView.instances`; the same object while nothing changes.
+
+        `tag`, `zone`: only use instances with these. `ejection`: None never ejects an instance. A policy must not be
+        used by several balancers.
+        """
+        self._instances = instances
+        self._policy = policy or RoundRobin()
+        self._accepts = accepting(tag, zone)
+        self._ejection = ejection
+        self._clock = clock
+        self._lock = threading.Lock()
+        self._records: dict[tuple[str, int], _Record] = {}
+        self._seen: Sequence[Instance] | None = None
+        self._healthy: tuple[Instance, ...] = ()
+        """The healthy instances, or the spare ones if there are none."""
+        self._candidates: tuple[Instance, ...] = ()
+        self._fresh_until = 0.0
+        """When the pause of the next ejected instance ends, and the candidates change."""
+        forks.register_lock(self)
+
+    def restart_in_child(self) -> None:
+        """See `forks`: calls that are under way belong to the parent."""
+        self._lock = threading.Lock()
+        self._records = {}
+        self._seen = None
+
+    def pick(
+        self, key: str | bytes = b"", *, avoid: Callable[[Instance], bool] | None = None
+    ) -> Call:
+        """Returns a call to the chosen instance. `key`: what a ConsistentHash chooses by, such as the id of a user.
+
+        `avoid`: for which instances it returns True, these get the call only if there is no other. Raises NoInstance if
+        no instance is healthy.
+        """
+        wanted = validation.to_bytes(key, "key")
+        with self._lock:
+            candidates = self._refresh()
+            if not candidates:
+                raise NoInstance("no instance of the service is healthy")
+            if avoid is not None:
+                others = tuple(instance for instance in candidates if not avoid(instance))
+                if 0 < len(others) < len(candidates):
+                    candidates = others
+            chosen = self._policy.choose(candidates, self._load, wanted)
+            self._record(chosen).outstanding += 1
+        return Call(self, chosen)
+
+    def instances(self) -> tuple[Instance, ...]:
+        """Returns the instances that can get a call now."""
+        with self._lock:
+            return self._refresh()
+
+    def note(self, instance: Instance, ok: bool | None) -> None:
+        """Records the result of a call; `Call` does this."""
+        with self._lock:
+            record = self._record(instance)
+            record.outstanding = max(0, record.outstanding - 1)
+            if ok:
+                record.failures = record.ejections = 0
+            elif ok is False and self._ejection is not None:
+                record.failures += 1
+                if record.failures >= self._ejection.failures:
+                    self._eject(record, self._ejection)
+
+    def _eject(self, record: _Record, ejection: Ejection) -> None:
+        now = self._clock()
+        if record.until > now:
+            return  # the call had started before the ejection
+        if len(self._ejected(now)) >= self._ejected_max(ejection):
+            return
+        # After the pause, one more failure ejects it again.
+        record.failures = ejection.failures - 1
+        record.ejections += 1
+        record.until = now + min(ejection.pause_s * record.ejections, ejection.pause_s_max)
+        self._fresh_until = 0.0
+
+    def _ejected(self, now: float) -> list[_Record]:
+        """Returns the records of the healthy instances that are ejected."""
+        records = (self._records.get(_identity(instance)) for instance in self._healthy)
+        return [record for record in records if record is not None and record.until > now]
+
+    def _ejected_max(self, ejection: Ejection) -> int:
+        if len(self._healthy) < 2 or not ejection.share_max:
+            return 0
+        return max(int(ejection.share_max * len(self._healthy)), 1)
+
+    def _refresh(self) -> tuple[Instance, ...]:
+        now = self._clock()
+        present = self._instances()
+        if present is self._seen and now < self._fresh_until:
+            return self._candidates
+        if present is not self._seen:
+            self._seen = present
+            self._healthy = usable(filter(self._accepts, present))
+            known = {_identity(instance) for instance in present}
+            self._records = {
+                identity: record
+                for identity, record in self._records.items()
+                if identity in known or record.outstanding
+            }
+            if self._ejection is not None:
+                # If other instances were removed, too many may be ejected now: end the earliest pauses.
+                ejected = sorted(self._ejected(now), key=lambda record: record.until)
+                for record in ejected[: max(0, len(ejected) - self._ejected_max(self._ejection))]:
+                    record.until = 0.0
+        untils = {
+            identity: record.until
+            for identity, record in self._records.items()
+            if record.until > now
+        }
+        candidates = tuple(i for i in self._healthy if _identity(i) not in untils)
+        self._candidates = candidates or self._healthy
+        self._fresh_until = min(untils.values(), default=float("inf"))
+        return self._candidates
+
+    def _record(self, instance: Instance) -> _Record:
+        identity = _identity(instance)
+        record = self._records.get(identity)
+        if record is None:
+            record = self._records[identity] = _Record()
+        return record
+
+    def _load(self, instance: Instance) -> int:
+        record = self._records.get(_identity(instance))
+        return 0 if record is None else record.outstanding
+
+
+def _identity(instance: Instance) -> tuple[str, int]:
+    """After a restart, an instance counts as another one, even if it has the same id."""
+    return instance.id, instance.create_revision
+
+
+def _weight(instance: Instance) -> int:
+    return WEIGHT if instance.weight is None else instance.weight
+
+
+def _pressure(instance: Instance, load: Load) -> float:
+    weight = _weight(instance)
+    return (load(instance) + 1) / weight if weight else float("inf")
+
+
+def _hash(content: bytes) -> int:
+    return int.from_bytes(hashlib.blake2b(content, digest_size=8).digest(), "big")

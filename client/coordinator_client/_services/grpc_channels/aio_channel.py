@@ -1,0 +1,493 @@
+"""A grpc.aio.Channel over the instances of a service.
+
+grpc.aio returns the object of a call at once, but here a call may first have to wait for an instance. The only call
+objects of grpc.aio that can wait are those of channels with interceptors. So a call is made on the `facade`, a channel
+that never connects. Its interceptors wait for an instance, and then make the call there. A context variable tells them
+how.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import time
+from collections.abc import Awaitable, Callable, Coroutine, Sequence
+from contextvars import ContextVar
+from functools import partial
+from types import TracebackType
+from typing import Any, Self
+
+import grpc
+import grpc.aio
+from grpc.aio import Channel
+
+from coordinator_client import errors
+from coordinator_client._services.balancing import Ejection, Policy
+from coordinator_client._services.grpc_channels.call_options import CallOptions
+from coordinator_client._services.grpc_channels.outcomes import never_left, verdict
+from coordinator_client._services.grpc_channels.subchannels import Pick, Subchannel, SubchannelTable
+from coordinator_client._services.grpc_channels.view import View
+from coordinator_client._shared import validation
+
+__all__ = ["BalancedChannel", "grpc_channel"]
+
+NOTICE_S = 0.5
+"""How long to wait after a failed call until another task has noticed that its connection was lost."""
+NOWHERE = "ipv4:127.0.0.1:9"
+"""The target of a channel that never connects."""
+SHUTDOWN = grpc.ChannelConnectivity.SHUTDOWN
+
+
+def grpc_channel(
+    view: View,
+    policy: Policy | None = None,
+    *,
+    port: str | None = None,
+    tag: str | None = None,
+    zone: str | None = None,
+    ejection: Ejection | None = Ejection(),  # noqa: B008  # frozen
+    hash_key: str | None = None,
+    drain_s: float | None = None,
+    credentials: grpc.ChannelCredentials | None = None,
+    options: Sequence[tuple[str, Any]] = (),
+    compression: grpc.Compression | None = None,
+) -> Channel:
+    """Returns a channel whose calls are balanced over the healthy instances of an open view; any stub works on it.
+
+    `policy`, `tag`, `zone`, `ejection`: see `ServiceView.balancer`. `port`: the name of one of the instances' further
+    ports; instances without a TCP port of that name get no calls. `hash_key`: the metadata entry of a call that a
+    ConsistentHash uses. `drain_s`: how many seconds calls may continue after their instance was removed or drains;
+    None: without limit. `credentials` (by default none: insecure), `options` and `compression` are used for the
+    connection to each instance. Raises InvalidArgument. Belongs to the running event loop; close it before the view.
+    """
+    table = SubchannelTable(
+        view.service, policy=policy, tag=tag, zone=zone, ejection=ejection, port=port
+    )
+
+    def connect(target: str) -> Channel:
+        if credentials is None:
+            return grpc.aio.insecure_channel(target, options=options, compression=compression)
+        return grpc.aio.secure_channel(
+            target, credentials, options=options, compression=compression
+        )
+
+    if drain_s is not None:
+        validation.wait(drain_s, "drain_s")
+    return BalancedChannel(view, table, connect, hash_key, drain_s)
+
+
+class BalancedChannel(Channel):
+    """See `grpc_channel`."""
+
+    def __init__(
+        self,
+        view: View,
+        table: SubchannelTable,
+        connect: Callable[[str], Channel],
+        hash_key: str | None,
+        drain_s: float | None,
+    ) -> None:
+        self.hash_key = hash_key
+        self.facade = grpc.aio.insecure_channel(NOWHERE, interceptors=interceptors())
+        """Creates the objects of calls that may have to wait; see the description of this module."""
+        self._view = view
+        self._table = table
+        self._connect = connect
+        self._drain_s = drain_s
+        self._closed = False
+        self._changed = asyncio.Event()
+        """Set, and replaced by a new one, when anything changes."""
+        self._tasks: set[asyncio.Task[None]] = set()
+        self._retired: set[Subchannel] = set()
+        self._refresh()
+        self._changes = view.changes()
+        self._spawn(self._follow(), "follow")
+
+    # --- for calls ------------------------------------------------------------------------------
+
+    def check_open(self) -> None:
+        """Raises UsageError after `close`."""
+        if self._closed:
+            raise grpc.aio.UsageError("Channel is closed.")  # the same text as in grpcio
+
+    def obtain_now(self, key: str | bytes) -> Pick | None:
+        """Assigns a call to a connected instance, if there is one; then call `finish`. Raises UsageError if closed."""
+        self.check_open()
+        self._refresh()
+        return self._table.pick(key)
+
+    async def obtain(
+        self, key: str | bytes, deadline_s: float | None, wait_for_ready: bool | None
+    ) -> Pick:
+        """Assigns a call to a connected instance, and waits for one like a gRPC channel; then call `finish`.
+
+        Raises AioRpcError with UNAVAILABLE, DEADLINE_EXCEEDED, or CANCELLED if the channel is closed meanwhile.
+        """
+        while not self._closed:
+            pick = self.obtain_now(key)
+            if pick is not None:
+                return pick
+            reason = self._table.unavailable_reason
+            if not (wait_for_ready or self._table.pending):
+                raise _failed(grpc.StatusCode.UNAVAILABLE, reason)
+            remaining_s = None if deadline_s is None else deadline_s - time.monotonic()
+            if not await self._wait_for_change(remaining_s):
+                raise _failed(grpc.StatusCode.DEADLINE_EXCEEDED, f"{reason}, and time ran out")
+        # The call was made before the channel was closed.
+        raise _failed(grpc.StatusCode.CANCELLED, "Channel closed!")
+
+    def finish(self, pick: Pick, ok: bool | None) -> None:
+        """Ends a call; see `Call.done` for `ok`."""
+        if self._table.finish(pick, ok):
+            self._notify()
+
+    async def is_lost(self, pick: Pick, deadline_s: float | None) -> bool:
+        """Whether a failed call has lost its connection; waits shortly, as that may be noticed later."""
+        give_up_s = time.monotonic() + NOTICE_S
+        if deadline_s is not None:
+            give_up_s = min(give_up_s, deadline_s)
+        while not pick.lost and await self._wait_for_change(give_up_s - time.monotonic()):
+            pass
+        return pick.lost
+
+    # --- sub-channels ---------------------------------------------------------------------------
+
+    def _notify(self) -> None:
+        changed, self._changed = self._changed, asyncio.Event()
+        changed.set()
+
+    async def _wait_for_change(self, timeout_s: float | None) -> bool:
+        """Waits until something changes; returns whether it has."""
+        changed = self._changed
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(timeout_s):
+                await changed.wait()
+        return changed.is_set()
+
+    def _spawn(self, work: Coroutine[Any, Any, None], name: str) -> None:
+        task = asyncio.get_running_loop().create_task(
+            work, name=f"coordinator-channel-{name}-{self._view.service}"
+        )
+        self._tasks.add(task)
+        task.add_done_callback(self._tasks.discard)
+
+    def _refresh(self) -> None:
+        added, retired = self._table.update(self._view.instances())
+        for subchannel in added:
+            subchannel.channel = self._connect(subchannel.target)
+            self._spawn(self._watch(subchannel), "watch")
+        for subchannel in retired:
+            self._retired.add(subchannel)
+            self._spawn(self._drain(subchannel), "drain")
+        if added or retired:
+            self._notify()
+
+    async def _follow(self) -> None:
+        with contextlib.suppress(errors.CoordinatorError):
+            async for _ in self._changes:
+                if self._closed:
+                    return
+                self._refresh()
+
+    async def _watch(self, subchannel: Subchannel) -> None:
+        # Raised when the channel is closed meanwhile.
+        with contextlib.suppress(grpc.aio.UsageError):
+            while not subchannel.retired:
+                # With `try_to_connect`, it connects again after the connection was lost.
+                state = subchannel.channel.get_state(try_to_connect=True)
+                if state is SHUTDOWN:
+                    return
+                self._table.note_state(subchannel, state)
+                self._notify()
+                await subchannel.channel.wait_for_state_change(state)
+
+    async def _drain(self, subchannel: Subchannel) -> None:
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(self._drain_s):
+                while subchannel.outstanding:
+                    await self._changed.wait()
+        self._retired.discard(subchannel)
+        await subchannel.channel.close()
+
+    # --- grpc.aio.Channel -----------------------------------------------------------------------
+
+    def get_state(self, try_to_connect: bool = False) -> grpc.ChannelConnectivity:
+        """Returns READY if an instance is connected. The channel connects in any case."""
+        return SHUTDOWN if self._closed else self._table.state
+
+    async def wait_for_state_change(self, last_observed_state: grpc.ChannelConnectivity) -> None:
+        """Waits until the state has changed."""
+        while self.get_state() is last_observed_state:
+            await self._changed.wait()
+
+    async def channel_ready(self) -> None:
+        """Waits until an instance is connected; raises UsageError when the channel is closed."""
+        while self.get_state() is not grpc.ChannelConnectivity.READY:
+            self.check_open()
+            await self._changed.wait()
+
+    def unary_unary(
+        self,
+        method: str,
+        request_serializer: Any = None,
+        response_deserializer: Any = None,
+        _registered_method: bool = False,
+    ) -> Any:
+        """See grpc.aio.Channel."""
+        return UnaryUnary(self, method, request_serializer, response_deserializer)
+
+    def unary_stream(
+        self,
+        method: str,
+        request_serializer: Any = None,
+        response_deserializer: Any = None,
+        _registered_method: bool = False,
+    ) -> Any:
+        """See grpc.aio.Channel."""
+        return UnaryStream(self, method, request_serializer, response_deserializer)
+
+    def stream_unary(
+        self,
+        method: str,
+        request_serializer: Any = None,
+        response_deserializer: Any = None,
+        _registered_method: bool = False,
+    ) -> Any:
+        """See grpc.aio.Channel."""
+        return StreamUnary(self, method, request_serializer, response_deserializer)
+
+    def stream_stream(
+        self,
+        method: str,
+        request_serializer: Any = None,
+        response_deserializer: Any = None,
+        _registered_method: bool = False,
+    ) -> Any:
+        """See grpc.aio.Channel."""
+        return StreamStream(self, method, request_serializer, response_deserializer)
+
+    async def close(self, grace: float | None = None) -> None:
+        """Accepts no more calls, and ends those under way, after `grace` seconds if that is given."""
+        if self._closed:
+            return
+        self._closed = True
+        self._notify()
+        await self._changes.close()
+        channels = [each.channel for each in (*self._table.subchannels, *self._retired)]
+        await asyncio.gather(self.facade.close(grace), *(each.close(grace) for each in channels))
+        tasks = set(self._tasks)
+        for task in tasks:
+            task.cancel()
+        if tasks:
+            await asyncio.wait(tasks)
+
+    async def __aenter__(self) -> Self:
+        return self
+
+    async def __aexit__(
+        self,
+        kind: type[BaseException] | None,
+        error: BaseException | None,
+        traceback: TracebackType | None,
+    ) -> None:
+        await self.close()
+
+
+def _failed(code: grpc.StatusCode, details: str) -> grpc.aio.AioRpcError:
+    return grpc.aio.AioRpcError(
+        code, grpc.aio.Metadata(), grpc.aio.Metadata(), details, f"{code.name}: {details}"
+    )
+
+
+# --- calls ----------------------------------------------------------------------------------------
+
+_begin: ContextVar[Callable[[Any], Awaitable[Any]]] = ContextVar("_begin")
+
+
+async def _call_instance(self: Any, continuation: Any, details: Any, request: Any) -> Any:
+    return await _begin.get()(request)
+
+
+_intercept: Any = _call_instance
+
+
+class _InterceptUnaryUnary(grpc.aio.UnaryUnaryClientInterceptor):
+    intercept_unary_unary = _intercept
+
+
+class _InterceptUnaryStream(grpc.aio.UnaryStreamClientInterceptor):
+    intercept_unary_stream = _intercept
+
+
+class _InterceptStreamUnary(grpc.aio.StreamUnaryClientInterceptor):
+    intercept_stream_unary = _intercept
+
+
+class _InterceptStreamStream(grpc.aio.StreamStreamClientInterceptor):
+    intercept_stream_stream = _intercept
+
+
+def interceptors() -> Sequence[grpc.aio.ClientInterceptor]:
+    """Returns the interceptors of the facade."""
+    return (
+        _InterceptUnaryUnary(),
+        _InterceptUnaryStream(),
+        _InterceptStreamUnary(),
+        _InterceptStreamStream(),
+    )
+
+
+class _Calls:
+    """What the four kinds of calls have in common."""
+
+    KIND = ""
+
+    def __init__(
+        self, channel: BalancedChannel, path: str, serializer: Any, deserializer: Any
+    ) -> None:
+        self._channel = channel
+        self._path = path
+        self._serializer = serializer
+        self._deserializer = deserializer
+        self._facade = getattr(channel.facade, self.KIND)(path, serializer, deserializer)
+
+    def _defer(self, begin: Callable[[Any], Awaitable[Any]], request: Any) -> Any:
+        token = _begin.set(begin)
+        try:
+            return self._facade(request)
+        finally:
+            _begin.reset(token)
+
+    def _start(self, pick: Pick, request: Any, options: CallOptions) -> Any:
+        try:
+            invocations = pick.subchannel.invocations
+            invocation = invocations.get(self)
+            if invocation is None:
+                make = getattr(pick.subchannel.channel, self.KIND)
+                invocation = invocations[self] = make(
+                    self._path, self._serializer, self._deserializer
+                )
+            call = invocation(request, **options.arguments())
+        except BaseException:
+            self._channel.finish(pick, None)
+            raise
+        call.add_done_callback(partial(self._report, pick))
+        return call
+
+    def _report(self, pick: Pick, call: Any) -> None:
+        code = None if call.cancelled() else _result_now(call.code())
+        details = None if code is None else _result_now(call.details())
+        self._channel.finish(pick, verdict(code, details))
+
+
+class _UnaryRequest(_Calls):
+    """Calls with one request, which can be sent to another instance if it did not reach the first one."""
+
+    def __call__(
+        self,
+        request: Any,
+        *,
+        timeout: float | None = None,
+        metadata: Any = None,
+        credentials: grpc.CallCredentials | None = None,
+        wait_for_ready: bool | None = None,
+        compression: grpc.Compression | None = None,
+    ) -> Any:
+        """Returns the call; see grpc.aio."""
+        self._channel.check_open()
+        options = CallOptions(timeout, metadata, credentials, wait_for_ready, compression)
+        return self._defer(partial(self._begin, options), request)
+
+    async def _begin(self, options: CallOptions, request: Any) -> Any:
+        key = options.key(self._channel.hash_key)
+        while True:
+            pick = await self._channel.obtain(key, options.deadline_s, options.wait_for_ready)
+            call = self._start(pick, request, options)
+            try:
+                if not await self._is_unsent(pick, call, options):
+                    return call
+            except asyncio.CancelledError:
+                call.cancel()
+                raise
+
+    async def _is_unsent(self, pick: Pick, call: Any, options: CallOptions) -> bool:
+        """Whether the call was not sent, so that another instance may get it; waits until that is known."""
+        if not await self._has_failed(pick, call):
+            return False
+        code, details = await call.code(), await call.details()
+        return never_left(code, details, pick.subchannel.target) and await self._channel.is_lost(
+            pick, options.deadline_s
+        )
+
+    async def _has_failed(self, pick: Pick, call: Any) -> bool:
+        raise NotImplementedError
+
+
+class UnaryUnary(_UnaryRequest, grpc.aio.UnaryUnaryMultiCallable):  # type: ignore[type-arg]  # generic in its stub only
+    """One request, one response."""
+
+    KIND = "unary_unary"
+
+    async def _has_failed(self, pick: Pick, call: Any) -> bool:
+        return await call.code() is not grpc.StatusCode.OK
+
+
+class UnaryStream(_UnaryRequest, grpc.aio.UnaryStreamMultiCallable):  # type: ignore[type-arg]  # generic in its stub only
+    """One request, a stream of responses."""
+
+    KIND = "unary_stream"
+
+    async def _has_failed(self, pick: Pick, call: Any) -> bool:
+        await call.initial_metadata()
+        # A failed call has initial metadata, too, and gets its status right after it.
+        if not call.done() and not pick.lost:
+            return False
+        return await call.code() is not grpc.StatusCode.OK
+
+
+class _StreamRequest(_Calls):
+    """Calls with a stream of requests, which can't be repeated. If an instance is connected, grpcio makes the call."""
+
+    def __call__(
+        self,
+        request_iterator: Any = None,
+        timeout: float | None = None,
+        metadata: Any = None,
+        credentials: grpc.CallCredentials | None = None,
+        wait_for_ready: bool | None = None,
+        compression: grpc.Compression | None = None,
+    ) -> Any:
+        """Returns the call; see grpc.aio."""
+        options = CallOptions(timeout, metadata, credentials, wait_for_ready, compression)
+        pick = self._channel.obtain_now(options.key(self._channel.hash_key))
+        if pick is not None:
+            return self._start(pick, request_iterator, options)
+        return self._defer(partial(self._begin, options), request_iterator)
+
+    async def _begin(self, options: CallOptions, requests: Any) -> Any:
+        key = options.key(self._channel.hash_key)
+        pick = await self._channel.obtain(key, options.deadline_s, options.wait_for_ready)
+        return self._start(pick, requests, options)
+
+
+class StreamUnary(_StreamRequest, grpc.aio.StreamUnaryMultiCallable):  # type: ignore[type-arg]  # generic in its stub only
+    """A stream of requests, one response."""
+
+    KIND = "stream_unary"
+
+
+class StreamStream(_StreamRequest, grpc.aio.StreamStreamMultiCallable):  # type: ignore[type-arg]  # generic in its stub only
+    """A stream of requests, a stream of responses."""
+
+    KIND = "stream_stream"
+
+
+def _result_now(ready: Coroutine[Any, Any, Any]) -> Any:
+    """Returns the result of a coroutine that does not have to wait; None if it has to."""
+    try:
+        ready.send(None)
+    except StopIteration as done:
+        return done.value
+    finally:
+        ready.close()
+    return None

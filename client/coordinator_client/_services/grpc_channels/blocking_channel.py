@@ -1,0 +1,644 @@
+"""A grpc.Channel over the instances of a service. Each call chooses an instance, and is then made by grpcio."""
+
+from __future__ import annotations
+
+import contextlib
+import logging
+import threading
+import time
+import weakref
+from collections.abc import Callable, Sequence
+from functools import partial
+from types import TracebackType
+from typing import Any, Self
+
+import grpc
+from grpc import Channel
+
+from coordinator_client import errors
+from coordinator_client._process import forks, grpc_start
+from coordinator_client._services.balancing import Ejection, Policy
+from coordinator_client._services.grpc_channels.call_options import CallOptions
+from coordinator_client._services.grpc_channels.failed_call import FailedCall
+from coordinator_client._services.grpc_channels.late_future import LateFuture
+from coordinator_client._services.grpc_channels.outcomes import never_left, verdict
+from coordinator_client._services.grpc_channels.subchannels import Pick, Subchannel, SubchannelTable
+from coordinator_client._services.grpc_channels.view import View
+from coordinator_client._shared import validation
+from coordinator_client._transport import io_sync as io
+
+__all__ = ["BalancedChannel", "grpc_channel"]
+
+_log = logging.getLogger("coordinator_client")
+
+UNSUBSCRIBED_S = 0.25
+"""How long it takes grpcio to notice that a channel has no subscribers any more; see `_wait_unwatched`."""
+UNWATCHED_S_MAX = 5.0
+"""The same on a machine that is too busy to run that thread."""
+NOTICE_S = 0.5
+"""How long to wait after a failed call until another thread has noticed that its connection was lost."""
+JOIN_S = 5.0
+WAIT_S_MAX = 3600.0
+"""A longer wait consists of several."""
+
+
+def grpc_channel(
+    view: View,
+    policy: Policy | None = None,
+    *,
+    port: str | None = None,
+    tag: str | None = None,
+    zone: str | None = None,
+    ejection: Ejection | None = Ejection(),  # noqa: B008  # frozen
+    hash_key: str | None = None,
+    drain_s: float | None = None,
+    credentials: grpc.ChannelCredentials | None = None,
+    options: Sequence[tuple[str, Any]] = (),
+    compression: grpc.Compression | None = None,
+) -> Channel:
+    """Returns a channel whose calls are balanced over the healthy instances of an open view; any stub works on it.
+
+    `policy`, `tag`, `zone`, `ejection`: see `ServiceView.balancer`. `port`: the name of one of the instances' further
+    ports; instances without a TCP port of that name get no calls. `hash_key`: the metadata entry of a call that a
+    ConsistentHash uses. `drain_s`: how many seconds calls may continue after their instance was removed or drains;
+    None: without limit. `credentials` (by default none: insecure), `options` and `compression` are used for the
+    connection to each instance. Raises InvalidArgument. Close it before the view.
+    """
+    table = SubchannelTable(
+        view.service, policy=policy, tag=tag, zone=zone, ejection=ejection, port=port
+    )
+
+    def connect(target: str) -> Channel:
+        grpc_start.prepare()
+        if credentials is None:
+            return grpc.insecure_channel(target, options=options, compression=compression)
+        return grpc.secure_channel(target, credentials, options=options, compression=compression)
+
+    if drain_s is not None:
+        validation.wait(drain_s, "drain_s")
+    return BalancedChannel(view, table, connect, hash_key, drain_s)
+
+
+class BalancedChannel(Channel):
+    """See `grpc_channel`. Thread-safe."""
+
+    def __init__(
+        self,
+        view: View,
+        table: SubchannelTable,
+        connect: Callable[[str], Channel],
+        hash_key: str | None,
+        drain_s: float | None,
+    ) -> None:
+        self.hash_key = hash_key
+        self._view = view
+        self._table = table
+        self._connect = connect
+        self._drain_s = drain_s
+        self._closed = False
+        self._subscribers: list[tuple[Any, list[grpc.ChannelConnectivity]]] = []
+        self._begin()
+        with self._changed:
+            self._refresh()
+        self._changes = view.changes()
+        self._worker: io.Worker | None = io.Worker(self._follow, self._worker_name)
+        forks.register(self)
+
+    @property
+    def _worker_name(self) -> str:
+        return f"coordinator-channel-{self._view.service}"
+
+    def restart_in_child(self) -> None:
+        """See `forks`: the child makes its own connections, with its first call."""
+        forks.abandon(self._watchers, self._retired)
+        self._table.restart_in_child()
+        self._begin()
+        if not self._closed:
+            self._worker = io.resume_in_child(self._follow, self._worker_name)
+
+    def _begin(self) -> None:
+        self._changed = threading.Condition()
+        """Its lock protects all attributes."""
+        self._watchers: dict[Subchannel, Callable[[grpc.ChannelConnectivity], None]] = {}
+        self._retired: dict[Subchannel, threading.Timer | None] = {}
+        self._delivery = threading.RLock()
+
+    # --- for calls ------------------------------------------------------------------------------
+
+    def obtain_now(self, key: str | bytes) -> Pick | None:
+        """Assigns a call to a connected instance, if there is one; then call `finish`. Raises ValueError if closed."""
+        with self._changed:
+            if self._closed:
+                raise ValueError(
+                    "Cannot invoke RPC on closed channel!"
+                )  # the same text as in grpcio
+            self._refresh()
+            return self._table.pick(key)
+
+    def obtain(
+        self,
+        key: str | bytes,
+        deadline_s: float | None,
+        wait_for_ready: bool | None,
+        is_canceled: Callable[[], bool] = lambda: False,
+    ) -> Pick:
+        """Assigns a call to a connected instance, and waits for one like a gRPC channel; then call `finish`.
+
+        `is_canceled`: whether the call was canceled; see `wake`. Raises FailedCall with UNAVAILABLE, DEADLINE_EXCEEDED,
+        or CANCELLED, also if the channel is closed meanwhile; ValueError after `close`.
+        """
+        with self._changed:
+            while (pick := self.obtain_now(key)) is None:
+                reason = self._table.unavailable_reason
+                if not (wait_for_ready or self._table.pending):
+                    raise FailedCall(grpc.StatusCode.UNAVAILABLE, reason)
+                remaining_s = WAIT_S_MAX if deadline_s is None else deadline_s - time.monotonic()
+                if remaining_s <= 0:
+                    raise FailedCall(
+                        grpc.StatusCode.DEADLINE_EXCEEDED, f"{reason}, and time ran out"
+                    )
+                if is_canceled():
+                    raise FailedCall(grpc.StatusCode.CANCELLED, "Locally cancelled by application!")
+                self._changed.wait(min(remaining_s, WAIT_S_MAX))
+                if self._closed:
+                    raise FailedCall(grpc.StatusCode.CANCELLED, "Channel closed!")
+            return pick
+
+    def wake(self) -> None:
+        """Makes all waiting `obtain` check again whether they were cancelled."""
+        with self._changed:
+            self._changed.notify_all()
+
+    def finish(self, pick: Pick, ok: bool | None) -> None:
+        """Ends a call; see `Call.done` for `ok`."""
+        with self._changed:
+            if self._table.finish(pick, ok) and pick.subchannel in self._retired:
+                self._close_after(pick.subchannel, UNSUBSCRIBED_S)
+
+    def is_lost(self, pick: Pick, deadline_s: float | None) -> bool:
+        """Whether a failed call has lost its connection; waits shortly, as that may be noticed later."""
+        remaining_s = NOTICE_S if deadline_s is None else deadline_s - time.monotonic()
+        with self._changed:
+            return self._changed.wait_for(lambda: pick.lost, min(remaining_s, NOTICE_S))
+
+    # --- sub-channels; the caller holds the lock ------------------------------------------------
+
+    def _refresh(self) -> None:
+        added, retired = self._table.update(self._view.instances())
+        for subchannel in added:
+            subchannel.channel = self._connect(subchannel.target)
+            watcher = self._watchers[subchannel] = partial(self._note_state, subchannel)
+            subchannel.channel.subscribe(watcher, try_to_connect=True)
+        for subchannel in retired:
+            self._retired[subchannel] = None
+            subchannel.channel.unsubscribe(self._watchers.pop(subchannel))
+            if not subchannel.outstanding:
+                self._close_after(subchannel, UNSUBSCRIBED_S)
+            elif self._drain_s is not None:
+                self._close_after(subchannel, max(self._drain_s, UNSUBSCRIBED_S))
+        if added or retired:
+            self._changed.notify_all()
+
+    def _close_after(self, subchannel: Subchannel, pause_s: float) -> None:
+        before = self._retired.get(subchannel)
+        if before is not None:
+            before.cancel()
+        timer = threading.Timer(pause_s, self._close_retired, [subchannel])
+        timer.daemon = True
+        timer.name = "coordinator-channel-drain"
+        self._retired[subchannel] = timer
+        timer.start()
+
+    # --- called by other threads ----------------------------------------------------------------
+
+    def _follow(self) -> None:
+        with contextlib.suppress(errors.CoordinatorError):
+            for _ in self._changes:
+                with self._changed:
+                    if self._closed:
+                        return
+                    self._refresh()
+                self._deliver()
+
+    def _note_state(self, subchannel: Subchannel, state: grpc.ChannelConnectivity) -> None:
+        with self._changed:
+            if subchannel.retired or self._closed:
+                return
+            self._table.note_state(subchannel, state)
+            self._changed.notify_all()
+            if state is grpc.ChannelConnectivity.IDLE:
+                # The connection was lost. Only a new subscription makes grpcio connect again.
+                subchannel.channel.subscribe(_ignore, try_to_connect=True)
+                subchannel.channel.unsubscribe(_ignore)
+        self._deliver()
+
+    def _close_retired(self, subchannel: Subchannel) -> None:
+        _wait_unwatched([subchannel.channel])
+        with self._changed:
+            if self._closed or self._retired.pop(subchannel, None) is None:
+                return
+        subchannel.channel.close()
+
+    # --- grpc.Channel ---------------------------------------------------------------------------
+
+    def subscribe(
+        self, callback: Callable[[grpc.ChannelConnectivity], None], try_to_connect: bool = False
+    ) -> None:
+        """Calls `callback` with the state now and when it changes: READY while an instance is connected.
+
+        The channel connects in any case.
+        """
+        with self._delivery:
+            self._subscribers.append((callback, []))
+            self._deliver()
+
+    def unsubscribe(self, callback: Callable[[grpc.ChannelConnectivity], None]) -> None:
+        """Ends a subscription."""
+        with self._delivery:
+            for entry in self._subscribers:
+                if entry[0] == callback:
+                    self._subscribers.remove(entry)
+                    break
+
+    def _deliver(self) -> None:
+        # The state is read while this lock is held, so that no subscriber gets an older state after a newer one.
+        with self._delivery:
+            for callback, delivered in list(self._subscribers):
+                with self._changed:
+                    state = grpc.ChannelConnectivity.SHUTDOWN if self._closed else self._table.state
+                if delivered != [state]:
+                    delivered[:] = [state]
+                    try:
+                        callback(state)
+                    except Exception:
+                        _log.exception("a subscriber to the state of a channel failed")
+
+    def unary_unary(
+        self,
+        method: str,
+        request_serializer: Any = None,
+        response_deserializer: Any = None,
+        _registered_method: bool = False,
+    ) -> Any:
+        """See grpc.Channel."""
+        return UnaryUnary(self, method, request_serializer, response_deserializer)
+
+    def unary_stream(
+        self,
+        method: str,
+        request_serializer: Any = None,
+        response_deserializer: Any = None,
+        _registered_method: bool = False,
+    ) -> Any:
+        """See grpc.Channel."""
+        return UnaryStream(self, method, request_serializer, response_deserializer)
+
+    def stream_unary(
+        self,
+        method: str,
+        request_serializer: Any = None,
+        response_deserializer: Any = None,
+        _registered_method: bool = False,
+    ) -> Any:
+        """See grpc.Channel."""
+        return StreamUnary(self, method, request_serializer, response_deserializer)
+
+    def stream_stream(
+        self,
+        method: str,
+        request_serializer: Any = None,
+        response_deserializer: Any = None,
+        _registered_method: bool = False,
+    ) -> Any:
+        """See grpc.Channel."""
+        return StreamStream(self, method, request_serializer, response_deserializer)
+
+    def close(self) -> None:
+        """Ends all calls and closes all connections, which takes a fraction of a second."""
+        with self._changed:
+            if self._closed:
+                return
+            self._closed = True
+            subchannels = [*self._watchers, *self._retired]
+            for subchannel, watcher in self._watchers.items():
+                subchannel.channel.unsubscribe(watcher)
+            for timer in self._retired.values():
+                if timer is not None:
+                    timer.cancel()
+            self._changed.notify_all()
+        self._changes.close()
+        if self._worker is not None:
+            self._worker.join(JOIN_S)
+        self._deliver()
+        _wait_unwatched([subchannel.channel for subchannel in subchannels])
+        for subchannel in subchannels:
+            subchannel.channel.close()
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(
+        self,
+        kind: type[BaseException] | None,
+        error: BaseException | None,
+        traceback: TracebackType | None,
+    ) -> None:
+        self.close()
+
+
+def _ignore(state: grpc.ChannelConnectivity) -> None:
+    """A subscriber that does nothing."""
+
+
+# --- calls ----------------------------------------------------------------------------------------
+
+CANCELED = "Locally cancelled by application!"
+"""The same text as in grpcio."""
+
+Invoke = Callable[[Any], Any]
+"""A function that makes a call with the multi-callable of a sub-channel."""
+
+
+class _Calls:
+    """What the four kinds of calls have in common."""
+
+    KIND = ""
+    REPEATABLE = False
+    """Whether the request can be sent again."""
+
+    def __init__(
+        self, channel: BalancedChannel, path: str, serializer: Any, deserializer: Any
+    ) -> None:
+        self._channel = channel
+        self._path = path
+        self._serializer = serializer
+        self._deserializer = deserializer
+
+    def _obtain(
+        self, options: CallOptions, is_canceled: Callable[[], bool] = lambda: False
+    ) -> Pick:
+        key = options.key(self._channel.hash_key)
+        return self._channel.obtain(key, options.deadline_s, options.wait_for_ready, is_canceled)
+
+    def _invocation(self, pick: Pick) -> Any:
+        """Returns the multi-callable of the sub-channel."""
+        invocations = pick.subchannel.invocations
+        invocation = invocations.get(self)
+        if invocation is None:
+            make = getattr(pick.subchannel.channel, self.KIND)
+            invocation = invocations[self] = make(self._path, self._serializer, self._deserializer)
+        return invocation
+
+    def _complete(self, invoke: Invoke, options: CallOptions) -> Any:
+        """Makes a call and waits until it has ended."""
+        pick = self._obtain(options)
+        while True:
+            ok: bool | None = None
+            try:
+                result = invoke(self._invocation(pick))
+                ok = True
+                return result
+            except grpc.RpcError as error:
+                ok = verdict(error.code(), error.details())
+                if not self.is_unsent(error, pick, options):
+                    raise
+            finally:
+                self._channel.finish(pick, ok)
+            try:
+                pick = self._obtain(options)
+            except ValueError as error:
+                # The channel was closed meanwhile, which cancels its calls.
+                raise FailedCall(grpc.StatusCode.CANCELLED, str(error)) from error
+
+    def begin(
+        self,
+        invoke: Invoke,
+        options: CallOptions,
+        is_canceled: Callable[[], bool] = lambda: False,
+    ) -> tuple[Any, Pick | None]:
+        """Starts a call as soon as an instance is connected; returns the call and its sub-channel."""
+        try:
+            pick = self._obtain(options, is_canceled)
+        except FailedCall as failure:
+            return failure, None
+        return self._start(pick, invoke), pick
+
+    def begin_now(self, invoke: Invoke, options: CallOptions) -> tuple[Any, Pick] | None:
+        """Starts a call if an instance is connected."""
+        pick = self._channel.obtain_now(options.key(self._channel.hash_key))
+        return None if pick is None else (self._start(pick, invoke), pick)
+
+    def _start(self, pick: Pick, invoke: Invoke) -> Any:
+        try:
+            call = invoke(self._invocation(pick))
+        except BaseException:
+            self._channel.finish(pick, None)
+            raise
+        # A weak reference, because grpcio ends a call when the program no longer refers to it.
+        report = partial(self._report, pick, weakref.ref(call))
+        if not call.add_callback(report):
+            report()
+        return call
+
+    def wake(self) -> None:
+        """Makes all waiting `begin` check whether they were cancelled."""
+        self._channel.wake()
+
+    def is_unsent(self, error: grpc.RpcError, pick: Pick, options: CallOptions) -> bool:
+        """Whether a failed call was not sent, so that another instance may get it; may wait shortly."""
+        return self.seems_unsent(error, pick) and self._channel.is_lost(pick, options.deadline_s)
+
+    def seems_unsent(self, error: Any, pick: Pick) -> bool:
+        """The same as far as its status shows; does not wait."""
+        return self.REPEATABLE and never_left(error.code(), error.details(), pick.subchannel.target)
+
+    def _report(self, pick: Pick, reference: Callable[[], Any]) -> None:
+        call = reference()
+        code = None if call is None else call.code()
+        self._channel.finish(pick, verdict(code, None if call is None else call.details()))
+
+
+class _UnaryResponse(_Calls):
+    """Calls with one response, which can be made in three ways."""
+
+    def __call__(
+        self,
+        request: Any,
+        timeout: float | None = None,
+        metadata: Any = None,
+        credentials: grpc.CallCredentials | None = None,
+        wait_for_ready: bool | None = None,
+        compression: grpc.Compression | None = None,
+    ) -> Any:
+        """Returns the response; see grpc."""
+        options = CallOptions(timeout, metadata, credentials, wait_for_ready, compression)
+        return self._complete(
+            lambda invocation: invocation(request, **options.arguments()), options
+        )
+
+    def with_call(
+        self,
+        request: Any,
+        timeout: float | None = None,
+        metadata: Any = None,
+        credentials: grpc.CallCredentials | None = None,
+        wait_for_ready: bool | None = None,
+        compression: grpc.Compression | None = None,
+    ) -> Any:
+        """Returns the response and the call; see grpc."""
+        options = CallOptions(timeout, metadata, credentials, wait_for_ready, compression)
+        return self._complete(
+            lambda invocation: invocation.with_call(request, **options.arguments()),
+            options,
+        )
+
+    def future(
+        self,
+        request: Any,
+        timeout: float | None = None,
+        metadata: Any = None,
+        credentials: grpc.CallCredentials | None = None,
+        wait_for_ready: bool | None = None,
+        compression: grpc.Compression | None = None,
+    ) -> Any:
+        """Returns a future of the response; see grpc."""
+        options = CallOptions(timeout, metadata, credentials, wait_for_ready, compression)
+        return LateFuture(
+            self, options, lambda invocation: invocation.future(request, **options.arguments())
+        )
+
+
+class _StreamResponse(_Calls):
+    """Calls with a stream of responses."""
+
+    def __call__(
+        self,
+        request: Any,
+        timeout: float | None = None,
+        metadata: Any = None,
+        credentials: grpc.CallCredentials | None = None,
+        wait_for_ready: bool | None = None,
+        compression: grpc.Compression | None = None,
+    ) -> Any:
+        """Returns an iterator over the responses; see grpc. This already waits if no instance is connected."""
+        options = CallOptions(timeout, metadata, credentials, wait_for_ready, compression)
+
+        def begin(is_canceled: Callable[[], bool] = lambda: False) -> tuple[Any, Pick | None]:
+            return self.begin(
+                lambda invocation: invocation(request, **options.arguments()), options, is_canceled
+            )
+
+        return _UnsentStream(self, options, begin) if self.REPEATABLE else begin()[0]
+
+
+class _UnsentStream:
+    """A stream of responses that is requested from another instance if the request did not reach the first one.
+
+    Everything except iteration and `cancel` is done by the call of grpcio.
+    """
+
+    def __init__(
+        self,
+        calls: _Calls,
+        options: CallOptions,
+        begin: Callable[[Callable[[], bool]], tuple[Any, Pick | None]],
+    ) -> None:
+        self._calls = calls
+        self._options = options
+        self._begin = begin
+        self._lock = threading.Lock()
+        """Makes sure that `cancel` also cancels a call that is just replacing another one."""
+        self._canceled = False
+        self._call, self._pick = begin(self._is_canceled)
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self._call, name)
+
+    def __iter__(self) -> Self:
+        return self
+
+    def __next__(self) -> Any:
+        while True:
+            try:
+                response = next(self._call)
+            except grpc.RpcError as error:
+                # `is_unsent` is False for a cancelled call.
+                if self._pick is None or not self._calls.is_unsent(
+                    error, self._pick, self._options
+                ):
+                    raise
+                self._begin_again()
+            else:
+                self._pick = None
+                return response
+
+    def _is_canceled(self) -> bool:
+        return self._canceled
+
+    def _begin_again(self) -> None:
+        call: Any = FailedCall(grpc.StatusCode.CANCELLED, CANCELED)
+        pick = None
+        if not self._canceled:
+            try:
+                call, pick = self._begin(self._is_canceled)
+            except ValueError as error:
+                # The channel was closed.
+                call = FailedCall(grpc.StatusCode.CANCELLED, str(error))
+        with self._lock:
+            self._call, self._pick = call, pick
+            canceled = self._canceled
+        if canceled:
+            call.cancel()
+
+    def cancel(self) -> Any:
+        """Cancels the call, even while it waits for another instance."""
+        with self._lock:
+            self._canceled = True
+            call = self._call
+        canceled = call.cancel()
+        self._calls.wake()
+        return canceled
+
+
+grpc.Call.register(_UnsentStream)
+
+
+class UnaryUnary(_UnaryResponse, grpc.UnaryUnaryMultiCallable):  # type: ignore[type-arg]  # generic in its stub only
+    """One request, one response."""
+
+    KIND = "unary_unary"
+    REPEATABLE = True
+
+
+class UnaryStream(_StreamResponse, grpc.UnaryStreamMultiCallable):  # type: ignore[type-arg]  # generic in its stub only
+    """One request, a stream of responses."""
+
+    KIND = "unary_stream"
+    REPEATABLE = True
+
+
+class StreamUnary(_UnaryResponse, grpc.StreamUnaryMultiCallable):  # type: ignore[type-arg]  # generic in its stub only
+    """A stream of requests, one response."""
+
+    KIND = "stream_unary"
+
+
+class StreamStream(_StreamResponse, grpc.StreamStreamMultiCallable):  # type: ignore[type-arg]  # generic in its stub only
+    """A stream of requests, a stream of responses."""
+
+    KIND = "stream_stream"
+
+
+def _wait_unwatched(channels: Sequence[grpc.Channel]) -> None:
+    """Returns when grpcio has stopped watching the state of channels without subscribers.
+
+    Its thread for that checks five times a second whether there are subscribers, and fails with a traceback if the
+    channel is closed before. Only a private attribute shows whether it runs; without that, the usual time must do.
+    """
+    watched: list[Any] = [getattr(channel, "_connectivity_state", None) for channel in channels]
+    if not all(hasattr(state, "polling") for state in watched):
+        time.sleep(UNSUBSCRIBED_S)
+        return
+    deadline = time.monotonic() + UNWATCHED_S_MAX
+    while any(state.polling for state in watched) and time.monotonic() < deadline:
+        time.sleep(0.01)

@@ -1,0 +1,200 @@
+"""The sub-channels of a channel, their states, and which of them gets a call. Does no input or output.
+
+Not thread-safe: a channel holds its lock when it uses this module.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable, Sequence
+from typing import Any
+from weakref import WeakKeyDictionary
+
+import grpc
+
+from coordinator_client._process import forks
+from coordinator_client._services.balancing import Balancer, Call, Ejection, Policy
+from coordinator_client._services.instances import Instance
+from coordinator_client._services.service_table import accepting, usable
+from coordinator_client._shared.service_rules import PROTOCOL
+from coordinator_client.errors import NoInstance
+
+__all__ = ["Pick", "Subchannel", "SubchannelTable", "target_of"]
+
+READY = grpc.ChannelConnectivity.READY
+TRANSIENT_FAILURE = grpc.ChannelConnectivity.TRANSIENT_FAILURE
+
+
+class Subchannel:
+    """The connection to one instance."""
+
+    def __init__(self, instance: Instance, target: str) -> None:
+        self.instance = instance
+        """As the view returned it last."""
+        self.target = target
+        self.state = grpc.ChannelConnectivity.IDLE
+        self.failed = False
+        """Whether the last attempt to connect failed."""
+        self.losses = 0
+        """How often its connection was lost."""
+        self.outstanding = 0
+        """Calls under way."""
+        self.retired = False
+        """Whether it gets no more calls."""
+        self.channel: Any = None
+        """The real channel, a grpc.Channel or a grpc.aio.Channel."""
+        self.invocations: WeakKeyDictionary[Any, Any] = WeakKeyDictionary()
+        """Its multi-callables, by that of the balanced channel."""
+
+    @property
+    def pending(self) -> bool:
+        """Whether it is about to connect."""
+        return not self.failed and self.state is not READY
+
+
+class Pick:
+    """A call on a sub-channel."""
+
+    def __init__(self, subchannel: Subchannel, call: Call) -> None:
+        self.subchannel = subchannel
+        self.call = call
+        self.losses = subchannel.losses
+        self.finished = False
+
+    @property
+    def lost(self) -> bool:
+        """Whether the connection that it used is known to be lost."""
+        return self.subchannel.losses != self.losses or self.subchannel.state is not READY
+
+
+class SubchannelTable:
+    """The sub-channels of the instances that can get calls, and a balancer for the connected ones."""
+
+    def __init__(
+        self,
+        service: str,
+        *,
+        policy: Policy | None = None,
+        tag: str | None = None,
+        zone: str | None = None,
+        ejection: Ejection | None = Ejection(),  # noqa: B008  # frozen
+        port: str | None = None,
+        clock: Callable[[], float] = time.monotonic,
+    ) -> None:
+        self._service = service
+        self._accepts = accepting(tag, zone)
+        self._port = port
+        self._seen: Sequence[Instance] | None = None
+        self._active: dict[str, Subchannel] = {}
+        self._ready: tuple[Instance, ...] | None = None
+        self._balancer = Balancer(self._list_ready, policy, ejection=ejection, clock=clock)
+
+    def restart_in_child(self) -> None:
+        """See `forks`: the sub-channels belong to the parent, and this process opens its own."""
+        forks.abandon(self._active)
+        self._seen, self._active, self._ready = None, {}, None
+
+    @property
+    def subchannels(self) -> tuple[Subchannel, ...]:
+        """The sub-channels that are not retired."""
+        return tuple(self._active.values())
+
+    @property
+    def pending(self) -> bool:
+        """Whether one is about to connect; calls wait for that, like on any gRPC channel."""
+        return any(subchannel.pending for subchannel in self._active.values())
+
+    @property
+    def state(self) -> grpc.ChannelConnectivity:
+        """The state of the balanced channel."""
+        if any(subchannel.state is READY for subchannel in self._active.values()):
+            return READY
+        return grpc.ChannelConnectivity.CONNECTING if self.pending else TRANSIENT_FAILURE
+
+    @property
+    def unavailable_reason(self) -> str:
+        """Why no call can be made, as a sentence."""
+        if not self._active:
+            which = "" if self._port is None else f" with a TCP port {self._port}"
+            return f"no instance of {self._service}{which} may get calls"
+        targets = ", ".join(subchannel.target for subchannel in self._active.values())
+        return f"no instance of {self._service} can be reached at {targets}"
+
+    def update(self, instances: Sequence[Instance]) -> tuple[list[Subchannel], list[Subchannel]]:
+        """Sets the instances; returns the sub-channels that the caller has to open, and those that are retired now."""
+        if instances is self._seen:
+            return [], []
+        self._seen = instances
+        before, self._active, self._ready = self._active, {}, None
+        added = []
+        for instance in usable(filter(self._accepts, instances)):
+            target = target_of(instance, self._port)
+            if target is None:
+                continue
+            subchannel = before.get(instance.id)
+            if subchannel is None or subchannel.target != target:
+                subchannel = Subchannel(instance, target)
+                added.append(subchannel)
+            subchannel.instance = instance
+            self._active[instance.id] = subchannel
+        retired = [
+            subchannel
+            for id, subchannel in before.items()
+            if self._active.get(id) is not subchannel
+        ]
+        for subchannel in retired:
+            subchannel.retired = True
+        return added, retired
+
+    def note_state(self, subchannel: Subchannel, state: grpc.ChannelConnectivity) -> None:
+        """Called when the state of a sub-channel has changed."""
+        if subchannel.state is READY and state is not READY:
+            subchannel.losses += 1
+        subchannel.state = state
+        if state is READY:
+            subchannel.failed = False
+        elif state is TRANSIENT_FAILURE:
+            subchannel.failed = True
+        self._ready = None
+
+    def pick(self, key: str | bytes = b"") -> Pick | None:
+        """Assigns a call to a connected sub-channel; None if there is none. The caller must call `finish`."""
+        try:
+            call = self._balancer.pick(key)
+        except NoInstance:
+            return None
+        subchannel = self._active[call.instance.id]
+        subchannel.outstanding += 1
+        return Pick(subchannel, call)
+
+    def finish(self, pick: Pick, ok: bool | None) -> bool:
+        """Ends a call; see `Call.done` for `ok`. Returns whether its sub-channel is retired and can be closed."""
+        if pick.finished:
+            return False
+        pick.finished = True
+        pick.call.done(ok)
+        pick.subchannel.outstanding -= 1
+        return pick.subchannel.retired and not pick.subchannel.outstanding
+
+    def _list_ready(self) -> tuple[Instance, ...]:
+        """Returns the same object as long as nothing changes, as `Balancer` requires."""
+        if self._ready is None:
+            self._ready = tuple(
+                subchannel.instance
+                for subchannel in self._active.values()
+                if subchannel.state is READY
+            )
+        return self._ready
+
+
+def target_of(instance: Instance, port: str | None) -> str | None:
+    """Returns the address:port to call. `port`: the name of a further port; None if the instance has no such TCP port.
+
+    That is not an error: other instances may have the port.
+    """
+    if port is None:
+        return instance.endpoint
+    number = instance.ports.get(port)
+    if number is None or instance.protocol_of(port).lower() != PROTOCOL:
+        return None
+    return instance.endpoint.removesuffix(str(instance.port)) + str(number)

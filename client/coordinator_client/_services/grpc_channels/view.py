@@ -1,0 +1,27 @@
+"""The interface of a view of a service, as channels and transports use it."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Any, Protocol
+
+from coordinator_client._services.instances import Instance
+
+__all__ = ["View"]
+
+
+class View(Protocol):
+    """A blocking or asyncio ServiceView, or an object with the same methods."""
+
+    @property
+    def service(self) -> str:
+        """The name of the service."""
+        ...
+
+    def instances(self) -> Sequence[Instance]:
+        """Returns the same object as long as nothing changes."""
+        ...
+
+    def changes(self) -> Any:
+        """Returns an iterator that yields whenever something changes, and ends when it is closed."""
+        ...

@@ -1,0 +1,343 @@
+"""The keys and JSON values that describe the instances of a service; docs/reference/keys.md specifies them.
+
+    /services/<service>/instances/<id>   the definition, written by the instance's owner
+    /services/<service>/state/<id>       the state, written by the owner and by operators
+    /services/<service>/checks/<id>/<check>   the result of a check; see `checks`
+    /services/<service>/settings         the settings of the service as a whole; see `service_settings`
+
+All except the last one belong to the same session. An instance exists as long as its definition.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from typing import Any, NoReturn, TypeVar
+
+from coordinator_client._model.values import KeyValue
+from coordinator_client._services.checks import CheckResult
+from coordinator_client._shared import service_rules as rules
+from coordinator_client._shared import validation
+from coordinator_client._shared.service_rules import (
+    HEALTHY,
+    NOTE_SIZE_MAX,
+    PROTOCOL,
+    ROOT,
+    STATUSES,
+)
+from coordinator_client.errors import InvalidArgument
+
+__all__ = ["ROOT", "STATUSES", "Instance", "InstanceState"]
+
+T = TypeVar("T")
+
+
+@dataclass(frozen=True)
+class InstanceState:
+    """The state of an instance."""
+
+    status: str = "passing"
+    """One of STATUSES; `unknown` if this version does not know the status."""
+    note: str = ""
+    """An explanation for people."""
+    guarded: bool = False
+    """Whether its session has ended, and the cluster keeps the instance for a while, because most of the service was
+    lost at the same time.
+    """
+
+    def __post_init__(self) -> None:
+        if self.status not in STATUSES:
+            shown = validation.shown(self.status)
+            raise InvalidArgument(f"status {shown} is none of {', '.join(STATUSES)}")
+        if not isinstance(self.note, str):
+            raise InvalidArgument(f"note is {validation.shown(self.note)}, not text")
+        if len(self.note) > NOTE_SIZE_MAX:
+            raise InvalidArgument(f"the note is longer than {NOTE_SIZE_MAX} characters")
+        if not isinstance(self.guarded, bool):
+            raise InvalidArgument(f"guarded is {validation.shown(self.guarded)}, not true or false")
+
+    def to_json(self) -> bytes:
+        """Returns the value of the state key; raises InvalidArgument if UTF-8 can't express the note."""
+        fields: dict[str, object] = {"state": self.status}
+        fields |= {"note": self.note} if self.note else {}
+        fields |= {"guarded": True} if self.guarded else {}
+        validation.text(self.note, "note")
+        return json.dumps(fields, ensure_ascii=False, separators=(",", ":")).encode()
+
+    def __bool__(self) -> NoReturn:
+        raise TypeError(
+            "the state of an instance has no truth value: use `passing` or `healthy` of the instance, or compare "
+            "`state.status`"
+        )
+
+    @classmethod
+    def from_json(cls, value: bytes) -> InstanceState:
+        """Returns the state in the value of a state key; `unknown` if it can't be read."""
+        return cls(*rules.read_state(validation.json_object(value)))
+
+
+@dataclass(frozen=True)
+class Instance:
+    """One instance of a service. Creating one raises InvalidArgument if a field is invalid."""
+
+    service: str
+    """1 to 63 of a-z, 0-9 and "-", with no "-" at either end (a DNS label, RFC 1123)."""
+    id: str
+    """1 to 128 of A-Z, a-z, 0-9, ".", "_" and "-", the first neither "." nor "-"; unique in its service."""
+    address: str
+    """An IP address or host name, without port or brackets."""
+    port: int
+    """1 to 65535."""
+    metadata: Mapping[str, str] = field(default_factory=dict)
+    ports: Mapping[str, int] = field(default_factory=dict)
+    """Further ports by name."""
+    tags: tuple[str, ...] = ()
+    weight: int | None = None
+    """Its relative share of the load, 0 to 65535; None: not specified."""
+    zone: str | None = None
+    version: str | None = None
+    state: InstanceState = field(default_factory=InstanceState)
+    create_revision: int = 0
+    """The revision at which the definition was created; 0 if the instance was not read from a cluster."""
+    mod_revision: int = 0
+    session: int = 0
+    protocols: Mapping[str, str] = field(default_factory=dict)
+    """The protocols of those `ports` that are not TCP, such as `udp`, by the name of the port."""
+    proxy: bool = False
+    """Whether this is a proxy that the service publishes in place of its instances."""
+    check_definitions: Mapping[str, Mapping[str, Any]] = field(default_factory=dict)
+    """The health checks in the definition, by name, as JSON."""
+    checks: Mapping[str, CheckResult] = field(default_factory=dict)
+    """The results of the health checks, by name, if the instance was read from a cluster."""
+
+    def __post_init__(self) -> None:
+        validate_service(self.service)
+        validate_id(self.id)
+        for name in ("metadata", "ports", "protocols", "check_definitions"):
+            if not isinstance(value := getattr(self, name), Mapping):
+                raise InvalidArgument(f"{name} is {validation.shown(value)}, not a mapping")
+        for name, protocol in self.protocols.items():
+            if name not in self.ports:
+                raise InvalidArgument(f"protocols names {name!r}, which is none of the ports")
+            _check(f"the protocol of port {name}", rules.label_fault(protocol))
+        fault = rules.definition_fault(self._definition())
+        if fault is not None:
+            raise InvalidArgument(" ".join(fault))
+
+    @property
+    def endpoint(self) -> str:
+        """`address:port`, an IPv6 address in brackets."""
+        host = f"[{self.address}]" if ":" in self.address else self.address
+        return f"{host}:{self.port}"
+
+    def protocol_of(self, port: str) -> str:
+        """Returns the protocol of the port of that name: `tcp` unless another one was registered."""
+        return self.protocols.get(port, PROTOCOL)
+
+    @property
+    def passing(self) -> bool:
+        """Whether its state is `passing`."""
+        return self.state.status == "passing"
+
+    @property
+    def healthy(self) -> bool:
+        """Whether it should get calls: its state is `passing` or `warning`."""
+        return self.state.status in HEALTHY
+
+    @property
+    def spare(self) -> bool:
+        """Whether it may get calls if no instance is healthy, because the cluster has only lost contact with it."""
+        return self.state.guarded and self.state.status == "critical"
+
+    def to_json(self) -> bytes:
+        """Returns the value of the definition key; raises InvalidArgument if UTF-8 can't express the metadata."""
+        validation.pairs(self.metadata, "metadata")
+        fields = {"id": self.id, "service": self.service, **self._definition()}
+        return json.dumps(fields, ensure_ascii=False, separators=(",", ":")).encode()
+
+    def _definition(self) -> dict[str, Any]:
+        """Returns the fields of the definition without those that the key contains."""
+        fields: dict[str, object] = {
+            "address": self.address,
+            "port": self.port,
+            "metadata": dict(self.metadata),
+        }
+        optional = {
+            "ports": join_ports(self.ports, self.protocols) or None,
+            "tags": list(self.tags) or None,
+            "weight": self.weight,
+            "zone": self.zone,
+            "version": self.version,
+            "checks": {name: _plain(check) for name, check in self.check_definitions.items()}
+            or None,
+        }
+        return fields | {name: value for name, value in optional.items() if value is not None}
+
+    @classmethod
+    def from_json(cls, service: str, id: str, kv: KeyValue, state: InstanceState) -> Instance:
+        """Returns the instance whose definition is `kv`; service and id come from the key.
+
+        Raises InvalidArgument if the value is not a definition. Ignores unknown fields.
+        """
+        fields = validation.json_object(kv.value)
+        if fields is None:
+            raise InvalidArgument(f"{kv.name} does not hold a JSON object")
+        return cls.from_fields(service, id, fields, kv, state)
+
+    @classmethod
+    def from_fields(
+        cls, service: str, id: str, fields: dict[str, Any], kv: KeyValue, state: InstanceState
+    ) -> Instance:
+        """Like `from_json`, with the decoded fields of the definition."""
+        try:
+            ports, protocols = split_ports(_optional(fields, "ports", dict, {}))
+            return cls(
+                service=service,
+                id=id,
+                address=fields["address"],
+                port=fields["port"],
+                metadata=_optional(fields, "metadata", dict, {}),
+                ports=ports,
+                protocols=protocols,
+                tags=tuple(_optional(fields, "tags", list, [])),
+                weight=fields.get("weight"),
+                zone=fields.get("zone"),
+                version=fields.get("version"),
+                state=state,
+                create_revision=kv.create_revision,
+                mod_revision=kv.mod_revision,
+                session=kv.session,
+                check_definitions=_optional(fields, "checks", dict, {}),
+            )
+        except (KeyError, TypeError, ValueError) as error:
+            raise InvalidArgument(f"{kv.name} does not hold a definition: {error}") from error
+
+
+def validate_for_callers(instance: Instance) -> Instance:
+    """Returns an instance that will be registered; raises InvalidArgument if callers can't use its address.
+
+    This is not checked for instances that are read, because earlier versions registered any address.
+    """
+    _check("address", rules.caller_fault(instance.address))
+    return instance
+
+
+def unlisted_because(service: str, kv: KeyValue) -> str | None:
+    """Returns why a key below `instances/` is not a valid definition, for messages; None if it is valid."""
+    if split_key(service, kv.key) is None:
+        id = kv.name.removeprefix(f"{service_prefix(service)}{rules.DEFINITIONS}/")
+        return f"the id {rules.id_fault(id)}"
+    fields = validation.json_object(kv.value)
+    if fields is None:
+        return "its value is not a JSON object"
+    fault = rules.definition_fault(fields)
+    return None if fault is None else " ".join(fault)
+
+
+def port_numbers(ports: Mapping[str, int | str] | None) -> dict[str, int]:
+    """Returns further ports by name, of which some may be given as text; raises InvalidArgument."""
+    if ports is not None and not isinstance(ports, Mapping):
+        raise InvalidArgument(f"ports is {validation.shown(ports)}, not a mapping")
+    return {name: validation.port(port, f"port {name}") for name, port in (ports or {}).items()}
+
+
+def validate_service(service: str) -> str:
+    """Returns the name of a service; raises InvalidArgument if it is invalid."""
+    _check("service name", rules.service_fault(service))
+    return service
+
+
+def validate_id(id: str) -> str:
+    """Returns the id of an instance; raises InvalidArgument if it is invalid."""
+    _check("instance id", rules.id_fault(id))
+    return id
+
+
+def service_prefix(service: str) -> str:
+    """Returns the prefix of all keys of a service."""
+    return f"{ROOT}{validate_service(service)}/"
+
+
+def definition_key(service: str, id: str) -> str:
+    """Returns the key of an instance's definition."""
+    return f"{service_prefix(service)}instances/{validate_id(id)}"
+
+
+def state_key(service: str, id: str) -> str:
+    """Returns the key of an instance's state."""
+    return f"{service_prefix(service)}state/{validate_id(id)}"
+
+
+def check_key(service: str, id: str, check: str) -> str:
+    """Returns the key of a check's result."""
+    _check("the name of a check", rules.label_fault(check))
+    return f"{service_prefix(service)}checks/{validate_id(id)}/{check}"
+
+
+def split_check_key(service: str, key: bytes) -> tuple[str, str] | None:
+    """Returns (id, check) for the key of a check's result; None for any other key."""
+    return _within(service, rules.split_check_key(key))
+
+
+def split_key(service: str, key: bytes) -> tuple[str, str] | None:
+    """Returns ("instances" or "state", id) or ("settings", "") for a key of the service; None for any other key."""
+    return _within(service, rules.split_key(key))
+
+
+def _within(service: str, parts: tuple[str, str, str] | None) -> tuple[str, str] | None:
+    validate_service(service)
+    return parts[1:] if parts is not None and parts[0] == service else None
+
+
+def split_ports(written: Mapping[str, object]) -> tuple[dict[str, int], dict[str, str]]:
+    """Returns the numbers and the protocols of the ports in a definition, by name; no protocols for TCP.
+
+    Raises InvalidArgument if a port is neither a number nor an object; the caller must check the values.
+    """
+    ports: dict[str, int] = {}
+    protocols: dict[str, str] = {}
+    for name, port in written.items():
+        number, protocol = port, None
+        if isinstance(port, Mapping):
+            number, protocol = port.get("port"), port.get("protocol")
+        if not isinstance(number, int):
+            raise InvalidArgument(f"port {name} is {validation.shown(port)}")
+        ports[name] = number
+        if protocol is None:
+            continue
+        if not isinstance(protocol, str):
+            raise InvalidArgument(f"the protocol of port {name} is {validation.shown(protocol)}")
+        if protocol.lower() != PROTOCOL:
+            protocols[name] = protocol
+    return ports, protocols
+
+
+def join_ports(ports: Mapping[str, int], protocols: Mapping[str, str]) -> dict[str, object]:
+    """Returns ports as they are written in a definition; the reverse of `split_ports`."""
+    return {
+        name: port
+        if protocols.get(name, PROTOCOL).lower() == PROTOCOL
+        else {"port": port, "protocol": protocols[name]}
+        for name, port in ports.items()
+    }
+
+
+def _optional(fields: dict[str, Any], name: str, kind: type[T], default: T) -> T:
+    """Returns an optional field, which may also be null; raises TypeError if it has another type."""
+    value = fields.get(name)
+    if value is None:
+        return default
+    if not isinstance(value, kind):
+        raise TypeError(f"{name} is {validation.shown(value)}")
+    return value
+
+
+def _plain(check: object) -> object:
+    return dict(check) if isinstance(check, Mapping) else check
+
+
+def _check(what: str, fault: str | None) -> None:
+    """Raises InvalidArgument if there is a fault."""
+    if fault is not None:
+        raise InvalidArgument(f"{what} {fault}")

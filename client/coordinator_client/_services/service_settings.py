@@ -1,0 +1,111 @@
+"""The settings of a service (docs/reference/keys.md): its proxies, which callers use in place of its instances.
+
+    /services/<service>/settings   a JSON object, owned by no session
+
+Writing keeps the fields that this version does not know.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterable
+from dataclasses import replace
+from typing import Any
+
+from coordinator_client._model import calls
+from coordinator_client._model.values import KeyValue
+from coordinator_client._services.instances import (
+    Instance,
+    InstanceState,
+    service_prefix,
+    validate_for_callers,
+)
+from coordinator_client._shared import validation
+from coordinator_client._shared.service_rules import PROXIES_MAX, proxy_id
+from coordinator_client.errors import InvalidArgument, RequestRefused
+
+PROXIES = "proxies"
+
+
+def settings_key(service: str) -> str:
+    """Returns the key of the settings of a service."""
+    return f"{service_prefix(service)}settings"
+
+
+def read_proxies(service: str, kv: KeyValue | None) -> tuple[Instance, ...]:
+    """Returns the proxies in the settings of a service; ignores invalid ones."""
+    written = None if kv is None else (validation.json_object(kv.value) or {}).get(PROXIES)
+    if kv is None or not isinstance(written, list):
+        return ()
+    found: dict[str, Instance] = {}
+    for fields in written[:PROXIES_MAX]:
+        proxy = _read_proxy(service, fields, kv)
+        if proxy is not None:
+            found.setdefault(proxy.id, proxy)
+    return tuple(found.values())
+
+
+def _read_proxy(service: str, fields: object, kv: KeyValue) -> Instance | None:
+    if not isinstance(fields, dict):
+        return None
+    id = fields.get("id")
+    if id is None:
+        id = proxy_id(fields.get("address"), fields.get("port"))
+    try:
+        proxy = Instance.from_fields(service, id, fields, kv, InstanceState())
+    except InvalidArgument:
+        return None
+    return replace(proxy, proxy=True)
+
+
+def make_proxies(service: str, given: Iterable[str | Instance]) -> tuple[Instance, ...]:
+    """Returns proxies of a service, given as host:port or instances; raises InvalidArgument."""
+    if isinstance(given, str | bytes | Instance) or not isinstance(given, Iterable):
+        raise InvalidArgument(f"proxies is {validation.shown(given)}, not a sequence")
+    found: dict[str, Instance] = {}
+    for proxy in given:
+        if isinstance(proxy, str):
+            host, _, port = calls.parse_endpoint(proxy).rpartition(":")
+            address = host.removeprefix("[").removesuffix("]")
+            proxy = Instance(service, proxy_id(address, int(port)), address, int(port))
+        if not isinstance(proxy, Instance):
+            raise InvalidArgument(
+                f"proxies contains {validation.shown(proxy)}, which is not host:port"
+            )
+        if proxy.service != service:
+            raise InvalidArgument(
+                f"proxies contains {proxy.id} of another service, {proxy.service}"
+            )
+        if proxy.id in found:
+            raise InvalidArgument(f"proxies contains {proxy.id} twice")
+        found[proxy.id] = validate_for_callers(proxy)
+    if len(found) > PROXIES_MAX:
+        raise InvalidArgument(f"proxies contains {len(found)}, more than {PROXIES_MAX}")
+    return tuple(found.values())
+
+
+def with_proxies(settings: KeyValue | None, proxies: Iterable[Instance]) -> bytes | None:
+    """Returns the value of the settings key with these proxies; None if no settings are left.
+
+    Raises RequestRefused if the current value can't be read, so that nothing is lost.
+    """
+    fields: dict[str, Any] | None = (
+        {} if settings is None else validation.json_object(settings.value)
+    )
+    if fields is None:
+        raise RequestRefused(
+            f"{settings.name if settings else ''} does not hold a JSON object; delete it first"
+        )
+    before = fields.copy()
+    fields.pop(PROXIES, None)
+    written = [json.loads(proxy.to_json()) for proxy in proxies]
+    if written:
+        fields[PROXIES] = [
+            {name: value for name, value in proxy.items() if name != "service" and value != {}}
+            for proxy in written
+        ]
+    if settings is not None and fields and fields == before:
+        return settings.value
+    return (
+        json.dumps(fields, ensure_ascii=False, separators=(",", ":")).encode() if fields else None
+    )

@@ -1,0 +1,312 @@
+"""The instances of a service, computed from its keys, and their changes. Does no input or output."""
+
+from __future__ import annotations
+
+import enum
+from bisect import bisect_left, insort
+from collections.abc import Callable, Iterable, Mapping
+from dataclasses import dataclass, replace
+
+from coordinator_client._model.values import Cause, EventBatch, KeyValue
+from coordinator_client._services import checks, instances
+from coordinator_client._services.instances import Instance, InstanceState
+from coordinator_client._services.service_settings import read_proxies
+from coordinator_client._shared import service_rules
+from coordinator_client.errors import InvalidArgument
+
+__all__ = ["Change", "ChangeType"]
+
+
+class ChangeType(enum.Enum):
+    """What happened to an instance."""
+
+    ADDED = "added"
+    CHANGED = "changed"
+    REMOVED = "removed"
+
+
+@dataclass(frozen=True)
+class Change:
+    """One instance was added, changed or removed."""
+
+    type: ChangeType
+    instance: Instance
+    """The current instance; if it was removed: its last state."""
+    cause: Cause = Cause.UNSPECIFIED
+    """Why it was removed. UNSPECIFIED if the instance still exists but no longer matches the view, and if the removal
+    was not received because history was compacted.
+    """
+    revision: int = 0
+
+
+class ServiceTable:
+    """The instances of one service as of one revision, updated with the batches of a snapshot watch."""
+
+    def __init__(
+        self,
+        service: str,
+        accepts: Callable[[Instance], bool] = lambda instance: True,
+        proxies: bool = True,
+        usable_only: bool = False,
+    ) -> None:
+        """`accepts`: instances for which it returns False are treated as if they did not exist.
+
+        `proxies`: if the service publishes proxies, they replace its instances. `usable_only`: see `usable`.
+        """
+        self._accepts = accepts
+        self._usable_only = usable_only
+        self._with_proxies = proxies
+        self.service = instances.validate_service(service)
+        self.revision = 0
+        self.instances: tuple[Instance, ...] = ()
+        """In order of registration: by create_revision, then by id, which is the same for every client."""
+        self._definitions: dict[str, KeyValue] = {}
+        self._states: dict[str, InstanceState] = {}
+        self._results: dict[str, dict[str, checks.KeptResult]] = {}
+        self._proxies: dict[str, Instance] = {}
+        self._usable: dict[str, Instance] = {}
+        """All instances, or with `usable_only` the healthy ones."""
+        self._spares: dict[str, Instance] = {}
+        """With `usable_only`: the instances that are listed if there are no healthy ones."""
+        self._listed: list[Instance] = []
+        """`instances` as a list, which can be changed."""
+        self._changing = False
+
+    def restart_in_child(self) -> None:
+        """Undoes a change that a fork interrupted; see `forks`."""
+        if self._changing:
+            self._listed = list(self.instances)
+            self._usable = {instance.id: instance for instance in self.instances}
+            self._spares = {}
+            self._changing = False
+
+    def apply(self, batch: EventBatch) -> list[Change]:
+        """Applies a snapshot, or all events of one revision; returns the changes of instances."""
+        self.revision = batch.revision
+        self._changing = True
+        changes = self._apply(batch)
+        self._changing = False
+        return changes
+
+    def _apply(self, batch: EventBatch) -> list[Change]:
+        causes: dict[str, Cause] = {}
+        touched: set[str] = set()
+        if batch.snapshot:
+            touched |= self._definitions.keys() | self._usable.keys() | self._set_proxies(None)
+            self._definitions.clear()
+            self._states.clear()
+            self._results.clear()
+            for kv in batch.kvs:
+                touched |= self._put(kv)
+        for event in batch.events:
+            if event.is_put:
+                touched |= self._put(event.kv)
+            else:
+                touched |= self._delete(event.key, event.cause, causes)
+        return self._refresh(touched, causes) if touched else []
+
+    def _put(self, kv: KeyValue) -> set[str]:
+        parts = instances.split_key(self.service, kv.key)
+        if parts is None:
+            return self._put_result(kv)
+        kind, id = parts
+        if kind == "settings":
+            return self._set_proxies(kv)
+        if kind == "instances":
+            self._definitions[id] = kv
+        else:
+            self._states[id] = InstanceState.from_json(kv.value)
+        return {id}
+
+    def _delete(self, key: bytes, cause: Cause, causes: dict[str, Cause]) -> set[str]:
+        parts = instances.split_key(self.service, key)
+        if parts is None:
+            return self._delete_result(key)
+        kind, id = parts
+        if kind == "settings":
+            return self._set_proxies(None)
+        if kind == "instances":
+            self._definitions.pop(id, None)
+            causes[id] = cause
+        else:
+            self._states.pop(id, None)
+        return {id}
+
+    def _put_result(self, kv: KeyValue) -> set[str]:
+        parts = instances.split_check_key(self.service, kv.key)
+        if parts is None:
+            return set()
+        id, check = parts
+        kept = checks.KeptResult(checks.parse_result(kv.value), kv.session, kv.mod_revision)
+        self._results.setdefault(id, {})[check] = kept
+        return {id}
+
+    def _delete_result(self, key: bytes) -> set[str]:
+        parts = instances.split_check_key(self.service, key)
+        if parts is None:
+            return set()
+        id, check = parts
+        results = self._results.get(id, {})
+        if results.pop(check, None) is not None and not results:
+            del self._results[id]
+        return {id}
+
+    def _set_proxies(self, settings: KeyValue | None) -> set[str]:
+        """Applies new settings; returns the ids of all instances and proxies that may be affected."""
+        before = self._proxies
+        found = read_proxies(self.service, settings) if self._with_proxies else ()
+        self._proxies = {proxy.id: proxy for proxy in found}
+        # As long as there are proxies, no instance is listed.
+        hidden = self._definitions.keys() if bool(before) != bool(self._proxies) else ()
+        return {*before, *self._proxies, *hidden}
+
+    def _refresh(self, touched: set[str], causes: dict[str, Cause]) -> list[Change]:
+        shown = self._usable or self._spares
+        known = {id: shown.get(id) for id in touched}
+        for id in touched:
+            self._classify_instance(id, self._read(id))
+        current = self._usable or self._spares
+        if current is not shown:
+            # All spare instances are added or removed together.
+            known = dict.fromkeys(current) | shown | known
+        changes = []
+        for id, before in known.items():
+            after = current.get(id)
+            cause = causes.get(id, Cause.UNSPECIFIED) if after is None else Cause.UNSPECIFIED
+            change_type = _classify(before, after)
+            instance = after or before
+            if change_type is not None and instance is not None:
+                changes.append(Change(change_type, instance, cause, self.revision))
+                self._relist(before, after)
+        self.instances = tuple(self._listed)
+        return sorted(changes, key=lambda change: registration_order(change.instance))
+
+    def _classify_instance(self, id: str, found: Instance | None) -> None:
+        """Puts an instance among the usable or the spare ones, or removes it."""
+        self._usable.pop(id, None)
+        self._spares.pop(id, None)
+        if found is not None and (found.healthy or not self._usable_only):
+            self._usable[id] = found
+        elif found is not None and found.spare:
+            self._spares[id] = found
+
+    def _relist(self, before: Instance | None, after: Instance | None) -> None:
+        """Changes one place of the list. Sorting it again for each change would be slow for a large service."""
+        if before is not None:
+            place = registration_order(before)
+            del self._listed[bisect_left(self._listed, place, key=registration_order)]
+        if after is not None:
+            insort(self._listed, after, key=registration_order)
+
+    def _read(self, id: str) -> Instance | None:
+        if self._proxies:
+            proxy = self._proxies.get(id)
+            return proxy if proxy is not None and self._accepts(proxy) else None
+        kv = self._definitions.get(id)
+        if kv is None:
+            return None
+        try:
+            state = self._states.get(id, InstanceState())
+            instance = Instance.from_json(self.service, id, kv, state)
+        except InvalidArgument:
+            # The definition is invalid, so no program could connect to the instance: ignore it.
+            return None
+        instance = with_checks(instance, self._results.get(id, {}))
+        return instance if self._accepts(instance) else None
+
+
+def with_checks(instance: Instance, results: Mapping[str, checks.KeptResult]) -> Instance:
+    """Returns the instance with the state that results from its state key and its checks."""
+    if not instance.check_definitions:
+        return instance
+    session, created = instance.session, instance.create_revision
+    found = {
+        name: checks.result_of(definition, session, created, results.get(name))
+        for name, definition in instance.check_definitions.items()
+    }
+    own = instance.state
+    status, note = service_rules.worst(own.status, own.note, found)
+    return replace(instance, state=replace(own, status=status, note=note), checks=found)
+
+
+def accepting(tag: str | None, zone: str | None) -> Callable[[Instance], bool]:
+    """Returns a function: whether an instance has the tag and the zone; None matches all."""
+
+    def accepts(instance: Instance) -> bool:
+        return (tag is None or tag in instance.tags) and (zone is None or zone == instance.zone)
+
+    return accepts
+
+
+def usable(instances: Iterable[Instance]) -> tuple[Instance, ...]:
+    """Returns the instances that should get calls: the healthy ones, or the spare ones if none is healthy.
+
+    Spare instances were lost together with most of their service, and the cluster keeps them for a while. They probably
+    work, because it is more likely that the network failed.
+    """
+    listed = tuple(instances)
+    healthy = tuple(instance for instance in listed if instance.healthy)
+    return healthy or tuple(instance for instance in listed if instance.spare)
+
+
+def read_instances(
+    service: str, kvs: Iterable[KeyValue], proxies: bool = True
+) -> tuple[Instance, ...]:
+    """Returns the instances that the keys of a service describe, in order of registration; see `ServiceTable`."""
+    table = ServiceTable(service, proxies=proxies)
+    table.apply(EventBatch(0, snapshot=True, kvs=tuple(kvs)))
+    return table.instances
+
+
+def registration_order(instance: Instance) -> tuple[int, str]:
+    """The sort key under which every client lists the same instances in the same order."""
+    return instance.create_revision, instance.id
+
+
+def _classify(before: Instance | None, after: Instance | None) -> ChangeType | None:
+    if before is None:
+        return None if after is None else ChangeType.ADDED
+    if after is None:
+        return ChangeType.REMOVED
+    return None if before == after else ChangeType.CHANGED
+
+
+class ChangeBuffer:
+    """Changes that a reader has not taken yet, at most one for each instance.
+
+    A fast reader gets every change. For a slow one, several changes are combined: added and changed to added, added and
+    removed to nothing, removed and added to changed. So there is never more than one change for each instance that the
+    reader knows or that exists.
+    """
+
+    def __init__(self, known: Iterable[Instance] = ()) -> None:
+        self._pending: dict[str, Change] = {
+            instance.id: Change(ChangeType.ADDED, instance, revision=instance.mod_revision)
+            for instance in known
+        }
+
+    def add(self, change: Change) -> None:
+        """Adds a change."""
+        id = change.instance.id
+        pending = self._pending.pop(id, None)
+        merged = change if pending is None else _merge(pending, change)
+        if merged is not None:
+            self._pending[id] = merged
+
+    def take(self) -> Change | None:
+        """Removes and returns the oldest change; None if there is none."""
+        for id in self._pending:
+            return self._pending.pop(id)
+        return None
+
+
+def _merge(first: Change, second: Change) -> Change | None:
+    match first.type, second.type:
+        case ChangeType.ADDED, ChangeType.REMOVED:
+            return None
+        case ChangeType.ADDED, _:
+            return Change(ChangeType.ADDED, second.instance, revision=second.revision)
+        case ChangeType.REMOVED, ChangeType.ADDED:
+            return Change(ChangeType.CHANGED, second.instance, revision=second.revision)
+        case _:
+            return second

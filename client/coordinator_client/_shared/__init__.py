@@ -1,0 +1,1 @@
+"""The code that the server imports, too. With `pb` and `errors`, it is all that it may import of this library."""

@@ -1,0 +1,485 @@
+"""Turns targeting rules into functions.
+
+The rules are those of flagd: JsonLogic (https://jsonlogic.com) with `fractional`, `starts_with`, `ends_with` and
+`sem_ver`.
+
+A function is made once for each definition, so that an evaluation takes about a microsecond. `map`, `filter`, `all`,
+`some` and `none` can't contain each other, so that its time is limited by the sizes of the rule and of the attributes.
+"""
+
+from __future__ import annotations
+
+import math
+import time
+from collections.abc import Callable, Mapping, Sequence
+from functools import partial
+from typing import Any
+
+from coordinator_client._shared.flags import buckets, values, versions
+from coordinator_client._shared.flags.faults import Fault
+from coordinator_client._shared.flags.values import (
+    equal,
+    identical,
+    less,
+    less_or_equal,
+    number,
+    text,
+    truth,
+)
+from coordinator_client._shared.validation import shown
+
+USER = "targetingKey"
+"""The attribute that identifies the user."""
+FLAG_KEY = "$flagd.flagKey"
+TIMESTAMP = "$flagd.timestamp"
+"""Attributes that an evaluation adds: the key of the flag, and the time in seconds since 1970."""
+
+DEPTH_MAX = 50
+"""The number of operations within each other."""
+WEIGHTS_MAX = (1 << 31) - 1
+"""The sum of the weights of `fractional`, as in flagd."""
+
+Logic = Callable[[str | None, Any], Any]
+"""Returns a value for a user and its attributes."""
+
+_PLAIN = frozenset({str, int, float, bool, type(None), list, dict})
+_OF_IDS = frozenset({"in", "==", "!=", "===", "!=="})
+"""The operators for which a whole number beside the id of the user is an id, too."""
+
+
+def build(rule: Any, key: str, variants: Sequence[str]) -> Logic:
+    """Returns a function that returns the name of a variant, or None. Raises Fault.
+
+    `key`: that of the flag.
+    """
+    _check_results(rule, variants)
+    return _Builder(key).logic(rule, 0)
+
+
+def _check_results(rule: Any, variants: Sequence[str]) -> None:
+    """Raises Fault if the rule can return the name of a variant that does not exist, as far as that is visible."""
+    if isinstance(rule, Mapping) and len(rule) == 1:
+        ((operator, given),) = rule.items()
+        if operator in ("if", "?:") and isinstance(given, list):
+            results = [*given[1::2], *(given[-1:] if len(given) % 2 else ())]
+            for result in results if len(given) > 1 else ():
+                _check_results(result, variants)
+        elif operator == "fractional" and isinstance(given, list):
+            for part in given:
+                if isinstance(part, list) and part:
+                    _check_results(part[0], variants)
+    elif isinstance(rule, bool | str) and text(rule) not in variants:
+        raise Fault(f"{shown(rule)} is none of the variants")
+
+
+class _Constant:
+    """A function that always returns the same value."""
+
+    __slots__ = ("value",)
+
+    def __init__(self, value: Any) -> None:
+        self.value = value
+
+    def __call__(self, user: str | None, data: Any) -> Any:
+        return self.value
+
+
+class _Builder:
+    """Makes the functions for the rules of one flag."""
+
+    def __init__(self, key: str) -> None:
+        self._key = key
+        self._inner = False
+        """Whether it is within an operation on the items of a list, where only an item's attributes exist."""
+
+    def logic(self, rule: Any, depth: int) -> Logic:
+        """Returns the function for a rule or a constant. Raises Fault."""
+        if depth > DEPTH_MAX:
+            raise Fault(f"there are more than {DEPTH_MAX} operations within each other")
+        if isinstance(rule, list):
+            items = [self.logic(item, depth + 1) for item in rule]
+            if not _has_logic(rule):
+                return _Constant(rule)
+            return lambda user, data: [item(user, data) for item in items]
+        if not isinstance(rule, Mapping):
+            return _Constant(rule)
+        if len(rule) != 1:
+            raise Fault(f"{shown(rule)} has {len(rule)} operators instead of one")
+        ((operator, given),) = rule.items()
+        arguments = given if isinstance(given, list) else [given]
+        if operator == "var":
+            return self._attribute(arguments, depth)
+        if operator == "fractional":
+            return self._fractional(arguments, depth)
+        if operator in _OF_ITEMS:
+            return self._of_items(operator, arguments, depth)
+        if operator not in _OPERATORS:
+            raise Fault(f"there is no operator {shown(operator)}")
+        least, most, make = _OPERATORS[operator]
+        if not least <= len(arguments) <= most:
+            wanted = str(least) if least == most else f"{least} or more"
+            raise Fault(f"{operator!r} needs {wanted} values, not {len(arguments)}")
+        if operator == "sem_ver" and arguments[1] not in list(versions.COMPARISONS):
+            known = ", ".join(versions.COMPARISONS)
+            raise Fault(f"'sem_ver' compares with {known}, not with {shown(arguments[1])}")
+        if operator in _OF_IDS and not self._inner and any(map(_is_user, arguments)):
+            arguments = [_as_ids(argument) for argument in arguments]
+        return make([self.logic(argument, depth + 1) for argument in arguments])
+
+    # --- attributes -------------------------------------------------------------------------------
+
+    def _attribute(self, arguments: list[Any], depth: int) -> Logic:
+        name, default = [*arguments, None, None][:2]
+        if isinstance(name, Mapping | list) or isinstance(default, Mapping | list):
+            raise Fault("'var' needs the name of an attribute, and possibly a default")
+        if name is None or name == "":
+            return lambda user, data: data
+        name = text(name)
+        if not self._inner:
+            if name == USER:
+                return lambda user, data: default if user is None else user
+            if name == FLAG_KEY:
+                return _Constant(self._key)
+            if name == TIMESTAMP:
+                return lambda user, data: int(time.time())
+        if "." in name or self._inner:
+            return partial(_read_path, name, name.split("."), default)
+
+        def read(user: str | None, data: Any) -> Any:
+            value = data.get(name)
+            if value is None:
+                return default
+            return value if value.__class__ in _PLAIN else values.plain(value)
+
+        return read
+
+    # --- fractions --------------------------------------------------------------------------------
+
+    def _fractional(self, arguments: list[Any], depth: int) -> Logic:
+        """Returns the function that gives each variant to its share of the users."""
+        bucket_by: Logic | None = None
+        if arguments and not isinstance(arguments[0], list):
+            bucket_by = self.logic(arguments[0], depth + 1)
+            arguments = arguments[1:]
+        parts = [self._part(part, depth) for part in arguments]
+        weights = [weight for _, weight in parts if isinstance(weight, int)]
+        calculated = len(weights) < len(parts)
+        total = sum(weights)
+        if not (total or calculated) or total > WEIGHTS_MAX:
+            raise Fault(f"the weights of 'fractional' add up to {total}, not to 1 to {WEIGHTS_MAX}")
+        fixed = (
+            None
+            if calculated
+            else _limits([(variant, int(number(weight))) for variant, weight in parts])
+        )
+        prefix = buckets.flag_prefix(self._key)
+
+        def choose(user: str | None, data: Any) -> Any:
+            if bucket_by is None:
+                if not user:
+                    return None
+                found = buckets.hash_of_user(prefix, user)
+            else:
+                value = bucket_by(user, data)
+                if value is None:
+                    return None
+                found = buckets.hash_of(value)
+            for limit, variant in fixed or _limits(
+                [(variant, _weigh(weight, user, data)) for variant, weight in parts]
+            ):
+                if found < limit:
+                    return variant(user, data)
+            return None
+
+        return choose
+
+    def _part(self, part: Any, depth: int) -> tuple[Logic, int | Logic]:
+        """Returns the variant of a part of the users, and its weight, which a rule may calculate."""
+        if not isinstance(part, list) or not 1 <= len(part) <= 2:
+            raise Fault(f"'fractional' has {shown(part)} in place of a variant with its weight")
+        variant, weight = self.logic(part[0], depth + 1), part[1] if len(part) == 2 else 1
+        if isinstance(weight, Mapping):
+            return variant, self.logic(weight, depth + 1)
+        if isinstance(weight, float) and weight.is_integer():
+            weight = int(weight)
+        if isinstance(weight, bool) or not isinstance(weight, int) or weight < 0:
+            raise Fault(f"'fractional' has the weight {shown(weight)}, not a whole number from 0")
+        return variant, weight
+
+    # --- lists ------------------------------------------------------------------------------------
+
+    def _of_items(self, operator: str, arguments: list[Any], depth: int) -> Logic:
+        if len(arguments) != 2:
+            raise Fault(f"{operator!r} needs a list and a rule")
+        if self._inner:
+            raise Fault(f"{operator!r} is within another operation on the items of a list")
+        items = self.logic(arguments[0], depth + 1)
+        self._inner = True
+        try:
+            rule = self.logic(arguments[1], depth + 1)
+        finally:
+            self._inner = False
+        result = _OF_ITEMS[operator]
+
+        def apply(user: str | None, data: Any) -> Any:
+            found = items(user, data)
+            return result(found if isinstance(found, list) else [], partial(rule, None))
+
+        return apply
+
+
+def _is_user(rule: Any) -> bool:
+    """Returns whether a rule is the id of the user."""
+    name = rule.get("var") if isinstance(rule, Mapping) else None
+    return bool((name[0] if isinstance(name, list) and name else name) == USER)
+
+
+def _as_ids(given: Any) -> Any:
+    """Returns a constant, or a list of them, with text in place of whole numbers."""
+    if isinstance(given, list):
+        return [str(item) if item.__class__ is int else item for item in given]
+    return str(given) if given.__class__ is int else given
+
+
+def _limits(parts: Sequence[tuple[Logic, int]]) -> list[tuple[int, Logic]]:
+    """Returns for each part of the users the number below which its hashes are, and those of the parts before it."""
+    total, reached = sum(weight for _, weight in parts), 0
+    limits = list[tuple[int, Logic]]()
+    for variant, weight in parts if 0 < total <= WEIGHTS_MAX else ():
+        reached += weight
+        limits.append((buckets.limit(reached, total), variant))
+    return limits
+
+
+def _weigh(weight: int | Logic, user: str | None, data: Any) -> int:
+    return weight if isinstance(weight, int) else max(0, int(number(weight(user, data))))
+
+
+def _has_logic(rule: Any) -> bool:
+    """Returns whether a list contains a rule."""
+    return any(
+        isinstance(item, Mapping) or (isinstance(item, list) and _has_logic(item)) for item in rule
+    )
+
+
+def _read_path(name: str, path: Sequence[str], default: Any, user: str | None, data: Any) -> Any:
+    """Returns an attribute within others, such as `device.os` or `roles.0`."""
+    if isinstance(data, Mapping) and data.get(name) is not None:
+        return values.plain(data[name])
+    for step in path:
+        if isinstance(data, Mapping):
+            data = data.get(step)
+        elif isinstance(data, list | tuple) and step.isdecimal() and int(step[:9]) < len(data):
+            data = data[int(step)]
+        else:
+            return default
+    return default if data is None else values.plain(data)
+
+
+_OF_ITEMS: dict[str, Callable[[list[Any], Callable[[Any], Any]], Any]] = {
+    "map": lambda items, rule: [rule(item) for item in items],
+    "filter": lambda items, rule: [item for item in items if truth(rule(item))],
+    "all": lambda items, rule: bool(items) and all(truth(rule(item)) for item in items),
+    "some": lambda items, rule: any(truth(rule(item)) for item in items),
+    "none": lambda items, rule: not any(truth(rule(item)) for item in items),
+}
+
+
+# --- operators ------------------------------------------------------------------------------------
+
+
+def _if(arguments: list[Logic]) -> Logic:
+    if len(arguments) == 1:
+        return arguments[0]
+    branches = list(zip(arguments[::2], arguments[1::2], strict=False))
+    otherwise = arguments[-1] if len(arguments) % 2 else _Constant(None)
+    if len(branches) == 1:
+        ((condition, result),) = branches
+
+        def choose_one(user: str | None, data: Any) -> Any:
+            found = condition(user, data)
+            if found is True or (found is not False and truth(found)):
+                return result(user, data)
+            return otherwise(user, data)
+
+        return choose_one
+
+    def choose(user: str | None, data: Any) -> Any:
+        for condition, result in branches:
+            if truth(condition(user, data)):
+                return result(user, data)
+        return otherwise(user, data)
+
+    return choose
+
+
+def _and(arguments: list[Logic]) -> Logic:
+    def check(user: str | None, data: Any) -> Any:
+        found = None
+        for argument in arguments:
+            found = argument(user, data)
+            if found is not True and not truth(found):
+                break
+        return found
+
+    return check
+
+
+def _or(arguments: list[Logic]) -> Logic:
+    def check(user: str | None, data: Any) -> Any:
+        found = None
+        for argument in arguments:
+            found = argument(user, data)
+            if found is True or truth(found):
+                break
+        return found
+
+    return check
+
+
+def _of_two(compare: Callable[[Any, Any], Any]) -> Callable[[list[Logic]], Logic]:
+    def make(arguments: list[Logic]) -> Logic:
+        one, other = arguments
+        if isinstance(other, _Constant):
+            # The most frequent case.
+            value = other.value
+            return lambda user, data: compare(one(user, data), value)
+        return lambda user, data: compare(one(user, data), other(user, data))
+
+    return make
+
+
+def _between(compare: Callable[[Any, Any], bool]) -> Callable[[list[Logic]], Logic]:
+    """For comparisons that may have a third value, which the second one must also be before."""
+
+    def make(arguments: list[Logic]) -> Logic:
+        if len(arguments) == 2:
+            return _of_two(compare)(arguments)
+        one, middle, other = arguments
+
+        def check(user: str | None, data: Any) -> bool:
+            found = middle(user, data)
+            return compare(one(user, data), found) and compare(found, other(user, data))
+
+        return check
+
+    return make
+
+
+def _of_all(calculate: Callable[..., Any]) -> Callable[[list[Logic]], Logic]:
+    """For functions of any number of values."""
+
+    def make(arguments: list[Logic]) -> Logic:
+        return lambda user, data: calculate(*[argument(user, data) for argument in arguments])
+
+    return make
+
+
+def _contains(item: Any, container: Any) -> bool:
+    if isinstance(container, str):
+        return text(item) in container
+    return isinstance(container, list) and item in container
+
+
+def _subtract(one: Any, *other: Any) -> float:
+    return number(one) - number(other[0]) if other else -number(one)
+
+
+def _divide(one: Any, other: Any) -> float:
+    divisor = number(other)
+    return number(one) / divisor if divisor else math.nan
+
+
+def _remainder(one: Any, other: Any) -> float:
+    divisor = number(other)
+    # The result has the sign of the dividend, as in JavaScript.
+    return math.fmod(number(one), divisor) if divisor else math.nan
+
+
+def _part_of(whole: Any, start: Any, size: Any = None) -> str:
+    found = text(whole)[int(number(start)) :]
+    return found if size is None else found[: int(number(size))]
+
+
+def _merge(*lists: Any) -> list[Any]:
+    return [item for each in lists for item in (each if isinstance(each, list) else [each])]
+
+
+def _text_test(test: Callable[[str, str], bool]) -> Callable[[Any, Any], bool | None]:
+    """For tests of texts, which have no result for anything else."""
+    return lambda one, other: (
+        test(one, other) if isinstance(one, str) and isinstance(other, str) else None
+    )
+
+
+def _compare_versions(one: Any, operator: str, other: Any) -> bool | None:
+    """Returns the result of a comparison; None if one of them is no version."""
+    left, right = versions.version(one), versions.version(other)
+    return None if left is None or right is None else versions.COMPARISONS[operator](left, right)
+
+
+def _missing(names: Sequence[Any], user: str | None, data: Any) -> list[Any]:
+    found = []
+    for name in names:
+        value = (
+            user
+            if name == USER
+            else _read_path(text(name), text(name).split("."), None, user, data)
+        )
+        if value is None or value == "":
+            found.append(name)
+    return found
+
+
+def _find_missing(arguments: list[Logic]) -> Logic:
+    def find(user: str | None, data: Any) -> list[Any]:
+        return _missing(_merge(*[argument(user, data) for argument in arguments]), user, data)
+
+    return find
+
+
+def _find_some_missing(arguments: list[Logic]) -> Logic:
+    needed, among = arguments
+
+    def find(user: str | None, data: Any) -> list[Any]:
+        names = _merge(among(user, data))
+        missing = _missing(names, user, data)
+        return [] if len(names) - len(missing) >= number(needed(user, data)) else missing
+
+    return find
+
+
+_MANY = 1_000_000
+_OPERATORS: dict[str, tuple[int, int, Callable[[list[Logic]], Logic]]] = {
+    "if": (1, _MANY, _if),
+    "?:": (3, 3, _if),
+    "and": (1, _MANY, _and),
+    "or": (1, _MANY, _or),
+    "!": (1, 1, _of_all(lambda value: not truth(value))),
+    "!!": (1, 1, _of_all(truth)),
+    "==": (2, 2, _of_two(equal)),
+    "!=": (2, 2, _of_two(lambda one, other: not equal(one, other))),
+    "===": (2, 2, _of_two(identical)),
+    "!==": (2, 2, _of_two(lambda one, other: not identical(one, other))),
+    "<": (2, 3, _between(less)),
+    "<=": (2, 3, _between(less_or_equal)),
+    ">": (2, 2, _of_two(lambda one, other: less(other, one))),
+    ">=": (2, 2, _of_two(lambda one, other: less_or_equal(other, one))),
+    "in": (2, 2, _of_two(_contains)),
+    "starts_with": (2, 2, _of_two(_text_test(str.startswith))),
+    "ends_with": (2, 2, _of_two(_text_test(str.endswith))),
+    "sem_ver": (3, 3, _of_all(_compare_versions)),
+    "cat": (1, _MANY, _of_all(lambda *parts: "".join(map(text, parts)))),
+    "substr": (2, 3, _of_all(_part_of)),
+    "merge": (1, _MANY, _of_all(_merge)),
+    "missing": (1, _MANY, _find_missing),
+    "missing_some": (2, 2, _find_some_missing),
+    "+": (1, _MANY, _of_all(lambda *terms: sum(map(number, terms)))),
+    "-": (1, 2, _of_all(_subtract)),
+    "*": (1, _MANY, _of_all(lambda *factors: math.prod(map(number, factors)))),
+    "/": (2, 2, _of_two(_divide)),
+    "%": (2, 2, _of_two(_remainder)),
+    "min": (1, _MANY, _of_all(lambda *terms: min(map(number, terms)))),
+    "max": (1, _MANY, _of_all(lambda *terms: max(map(number, terms)))),
+}
+"""For each operator: the least and the largest number of values, and what makes its function of theirs."""

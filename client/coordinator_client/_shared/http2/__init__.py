@@ -1,0 +1,39 @@
+"""HTTP/2 for servers and clients, without input or output; see DESIGN.md."""
+
+from coordinator_client._shared.http2.client import ClientConnection
+from coordinator_client._shared.http2.errors import ErrorCode
+from coordinator_client._shared.http2.events import (
+    Block,
+    ConnectionEnded,
+    Content,
+    Event,
+    Field,
+    GoAway,
+    Headers,
+    PingAck,
+    Reset,
+    Trailers,
+)
+from coordinator_client._shared.http2.header_compression import encode_block
+from coordinator_client._shared.http2.limits import Counters, Http2Limits, Rate
+from coordinator_client._shared.http2.server import ServerConnection
+
+__all__ = [
+    "Block",
+    "ClientConnection",
+    "ConnectionEnded",
+    "Content",
+    "Counters",
+    "ErrorCode",
+    "Event",
+    "Field",
+    "GoAway",
+    "Headers",
+    "Http2Limits",
+    "PingAck",
+    "Rate",
+    "Reset",
+    "ServerConnection",
+    "Trailers",
+    "encode_block",
+]

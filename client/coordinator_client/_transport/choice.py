@@ -1,0 +1,20 @@
+"""Which transport a client uses."""
+
+from __future__ import annotations
+
+import os
+
+from coordinator_client._shared import validation
+from coordinator_client.errors import InvalidArgument
+
+VARIABLE = "COORDINATOR_TRANSPORT"
+"""The environment variable that decides if `connect` gets no transport."""
+HTTP2, GRPCIO = "http2", "grpcio"
+
+
+def choose(transport: str | None) -> str:
+    """Returns the transport's name: the given one, that in the environment, or the default. Raises InvalidArgument."""
+    name = transport or os.environ.get(VARIABLE) or HTTP2
+    if name not in (HTTP2, GRPCIO):
+        raise InvalidArgument(f"transport is {validation.shown(name)}, not {HTTP2} or {GRPCIO}")
+    return name

@@ -1,0 +1,171 @@
+"""Who a program is to the cluster: a user with a password, or the token that `coordctl login` stored.
+
+Tokens are stored in one file per user of the machine, which only that user can read, each under the endpoints for which
+it was issued. So a token is never sent to another cluster.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import functools
+import json
+import os
+import tempfile
+import time
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass, field, replace
+from pathlib import Path
+from typing import Any
+
+from coordinator_client._shared import validation
+from coordinator_client.errors import InvalidArgument
+
+USER_VARIABLE = "COORDINATOR_USER"
+PASSWORD_VARIABLE = "COORDINATOR_PASSWORD"
+TOKENS_VARIABLE = "COORDINATOR_TOKENS"
+"""The environment variable with the path of the file for tokens."""
+TOKENS_SIZE_BYTES_MAX = 1024 * 1024
+VERSION = 1
+
+
+@dataclass(frozen=True)
+class Credentials:
+    """How a client logs in. Without a user, it does not."""
+
+    user: str = ""
+    password: str = field(default="", repr=False)
+    token: str = field(default="", repr=False)
+    """A token of an earlier log-in."""
+    find_stored: Callable[[], Credentials | None] = field(
+        default=lambda: None, repr=False, compare=False
+    )
+    """Returns what `coordctl login` has stored by now."""
+
+
+def find_credentials(
+    endpoints: Sequence[str],
+    user: str | None,
+    password: str | None,
+    environment: Mapping[str, str] = os.environ,
+) -> Credentials:
+    """Returns the credentials given, or those of the environment, or those that `coordctl login` stored.
+
+    Raises InvalidArgument for a user without a password and without a stored token.
+    """
+    if password is not None and user is None:
+        raise InvalidArgument("a password was given without a user")
+    if user is None:
+        user = environment.get(USER_VARIABLE, "")
+    elif not validation.text(user, "user"):
+        raise InvalidArgument("user is empty")
+    if password is None:
+        password = _password_of(user, environment)
+    elif not isinstance(password, str) or not password:
+        # The message must not contain it.
+        raise InvalidArgument("password is not text, or empty")
+    if password:
+        return Credentials(user, password)
+    find_stored = functools.partial(StoredTokens(environment).find, endpoints)
+    stored = find_stored()
+    if stored is not None and user in ("", stored.user):
+        return replace(stored, find_stored=find_stored)
+    if user:
+        raise InvalidArgument(
+            f"the user {validation.shown(user)} has no password: give one, set {PASSWORD_VARIABLE}, or use "
+            "coordctl login"
+        )
+    return Credentials(find_stored=find_stored)
+
+
+def has_password(
+    endpoints: Sequence[str], user: str, environment: Mapping[str, str] = os.environ
+) -> bool:
+    """Returns whether a user can log in without giving a password: by the environment, or a stored token."""
+    if _password_of(user, environment):
+        return True
+    stored = StoredTokens(environment).find(endpoints)
+    return stored is not None and stored.user == user
+
+
+def _password_of(user: str, environment: Mapping[str, str]) -> str:
+    """Returns the password of a user in the environment; empty if there is none, or it is that of another user."""
+    named = environment.get(USER_VARIABLE) or user
+    return environment.get(PASSWORD_VARIABLE, "") if user and user == named else ""
+
+
+class StoredTokens:
+    """The file with the tokens of this user of the machine."""
+
+    def __init__(self, environment: Mapping[str, str] = os.environ) -> None:
+        self.path = _path(environment)
+
+    def find(self, endpoints: Sequence[str]) -> Credentials | None:
+        """Returns the token for the first endpoint that has one; None if there is none, or it has expired."""
+        if self.path is None or not (entries := self._read(self.path)):
+            return None
+        now_ms = time.time_ns() // 1_000_000
+        for endpoint in endpoints:
+            match entries.get(endpoint):
+                case {"user": str(user), "token": str(token), "expires_ms": int(expires_ms)}:
+                    if expires_ms > now_ms and token.isascii() and token.isprintable():
+                        return Credentials(user, token=token)
+        return None
+
+    def store(self, endpoints: Sequence[str], user: str, token: str, ttl_ms: int) -> Path:
+        """Stores a token for all endpoints; returns the path of the file. Raises OSError."""
+        now_ms = time.time_ns() // 1_000_000
+        entry = {"user": user, "token": token, "expires_ms": now_ms + ttl_ms}
+        path = self._existing_path()
+        self._write(path, {**self._read(path), **dict.fromkeys(endpoints, entry)})
+        return path
+
+    def forget(self, endpoints: Sequence[str]) -> bool:
+        """Deletes the tokens for all endpoints; returns whether there was one. Raises OSError."""
+        if self.path is None:
+            return False
+        entries = self._read(self.path)
+        left = {name: entry for name, entry in entries.items() if name not in endpoints}
+        if len(left) < len(entries):
+            self._write(self.path, left)
+        return len(left) < len(entries)
+
+    def _existing_path(self) -> Path:
+        if self.path is None:
+            raise InvalidArgument(
+                f"there is no home folder to store the token in: set {TOKENS_VARIABLE} to the path of a file"
+            )
+        return self.path
+
+    def _read(self, path: Path) -> dict[str, Any]:
+        """Returns the entries by endpoint; none if the file does not exist or can't be used."""
+        try:
+            with path.open("rb") as file:
+                content = validation.json_object(file.read(TOKENS_SIZE_BYTES_MAX)) or {}
+        except OSError:
+            return {}
+        entries = content.get("endpoints")
+        return entries if content.get("version") == VERSION and isinstance(entries, dict) else {}
+
+    def _write(self, path: Path, entries: dict[str, Any]) -> None:
+        path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
+        # `mkstemp` makes a file that only its owner can read.
+        number, name = tempfile.mkstemp(dir=path.parent, prefix=path.name)
+        try:
+            with open(number, "w", encoding="utf-8") as file:
+                json.dump({"version": VERSION, "endpoints": entries}, file)
+            os.replace(name, path)
+        except BaseException:
+            with contextlib.suppress(OSError):
+                os.unlink(name)
+            raise
+
+
+def _path(environment: Mapping[str, str]) -> Path | None:
+    """Returns the path of the file; None if there is no home folder."""
+    if given := environment.get(TOKENS_VARIABLE):
+        return Path(given)
+    try:
+        state = environment.get("XDG_STATE_HOME") or Path.home() / ".local" / "state"
+    except RuntimeError:
+        return None
+    return Path(state) / "coordinator" / "tokens.json"

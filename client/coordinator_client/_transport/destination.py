@@ -1,0 +1,58 @@
+"""What both HTTP/2 transports know about the node that they connect to."""
+
+from __future__ import annotations
+
+import socket
+import time
+
+import grpc
+
+from coordinator_client._shared.tls import Secured
+from coordinator_client._transport import grpc_connection
+from coordinator_client._transport.failures import Failure
+from coordinator_client._transport.request_heads import RequestHeads
+from coordinator_client._transport.sockets import connect, not_connected, reason_of
+
+ADDRESSES_MAX = 64
+"""How many addresses with lost connections are remembered."""
+
+
+class Destination:
+    """A node, by its address and the names that it is called by."""
+
+    def __init__(self, endpoint: str, secured: Secured | None) -> None:
+        """`secured`: None for no encryption."""
+        self.endpoint = endpoint
+        self.secured = secured
+        name = None if secured is None else secured.server_name
+        self.server_name = name or endpoint.rpartition(":")[0].strip("[]")
+        """The name in the node's certificate."""
+        self.heads = RequestHeads(name or endpoint, secured is not None)
+        self.silence_s = grpc_connection.SILENCE_S
+        """How long the node may be silent before it gets a PING."""
+        self._failed_at: dict[object, float] = {}
+        """When connections to addresses of the name were lost last."""
+
+    def ping_less(self) -> None:
+        """Called when the node, or a proxy, has ended a connection because of too many PINGs."""
+        self.silence_s *= 2
+
+    def connect(self) -> socket.socket:
+        """Returns a connected socket that does not block; raises NotConnected."""
+        try:
+            return connect(self.endpoint, self._failed_at)
+        except OSError as error:  # This process has too many open files.
+            raise not_connected(self.endpoint, reason_of(error)) from None
+
+    def lost(self, why: str, address: object, *, ready: bool) -> Failure:
+        """Returns the failure of calls whose connection was lost; the next one prefers other addresses of the name.
+
+        `address`: that of the connection; None: there was none yet. `ready`: calls may have been sent before.
+        """
+        if address is not None:
+            if len(self._failed_at) >= ADDRESSES_MAX:
+                self._failed_at.clear()
+            self._failed_at[address] = time.monotonic()
+        if ready:
+            return Failure(grpc.StatusCode.UNAVAILABLE, why)
+        return not_connected(self.endpoint, why).failure

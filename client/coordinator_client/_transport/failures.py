@@ -1,0 +1,319 @@
+"""Converts failed calls to exceptions, and decides when a call may be sent again. Does no input or output."""
+
+from __future__ import annotations
+
+import enum
+import random
+from collections.abc import Iterable, Mapping
+from dataclasses import dataclass, field
+
+import grpc
+from google.protobuf.message import DecodeError
+from google.rpc import error_details_pb2, status_pb2
+
+from coordinator_client import errors
+from coordinator_client._shared.tls import explain
+
+DOMAIN = "coordinator"
+DETAILS_KEY = "grpc-status-details-bin"
+
+CODES = {code.value[0]: code for code in grpc.StatusCode}
+"""By number."""
+
+NOT_PROCESSED = "not processed by the node"
+"""How the message starts when a node said that it has not processed a call, and will not."""
+# How the message of gRPC starts when it found no connection. Such a call was not sent.
+NEVER_SENT_PREFIXES = (
+    "failed to connect to all addresses",
+    "DNS resolution failed",
+    "errors resolving",
+    NOT_PROCESSED,
+)
+# How the message of `grpc.aio` starts when it could not send a message because the stream had ended. It does not report
+# the status of the stream.
+SEND_FAILED_PREFIX = "Internal error from Core"
+# How the message of gRPC starts when a request was too large for the server.
+TOO_LARGE_PREFIXES = ("CLIENT: Sent message larger", "SERVER: Received message larger")
+
+TLS_MISMATCH = "TLS_MISMATCH"
+"""The reason of a failure when a node will never accept connections of this program."""
+
+# Status codes that a server uses only for requests that changed nothing.
+_REFUSALS = frozenset(
+    {
+        grpc.StatusCode.INVALID_ARGUMENT,
+        grpc.StatusCode.NOT_FOUND,
+        grpc.StatusCode.ALREADY_EXISTS,
+        grpc.StatusCode.PERMISSION_DENIED,
+        grpc.StatusCode.FAILED_PRECONDITION,
+        grpc.StatusCode.OUT_OF_RANGE,
+        grpc.StatusCode.UNIMPLEMENTED,
+        grpc.StatusCode.UNAUTHENTICATED,
+    }
+)
+# Status codes that are caused by the node or the network, not by the request.
+_TROUBLES = frozenset(
+    {
+        grpc.StatusCode.UNAVAILABLE,
+        grpc.StatusCode.DEADLINE_EXCEEDED,
+        grpc.StatusCode.CANCELLED,
+        grpc.StatusCode.ABORTED,
+    }
+)
+# Status codes of a server with a defect, which another server may not have.
+_DEFECTS = frozenset({grpc.StatusCode.UNKNOWN, grpc.StatusCode.INTERNAL, grpc.StatusCode.DATA_LOSS})
+DEFECT_ATTEMPTS_MAX = 3
+RETRY_TIME_S_MIN = 0.05
+"""With less time left, a call is not sent again: its deadline could pass while it connects. Then it would not be known
+whether a write was sent, although no node was there to receive it.
+"""
+
+_BY_REASON: dict[str, type[errors.RequestRefused]] = {
+    "FUTURE_REVISION": errors.FutureRevision,
+    "SESSION_NOT_FOUND": errors.SessionNotFound,
+    "SESSION_EXISTS": errors.SessionExists,
+    "CLUSTER_MISMATCH": errors.ClusterMismatch,
+}
+# The node is busy; the request is not too large.
+_BUSY_REASONS = frozenset({"TOO_MANY_LOGINS", "TOO_MANY_MESSAGES", "TOO_MANY_PROPOSALS"})
+_BY_CODE: dict[grpc.StatusCode, type[errors.RequestRefused]] = {
+    grpc.StatusCode.INVALID_ARGUMENT: errors.InvalidArgument,
+    grpc.StatusCode.NOT_FOUND: errors.NotFound,
+    grpc.StatusCode.ALREADY_EXISTS: errors.AlreadyExists,
+    grpc.StatusCode.RESOURCE_EXHAUSTED: errors.LimitExceeded,
+    grpc.StatusCode.PERMISSION_DENIED: errors.PermissionDenied,
+    grpc.StatusCode.UNAUTHENTICATED: errors.LoginFailed,
+}
+
+
+@dataclass(frozen=True)
+class Failure:
+    """Why a call or a stream failed."""
+
+    code: grpc.StatusCode
+    message: str = ""
+    reason: str = ""
+    """The reason in the ErrorInfo with our domain (AIP-193); empty if there was none."""
+    metadata: Mapping[str, str] = field(default_factory=dict)
+
+    @property
+    def surely_applied(self) -> bool:
+        """Whether the request was applied although the call failed."""
+        return self.metadata.get("applied") == "yes"
+
+    @property
+    def surely_not_applied(self) -> bool:
+        """Whether a write that failed like this was certainly not applied, and will not be."""
+        if self.surely_applied:
+            return False
+        if self.metadata.get("applied") == "no" or self.code in _REFUSALS:
+            return True
+        if self.code is grpc.StatusCode.UNAVAILABLE and not self.reason:
+            return self.message.startswith(NEVER_SENT_PREFIXES)
+        if self.code is grpc.StatusCode.RESOURCE_EXHAUSTED:
+            return bool(self.reason) or self.message.startswith(TOO_LARGE_PREFIXES)
+        return False
+
+
+CANCELED = Failure(grpc.StatusCode.CANCELLED, "canceled by this client")
+
+
+class CallFailed(Exception):
+    """A call failed or a stream ended. Only used inside of the client; users get a CoordinatorError."""
+
+    def __init__(self, failure: Failure) -> None:
+        super().__init__(failure.message)
+        self.failure = failure
+
+
+def failure_from(
+    code: grpc.StatusCode, message: str | None, trailing: Iterable[tuple[str, str | bytes]]
+) -> Failure:
+    """Converts a status and its trailing metadata, which may be invalid."""
+    for key, value in trailing:
+        if key == DETAILS_KEY and isinstance(value, bytes):
+            found = _error_info(value)
+            if found is not None:
+                return Failure(code, message or "", found.reason, dict(found.metadata))
+    if code is grpc.StatusCode.INTERNAL and (message or "").startswith(SEND_FAILED_PREFIX):
+        return Failure(grpc.StatusCode.UNAVAILABLE, "the stream ended before a message was sent")
+    return Failure(code, message or "")
+
+
+def _error_info(packed: bytes) -> error_details_pb2.ErrorInfo | None:
+    try:
+        for detail in status_pb2.Status.FromString(packed).details:
+            found = error_details_pb2.ErrorInfo()
+            if detail.Unpack(found) and found.domain == DOMAIN:
+                return found
+    except DecodeError:
+        pass
+    return None
+
+
+class Decision(enum.Enum):
+    """What to do after a failed call."""
+
+    RAISE = "raise"
+    """Raise the error: the request caused it, so every node would answer the same."""
+    RETRY = "retry"
+    """Try other nodes until the deadline."""
+    RETRY_FEW = "retry few"
+    """Try other nodes, but at most DEFECT_ATTEMPTS_MAX times, because the request may be the cause."""
+    LEAVE = "leave"
+    """Raise the error, and use another node from now on."""
+
+
+def decide(failure: Failure, *, safe: bool) -> Decision:
+    """Returns what to do after a failed call. `safe`: it does no harm if the call is applied twice."""
+    again = safe or failure.surely_not_applied
+    if failure.surely_applied:
+        return Decision.RAISE
+    if failure.reason in _BUSY_REASONS and again:
+        return Decision.RETRY
+    if failure.code in _TROUBLES:
+        return Decision.RETRY if again else Decision.LEAVE
+    if failure.code in _DEFECTS and failure.reason != "OUTCOME_UNKNOWN":
+        return Decision.RETRY_FEW if again else Decision.LEAVE
+    if failure.reason == "OUTCOME_UNKNOWN" and safe:
+        return Decision.RETRY
+    return Decision.RAISE
+
+
+def error_of(failure: Failure, *, safe: bool) -> errors.CoordinatorError:
+    """Returns the exception for a failed call. `safe`: it does not matter whether the call was applied."""
+    if failure.surely_applied:
+        return errors.ReplyTooLarge(failure.message)
+    if not safe and not failure.surely_not_applied:
+        return errors.OutcomeUnknown(
+            f"the write may or may not have been applied: {failure.message or failure.code.name}"
+        )
+    message = explain(failure.message) or failure.code.name
+    late = failure.code is grpc.StatusCode.DEADLINE_EXCEEDED or failure.reason == "OUTCOME_UNKNOWN"
+    if late and safe:
+        return errors.DeadlineExceeded(message)
+    if failure.code in _TROUBLES or failure.reason in _BUSY_REASONS:
+        if failure.reason == TLS_MISMATCH:
+            return errors.TlsMismatch(message)
+        return errors.Unavailable(message)
+    if failure.reason == "COMPACTED":
+        return errors.Compacted(
+            message, _number(failure.metadata), failure.reason, failure.metadata
+        )
+    kind = _BY_REASON.get(failure.reason) or _BY_CODE.get(failure.code)
+    if kind is None and failure.code not in _REFUSALS:
+        return errors.CoordinatorError(f"{failure.code.name}: {message}")
+    return (kind or errors.RequestRefused)(message, failure.reason, failure.metadata)
+
+
+# --- numbered writes ------------------------------------------------------------------------------
+
+# Refusals by the state machine. For a numbered write, every attempt gets the same one.
+_FINAL_REASONS = frozenset(
+    {
+        "COMPACTED",
+        "DUPLICATE_KEY",
+        "SEQUENCE_EXHAUSTED",
+        "SESSION_NOT_FOUND",
+        "TOO_MUCH_WORK",
+    }
+)
+_WINDOW_REASON = "REQUEST_WINDOW"
+_CHANGED_REASON = "INSTANCE_CHANGED"
+"""The write depended on keys that others changed meanwhile. That is what its number stands for from then on."""
+
+
+class NumberedDecision(enum.Enum):
+    """What to do about an attempt of a numbered write that failed."""
+
+    RAISE = "raise"
+    """Raise the error: the outcome is final, or will never be known."""
+    RETRY = "retry"
+    """Send the write to another node, under the same number."""
+    LEAVE = "leave"
+    """Raise the error, and use another node from now on."""
+    NUMBER_AGAIN = "number again"
+    """The write was certainly not applied, and its number can't be used any more: send it under another one."""
+
+
+def is_forgotten(failure: Failure) -> bool:
+    """Whether the write failed because the request session has ended. Then it will not be applied any more."""
+    return failure.reason == "OUTCOME_UNKNOWN" and "session" in failure.metadata
+
+
+def changed_nothing(failure: Failure) -> bool:
+    """Whether this attempt of a numbered write was certainly not applied, and will not be."""
+    return is_forgotten(failure) or failure.surely_not_applied
+
+
+def decide_numbered(failure: Failure, *, uncertain: bool, attempts: int) -> NumberedDecision:
+    """Returns what to do after an attempt. `uncertain`: this or an earlier one may have been applied, or may still be.
+
+    As long as that is so, the write must keep its number, under which it can't be applied twice. If the cluster refuses
+    it because it keeps too many results of other writes, the write gets another number if possible: the cluster has to
+    keep the results of all later numbers as long as this one is open.
+    """
+    if is_forgotten(failure):
+        return NumberedDecision.RAISE if uncertain else NumberedDecision.NUMBER_AGAIN
+    if failure.reason == _WINDOW_REASON:
+        return NumberedDecision.RETRY if uncertain else NumberedDecision.NUMBER_AGAIN
+    if failure.reason == _CHANGED_REASON:
+        return NumberedDecision.NUMBER_AGAIN
+    match decide(failure, safe=True):
+        case Decision.RETRY_FEW if attempts >= DEFECT_ATTEMPTS_MAX:
+            return NumberedDecision.LEAVE
+        case Decision.RETRY | Decision.RETRY_FEW:
+            return NumberedDecision.RETRY
+        case _:
+            return NumberedDecision.RAISE
+
+
+def error_of_numbered(failure: Failure, *, uncertain: bool) -> errors.CoordinatorError:
+    """Returns the exception for a numbered write after its last attempt; `uncertain` as in `decide_numbered`."""
+    if failure.surely_applied or failure.reason in _FINAL_REASONS or not uncertain:
+        return error_of(failure, safe=False)
+    return errors.OutcomeUnknown(
+        f"the write may or may not have been applied: {failure.message or failure.code.name}"
+    )
+
+
+def _number(metadata: Mapping[str, str]) -> int:
+    text = metadata.get("compacted_revision", "")
+    return int(text) if text.isascii() and text.isdigit() and len(text) < 20 else 0
+
+
+class Backoff:
+    """The pauses between attempts: none until all endpoints were tried, then growing, with jitter."""
+
+    FIRST_S = 0.05
+    LAST_S = 1.0
+
+    def __init__(self, endpoint_count: int, last_s: float | None = None) -> None:
+        """`last_s`: the longest pause, by default `LAST_S`."""
+        self._last_s = self.LAST_S if last_s is None else last_s
+        self._free = endpoint_count - 1
+        self._endpoint_count = endpoint_count
+        self._pause_s = self.FIRST_S
+
+    def next_s(self) -> float:
+        """Returns how long to wait before the next attempt, in seconds."""
+        if self._free > 0:
+            self._free -= 1
+            return 0.0
+        self._free = self._endpoint_count - 1
+        pause, self._pause_s = self._pause_s, min(self._pause_s * 2, self._last_s)
+        return pause * random.uniform(0.5, 1.0)
+
+
+def attempt_timeout_s(
+    remaining_s: float, timeout_s: float, *, safe: bool, endpoint_count: int
+) -> float:
+    """Returns how long one attempt may take.
+
+    A call that can be repeated stops waiting for a node early enough to try another one. A write does not: it would
+    only turn a slow success into an unknown outcome.
+    """
+    share = max(1.0, timeout_s * 0.4)
+    if not safe or endpoint_count == 1 or remaining_s < 2 * share:
+        return remaining_s
+    return share

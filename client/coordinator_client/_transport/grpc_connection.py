@@ -1,0 +1,362 @@
+"""gRPC's calls on one HTTP/2 connection of the client, without input or output."""
+
+from __future__ import annotations
+
+from collections import deque
+from typing import Final, Protocol
+
+import grpc
+
+from coordinator_client._model.calls import MESSAGE_SIZE_BYTES_MAX
+from coordinator_client._process.clock import Patience
+from coordinator_client._shared.http2 import (
+    ClientConnection,
+    ConnectionEnded,
+    Content,
+    Counters,
+    ErrorCode,
+    GoAway,
+    Headers,
+    Http2Limits,
+    Rate,
+    Reset,
+    Trailers,
+)
+from coordinator_client._shared.http2.frames import WINDOW_MAX
+from coordinator_client._shared.http2.messages import (
+    PREFIX_BYTES,
+    InvalidMessages,
+    MessageReader,
+    message_prefix,
+)
+from coordinator_client._transport.failures import CODES, Failure
+from coordinator_client._transport.interface import Receiver
+from coordinator_client._transport.outcomes import (
+    NO_STATUS,
+    REFUSED,
+    failure_of_reset,
+    outcome_of,
+    refusal,
+)
+
+MIB = 1024 * 1024
+LIMITS = Http2Limits(
+    frame_size_bytes_max=64 * 1024,
+    stream_window_bytes=1 * MIB,
+    connection_window_bytes=16 * MIB,
+    # Only the streams' windows limit what is unread: slow readers must not hold up keep-alives of sessions.
+    unread_bytes_max=WINDOW_MAX,
+    # A node that stops may end all streams at once.
+    resets=Rate(per_s=5_000, burst=50_000),
+)
+SILENCE_S = 4.0
+"""A node that has sent nothing for so long gets a PING, so that one that disappeared is noticed."""
+ANSWER_S = 3.0
+"""How long the node may then take to send anything."""
+PING = b"are-you?"
+ATTEMPTS_MAX = 3
+"""How often a unary call is made if nodes or proxies refuse it because they close their connections."""
+INCOMPLETE = Failure(grpc.StatusCode.INTERNAL, "the node ended the call within a message")
+
+
+class Ready:
+    """The type of `READY`."""
+
+
+READY: Final = Ready()
+"""A stream is writable now."""
+Delivery = tuple[Receiver, "bytes | Ready | Failure | None"]
+"""What to tell a receiver: a message, `READY`, or the end of the stream."""
+
+
+def deliver(deliveries: list[Delivery]) -> None:
+    """Tells receivers what has happened."""
+    for receiver, what in deliveries:
+        if type(what) is bytes:
+            receiver.receive(what)
+        elif what is READY:
+            receiver.ready()
+        else:
+            assert what is None or isinstance(what, Failure)
+            receiver.end(what)
+
+
+class Link(Protocol):
+    """A connection with its socket, which passes on what happens to its calls."""
+
+    def send(self, call: GrpcCall, message: bytes) -> None: ...
+    def request_ready(self, call: GrpcCall) -> None: ...
+    def finish(self, call: GrpcCall) -> None: ...
+    def cancel(self, call: GrpcCall) -> None: ...
+    def pause(self, call: GrpcCall) -> None: ...
+    def resume(self, call: GrpcCall) -> None: ...
+
+
+class GrpcCall:
+    """One call, which is a `ByteStream`. Its stream is opened when there is a connection that has room for it."""
+
+    __slots__ = (
+        "finished",
+        "head",
+        "held",
+        "link",
+        "over",
+        "paused",
+        "reader",
+        "receiver",
+        "request",
+        "stream_id",
+        "writable",
+    )
+
+    def __init__(self, head: bytes, receiver: Receiver, request: bytes | None = None) -> None:
+        """`request`: the only message of a unary call; None for a stream of messages."""
+        self.link: Link
+        """Set by whoever starts the call."""
+        self.head = head
+        self.receiver = receiver
+        self.request = request
+        self.stream_id = 0
+        """0: not opened yet."""
+        self.writable = False
+        self.finished = False
+        """Whether no more messages will be sent."""
+        self.over = False
+        self.paused = False
+        self.held = 0
+        """Received bytes that are returned to the window after the pause."""
+        self.reader: MessageReader | None = None
+        """Set while a message is incomplete."""
+
+    def send(self, message: bytes) -> None:
+        """See `ByteStream`."""
+        self.link.send(self, message)
+
+    def request_ready(self) -> None:
+        """See `ByteStream`."""
+        self.link.request_ready(self)
+
+    def finish(self) -> None:
+        """See `ByteStream`."""
+        self.link.finish(self)
+
+    def cancel(self) -> None:
+        """See `ByteStream`."""
+        self.link.cancel(self)
+
+    def pause(self) -> None:
+        """See `ByteStream`."""
+        self.link.pause(self)
+
+    def resume(self) -> None:
+        """See `ByteStream`."""
+        self.link.resume(self)
+
+
+class GrpcConnection:
+    """The calls of one connection.
+
+    `receive`, `fail` and `resume_sending` return what to tell the receivers, so that the caller can do that without
+    holding its lock. After every call of a method, write what `http2.output` returns.
+    """
+
+    def __init__(self, now: float, silence_s: float) -> None:
+        """`silence_s`: how long the node may be silent before it gets a PING."""
+        self.http2 = ClientConnection(LIMITS, Counters())
+        self.congested = False
+        """Whether the transport accepts no more data; set by its owner."""
+        self.broken = ""
+        """Which rule the node broke, so that the connection must be closed."""
+        self._calls: dict[int, GrpcCall] = {}
+        self._waiting: deque[GrpcCall] = deque()
+        """Calls without a stream."""
+        self._blocked: dict[GrpcCall, None] = {}
+        """Streams that were writable and will be again."""
+        self.pings_unwanted = False
+        """Whether the node has ended the connection because it gets too many PINGs."""
+        self._silence_s = silence_s
+        self._heard_at = now
+        self._ping: Patience | None = None
+        """Set while a PING is not answered."""
+
+    @property
+    def idle(self) -> bool:
+        """Whether no call is in progress."""
+        return not self._calls and not self._waiting
+
+    # --- calls ----------------------------------------------------------------------------------
+
+    def start(self, call: GrpcCall) -> None:
+        """Opens the stream of a call now, or when that is possible. Then its receiver is told that it is ready."""
+        if self._waiting or not self.http2.settings_received or self.http2.full:
+            self._waiting.append(call)
+        else:
+            self._open(call)
+
+    def _open(self, call: GrpcCall) -> None:
+        if call.request is None:
+            call.stream_id = self.http2.open(call.head)
+            call.writable = True
+            if call.finished:
+                self.finish(call)
+        else:
+            call.stream_id = self.http2.send_request(call.head, call.request)
+            call.request = None
+        self._calls[call.stream_id] = call
+
+    def send(self, call: GrpcCall, message: bytes) -> None:
+        """Sends a message on the stream of a call that was `writable` at least once."""
+        if call.over or call.finished:
+            return
+        stream_id = call.stream_id
+        self.http2.send_data(stream_id, message_prefix(len(message)) + message)
+        if self.congested or self.http2.unsent(stream_id):
+            call.writable = False
+            self._blocked[call] = None
+
+    def finish(self, call: GrpcCall) -> None:
+        """Ends what the client sends."""
+        call.finished = True
+        if call.stream_id:
+            self.http2.send_data(call.stream_id, b"", end=True)
+
+    def cancel(self, call: GrpcCall) -> None:
+        """Ends a call without telling its receiver. Idempotent."""
+        if not call.over:
+            self.http2.reset(call.stream_id, ErrorCode.CANCEL)
+            self._remove(call)
+
+    def pause(self, call: GrpcCall) -> None:
+        """Returns what is received from now on to the window only after the pause."""
+        call.paused = True
+
+    def resume(self, call: GrpcCall) -> None:
+        """Ends the pause."""
+        call.paused = False
+        if call.held:
+            held, call.held = call.held, 0
+            self.http2.consume(call.stream_id, held)
+
+    def _remove(self, call: GrpcCall) -> None:
+        call.over = True
+        call.writable = False
+        self._blocked.pop(call, None)
+        if call.stream_id:
+            self._calls.pop(call.stream_id, None)
+        elif call in self._waiting:
+            self._waiting.remove(call)
+
+    # --- the connection -------------------------------------------------------------------------
+
+    def receive(self, data: bytes, now: float) -> list[Delivery]:
+        """Handles received bytes."""
+        self._heard_at = now
+        self._ping = None
+        deliveries: list[Delivery] = []
+        calls = self._calls
+        for event in self.http2.receive(data, now):
+            if isinstance(event, Content):
+                if (call := calls.get(event.stream_id)) is not None:
+                    self._receive_content(call, event, deliveries)
+            elif isinstance(event, Trailers):
+                if (call := calls.get(event.stream_id)) is not None:
+                    self._end(call, outcome_of(event.block).failure, deliveries)
+            elif isinstance(event, Headers):
+                if (call := calls.get(event.stream_id)) is not None:
+                    self._receive_head(call, event, deliveries)
+            elif isinstance(event, Reset):
+                if (call := calls.get(event.stream_id)) is not None:
+                    self._end(call, failure_of_reset(event.code), deliveries)
+            elif isinstance(event, GoAway):
+                self.pings_unwanted = event.code == ErrorCode.ENHANCE_YOUR_CALM
+            elif isinstance(event, ConnectionEnded):
+                self.broken = event.reason
+        if self._waiting:
+            self._open_waiting(deliveries)
+        if self._blocked and not self.congested:
+            self._unblock(deliveries)
+        return deliveries
+
+    def _receive_content(self, call: GrpcCall, event: Content, deliveries: list[Delivery]) -> None:
+        if call.paused:
+            call.held += event.credit
+        else:
+            self.http2.consume(event.stream_id, event.credit)
+        payload, receiver = event.payload, call.receiver
+        size = len(payload) - PREFIX_BYTES
+        if call.reader is None and payload[:PREFIX_BYTES] == message_prefix(max(size, 0)):
+            deliveries.append((receiver, payload[PREFIX_BYTES:]))  # A whole message, as most are.
+        elif payload:
+            reader = call.reader or MessageReader(MESSAGE_SIZE_BYTES_MAX, 0, "CLIENT")
+            try:
+                reader.feed(payload, lambda message: deliveries.append((receiver, message)))
+            except InvalidMessages as error:
+                self.http2.reset(call.stream_id, ErrorCode.CANCEL)
+                self._end(call, Failure(CODES[error.code], error.message), deliveries)
+                return
+            call.reader = reader if reader.unfinished else None
+        if event.ended:
+            self._end(call, NO_STATUS, deliveries)
+
+    def _receive_head(self, call: GrpcCall, event: Headers, deliveries: list[Delivery]) -> None:
+        if event.ended:
+            self._end(call, outcome_of(event.block).failure, deliveries)
+        elif (refused := refusal(event.block)) is not None:
+            self.http2.reset(call.stream_id, ErrorCode.CANCEL)
+            self._end(call, refused, deliveries)
+
+    def _end(self, call: GrpcCall, failure: Failure | None, deliveries: list[Delivery]) -> None:
+        if failure is None and call.reader is not None:
+            failure = INCOMPLETE
+        self._remove(call)
+        deliveries.append((call.receiver, failure))
+
+    def _open_waiting(self, deliveries: list[Delivery]) -> None:
+        """Opens streams for calls that wait for one, as far as the node permits."""
+        http2 = self.http2
+        if http2.ended:
+            return  # The owner will end all calls.
+        if not http2.usable:
+            while self._waiting:
+                self._end(self._waiting[0], REFUSED, deliveries)
+            return
+        while self._waiting and http2.settings_received and not http2.full and http2.usable:
+            call = self._waiting.popleft()
+            self._open(call)
+            if call.writable:
+                deliveries.append((call.receiver, READY))
+
+    def _unblock(self, deliveries: list[Delivery]) -> None:
+        for call in list(self._blocked):
+            if not self.http2.unsent(call.stream_id):
+                del self._blocked[call]
+                call.writable = True
+                deliveries.append((call.receiver, READY))
+
+    def resume_sending(self) -> list[Delivery]:
+        """Called when the transport accepts data again."""
+        self.congested = False
+        deliveries: list[Delivery] = []
+        self._unblock(deliveries)
+        return deliveries
+
+    def fail(self, failure: Failure) -> list[Delivery]:
+        """Ends all calls."""
+        calls = [*self._calls.values(), *self._waiting]
+        self._calls.clear()
+        self._waiting.clear()
+        self._blocked.clear()
+        for call in calls:
+            call.over = True
+            call.writable = False
+        return [(call.receiver, failure) for call in calls]
+
+    def check(self, now: float) -> float | None:
+        """Sends a PING if the node is silent. Returns when to check again; None: it did not answer the last one."""
+        if self._ping is None:
+            if now < self._heard_at + self._silence_s:
+                return self._heard_at + self._silence_s
+            self._ping = Patience(ANSWER_S, now)
+            self.http2.ping(PING)
+        wait_s = self._ping.wait_s(now)
+        return now + wait_s if wait_s else None

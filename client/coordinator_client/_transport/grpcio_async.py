@@ -1,0 +1,148 @@
+"""The asyncio client's transport through grpcio."""
+
+from __future__ import annotations
+
+import asyncio
+from typing import Any
+
+import grpc
+import grpc.aio
+
+from coordinator_client._model.calls import CHANNEL_OPTIONS
+from coordinator_client._process import grpc_start
+from coordinator_client._shared.tls import Secured
+from coordinator_client._transport.failures import CANCELED, CallFailed, Failure, failure_from
+from coordinator_client._transport.interface import Metadata, Receiver
+
+LAST_EVENTS_S = 0.005
+"""How long `close` keeps the event loop running after a channel was closed. gRPC still delivers events then; if the
+loop is closed before that, the program's next loop logs a traceback.
+"""
+
+
+def _failure(error: grpc.aio.AioRpcError) -> Failure:
+    trailing = [(str(key), value) for key, value in error.trailing_metadata() or ()]
+    return failure_from(error.code(), error.details(), trailing)
+
+
+class GrpcioTransport:
+    """A channel of grpc.aio. It gets encoded messages, because it turns those that it can't encode into empty ones."""
+
+    def __init__(self, endpoint: str, secured: Secured | None) -> None:
+        """`secured`: None for no encryption."""
+        grpc_start.prepare_aio()
+        if secured is None:
+            self._channel = grpc.aio.insecure_channel(endpoint, options=CHANNEL_OPTIONS)
+        else:
+            self._channel = grpc.aio.secure_channel(endpoint, secured.credentials, secured.options)
+        self._unary: dict[str, Any] = {}
+        self._streams: dict[str, Any] = {}
+        self._closed = False
+
+    def open(self, path: str, metadata: Metadata, receiver: Receiver) -> GrpcioStream:
+        """Opens a stream of messages; raises CallFailed."""
+        invoke = self._streams.get(path)
+        if invoke is None:
+            invoke = self._streams[path] = self._channel.stream_stream(path)
+        try:
+            return GrpcioStream(invoke(metadata=metadata), receiver)
+        except grpc.aio.UsageError as error:
+            raise CallFailed(CANCELED) from error
+
+    async def call(self, path: str, request: bytes, timeout_s: float, metadata: Metadata) -> bytes:
+        """Makes a unary call; raises CallFailed."""
+        invoke = self._unary.get(path)
+        if invoke is None:
+            invoke = self._unary[path] = self._channel.unary_unary(path)
+        try:
+            reply: bytes = await invoke(request, timeout=timeout_s, metadata=metadata)
+            return reply
+        except grpc.aio.AioRpcError as error:
+            raise CallFailed(_failure(error)) from error
+        except grpc.aio.UsageError as error:
+            raise CallFailed(CANCELED) from error
+        except asyncio.CancelledError as error:
+            # Either this task was cancelled, or the channel was closed during the call.
+            task = asyncio.current_task()
+            if not self._closed or (task is not None and task.cancelling()):
+                raise
+            raise CallFailed(CANCELED) from error
+
+    async def close(self) -> None:
+        """Ends all calls and streams."""
+        self._closed = True
+        await self._channel.close()
+        await asyncio.sleep(LAST_EVENTS_S)
+
+
+class GrpcioStream:
+    """A stream of messages; see `ByteStream`."""
+
+    def __init__(self, call: Any, receiver: Receiver) -> None:
+        self._call = call
+        self._receiver = receiver
+        self.writable = True
+        self._outgoing: asyncio.Queue[bytes | None] = asyncio.Queue()
+        self._running = asyncio.Event()
+        """Not set during a pause."""
+        self._running.set()
+        self._loop = asyncio.get_running_loop()
+        self._writer = self._loop.create_task(self._write())
+        self._reader = self._loop.create_task(self._read())
+
+    async def _read(self) -> None:
+        end: Failure | None = None
+        try:
+            while (message := await self._call.read()) is not grpc.aio.EOF:
+                self._receiver.receive(message)
+                await self._running.wait()
+        except grpc.aio.AioRpcError as error:
+            end = _failure(error)
+        except asyncio.CancelledError:
+            if not self._call.cancelled():
+                raise
+            end = CANCELED
+        self._writer.cancel()
+        self._receiver.end(end)
+
+    async def _write(self) -> None:
+        # A separate task, because a write waits for the connection without limit, and is not woken when the call is
+        # cancelled.
+        try:
+            while (message := await self._outgoing.get()) is not None:
+                await self._call.write(message)
+                if self._outgoing.empty():
+                    self.writable = True
+                    self._receiver.ready()
+            await self._call.done_writing()
+        except (grpc.aio.AioRpcError, grpc.aio.UsageError, asyncio.InvalidStateError):
+            self.writable = False  # The stream has ended, and `_read` gets the reason.
+
+    def send(self, message: bytes) -> None:
+        """See `ByteStream`."""
+        self.writable = False
+        self._outgoing.put_nowait(message)
+
+    def request_ready(self) -> None:
+        """See `ByteStream`."""
+        self._loop.call_soon(self._receiver.ready)
+
+    def finish(self) -> None:
+        """See `ByteStream`."""
+        self._outgoing.put_nowait(None)
+
+    def cancel(self) -> None:
+        """See `ByteStream`."""
+        self._call.cancel()
+        current = asyncio.current_task()
+        for task in (self._writer, self._reader):
+            if task is not current:
+                task.cancel()
+
+    def pause(self) -> None:
+        """See `ByteStream`."""
+        self._running.clear()
+
+    def resume(self) -> None:
+        """See `ByteStream`."""
+        self._running.set()

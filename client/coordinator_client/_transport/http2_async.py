@@ -1,0 +1,362 @@
+"""The asyncio client's HTTP/2 transport."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import socket
+import threading
+from typing import cast
+
+from coordinator_client._process import forks
+from coordinator_client._process.clock import LAST_LOOK_S, Patience, overslept
+from coordinator_client._shared.http2.messages import message_prefix
+from coordinator_client._shared.tls import Secured
+from coordinator_client._transport.destination import Destination
+from coordinator_client._transport.failures import CANCELED, CallFailed, Failure
+from coordinator_client._transport.grpc_connection import (
+    ATTEMPTS_MAX,
+    GrpcCall,
+    GrpcConnection,
+    deliver,
+)
+from coordinator_client._transport.interface import Metadata, Receiver
+from coordinator_client._transport.outcomes import LATE, NEVER_SENT, NO_REPLY, REFUSED, check_size
+from coordinator_client._transport.sockets import (
+    CONNECT_TIMEOUT_S,
+    TIMED_OUT,
+    NotConnected,
+    broken_rules,
+    no_thread,
+    peer_of,
+    reason_of,
+)
+
+CLOSE_TIMEOUT_S = 1.0
+"""How long a connection may take to close."""
+
+
+class Link(asyncio.Protocol):
+    """One connection, from the first call that needs it on."""
+
+    def __init__(self, destination: Destination, owner: Http2Transport) -> None:
+        self._destination = destination
+        self._owner = owner
+        self._loop = asyncio.get_running_loop()
+        self.grpc = GrpcConnection(self._loop.time(), destination.silence_s)
+        self._transport: asyncio.Transport | None = None
+        self._address: object = None
+        """Which address of the node it is connected to."""
+        self._ready = False
+        """Whether the node has sent its SETTINGS."""
+        self._write_due = False
+        self._failure: Failure | None = None
+        """Why it has ended."""
+        self.closed = asyncio.Event()
+        self._timer: asyncio.TimerHandle | None = None
+        """Ends a connection without SETTINGS, and then looks after a silent node."""
+        self._connecting = self._loop.create_task(self._connect())
+        self._connecting.add_done_callback(self._note_connected)
+
+    @property
+    def usable(self) -> bool:
+        """Whether it accepts more calls."""
+        return self._failure is None and self.grpc.http2.usable
+
+    # --- its beginning --------------------------------------------------------------------------
+
+    async def _connect(self) -> None:
+        secured = self._destination.secured
+        try:
+            connected = await _connect_aside(self._destination)
+        except NotConnected as error:
+            self._end(error.failure)
+            return
+        self._address = peer_of(connected)
+        self._await_settings(Patience(CONNECT_TIMEOUT_S, self._loop.time()))
+        try:
+            if secured is None:
+                await self._loop.create_connection(lambda: self, sock=connected)
+            else:
+                await self._loop.create_connection(
+                    lambda: self,
+                    sock=connected,
+                    ssl=secured.context.get(),
+                    server_hostname=self._destination.server_name,
+                )
+        except OSError as error:
+            self._end(self._lost(reason_of(error)))
+
+    def _note_connected(self, _: asyncio.Task[None]) -> None:
+        if self._transport is None:
+            self.closed.set()
+
+    def _lost(self, why: str) -> Failure:
+        return self._destination.lost(why, self._address, ready=self._ready)
+
+    def _await_settings(self, patience: Patience) -> None:
+        """Ends the connection if the handshake of TLS and the node's SETTINGS take too long."""
+        if wait_s := patience.wait_s(self._loop.time()):
+            self._timer = self._loop.call_later(wait_s, self._await_settings, patience)
+        else:
+            self._abort(self._lost(TIMED_OUT))
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        self._transport = cast(asyncio.Transport, transport)  # That of uvloop does not say so.
+        if self._failure is not None:
+            self._transport.abort()
+            return
+        self.grpc.http2.begin()
+        self.write()
+
+    # --- the transport --------------------------------------------------------------------------
+
+    def data_received(self, data: bytes) -> None:
+        if self._failure is not None:
+            return
+        conversation = self.grpc
+        deliver(conversation.receive(data, self._loop.time()))
+        if not self._ready and conversation.http2.settings_received and not conversation.broken:
+            self._ready = True
+            self._stop_timer()
+            self._watch()
+        self.write()
+        if conversation.broken:
+            self._end(self._lost(broken_rules(data, conversation.broken)))
+        elif not conversation.http2.usable and conversation.idle:
+            self._end(REFUSED)
+
+    def _watch(self) -> None:
+        """Notices a node that has disappeared."""
+        check_at = self.grpc.check(self._loop.time())
+        if check_at is None:
+            self._abort(self._lost("ping timeout"))
+            return
+        self.write()
+        self._timer = self._loop.call_at(check_at, self._watch)
+
+    # --- calls ----------------------------------------------------------------------------------
+
+    def send(self, call: GrpcCall, message: bytes) -> None:
+        self.grpc.send(call, message)
+        self.write()
+
+    def request_ready(self, call: GrpcCall) -> None:
+        self._loop.call_soon(call.receiver.ready)
+
+    def finish(self, call: GrpcCall) -> None:
+        self.grpc.finish(call)
+        self.write_soon()
+
+    def cancel(self, call: GrpcCall) -> None:
+        self.grpc.cancel(call)
+        self.write_soon()
+
+    def pause(self, call: GrpcCall) -> None:
+        self.grpc.pause(call)
+
+    def resume(self, call: GrpcCall) -> None:
+        self.grpc.resume(call)
+        self.write_soon()
+
+    def write_soon(self) -> None:
+        """Writes at the end of this turn of the event loop, together with what other tasks send."""
+        if not self._write_due:
+            self._write_due = True
+            self._loop.call_soon(self.write)
+
+    def write(self) -> None:
+        """Writes what there is to write, unless the transport accepts nothing."""
+        self._write_due = False
+        if self._transport is not None and self._failure is None and not self.grpc.congested:
+            output = self.grpc.http2.output()
+            if output:
+                self._transport.write(output[0] if len(output) == 1 else b"".join(output))
+
+    def pause_writing(self) -> None:
+        self.grpc.congested = True
+
+    def resume_writing(self) -> None:
+        deliver(self.grpc.resume_sending())
+        self.write()
+
+    # --- its end --------------------------------------------------------------------------------
+
+    def connection_lost(self, error: Exception | None) -> None:
+        if self._failure is None:
+            self._end(self._lost(reason_of(error)))
+        self.closed.set()
+
+    def _end(self, failure: Failure) -> None:
+        """Ends all calls, and closes the connection. Idempotent."""
+        if self._failure is not None:
+            return
+        self._failure = failure
+        self._stop_timer()
+        if self.grpc.pings_unwanted:
+            self._destination.ping_less()
+        if self._transport is not None:
+            self._transport.close()
+        elif self._connecting is not asyncio.current_task():
+            self._connecting.cancel()
+        self._owner.forget(self)
+        deliver(self.grpc.fail(failure))
+
+    def _stop_timer(self) -> None:
+        if self._timer is not None:
+            self._timer.cancel()
+
+    def _abort(self, failure: Failure) -> None:
+        """Like `_end`, for a node that does not answer."""
+        self._end(failure)
+        self._cut()
+
+    def _cut(self) -> None:
+        if self._transport is not None and not self.closed.is_set():
+            self._transport.abort()
+
+    async def close(self) -> None:
+        """Ends all calls, and waits until the connection is closed."""
+        self._end(CANCELED)
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(CLOSE_TIMEOUT_S):
+                await self.closed.wait()
+        self._cut()
+
+    def abandon(self) -> None:
+        """Drops the connection in a forked process, without closing it for the parent."""
+        if self._transport is not None:
+            forks.drop_descriptor(self._transport.get_extra_info("socket").fileno())
+
+
+async def _connect_aside(destination: Destination) -> socket.socket:
+    """Connects in a thread that is not awaited, because looking up a name can take long."""
+    loop = asyncio.get_running_loop()
+    connected: asyncio.Future[socket.socket] = loop.create_future()
+
+    def tell(result: socket.socket | NotConnected) -> None:
+        if isinstance(result, NotConnected):
+            if not connected.done():
+                connected.set_exception(result)
+        elif connected.done():
+            result.close()
+        else:
+            connected.set_result(result)
+
+    def run() -> None:
+        result: socket.socket | NotConnected
+        try:
+            result = destination.connect()
+        except NotConnected as error:
+            result = error
+        try:
+            loop.call_soon_threadsafe(tell, result)
+        except RuntimeError:  # The event loop was closed meanwhile.
+            if not isinstance(result, NotConnected):
+                result.close()
+
+    try:
+        threading.Thread(target=run, name="coordinator-connect", daemon=True).start()
+    except RuntimeError:
+        raise no_thread(destination.endpoint) from None
+    return await connected
+
+
+class _Answer:
+    """Receives the only reply of a unary call."""
+
+    __slots__ = ("future", "reply")
+
+    def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
+        self.future: asyncio.Future[bytes | Failure] = loop.create_future()
+        self.reply: bytes | None = None
+
+    def ready(self) -> None:
+        pass
+
+    def receive(self, message: bytes) -> None:
+        self.reply = message
+
+    def end(self, failure: Failure | None) -> None:
+        if not self.future.done():
+            self.future.set_result(failure or (NO_REPLY if self.reply is None else self.reply))
+
+    def late(self, deadline: float) -> None:
+        """Called at the deadline, or after it if the program was paused."""
+        loop = self.future.get_loop()
+        if overslept(deadline, loop.time()):
+            loop.call_later(LAST_LOOK_S, self.end, LATE)
+        else:
+            self.end(LATE)
+
+
+class Http2Transport:
+    """Connects to one node when there is a call, and again after the connection was lost."""
+
+    def __init__(self, endpoint: str, secured: Secured | None) -> None:
+        self._destination = Destination(endpoint, secured)
+        self._link: Link | None = None
+        """The connection for new calls."""
+        self._links: dict[Link, None] = {}
+        """All connections; those that a node leaves are closed when their calls have ended."""
+        self._closed = False
+        forks.register(self)
+
+    def restart_in_child(self) -> None:
+        """See `forks`."""
+        for link in self._links:
+            link.abandon()
+
+    def start(self, call: GrpcCall) -> None:
+        """Starts a call, on a new connection if necessary; raises CallFailed after `close`."""
+        link = self._link
+        if link is None or not link.usable:
+            if self._closed:
+                raise CallFailed(CANCELED)
+            link = self._link = Link(self._destination, self)
+            self._links[link] = None
+        call.link = link
+        link.grpc.start(call)
+        link.write_soon()
+
+    def forget(self, link: Link) -> None:
+        """Called when a connection has ended."""
+        self._links.pop(link, None)
+
+    def open(self, path: str, metadata: Metadata, receiver: Receiver) -> GrpcCall:
+        """Opens a stream of messages; raises CallFailed."""
+        call = GrpcCall(self._destination.heads.find(path, metadata), receiver)
+        self.start(call)
+        return call
+
+    async def call(self, path: str, request: bytes, timeout_s: float, metadata: Metadata) -> bytes:
+        """Makes a unary call; raises CallFailed."""
+        check_size(request)
+        loop = asyncio.get_running_loop()
+        deadline = loop.time() + timeout_s
+        head = self._destination.heads.find(path, metadata, timeout_s)
+        result: bytes | Failure = REFUSED
+        for _ in range(ATTEMPTS_MAX):
+            answer = _Answer(loop)
+            timer = loop.call_at(deadline, answer.late, deadline)
+            call = GrpcCall(head, answer, message_prefix(len(request)) + request)
+            self.start(call)
+            try:
+                result = await answer.future
+            finally:
+                timer.cancel()
+                if not call.over:
+                    call.cancel()
+            if result is not REFUSED:
+                break
+        if result is LATE and not call.stream_id:
+            result = NEVER_SENT
+        if isinstance(result, Failure):
+            raise CallFailed(result)
+        return result
+
+    async def close(self) -> None:
+        """Ends all calls, and closes all connections."""
+        self._closed = True
+        for link in list(self._links):
+            await link.close()

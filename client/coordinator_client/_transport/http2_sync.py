@@ -1,0 +1,525 @@
+"""The blocking client's HTTP/2 transport: callers send for themselves, and a thread for each connection receives."""
+
+from __future__ import annotations
+
+import contextlib
+import logging
+import socket
+import threading
+import time
+import weakref
+
+from coordinator_client._process import forks
+from coordinator_client._process.clock import LAST_LOOK_S, Patience, overslept
+from coordinator_client._shared.http2.messages import message_prefix
+from coordinator_client._shared.tls import Secured
+from coordinator_client._transport.destination import Destination
+from coordinator_client._transport.failures import CANCELED, CallFailed, Failure
+from coordinator_client._transport.grpc_connection import (
+    ATTEMPTS_MAX,
+    GrpcCall,
+    GrpcConnection,
+    deliver,
+)
+from coordinator_client._transport.interface import Metadata, Receiver
+from coordinator_client._transport.outcomes import LATE, NEVER_SENT, NO_REPLY, REFUSED, check_size
+from coordinator_client._transport.poller import READ, WRITE, Poller, poller_for
+from coordinator_client._transport.sockets import (
+    CLOSED,
+    CONNECT_TIMEOUT_S,
+    TIMED_OUT,
+    NotConnected,
+    broken_rules,
+    no_thread,
+    peer_of,
+    reason_of,
+)
+from coordinator_client._transport.tls_engine import TlsEngine
+
+_log = logging.getLogger("coordinator_client")
+
+CLOSE_TIMEOUT_S = 1.0
+"""How long `close` waits for the thread of a connection."""
+RECEIVE_SIZE_BYTES = 256 * 1024
+
+
+class BlockingCall(GrpcCall):
+    """A call, which is a `BlockingByteStream`."""
+
+    __slots__ = ()
+    link: Link
+
+    def take_over(self) -> bool:
+        """See `BlockingByteStream`."""
+        return self.link.take_over()
+
+    def receive(self, timeout_s: float) -> None:
+        """See `BlockingByteStream`."""
+        self.link.receive(timeout_s)
+
+    def give_back(self) -> None:
+        """See `BlockingByteStream`."""
+        self.link.give_back()
+
+
+class Link:
+    """One connection, from the first call that needs it on."""
+
+    def __init__(self, destination: Destination, owner: Http2Transport) -> None:
+        self._destination = destination
+        # Not a strong reference, as the thread would keep a client forever that nobody closes.
+        self._owner = weakref.ref(owner)
+        self._lock = threading.Lock()
+        """Held while the following attributes are used, and never while receivers are told something."""
+        self._grpc = GrpcConnection(time.monotonic(), destination.silence_s)
+        self._poller: Poller | None = None
+        """Set while there is a socket."""
+        self._tls: TlsEngine | None = None
+        self._unsent = b""
+        """What the socket did not accept yet."""
+        self._requests: dict[GrpcCall, None] = {}
+        """Streams whose receivers want to be called when the thread has time."""
+        self._asleep = False
+        """Whether the thread waits, so that it must be woken for requests."""
+        self._failure: Failure | None = None
+        """Why it has ended."""
+        self._address: object = None
+        """Which address of the node it is connected to."""
+        self._ready = False
+        """Whether the node has sent its SETTINGS."""
+        self._check_at = 0.0
+        """When to look after a silent node."""
+        self._receiving = threading.Lock()
+        """Held by the thread that receives: that of the connection, or a caller that has taken over."""
+        self._taken_over = False
+        self._thread: threading.Thread | None = None
+
+    # --- calls ----------------------------------------------------------------------------------
+
+    def start(self, call: GrpcCall) -> bool:
+        """Starts a call; returns False if the connection accepts no more."""
+        with self._lock:
+            if self._failure is not None or not self._grpc.http2.usable:
+                return False
+            call.link = self
+            self._grpc.start(call)
+            if self._thread is None:
+                # Not earlier: if the node refuses the connection, this call has to be told.
+                self._start_thread()
+            self._write()
+            return True
+
+    def _start_thread(self) -> None:
+        self._thread = threading.Thread(
+            target=self._run, name="coordinator-connection", daemon=True
+        )
+        try:
+            self._thread.start()
+        except RuntimeError:
+            self._failure = no_thread(self._destination.endpoint).failure
+            if (owner := self._owner()) is not None:
+                owner.forget(self)
+            raise CallFailed(self._failure) from None
+
+    def send(self, call: GrpcCall, message: bytes) -> None:
+        with self._lock:
+            self._grpc.send(call, message)
+            self._write()
+
+    def request_ready(self, call: GrpcCall) -> None:
+        with self._lock:
+            self._requests[call] = None
+            if self._asleep and self._poller is not None:
+                self._asleep = False
+                self._poller.wake()
+
+    def finish(self, call: GrpcCall) -> None:
+        with self._lock:
+            self._grpc.finish(call)
+            self._write()
+
+    def cancel(self, call: GrpcCall) -> None:
+        with self._lock:
+            self._grpc.cancel(call)
+            self._write()
+
+    def pause(self, call: GrpcCall) -> None:
+        with self._lock:
+            self._grpc.pause(call)
+
+    def resume(self, call: GrpcCall) -> None:
+        with self._lock:
+            self._grpc.resume(call)
+            self._write()
+
+    # --- writing, with the lock -----------------------------------------------------------------
+
+    def _write(self) -> None:
+        """Writes as much as the socket accepts."""
+        poller = self._poller
+        if poller is None:
+            return
+        while True:
+            data = self._unsent
+            if not data:
+                output = self._grpc.http2.output()
+                if not output:
+                    return
+                data = output[0] if len(output) == 1 else b"".join(output)
+            try:
+                if self._tls is not None and not self._unsent:
+                    self._tls.encrypt(data)
+                    data = self._tls.take()
+                size = poller.socket.send(data)
+            except BlockingIOError:
+                size = 0
+            except OSError:
+                self._unsent = b""
+                return  # The thread will learn the reason.
+            except BaseException:  # Ctrl-C: it is not known what was sent.
+                hang_up(poller)
+                raise
+            self._unsent = data[size:]
+            if self._unsent:
+                if not self._grpc.congested:
+                    self._grpc.congested = True
+                    self._watch(poller)
+                return
+
+    def _watch(self, poller: Poller) -> None:
+        """Lets the thread wait for what it has to do."""
+        poller.watch((0 if self._taken_over else READ) | (WRITE if self._grpc.congested else 0))
+
+    # --- receiving in the thread of a caller ----------------------------------------------------
+
+    def take_over(self) -> bool:
+        """Makes the calling thread receive, which saves waking two threads; returns False if that is not possible."""
+        if not self._ready or not self._receiving.acquire(blocking=False):
+            return False
+        with self._lock:
+            poller = self._poller
+            if poller is not None and poller.shared:
+                self._taken_over = True
+                self._watch(poller)
+                return True
+        self._receiving.release()
+        return False
+
+    def receive(self, timeout_s: float) -> None:
+        """Receives once, for all calls, in a thread that has taken over."""
+        poller = self._poller
+        if poller is not None and poller.wait_here(timeout_s):
+            self._receive(poller)
+
+    def give_back(self) -> None:
+        """Lets the connection's own thread receive again."""
+        with self._lock:
+            self._taken_over = False
+            if self._poller is not None:
+                self._watch(self._poller)
+        self._receiving.release()
+
+    # --- in the thread --------------------------------------------------------------------------
+
+    def _run(self) -> None:
+        try:
+            connected = self._destination.connect()
+            self._address = peer_of(connected)
+        except NotConnected as error:
+            self._end(error.failure)
+            return
+        patience = Patience(CONNECT_TIMEOUT_S, time.monotonic())
+        try:
+            poller = poller_for(connected)
+        except OSError as error:  # This process has too many open files.
+            connected.close()
+            self._end(self._lost(reason_of(error)))
+            return
+        try:
+            self._serve(poller, patience)
+        except Exception as error:
+            self._fail(error)
+        finally:
+            with self._receiving, self._lock:  # Other threads may still use them.
+                poller.close()
+                connected.close()
+
+    def _serve(self, poller: Poller, patience: Patience) -> None:
+        """Serves the connection until it ends; raises OSError. `patience`: for the node's SETTINGS."""
+        secured = self._destination.secured
+        if secured is not None:
+            self._tls = TlsEngine(secured.context.get(), self._destination.server_name)
+            shake_hands(poller.socket, self._tls, patience)
+        with self._lock:
+            if self._failure is not None or self._owner() is None:
+                return
+            self._poller = poller
+            self._grpc.http2.begin()
+            self._write()
+        if self._tls is not None:
+            self._handle(b"")  # The handshake may have received more than it needed.
+        while self._failure is None:
+            self._serve_requests()
+            possible = poller.wait(max(0.0, self._check_at - time.monotonic()))
+            if possible & WRITE:
+                self._write_more(poller)
+            if possible & READ and self._receiving.acquire(blocking=False):
+                try:
+                    self._receive(poller)
+                finally:
+                    self._receiving.release()
+            if time.monotonic() >= self._check_at:
+                self._check(time.monotonic(), patience)
+
+    def _receive(self, poller: Poller) -> None:
+        """Receives once. The caller holds `_receiving`."""
+        try:
+            data = poller.socket.recv(RECEIVE_SIZE_BYTES)
+            if data:
+                self._handle(data)
+            else:
+                self._end(self._lost(CLOSED))
+        except BlockingIOError:
+            pass  # Another thread was faster.
+        except Exception as error:
+            self._fail(error)
+        except BaseException:  # Ctrl-C: a message may be lost, so all streams have to start again.
+            hang_up(poller)
+            raise
+
+    def _handle(self, data: bytes) -> None:
+        """Handles received bytes."""
+        with self._lock:
+            conversation = self._grpc
+            if self._tls is not None:
+                data = self._tls.decrypt(data)
+            deliveries = conversation.receive(data, time.monotonic())
+            self._write()
+            if not self._ready and conversation.http2.settings_received:
+                self._ready = not conversation.broken
+                self._check_at = 0.0
+            left = not conversation.http2.usable and conversation.idle
+        deliver(deliveries)
+        if conversation.broken:
+            self._end(self._lost(broken_rules(data, conversation.broken)))
+        if left:
+            self._end(REFUSED)
+
+    def _serve_requests(self) -> None:
+        """Calls receivers that want to send something, until there are none."""
+        while True:
+            with self._lock:
+                requests, self._requests = self._requests, {}
+                self._asleep = not requests
+            if not requests:
+                return
+            for call in requests:
+                call.receiver.ready()
+
+    def _write_more(self, poller: Poller) -> None:
+        with self._lock:
+            self._write()
+            if self._unsent:
+                return
+            deliveries = self._grpc.resume_sending()
+            self._watch(poller)
+        deliver(deliveries)
+
+    def _check(self, now: float, patience: Patience) -> None:
+        """Ends a connection without SETTINGS or signs of life."""
+        if not self._ready:
+            self._check_at = now + (wait_s := patience.wait_s(now))
+            if not wait_s:
+                self._end(self._lost(TIMED_OUT))
+            return
+        with self._lock:
+            check_at = self._grpc.check(now)
+            self._write()
+        if check_at is None:
+            self._end(self._lost("ping timeout"))
+        else:
+            self._check_at = check_at
+
+    # --- its end --------------------------------------------------------------------------------
+
+    def _lost(self, why: str) -> Failure:
+        return self._destination.lost(why, self._address, ready=self._ready)
+
+    def _fail(self, error: Exception) -> None:
+        """Ends all calls after an error of the socket, of TLS, or of this program."""
+        if not isinstance(error, OSError):
+            _log.error("the connection to %s ends", self._destination.endpoint, exc_info=error)
+        self._end(self._lost(reason_of(error)))
+
+    def _end(self, failure: Failure) -> None:
+        """Ends all calls, and lets the thread close the connection. Idempotent."""
+        with self._lock:
+            if self._failure is not None:
+                return
+            self._failure = failure
+            deliveries = self._grpc.fail(failure)
+            poller, self._poller = self._poller, None
+            if poller is not None:
+                hang_up(poller)
+            if self._grpc.pings_unwanted:
+                self._destination.ping_less()
+        if (owner := self._owner()) is not None:
+            owner.forget(self)
+        deliver(deliveries)
+
+    def drop(self) -> None:
+        """Lets the thread end the connection soon. Needs no lock."""
+        if (poller := self._poller) is not None:
+            hang_up(poller)
+
+    def close(self) -> None:
+        """Ends all calls, and the connection."""
+        thread = None if self._poller is None else self._thread
+        self._end(CANCELED)
+        if thread is not None and thread is not threading.current_thread():
+            thread.join(CLOSE_TIMEOUT_S)
+
+    def abandon(self) -> None:
+        """Drops the connection in a forked process, without closing it for the parent."""
+        if self._poller is not None:
+            for descriptor in self._poller.descriptors:
+                forks.drop_descriptor(descriptor)
+
+
+def hang_up(poller: Poller) -> None:
+    """Ends a connection, which wakes all threads that wait for it."""
+    with contextlib.suppress(OSError):
+        poller.socket.shutdown(socket.SHUT_RDWR)
+
+
+def shake_hands(connected: socket.socket, tls: TlsEngine, patience: Patience) -> None:
+    """Does a TLS handshake; raises OSError."""
+    data = b""
+    while not tls.handshake(data):
+        connected.settimeout(CONNECT_TIMEOUT_S)
+        connected.sendall(tls.take())
+        data = _receive_in_time(connected, patience)
+        if not data:
+            raise ConnectionError
+    connected.sendall(tls.take())
+    connected.setblocking(False)
+
+
+def _receive_in_time(connected: socket.socket, patience: Patience) -> bytes:
+    """Raises OSError."""
+    while wait_s := patience.wait_s(time.monotonic()):
+        connected.settimeout(wait_s)
+        with contextlib.suppress(TimeoutError):
+            return connected.recv(RECEIVE_SIZE_BYTES)
+    raise TimeoutError
+
+
+class _Answer:
+    """Receives the only reply of a unary call, for one thread that waits for it."""
+
+    __slots__ = ("_answered", "reply", "result")
+
+    def __init__(self) -> None:
+        self.reply: bytes | None = None
+        self.result: bytes | Failure = LATE
+        # A lock that is released once is the fastest way to wake one thread.
+        self._answered = threading.Lock()
+        self._answered.acquire()
+
+    def ready(self) -> None:
+        pass
+
+    def receive(self, message: bytes) -> None:
+        self.reply = message
+
+    def end(self, failure: Failure | None) -> None:
+        self.result = failure or (NO_REPLY if self.reply is None else self.reply)
+        self._answered.release()
+
+    def wait(self, deadline: float) -> bytes | Failure:
+        """Returns the reply, or why there is none."""
+        timeout_s = min(max(0.0, deadline - time.monotonic()), threading.TIMEOUT_MAX)
+        if not self._answered.acquire(timeout=timeout_s) and overslept(deadline, time.monotonic()):
+            self._answered.acquire(timeout=LAST_LOOK_S)
+        return self.result
+
+
+class Http2Transport:
+    """Connects to one node when there is a call, and again after the connection was lost."""
+
+    streams_need_threads = False
+    """Whether each stream has threads of its own, which take time."""
+
+    def __init__(self, endpoint: str, secured: Secured | None) -> None:
+        self._destination = Destination(endpoint, secured)
+        self._lock = threading.Lock()
+        self._link: Link | None = None
+        """The connection for new calls."""
+        self._links: dict[Link, None] = {}
+        """All connections; those that a node leaves are closed when their calls have ended."""
+        self._closed = False
+        forks.register(self)
+
+    def __del__(self) -> None:
+        # The client was not closed. This may run anywhere, so it must not wait for a lock.
+        for link in list(self._links):
+            link.drop()
+
+    def restart_in_child(self) -> None:
+        """See `forks`."""
+        for link in self._links:
+            link.abandon()
+
+    def start(self, call: GrpcCall) -> None:
+        """Starts a call, on a new connection if necessary; raises CallFailed after `close`."""
+        link = self._link
+        while link is None or not link.start(call):
+            with self._lock:
+                if self._closed:
+                    raise CallFailed(CANCELED)
+                if self._link is link:
+                    self._link = Link(self._destination, self)
+                    self._links[self._link] = None
+                link = self._link
+
+    def forget(self, link: Link) -> None:
+        """Called when a connection has ended."""
+        with self._lock:
+            self._links.pop(link, None)
+
+    def open(self, path: str, metadata: Metadata, receiver: Receiver) -> BlockingCall:
+        """Opens a stream of messages; raises CallFailed."""
+        call = BlockingCall(self._destination.heads.find(path, metadata), receiver)
+        self.start(call)
+        return call
+
+    def call(self, path: str, request: bytes, timeout_s: float, metadata: Metadata) -> bytes:
+        """Makes a unary call; raises CallFailed."""
+        check_size(request)
+        deadline = time.monotonic() + timeout_s
+        head = self._destination.heads.find(path, metadata, timeout_s)
+        result: bytes | Failure = REFUSED
+        for _ in range(ATTEMPTS_MAX):
+            answer = _Answer()
+            call = GrpcCall(head, answer, message_prefix(len(request)) + request)
+            self.start(call)
+            try:
+                result = answer.wait(deadline)
+            finally:
+                if not call.over:
+                    call.cancel()
+            if result is not REFUSED:
+                break
+        if result is LATE and not call.stream_id:
+            result = NEVER_SENT
+        if isinstance(result, Failure):
+            raise CallFailed(result)
+        return result
+
+    def close(self) -> None:
+        """Ends all calls, and closes all connections."""
+        with self._lock:
+            self._closed = True
+            links = list(self._links)
+        for link in links:
+            link.close()

@@ -1,0 +1,64 @@
+"""What the two transports have in common: streams of encoded messages."""
+
+from __future__ import annotations
+
+from typing import Protocol
+
+from coordinator_client._transport.failures import Failure
+
+Metadata = tuple[tuple[str, str], ...] | None
+
+
+class Receiver(Protocol):
+    """Gets what happens on a stream, in order. None of these methods may wait."""
+
+    def ready(self) -> None:
+        """Called when the stream is `writable` again, or for the first time."""
+
+    def receive(self, message: bytes) -> None:
+        """Called with each message."""
+
+    def end(self, failure: Failure | None) -> None:
+        """Called at last, unless the stream was cancelled. None: the node ended it with the status OK."""
+
+
+class ByteStream(Protocol):
+    """A call with any number of messages in both directions."""
+
+    @property
+    def writable(self) -> bool:
+        """Whether a message that is sent now leaves soon. At first, this means that there is a connection."""
+
+    def send(self, message: bytes) -> None:
+        """Sends a message, or keeps it until that is possible. Does nothing after the end of the stream."""
+
+    def request_ready(self) -> None:
+        """Calls `Receiver.ready` soon, whether the stream is writable or not, so that messages can be collected."""
+
+    def finish(self) -> None:
+        """Lets the node know that no more messages will come. Idempotent."""
+
+    def cancel(self) -> None:
+        """Ends the stream at once. Idempotent. The receiver may still be told what has already happened."""
+
+    def pause(self) -> None:
+        """Makes the node wait before it sends much more; some messages may still arrive."""
+
+    def resume(self) -> None:
+        """Ends the pause."""
+
+
+class BlockingByteStream(ByteStream, Protocol):
+    """The same for threads. One that waits for an answer may receive for all others meanwhile.
+
+    This saves waking two threads: the one that receives, and then the one that waits.
+    """
+
+    def take_over(self) -> bool:
+        """Makes the calling thread receive until it calls `give_back`; returns False if that is not possible."""
+
+    def receive(self, timeout_s: float) -> None:
+        """Waits for received bytes, and tells all receivers what happened."""
+
+    def give_back(self) -> None:
+        """Lets the transport's own thread receive again."""

@@ -1,0 +1,254 @@
+"""How the asyncio client waits, runs work in the background, and makes calls.
+
+`_io_sync` has the same names for threads. The rest of the client, `_async/`, uses only these names, so that the
+blocking client, `_sync/`, can be generated from it.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import functools
+import inspect
+from collections.abc import AsyncGenerator, Awaitable, Callable, Generator, Iterator
+from typing import Any, Generic, NoReturn, Self, TypeVar
+
+from coordinator_client import errors
+from coordinator_client._model.values import LISTING_TRUTH
+from coordinator_client._process import forks
+from coordinator_client._process.clock import now_s
+from coordinator_client._shared import validation
+from coordinator_client._transport.failures import CANCELED
+from coordinator_client._transport.link_async import Channel, Stream
+
+__all__ = [
+    "CANCELED",
+    "Affinity",
+    "Awaited",
+    "Channel",
+    "Flag",
+    "Listing",
+    "LoopBound",
+    "Mailbox",
+    "Mutex",
+    "Stream",
+    "Worker",
+    "current_task",
+    "now_s",
+    "resume_in_child",
+    "run_aside",
+    "run_blocking",
+]
+
+Result = TypeVar("Result")
+
+
+async def run_blocking(call: Callable[[], Result]) -> Result:
+    """Makes a blocking call, such as one that writes to disk, in another thread."""
+    return await asyncio.to_thread(call)
+
+
+def run_aside(call: Callable[[], None]) -> None:
+    """Calls a function of the program without making the caller wait for it. With asyncio it can't block anyway."""
+    call()
+
+
+FOREIGN_LOOP = (
+    "the asyncio client belongs to the event loop that it was first used in: make one in each loop, such as in the "
+    "coroutine that you pass to asyncio.run"
+)
+
+
+class Affinity:
+    """The event loop and the process that an object belongs to, which are those that it is first used in."""
+
+    def __init__(self) -> None:
+        self._loop: asyncio.AbstractEventLoop | None = None
+        self._generation = 0
+
+    @property
+    def inherited(self) -> bool:
+        """Whether the object belongs to the process that this one was forked from."""
+        return self._loop is not None and self._generation != forks.generation()
+
+    def check(self) -> None:
+        """Raises NotUsableHere in another event loop or process."""
+        # Every call of a program comes here several times.
+        known = self._loop
+        if (
+            known is not None
+            and known is asyncio._get_running_loop()
+            and self._generation == forks.generation()
+        ):
+            return
+        if self.inherited:
+            raise errors.NotUsableHere(
+                "the asyncio client belongs to the process that this one was forked from: make another one here"
+            )
+        loop = asyncio.get_running_loop()
+        if self._loop is None:
+            self._loop, self._generation = loop, forks.generation()
+        elif self._loop is not loop:
+            raise errors.NotUsableHere(FOREIGN_LOOP)
+
+
+class LoopBound:
+    """Makes the async methods of a subclass raise NotUsableHere in another event loop or process.
+
+    In a forked process, the methods that close an object do nothing instead, as the child may leave a `with` block that
+    its parent entered.
+    """
+
+    _own_affinity: Affinity | None = None
+
+    def __init_subclass__(cls) -> None:
+        super().__init_subclass__()
+        for name, method in list(vars(cls).items()):
+            public = not name.startswith("_") or name in ("__aenter__", "__aexit__", "__anext__")
+            if public and inspect.iscoroutinefunction(method):
+                setattr(cls, name, _checked(method, closes=name in ("close", "__aexit__")))
+
+
+def _checked(method: Any, *, closes: bool) -> Any:
+    @functools.wraps(method)
+    async def call(self: LoopBound, *arguments: Any, **named: Any) -> Any:
+        affinity = self._own_affinity or Affinity()
+        if closes and affinity.inherited:
+            return None
+        affinity.check()
+        result = await method(self, *arguments, **named)
+        # Only now, as the client may have refused the call.
+        self._own_affinity = affinity
+        return result
+
+    return call
+
+
+class Mutex(contextlib.nullcontext[None]):
+    """Does nothing: code between two awaits has the event loop for itself. `_io_sync.Mutex` excludes other threads."""
+
+
+def current_task() -> object:
+    """Returns what identifies the holder of a lock: the running task."""
+    return asyncio.current_task()
+
+
+@contextlib.contextmanager
+def _translate_loop_error() -> Iterator[None]:
+    """Translates the error that asyncio raises when its objects are used in another event loop."""
+    try:
+        yield
+    except RuntimeError as error:
+        if "different event loop" not in str(error):
+            raise
+        raise errors.NotUsableHere(FOREIGN_LOOP) from error
+
+
+class Flag:
+    """An event that is set or not, and can be waited for."""
+
+    def __init__(self) -> None:
+        self._event = asyncio.Event()
+        self._loop = asyncio._get_running_loop()
+        """The event loop in which it was made, if there was one."""
+
+    def is_set(self) -> bool:
+        """Whether it is set."""
+        return self._event.is_set()
+
+    def __bool__(self) -> bool:
+        return self._event.is_set()
+
+    def set(self) -> None:
+        """Sets it, which wakes all that wait for it."""
+        self._event.set()
+
+    def clear(self) -> None:
+        """Unsets it."""
+        self._event.clear()
+
+    async def wait(self, timeout_s: float | None = None) -> bool:
+        """Waits until it is set, at most `timeout_s` seconds; returns whether it is."""
+        if timeout_s is not None:
+            validation.wait(timeout_s)
+        if self._loop is not None and self._loop is not asyncio.get_running_loop():
+            raise errors.NotUsableHere(FOREIGN_LOOP)
+        with contextlib.suppress(TimeoutError), _translate_loop_error():
+            async with asyncio.timeout(timeout_s):
+                await self._event.wait()
+        return self._event.is_set()
+
+
+class Awaited:
+    """Makes both `await connect(...)` and `async with connect(...)` work: awaiting the client returns the client."""
+
+    def __await__(self) -> Generator[None, None, Self]:
+        return self
+        yield
+
+
+class Listing(Generic[Result]):
+    """An iterator over items that are fetched page by page."""
+
+    def __init__(self, items: AsyncGenerator[Result, None]) -> None:
+        self._items = items
+
+    def __aiter__(self) -> AsyncGenerator[Result, None]:
+        return self._items
+
+    async def __anext__(self) -> Result:
+        return await anext(self._items)
+
+    async def aclose(self) -> None:
+        """Ends the iteration early."""
+        await self._items.aclose()
+
+    def __bool__(self) -> NoReturn:
+        raise TypeError(LISTING_TRUTH)
+
+
+class Mailbox(Generic[Result]):
+    """An unbounded queue with one reader."""
+
+    def __init__(self) -> None:
+        self._queue: asyncio.Queue[Result] = asyncio.Queue()
+
+    def __len__(self) -> int:
+        return self._queue.qsize()
+
+    def put(self, item: Result) -> None:
+        """Adds an item; never waits."""
+        self._queue.put_nowait(item)
+
+    async def next(self, timeout_s: float | None = None) -> Result:
+        """Removes and returns the next item; raises TimeoutError."""
+        if not self._queue.empty():
+            return self._queue.get_nowait()
+        if timeout_s is None:
+            return await self._queue.get()
+        async with asyncio.timeout(timeout_s):
+            return await self._queue.get()
+
+
+class Worker:
+    """A background task."""
+
+    def __init__(self, run: Callable[[], Awaitable[None]], name: str) -> None:
+        async def body() -> None:
+            await run()
+
+        self._task = asyncio.get_running_loop().create_task(body(), name=name)
+
+    async def join(self, timeout_s: float) -> None:
+        """Waits until it has ended; cancels it after `timeout_s` seconds."""
+        if self._task is asyncio.current_task():
+            return
+        _, pending = await asyncio.wait({self._task}, timeout=timeout_s)
+        if pending:
+            self._task.cancel()
+            await asyncio.wait(pending)
+
+
+def resume_in_child(run: Callable[[], Awaitable[None]], name: str) -> Worker | None:
+    """Restarts background work in a forked process. Returns None: that process has no event loop yet."""
+    return None

@@ -1,0 +1,207 @@
+"""How the blocking client waits, runs work in the background, and makes calls.
+
+`_io_async` has the same names for asyncio. Background work runs in daemon threads; there is no event loop.
+"""
+
+from __future__ import annotations
+
+import logging
+import queue
+import threading
+import time
+from collections.abc import Callable, Generator
+from typing import Generic, NoReturn, TypeVar
+
+from coordinator_client import errors
+from coordinator_client._model.values import LISTING_TRUTH
+from coordinator_client._process import forks, grpc_start
+from coordinator_client._process.clock import now_s
+from coordinator_client._shared import validation
+from coordinator_client._transport.failures import CANCELED
+from coordinator_client._transport.link_sync import Channel, Stream
+
+__all__ = [
+    "CANCELED",
+    "Affinity",
+    "Awaited",
+    "Channel",
+    "Flag",
+    "Listing",
+    "LoopBound",
+    "Mailbox",
+    "Mutex",
+    "Stream",
+    "Worker",
+    "current_task",
+    "now_s",
+    "resume_in_child",
+    "run_aside",
+    "run_blocking",
+]
+
+_log = logging.getLogger("coordinator_client")
+
+RESUME_PAUSE_S = 0.05
+"""How long after a fork background work restarts. A child that only executes another program has done so by then."""
+
+
+Result = TypeVar("Result")
+
+
+def run_blocking(call: Callable[[], Result]) -> Result:
+    """Makes a blocking call, such as one that writes to disk."""
+    return call()
+
+
+def current_task() -> object:
+    """Returns what identifies the holder of a lock: the running thread."""
+    return threading.get_ident()
+
+
+def run_aside(call: Callable[[], None]) -> None:
+    """Calls a function of the program in another thread, so that the caller does not wait for it."""
+    threading.Thread(target=call, name="coordinator-aside", daemon=True).start()
+
+
+class Affinity:
+    """The kind of threads that a client was made for: real ones, or the greenlets of gevent."""
+
+    def __init__(self) -> None:
+        self._greenlets = grpc_start.uses_greenlets()
+
+    def check(self) -> None:
+        """Raises NotUsableHere if gevent has patched the program since: our locks would block all greenlets."""
+        if grpc_start.uses_greenlets() is not self._greenlets:
+            raise errors.NotUsableHere(
+                "the client was made before gevent patched the program: call gevent.monkey.patch_all() first; with "
+                "gunicorn --preload, at the top of its configuration file"
+            )
+
+
+class Mutex:
+    """A mutual exclusion lock between threads."""
+
+    def __init__(self) -> None:
+        self._lock = threading.Lock()
+        forks.register_lock(self)
+
+    def __enter__(self) -> None:
+        self._lock.acquire()
+
+    def __exit__(self, *exc: object) -> None:
+        try:
+            self._lock.release()
+        except RuntimeError:
+            # A signal handler forked while this lock was held, and the lock was replaced in the child.
+            _log.debug("a lock was replaced in a forked process while it was held")
+
+    def restart_in_child(self) -> None:
+        """See `forks`."""
+        self._lock = threading.Lock()
+
+
+class Flag:
+    """An event that is set or not, and can be waited for."""
+
+    def __init__(self) -> None:
+        self._event = threading.Event()
+        forks.register_lock(self)
+
+    def is_set(self) -> bool:
+        """Whether it is set."""
+        return self._event.is_set()
+
+    def __bool__(self) -> bool:
+        return self._event.is_set()
+
+    def set(self) -> None:
+        """Sets it, which wakes all that wait for it."""
+        self._event.set()
+
+    def clear(self) -> None:
+        """Unsets it."""
+        self._event.clear()
+
+    def wait(self, timeout_s: float | None = None) -> bool:
+        """Waits until it is set, at most `timeout_s` seconds; returns whether it is."""
+        return self._event.wait(None if timeout_s is None else validation.wait(timeout_s))
+
+    def restart_in_child(self) -> None:
+        """See `forks`."""
+        happened, self._event = self._event.is_set(), threading.Event()
+        if happened:
+            self._event.set()
+
+
+class LoopBound:
+    """Only has a meaning for asyncio."""
+
+
+class Awaited:
+    """Only has a meaning for asyncio."""
+
+
+class Listing(Generic[Result]):
+    """An iterator over items that are fetched page by page."""
+
+    def __init__(self, items: Generator[Result, None, None]) -> None:
+        self._items = items
+
+    def __iter__(self) -> Generator[Result, None, None]:
+        return self._items
+
+    def __next__(self) -> Result:
+        return next(self._items)
+
+    def close(self) -> None:
+        """Ends the iteration early."""
+        self._items.close()
+
+    def __bool__(self) -> NoReturn:
+        raise TypeError(LISTING_TRUTH)
+
+
+class Mailbox(Generic[Result]):
+    """An unbounded queue with one reader."""
+
+    def __init__(self) -> None:
+        self._queue: queue.SimpleQueue[Result] = queue.SimpleQueue()
+
+    def __len__(self) -> int:
+        return self._queue.qsize()
+
+    def put(self, item: Result) -> None:
+        """Adds an item; never waits."""
+        self._queue.put(item)
+
+    def next(self, timeout_s: float | None = None) -> Result:
+        """Removes and returns the next item; raises TimeoutError."""
+        if timeout_s is not None:
+            timeout_s = min(max(0.0, timeout_s), threading.TIMEOUT_MAX)
+        try:
+            return self._queue.get(timeout=timeout_s)
+        except queue.Empty:
+            raise TimeoutError from None
+
+
+class Worker:
+    """A background thread, which does not keep the program from ending."""
+
+    def __init__(self, run: Callable[[], None], name: str) -> None:
+        self._thread = threading.Thread(target=run, name=name, daemon=True)
+        self._thread.start()
+
+    def join(self, timeout_s: float) -> None:
+        """Waits until it has ended, at most `timeout_s` seconds."""
+        if self._thread is not threading.current_thread():
+            self._thread.join(timeout_s)
+
+
+def resume_in_child(run: Callable[[], None], name: str) -> Worker | None:
+    """Restarts background work in a forked process, which has only the thread that forked."""
+
+    def later() -> None:
+        time.sleep(RESUME_PAUSE_S)
+        run()
+
+    return Worker(later, name)

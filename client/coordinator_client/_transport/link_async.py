@@ -1,0 +1,259 @@
+"""The asyncio client's calls and streams to one endpoint, whichever transport carries them."""
+
+from __future__ import annotations
+
+import asyncio
+from collections import deque
+from collections.abc import Callable
+from typing import Generic, cast
+
+import grpc
+
+from coordinator_client._model import calls
+from coordinator_client._model.calls import Method, Reply, Request
+from coordinator_client._shared.tls import Secured
+from coordinator_client._transport import pipelining
+from coordinator_client._transport.choice import HTTP2, choose
+from coordinator_client._transport.failures import CANCELED, CallFailed, Failure
+from coordinator_client._transport.grpcio_async import GrpcioTransport
+from coordinator_client._transport.http2_async import Http2Transport
+from coordinator_client._transport.interface import ByteStream, Receiver
+from coordinator_client._transport.pipeline_async import Pipeline
+
+STREAM_MESSAGES_MAX = 4
+"""How many messages of a stream wait for a slow reader; after that, the sender has to wait."""
+STREAM_OUTGOING_MAX = 1024
+"""How many messages may wait to be sent on a stream; with one more, it ends. The client sends few messages before it
+waits for an answer, so a node that accepts none for so long has a problem, and another one is tried.
+"""
+
+
+class Channel:
+    """The connection to one endpoint."""
+
+    def __init__(
+        self,
+        endpoint: str,
+        note_leader: Callable[[str], None] = lambda _: None,
+        note_silence: Callable[[str], None] = lambda _: None,
+        secured: Secured | None = None,
+        find_token: Callable[[], str] = lambda: "",
+        transport: str | None = None,
+    ) -> None:
+        """`note_leader`: called with the leader's address when the node reports it.
+
+        `note_silence`: called repeatedly with the endpoint while it does not answer. `secured`: None for no encryption.
+        `find_token`: returns the token of the user; empty: none. `transport`: see `choose`.
+        """
+        self.endpoint = endpoint
+        self._note_leader = note_leader
+        self._note_silence = lambda: note_silence(endpoint)
+        self._find_token = find_token
+        kind = Http2Transport if choose(transport) == HTTP2 else GrpcioTransport
+        self._transport: Http2Transport | GrpcioTransport = kind(endpoint, secured)
+        self._pipeline: Pipeline | None = None
+        self._pipeline_token = ""
+        self._unary_until_s = 0.0
+
+    async def call(
+        self, method: Method[Request, Reply], request: Request, timeout_s: float, safe: bool = False
+    ) -> Reply:
+        """Makes one call, in one message with others that are made at the same time; raises CallFailed.
+
+        `safe`: the call can be repeated on another node, so it fails when `give_up` is called.
+        """
+        if method.kind and request.ByteSize() <= pipelining.CALL_SIZE_BYTES_MAX:
+            pipeline = self._pipeline
+            if (
+                pipeline is None
+                or pipeline.failure is not None
+                or self._pipeline_token != self._find_token()
+            ):
+                pipeline = self._next_pipeline(pipeline)
+            if pipeline is not None:
+                try:
+                    return cast(
+                        Reply, await pipeline.call(method.kind, request, timeout_s, safe=safe)
+                    )
+                except CallFailed as failed:
+                    if not pipelining.unsupported(pipeline.failure, failed.failure):
+                        raise
+        return await self._call_unary(method, request, timeout_s)
+
+    def _next_pipeline(self, ended: Pipeline | None) -> Pipeline | None:
+        """Returns a new pipeline; None if the node does not support them.
+
+        `ended`: the previous one, which has ended or belongs to an earlier log-in.
+        """
+        now_s = asyncio.get_running_loop().time()
+        if ended is not None and pipelining.unsupported(ended.failure, ended.failure):
+            self._pipeline = None
+            self._unary_until_s = now_s + pipelining.UNKNOWN_PAUSE_S
+        if now_s < self._unary_until_s:
+            return None
+        if ended is not None:
+            ended.retire()
+        token = self._pipeline_token = self._find_token()
+        self._pipeline = Pipeline(
+            lambda pipeline: self._transport.open(
+                pipelining.PATH, calls.token_metadata(token), pipeline
+            ),
+            self._note_leader,
+            self._note_silence,
+        )
+        return self._pipeline
+
+    async def find_leader(self, timeout_s: float) -> str:
+        """Returns the leader's address; empty if the node does not know it. Raises CallFailed."""
+        pipeline = self._pipeline
+        if pipeline is None or pipeline.failure is not None:
+            pipeline = self._next_pipeline(pipeline)
+        if pipeline is None:
+            return ""
+        await pipeline.call(calls.TXN.kind, calls.LOCAL_PROBE, timeout_s)
+        return pipeline.leader
+
+    def give_up(self) -> None:
+        """Lets all waiting calls fail that can be repeated on another node."""
+        if self._pipeline is not None:
+            self._pipeline.give_up()
+
+    async def _call_unary(
+        self, method: Method[Request, Reply], request: Request, timeout_s: float
+    ) -> Reply:
+        metadata = None if method.anonymous else calls.token_metadata(self._find_token())
+        try:
+            answer = await self._transport.call(
+                method.path, method.encode(request), timeout_s, metadata
+            )
+            return method.decode(answer)
+        except CallFailed:
+            raise
+        except Exception as error:
+            failure = Failure(
+                grpc.StatusCode.INTERNAL, f"a message can't be encoded or decoded: {error!r}"
+            )
+            raise CallFailed(failure) from error
+
+    def open_stream(self, method: Method[Request, Reply]) -> Stream[Request, Reply]:
+        """Opens a bidirectional stream. If that fails, `Stream.next` raises the error."""
+        metadata = calls.token_metadata(self._find_token())
+        return Stream(
+            self.endpoint,
+            method,
+            lambda stream: self._transport.open(method.path, metadata, stream),
+        )
+
+    async def close(self) -> None:
+        """Ends all calls and streams."""
+        if self._pipeline is not None:
+            self._pipeline.end(CANCELED)
+        await self._transport.close()
+
+
+class Stream(Generic[Request, Reply]):
+    """A bidirectional stream. When the reader is slow, the sender has to wait, so that memory does not grow."""
+
+    def __init__(
+        self,
+        endpoint: str,
+        method: Method[Request, Reply],
+        open_stream: Callable[[Receiver], ByteStream],
+    ) -> None:
+        self.endpoint = endpoint
+        self._method = method
+        self._mailbox: asyncio.Queue[Reply | Failure] = asyncio.Queue()
+        self._outgoing: deque[Request] = deque()
+        """Messages that wait until the stream is writable."""
+        self._paused = False
+        self._over = False
+        """Whether nothing more is sent or received."""
+        self._ended: Failure | None = None
+        """What `next` raises, once it has returned all messages."""
+        try:
+            self._stream = open_stream(self)
+        except CallFailed as failed:
+            self.end(failed.failure)
+
+    # --- for the transport ----------------------------------------------------------------------
+
+    def ready(self) -> None:
+        """Called when messages can be sent again."""
+        while self._outgoing and not self._over and self._stream.writable:
+            self._send(self._outgoing.popleft())
+
+    def receive(self, message: bytes) -> None:
+        """Called with each message."""
+        if self._over:
+            return
+        try:
+            reply = self._method.decode(message)
+        except Exception as error:
+            self._break(Failure(grpc.StatusCode.INTERNAL, f"a message can't be decoded: {error!r}"))
+            return
+        self._mailbox.put_nowait(reply)
+        if self._mailbox.qsize() >= STREAM_MESSAGES_MAX and not self._paused:
+            self._paused = True
+            self._stream.pause()
+
+    def end(self, failure: Failure | None) -> None:
+        """Called when the stream has ended."""
+        if not self._over:
+            self._over = True
+            self._mailbox.put_nowait(failure or pipelining.ENDED)
+
+    # --- for its user ---------------------------------------------------------------------------
+
+    def _break(self, failure: Failure) -> None:
+        """Ends the stream; `next` raises `failure` after the messages that have arrived."""
+        self.end(failure)
+        self._stream.cancel()
+
+    def _send(self, message: Request) -> None:
+        try:
+            self._stream.send(self._method.encode(message))
+        except Exception as error:
+            self._break(Failure(grpc.StatusCode.INTERNAL, f"a message can't be sent: {error!r}"))
+
+    def send(self, message: Request) -> None:
+        """Sends a message as soon as there is a connection. If the stream has ended, `next` raises the reason."""
+        if self._over:
+            return
+        if self._stream.writable and not self._outgoing:
+            self._send(message)
+        elif len(self._outgoing) < STREAM_OUTGOING_MAX:
+            self._outgoing.append(message)
+        else:
+            self._break(Failure(grpc.StatusCode.UNAVAILABLE, "the node takes no messages"))
+
+    async def next(self, timeout_s: float | None = None) -> Reply:
+        """Returns the next message; raises TimeoutError, or CallFailed when the stream has ended."""
+        if self._ended is None:
+            if self._mailbox.empty():
+                async with asyncio.timeout(timeout_s):
+                    event = await self._mailbox.get()
+            else:
+                event = self._mailbox.get_nowait()
+            if not isinstance(event, Failure):
+                if self._paused and self._mailbox.qsize() < STREAM_MESSAGES_MAX:
+                    self._paused = False
+                    self._stream.resume()
+                return event
+            self._ended = self._ended or event
+        raise CallFailed(self._ended)
+
+    def finish(self) -> None:
+        """Lets the node know that no more messages come, and drops unsent ones. It then answers and ends the stream."""
+        self._outgoing.clear()
+        if not self._over:
+            self._stream.finish()
+
+    def cancel(self) -> None:
+        """Ends the stream; a waiting `next` raises CallFailed."""
+        if not self._over:
+            self._over = True
+            self._stream.cancel()
+        self._ended = self._ended or CANCELED
+        while not self._mailbox.empty():
+            self._mailbox.get_nowait()
+        self._mailbox.put_nowait(CANCELED)

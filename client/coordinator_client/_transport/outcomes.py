@@ -1,0 +1,111 @@
+"""What headers, trailers and resets say about the outcome of a call (gRPC over HTTP/2, "Responses" and "Errors")."""
+
+from __future__ import annotations
+
+import base64
+import binascii
+import contextlib
+from urllib.parse import unquote_to_bytes
+
+import grpc
+
+from coordinator_client._model.calls import MESSAGE_SIZE_BYTES_MAX
+from coordinator_client._shared.http2 import Block, ErrorCode
+from coordinator_client._transport.failures import (
+    CODES,
+    DETAILS_KEY,
+    NOT_PROCESSED,
+    CallFailed,
+    Failure,
+    failure_from,
+)
+
+BY_HTTP_STATUS = {
+    400: grpc.StatusCode.INTERNAL,
+    401: grpc.StatusCode.UNAUTHENTICATED,
+    403: grpc.StatusCode.PERMISSION_DENIED,
+    404: grpc.StatusCode.UNIMPLEMENTED,
+    429: grpc.StatusCode.UNAVAILABLE,
+    502: grpc.StatusCode.UNAVAILABLE,
+    503: grpc.StatusCode.UNAVAILABLE,
+    504: grpc.StatusCode.UNAVAILABLE,
+}
+BY_RESET: dict[int, grpc.StatusCode] = {
+    ErrorCode.REFUSED_STREAM: grpc.StatusCode.UNAVAILABLE,
+    ErrorCode.CANCEL: grpc.StatusCode.CANCELLED,
+    ErrorCode.ENHANCE_YOUR_CALM: grpc.StatusCode.RESOURCE_EXHAUSTED,
+    ErrorCode.INADEQUATE_SECURITY: grpc.StatusCode.PERMISSION_DENIED,
+}
+REFUSED = Failure(grpc.StatusCode.UNAVAILABLE, f"{NOT_PROCESSED}: the node takes no more calls")
+
+
+class Outcome:
+    """How a call ended; `failure` is None for the status OK."""
+
+    __slots__ = ("failure",)
+
+    def __init__(self, failure: Failure | None) -> None:
+        self.failure = failure
+
+
+def refusal(head: Block) -> Failure | None:
+    """Returns why the headers of a response are not those of a call that a node serves; None if they are."""
+    if head.status != 200:
+        code = BY_HTTP_STATUS.get(head.status, grpc.StatusCode.UNKNOWN)
+        return Failure(code, f"Received http2 header with status: {head.status}")
+    content_type = dict(head.fields).get(b"content-type", b"application/grpc")
+    if not content_type.startswith(b"application/grpc"):
+        return Failure(
+            grpc.StatusCode.UNKNOWN,
+            f"the response is not gRPC, but {content_type.decode('latin-1')}",
+        )
+    return None
+
+
+def outcome_of(block: Block) -> Outcome:
+    """Returns what trailers say, or headers that are the whole response."""
+    known = block.memo
+    if type(known) is not Outcome:
+        known = block.memo = _read(block)
+    return known
+
+
+def _read(block: Block) -> Outcome:
+    fields = dict(block.fields)
+    number = fields.get(b"grpc-status")
+    if number is None:
+        failure = refusal(block) if block.status else None
+        return Outcome(failure or NO_STATUS)
+    if number == b"0":
+        return Outcome(None)
+    code = CODES.get(int(number)) if number.isdigit() and len(number) < 4 else None
+    message = unquote_to_bytes(fields.get(b"grpc-message", b"")).decode("utf-8", "replace")
+    trailing: list[tuple[str, str | bytes]] = []
+    if (packed := fields.get(DETAILS_KEY.encode())) is not None:
+        with contextlib.suppress(binascii.Error):  # The status itself is still true.
+            trailing.append((DETAILS_KEY, base64.b64decode(packed + b"=" * (-len(packed) % 4))))
+    return Outcome(failure_from(code or grpc.StatusCode.UNKNOWN, message, trailing))
+
+
+LATE = Failure(grpc.StatusCode.DEADLINE_EXCEEDED, "Deadline Exceeded")
+NEVER_SENT = Failure(
+    grpc.StatusCode.DEADLINE_EXCEEDED, "there was no connection in time", metadata={"applied": "no"}
+)
+NO_REPLY = Failure(grpc.StatusCode.INTERNAL, "the node sent no reply")
+NO_STATUS = Failure(grpc.StatusCode.UNKNOWN, "the node ended the call without a status")
+
+
+def check_size(request: bytes) -> None:
+    """Raises CallFailed for a request that is too large."""
+    if len(request) > MESSAGE_SIZE_BYTES_MAX:
+        text = f"CLIENT: Sent message larger than max ({len(request)} vs. {MESSAGE_SIZE_BYTES_MAX})"
+        raise CallFailed(Failure(grpc.StatusCode.RESOURCE_EXHAUSTED, text))
+
+
+def failure_of_reset(code: int) -> Failure:
+    """Returns the failure of a call whose stream was reset."""
+    if code == ErrorCode.REFUSED_STREAM:
+        return REFUSED
+    return Failure(
+        BY_RESET.get(code, grpc.StatusCode.INTERNAL), f"Received RST_STREAM with error code {code}"
+    )

@@ -1,0 +1,179 @@
+"""Pipelines of the asyncio client: calls that tasks make at the same time are sent in few messages."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+
+import grpc
+from google.protobuf.message import Message
+
+from coordinator_client._process.clock import LAST_LOOK_S, overslept
+from coordinator_client._transport.failures import CallFailed, Failure
+from coordinator_client._transport.interface import ByteStream, Receiver
+from coordinator_client._transport.pipelining import (
+    ENDED,
+    SILENCE_S,
+    SILENT,
+    PipelinedCall,
+    PipelinedCalls,
+    unreadable,
+)
+
+Waiter = asyncio.Future[Message | Failure]
+
+
+class Pipeline:
+    """One stream of calls to one endpoint. Once `failure` is set, it has ended."""
+
+    def __init__(
+        self,
+        open_stream: Callable[[Receiver], ByteStream],
+        note_leader: Callable[[str], None],
+        note_silence: Callable[[], None],
+    ) -> None:
+        """`note_leader` is called with the leader's address whenever it changes, and `note_silence` repeatedly while
+        the node does not answer.
+        """
+        self._note_leader = note_leader
+        self._note_silence = note_silence
+        self.failure: Failure | None = None
+        self._calls = PipelinedCalls[Waiter]()
+        self._retired = False
+        self._send_due = False
+        """Whether `ready` will be called soon."""
+        self._loop = asyncio.get_running_loop()
+        self._timer: asyncio.TimerHandle | None = None
+        self._silence: asyncio.TimerHandle | None = None
+        self._stream = open_stream(self)
+
+    @property
+    def leader(self) -> str:
+        """The leader's address that the node reported last; empty if it reported none."""
+        return self._calls.leader
+
+    async def call(
+        self, kind: str, request: Message, timeout_s: float, *, safe: bool = False
+    ) -> Message:
+        """Makes a call; raises CallFailed. `safe`: it can be repeated on another node, so `give_up` ends it."""
+        waiter: Waiter = self._loop.create_future()
+        now_s = self._loop.time()
+        deadline_s = now_s + timeout_s
+        call = PipelinedCall(kind, request, deadline_s, waiter, safe=safe)
+        self._calls.add(call, now_s)
+        if self._silence is None:
+            self._silence = self._loop.call_later(SILENCE_S, self._check_silence, now_s + SILENCE_S)
+        if self._timer is None or self._timer.when() > deadline_s:
+            self._set_timer(deadline_s)
+        if self._calls.enough:
+            self._send()
+        else:
+            self._send_soon()
+        try:
+            answer = await waiter
+        except asyncio.CancelledError:
+            self._calls.forget(call)
+            raise
+        if isinstance(answer, Failure):
+            raise CallFailed(answer)
+        return answer
+
+    def _set_timer(self, deadline_s: float) -> None:
+        if self._timer is not None:
+            self._timer.cancel()
+        self._timer = self._loop.call_at(deadline_s, self._check_deadlines, deadline_s)
+
+    def _check_deadlines(self, due_s: float) -> None:
+        now_s = self._loop.time()
+        if overslept(due_s, now_s):
+            self._timer = self._loop.call_at(now_s + LAST_LOOK_S, self._late, now_s)
+        else:
+            self._late(now_s)
+
+    def _late(self, until_s: float) -> None:
+        """Lets the calls fail whose deadline is not after `until_s`."""
+        self._timer = None
+        for call in self._calls.late(until_s):
+            _tell(call, call.late())
+        deadline_s = self._calls.next_deadline_s()
+        if deadline_s is not None:
+            self._set_timer(deadline_s)
+
+    def _check_silence(self, due_s: float | None) -> None:
+        """Calls `note_silence` if the node has not answered for some time. `due_s`: None in a last look."""
+        self._silence = None
+        if not self._calls:
+            return
+        now_s = self._loop.time()
+        if due_s is not None and overslept(due_s, now_s):
+            self._silence = self._loop.call_later(LAST_LOOK_S, self._check_silence, None)
+            return
+        left_s = SILENCE_S - self._calls.silent_s(now_s)
+        if left_s <= 0:
+            self._note_silence()
+            left_s = SILENCE_S / 2
+        self._silence = self._loop.call_later(left_s, self._check_silence, now_s + left_s)
+
+    def give_up(self) -> None:
+        """Lets all calls fail that can be repeated on another node."""
+        for call in self._calls.give_up():
+            _tell(call, call.lost(SILENT))
+
+    def retire(self) -> None:
+        """Ends the stream once all its calls are answered. It must get no more of them."""
+        self._retired = True
+        self._send_soon()
+
+    def _send_soon(self) -> None:
+        """Sends all calls that are added in this turn of the event loop, together."""
+        if not self._send_due:
+            self._send_due = True
+            self._stream.request_ready()
+
+    def _send(self) -> None:
+        if self.failure is not None:
+            return
+        stream = self._stream
+        try:
+            while stream.writable and (message := self._calls.take(self._loop.time())) is not None:
+                stream.send(message)
+        except Exception as error:
+            self.end(Failure(grpc.StatusCode.INTERNAL, f"a call can't be sent: {error!r}"))
+            return
+        if self._retired and not self._calls.unsent:
+            stream.finish()
+
+    # --- for the stream -------------------------------------------------------------------------
+
+    def ready(self) -> None:
+        """Called when messages can be sent again, or should be."""
+        self._send_due = False
+        self._send()
+
+    def receive(self, message: bytes) -> None:
+        """Called with a message of answers."""
+        leader = self._calls.leader
+        try:
+            for call, answer in self._calls.answered(message, self._loop.time()):
+                _tell(call, answer)
+        except Exception as error:
+            self.end(unreadable(error))
+        if self._calls.leader != leader:
+            self._note_leader(self._calls.leader)
+
+    def end(self, failure: Failure | None) -> None:
+        """Ends the stream; all waiting calls raise the failure. Idempotent."""
+        if self.failure is not None:
+            return
+        self.failure = failure = failure or ENDED
+        for timer in (self._timer, self._silence):
+            if timer is not None:
+                timer.cancel()
+        for call in self._calls.end():
+            _tell(call, call.lost(failure))
+        self._stream.cancel()
+
+
+def _tell(call: PipelinedCall[Waiter], answer: Message | Failure) -> None:
+    if not call.waiter.done():
+        call.waiter.set_result(answer)

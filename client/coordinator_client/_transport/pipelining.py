@@ -1,0 +1,192 @@
+"""The calls of a pipeline, and their conversion to messages and back. Does no input or output."""
+
+from __future__ import annotations
+
+import itertools
+from collections import deque
+from collections.abc import Iterator
+from typing import Any, Generic, TypeVar
+
+import grpc
+from google.protobuf.message import Message
+
+from coordinator_client._transport.failures import CODES, Failure
+from coordinator_client.pb import pipeline_pb2
+
+PATH = "/coordinator.v1.Pipeline/Run"
+
+MESSAGE_SIZE_BYTES_MAX = 512 * 1024
+"""The approximate size up to which calls are combined in one message."""
+CALL_SIZE_BYTES_MAX = 256 * 1024
+"""A larger request is sent as a unary call, so that small ones do not wait behind it."""
+CALLS_TOGETHER = 32
+"""So many calls are sent at once, without waiting for those that other tasks make in the same turn of the event loop.
+Then the node works on them while the program makes the others.
+"""
+SILENCE_S = 0.3
+"""A node that answers no call for this time may be dead or hang, so other nodes are asked which one leads."""
+UNKNOWN_PAUSE_S = 60.0
+"""How long calls to a node that does not support pipelines are made without trying again whether it does."""
+
+_LATE = "the deadline passed"
+
+Waiter = TypeVar("Waiter")
+
+
+class PipelinedCall(Generic[Waiter]):
+    """One call under way."""
+
+    __slots__ = ("deadline_s", "kind", "number", "request", "safe", "sent", "waiter")
+
+    def __init__(
+        self, kind: str, request: Message, deadline_s: float, waiter: Waiter, *, safe: bool = False
+    ) -> None:
+        self.safe = safe
+        """Whether it can be repeated without harm even if it was applied."""
+        self.kind = kind
+        self.request = request
+        self.deadline_s = deadline_s
+        self.waiter = waiter
+        """What the caller waits for; `_pipeline_async` and `_pipeline_sync` each have their own."""
+        self.number = 0
+        self.sent = False
+
+    def late(self) -> Failure:
+        """Returns the failure of a call whose deadline has passed."""
+        return self.lost(Failure(grpc.StatusCode.DEADLINE_EXCEEDED, _LATE))
+
+    def lost(self, failure: Failure) -> Failure:
+        """Returns what the end of the stream means for this call.
+
+        If it was not sent, or the stream was refused because of its token, it was certainly not applied.
+        """
+        if self.sent and failure.code is not grpc.StatusCode.UNAUTHENTICATED:
+            # Metadata about what was applied refers to the stream, not to the calls on it.
+            return Failure(failure.code, failure.message)
+        return Failure(failure.code, failure.message, failure.reason, {"applied": "no"})
+
+
+Answered = tuple[PipelinedCall[Waiter], Message | Failure]
+
+
+class PipelinedCalls(Generic[Waiter]):
+    """The calls of one stream that are not answered yet."""
+
+    def __init__(self) -> None:
+        self._numbers = itertools.count(1)
+        self._open: dict[int, PipelinedCall[Waiter]] = {}
+        self._queue: deque[PipelinedCall[Waiter]] = deque()
+        self._waiting_since_s = 0.0
+        self.leader = ""
+        """The leader's address that the node reported last; empty if it reported none."""
+
+    def __len__(self) -> int:
+        return len(self._open)
+
+    @property
+    def unsent(self) -> bool:
+        """Whether there are calls to send."""
+        return bool(self._queue)
+
+    @property
+    def enough(self) -> bool:
+        """Whether there are enough calls to send them at once."""
+        return len(self._queue) >= CALLS_TOGETHER
+
+    def add(self, call: PipelinedCall[Waiter], now_s: float) -> None:
+        """Adds a call, to be sent with the next message."""
+        if not self._open:
+            self._waiting_since_s = now_s
+        call.number = next(self._numbers)
+        self._open[call.number] = call
+        self._queue.append(call)
+
+    def forget(self, call: PipelinedCall[Waiter]) -> None:
+        """Removes a call whose caller no longer waits. Idempotent."""
+        self._open.pop(call.number, None)
+
+    def take(self, now_s: float) -> bytes | None:
+        """Returns the next message to send, whose calls then count as sent; None if there are no calls to send."""
+        if not self._queue:
+            return None
+        message = pipeline_pb2.PipelineRequest()
+        size = 0
+        while self._queue and size < MESSAGE_SIZE_BYTES_MAX:
+            call = self._queue.popleft()
+            if call.number not in self._open:
+                continue
+            timeout_ms = max(1, round((call.deadline_s - now_s) * 1000))
+            arguments: dict[str, Any] = {call.kind: call.request}
+            message.calls.add(id=call.number, timeout_ms=min(timeout_ms, 2**31), **arguments)
+            call.sent = True
+            size += call.request.ByteSize()
+        return message.SerializeToString() if message.calls else None
+
+    def silent_s(self, now_s: float) -> float:
+        """Returns for how many seconds the node has not answered any of the waiting calls."""
+        return now_s - self._waiting_since_s if self._open else 0.0
+
+    def give_up(self) -> list[PipelinedCall[Waiter]]:
+        """Removes and returns the calls that can be repeated on another node."""
+        given_up = [call for call in self._open.values() if call.safe or not call.sent]
+        for call in given_up:
+            self.forget(call)
+        return given_up
+
+    def answered(self, response: bytes, now_s: float) -> Iterator[Answered[Waiter]]:
+        """Yields the calls that a message answers, each with its reply or failure. Raises DecodeError."""
+        message = pipeline_pb2.PipelineResponse.FromString(response)
+        self.leader = message.leader or self.leader
+        self._waiting_since_s = now_s
+        for result in message.results:
+            call = self._open.pop(result.id, None)
+            if call is None:
+                continue
+            kind = result.WhichOneof("result")
+            if kind == call.kind:
+                yield call, getattr(result, kind)
+            elif kind == "error":
+                yield call, _failure(result.error)
+            else:
+                text = "the answer does not fit the call"
+                yield call, Failure(grpc.StatusCode.INTERNAL, text)
+
+    def late(self, now_s: float) -> list[PipelinedCall[Waiter]]:
+        """Removes and returns the calls whose deadline has passed."""
+        late = [call for call in self._open.values() if call.deadline_s <= now_s]
+        for call in late:
+            self.forget(call)
+        return late
+
+    def next_deadline_s(self) -> float | None:
+        """Returns the earliest deadline; None if there is no call."""
+        return min((call.deadline_s for call in self._open.values()), default=None)
+
+    def end(self) -> list[PipelinedCall[Waiter]]:
+        """Removes and returns all calls."""
+        left = list(self._open.values())
+        self._open.clear()
+        self._queue.clear()
+        return left
+
+
+ENDED = Failure(grpc.StatusCode.UNAVAILABLE, "the server ended the stream")
+"""The failure of calls on a stream that the node ended without an error."""
+SILENT = Failure(grpc.StatusCode.UNAVAILABLE, "the node does not answer, and another one leads")
+"""The failure of calls that `give_up` ends."""
+
+
+def unreadable(error: Exception) -> Failure:
+    """Returns the failure of calls on a stream with a message that can't be decoded."""
+    return Failure(grpc.StatusCode.INTERNAL, f"an answer can't be decoded: {error!r}")
+
+
+def unsupported(ended: Failure | None, failure: Failure | None) -> bool:
+    """Whether a call failed because the node does not support pipelines. `ended`: why its stream has ended."""
+    code = grpc.StatusCode.UNIMPLEMENTED
+    return ended is not None and failure is not None and ended.code is failure.code is code
+
+
+def _failure(error: pipeline_pb2.PipelineError) -> Failure:
+    code = CODES.get(error.code, grpc.StatusCode.UNKNOWN)
+    return Failure(code, error.message, error.reason, dict(error.metadata))

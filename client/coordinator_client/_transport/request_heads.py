@@ -1,0 +1,61 @@
+"""Header blocks of calls, encoded once for all calls that have the same."""
+
+from __future__ import annotations
+
+import math
+
+from coordinator_client._shared.http2 import encode_block
+from coordinator_client._transport.interface import Metadata
+from coordinator_client._version import __version__
+
+HEADS_MAX = 1_024
+"""How many header blocks are kept."""
+TIMEOUT_MS_MAX = 99_999_999
+"""The longest timeout that has eight digits, the most that gRPC allows."""
+USER_AGENT = f"coordinator-client/{__version__}".encode()
+
+
+class RequestHeads:
+    """The header blocks of calls to one node."""
+
+    def __init__(self, authority: str, encrypted: bool) -> None:
+        """`authority`: the name of the node, as in a URL."""
+        self._authority = authority.encode()
+        self._scheme = b"https" if encrypted else b"http"
+        self._heads: dict[tuple[str, int, Metadata], bytes] = {}
+
+    def find(self, path: str, metadata: Metadata, timeout_s: float | None = None) -> bytes:
+        """Returns the header block of a call."""
+        timeout_ms = 0 if timeout_s is None else rounded_ms(timeout_s)
+        key = (path, timeout_ms, metadata)
+        head = self._heads.get(key)
+        if head is None:
+            if len(self._heads) >= HEADS_MAX:
+                self._heads.clear()
+            head = self._heads[key] = self._encode(path, timeout_ms, metadata)
+        return head
+
+    def _encode(self, path: str, timeout_ms: int, metadata: Metadata) -> bytes:
+        fields = [
+            (b":method", b"POST"),
+            (b":scheme", self._scheme),
+            (b":path", path.encode()),
+            (b":authority", self._authority),
+            (b"te", b"trailers"),
+            (b"content-type", b"application/grpc"),
+            (b"user-agent", USER_AGENT),
+        ]
+        if timeout_ms:
+            fields.append((b"grpc-timeout", b"%dm" % timeout_ms))
+        fields += ((name.encode(), value.encode()) for name, value in metadata or ())
+        return encode_block(fields)
+
+
+def rounded_ms(timeout_s: float) -> int:
+    """Rounds a timeout up to two digits, in milliseconds, so that calls have the same headers again and again.
+
+    The caller itself ends the call in time; the node's deadline only has to come soon after that.
+    """
+    timeout_ms = max(1, math.ceil(timeout_s * 1000))
+    unit = int("1".ljust(len(str(timeout_ms)) - 1, "0"))
+    return min(math.ceil(timeout_ms / unit) * unit, TIMEOUT_MS_MAX)

@@ -1,0 +1,106 @@
+"""Finds out whether encryption or certificates are the reason why a node closes every connection at once.
+
+gRPC reports the same error for a node that requires TLS, for one without TLS, for one that requires a certificate, and
+for one that is stopping. Only in the last case it helps to try again. To tell them apart, this module connects to the
+node itself.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import socket
+import ssl
+import time
+
+from coordinator_client._shared.tls import Tls
+
+__all__ = ["find_tls_fault"]
+
+TIMEOUT_S = 1.0
+AGAIN_S = 0.2
+"""Between two connections to a node that may be stopping."""
+GREETING = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n" + b"\0\0\0\4\0\0\0\0\0"
+"""The start of an HTTP/2 connection, without settings; a server answers with its own settings."""
+SETTINGS_TYPE = 4
+TLS_RECORDS = (21, 22)
+"""Alert and handshake: the types of the first record that a TLS server may send."""
+
+
+def find_tls_fault(endpoint: str, tls: Tls | None) -> str:
+    """Returns why a node refuses all connections of this program, as a sentence; empty if TLS is fine."""
+    try:
+        if tls is None:
+            return (
+                f"{endpoint} requires an encrypted connection: "
+                "`ca_file` names the authority that signed its certificate"
+                if _speaks_tls(endpoint)
+                else ""
+            )
+        refusal = _refusal(endpoint, tls)
+        if refusal:
+            return f"{endpoint} {refusal}"
+        return (
+            f"{endpoint} does not speak TLS: connect without it"
+            if _speaks_plainly(endpoint)
+            else ""
+        )
+    except OSError:
+        return ""
+
+
+def _connect(endpoint: str) -> socket.socket:
+    host, _, port = endpoint.rpartition(":")
+    return socket.create_connection((host.strip("[]"), int(port)), TIMEOUT_S)
+
+
+def _speaks_tls(endpoint: str) -> bool:
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    incoming, hello = ssl.MemoryBIO(), ssl.MemoryBIO()
+    with contextlib.suppress(ssl.SSLWantReadError):
+        context.wrap_bio(incoming, hello, server_hostname="localhost").do_handshake()
+    with _connect(endpoint) as connection:
+        connection.sendall(hello.read())
+        answer = connection.recv(2)
+    return len(answer) == 2 and answer[0] in TLS_RECORDS and answer[1] == 3
+
+
+def _speaks_plainly(endpoint: str) -> bool:
+    with _connect(endpoint) as connection:
+        connection.sendall(GREETING)
+        answer = connection.recv(9)
+    return len(answer) == 9 and answer[3] == SETTINGS_TYPE
+
+
+def _refusal(endpoint: str, tls: Tls) -> str:
+    """Returns what is wrong with this program's certificate, or with having none; empty if nothing is."""
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    # gRPC verifies the node's certificate. Here it does not matter, as nothing but a greeting is sent.
+    context.check_hostname = False
+    context.verify_mode = ssl.CERT_NONE
+    context.set_alpn_protocols(["h2"])
+    if tls.cert_file is not None:
+        context.load_cert_chain(tls.cert_file, tls.key_file, password="")
+    if not _rejects(endpoint, context):
+        return ""
+    # If the node was stopping, the second connection is refused.
+    time.sleep(AGAIN_S)
+    if not _rejects(endpoint, context):
+        return ""
+    if tls.cert_file is None:
+        return "requires a client certificate: give one with `cert_file` and `key_file`"
+    return "does not accept the certificate in `cert_file`"
+
+
+def _rejects(endpoint: str, context: ssl.SSLContext) -> bool:
+    """Whether a node completes the TLS handshake, and then closes the connection without an answer."""
+    with _connect(endpoint) as plain:
+        try:
+            connection = context.wrap_socket(plain)
+        except ssl.SSLError as error:
+            return "ALERT" in (error.reason or "")
+        with connection:
+            try:
+                connection.sendall(GREETING)
+                return not connection.recv(1)
+            except (ssl.SSLError, ConnectionError):
+                return True

@@ -1,0 +1,178 @@
+from __future__ import annotations
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from coordinator_client._model.keepalive_schedule import KeepAliveSchedule, Lifetime
+from coordinator_client.pb import session_pb2
+
+Result = session_pb2.SessionKeepAliveResponse.Result
+
+
+def alive(*ids: int, ttl_ms: int = 9_000) -> list[Result]:
+    return [Result(id=i, alive=True, ttl_ms=ttl_ms) for i in ids]
+
+
+def test_sessions_soon_share_messages() -> None:
+    schedule = KeepAliveSchedule()
+    lives = {i: Lifetime(9, 0.3 * i) for i in range(5)}
+    sent: list[tuple[float, list[int]]] = []
+    for i, life in lives.items():
+        now_s = 0.3 * i
+        schedule.add(i, life, now_s)
+        sent.append((now_s, schedule.due(now_s)))
+        assert not schedule.answered(alive(i), now_s)
+    assert [ids for _, ids in sent] == [[0], [1], [2], [3], [4]]
+    now_s = 1.2
+    sent.clear()
+    while now_s < 20:
+        wait_s = schedule.wait_s(now_s)
+        assert wait_s is not None
+        now_s += wait_s
+        ids = schedule.due(now_s)
+        sent.append((round(now_s, 3), ids))
+        assert not schedule.answered(alive(*ids), now_s)
+        assert all(life.remaining_s(now_s) > 5.9 for life in lives.values())
+    everyone = [0, 1, 2, 3, 4]
+    assert sent[0] == (3.0, everyone) and sent[1] == (6.0, everyone)
+    assert all(ids == everyone for _, ids in sent)
+
+
+def test_the_timeout_of_a_message_depends_on_its_most_urgent_session() -> None:
+    schedule = KeepAliveSchedule()
+    schedule.add(1, Lifetime(60, 0), 0)
+    assert schedule.due(0) == [1] and not schedule.late(0.25)
+    schedule.add(2, Lifetime(1, 0.5), 0.5)
+    assert schedule.due(0.5) == [2]  # it does not wait for the reply to the other one
+    now_s = 0.5
+    while not schedule.late(now_s):
+        now_s += schedule.wait_s(now_s)
+    assert now_s == pytest.approx(0.7)
+    schedule.failed(0.701)
+    assert not schedule.late(5) and schedule.due(0.701) == []
+    assert schedule.due(0.76) == [1, 2]
+
+
+def test_a_stream_that_breaks_between_two_messages_is_replaced_at_once() -> None:
+    schedule = KeepAliveSchedule()
+    schedule.add(1, Lifetime(60, 0), 0)
+    schedule.add(2, Lifetime(60, 0), 0)
+    assert schedule.due(0) == [1, 2]
+    schedule.answered(alive(1, 2, ttl_ms=60_000), 0)
+    assert schedule.due(5) == []
+    schedule.failed(5)
+    assert schedule.wait_s(5) == 0 and schedule.due(5) == [1, 2]
+    schedule.failed(5.1)  # the next node is not reachable either
+    assert schedule.due(5.1) == [] and schedule.due(5.4) == [1, 2]
+
+
+def test_replies_belong_to_the_oldest_message() -> None:
+    schedule = KeepAliveSchedule()
+    first, second = Lifetime(9, 0), Lifetime(9, 0)
+    schedule.add(1, first, 0)
+    schedule.due(0)
+    schedule.add(2, second, 1)
+    schedule.due(1)
+    assert schedule.answered(alive(1), 1.2) == []
+    assert (first.remaining_s(1.2), second.remaining_s(1.2)) == (7.8, 7.8)
+    assert schedule.answered([Result(id=2)], 1.3) == [2]
+    assert schedule.answered(alive(1, 2), 1.4) == []  # there was no request
+    assert first.remaining_s(1.4) == 7.6
+
+
+def test_a_keep_alive_without_a_reply_is_repeated() -> None:
+    schedule = KeepAliveSchedule()
+    schedule.add(1, Lifetime(4, 0), 0)
+    schedule.due(0)
+    assert schedule.answered([], 0.1) == []
+    assert schedule.due(0.2) == [] and schedule.due(0.31) == [1]
+    schedule.remove(1)
+    schedule.remove(1)
+    assert schedule.answered(alive(1), 0.4) == [] and schedule.wait_s(0.5) is None
+
+
+def test_unconfirmed_sessions_end() -> None:
+    schedule = KeepAliveSchedule()
+    schedule.add(1, Lifetime(4, 0), 0)
+    schedule.add(2, Lifetime(9, 0), 0)
+    assert schedule.expired(3.9) == [] and schedule.expired(4) == [1] and schedule.ids() == [1, 2]
+
+
+STEPS = st.lists(
+    st.tuples(st.sampled_from(["answer", "lose", "wait"]), st.floats(0, 0.3)), max_size=40
+)
+
+
+@given(STEPS, st.lists(st.floats(1, 60), min_size=1, max_size=4))
+def test_each_session_has_exactly_one_pending_keep_alive(
+    steps: list[tuple[str, float]], ttls: list[float]
+) -> None:
+    """Each session always has either a keep-alive in flight, or one that is due before its TTL ends."""
+    schedule = KeepAliveSchedule()
+    now_s = 100.0
+    for i, ttl_s in enumerate(ttls):
+        schedule.add(i, Lifetime(ttl_s, now_s), now_s)
+    out: list[list[int]] = []
+    for step, part in steps:
+        if ids := schedule.due(now_s):
+            assert not set(ids) & {i for asked in out for i in asked}
+            out.append(ids)
+        if step == "answer" and out:
+            answers = [Result(id=i, alive=True, ttl_ms=round(1000 * ttls[i])) for i in out.pop(0)]
+            schedule.answered(answers, now_s)
+        elif step == "lose":
+            schedule.failed(now_s)
+            out.clear()
+        wait_s = schedule.wait_s(now_s)
+        assert wait_s is not None and wait_s <= max(ttls) + 0.001
+        now_s += min(wait_s, part)
+        if schedule.expired(now_s):
+            return
+
+
+def test_sessions_without_a_grace_wait_for_their_next_keep_alive() -> None:
+    schedule = KeepAliveSchedule()
+    assert schedule.add(1, Lifetime(9, 0), 0, tied=False)
+    assert not schedule.add(2, Lifetime(9, 0.5), 0.5, tied=False)
+    assert schedule.due(0.5) == [] and schedule.wait_s(0.5) == 2.5
+    assert schedule.add(3, Lifetime(9, 1), 1)
+    assert schedule.due(1) == [3]
+    schedule.answered(alive(3), 1)
+    assert schedule.due(3) == [1, 2, 3]
+
+
+def test_the_ttl_counts_from_sending_the_confirmed_keep_alive() -> None:
+    life = Lifetime(9.0, confirmed_s=0.0)
+    assert (life.remaining_s(0.5), life.until_next_s(0.5)) == (8.5, 2.5)
+    life.sent(3.0)
+    # Not confirmed yet, so the deadline is unchanged.
+    assert life.remaining_s(3.4) == pytest.approx(5.6)
+    assert life.until_next_s(3.4) == pytest.approx(2.6)
+    life.confirmed(3.0, 9.0)
+    assert life.remaining_s(3.4) == pytest.approx(8.6)
+    assert life.remaining_s(12.0) == life.remaining_s(100.0) == 0
+
+
+def test_a_late_confirmation_does_not_shorten_a_session() -> None:
+    life = Lifetime(9.0, confirmed_s=5.0)
+    life.confirmed(3.0, 9.0)
+    assert life.remaining_s(5.0) == 9.0
+
+
+def test_the_cluster_can_change_the_ttl() -> None:
+    life = Lifetime(9.0, confirmed_s=0.0)
+    life.confirmed(1.0, 6.0)
+    assert (life.ttl_s, life.remaining_s(1.0)) == (6.0, 6.0)
+
+
+def test_the_next_one_is_never_due_after_the_end() -> None:
+    life = Lifetime(9.0, confirmed_s=0.0)
+    life.sent(8.9)
+    assert life.until_next_s(8.9) == pytest.approx(0.1)
+
+
+def test_two_other_nodes_can_be_tried_within_the_ttl() -> None:
+    for ttl_s in (0.5, 3.0, 10.0, 60.0):
+        life = Lifetime(ttl_s, 0.0)
+        assert ttl_s / 3 + 2 * (life.answer_timeout_s + life.pause_s) < ttl_s

@@ -1,0 +1,96 @@
+"""Topics, whose messages are kept."""
+
+from __future__ import annotations
+
+import asyncio
+
+import pytest
+
+from coordinator.state.commands import Compact
+from coordinator_client import Client, DeadlineExceeded, InvalidArgument, aio
+from coordinator_client._recipes.topic_messages import first_kept
+from tests.unit.client.stage import Stage
+from tests.waiting import idle
+
+WAIT_S = 10
+
+
+async def texts(reader: aio.TopicReader, count: int) -> list[str]:
+    return [(await reader.next(WAIT_S)).text for _ in range(count)]
+
+
+async def test_readers_can_start_anywhere(client: aio.Client) -> None:
+    topic = client.topic("orders")
+    sent = [await topic.publish(f"{number}") for number in range(5)]
+    assert [message.id for message in sent[:2]] == ["0000000000", "0000000001"]
+    async with (
+        topic.read() as new,
+        topic.read(after=0) as everything,
+        topic.read(after=sent[2].revision) as rest,
+    ):
+        assert await texts(everything, 5) == ["0", "1", "2", "3", "4"]
+        assert await texts(rest, 2) == ["3", "4"]
+        await topic.publish("5")
+        for reader in (new, everything, rest):
+            assert await texts(reader, 1) == ["5"]
+            assert reader.revision > sent[-1].revision
+        with pytest.raises(DeadlineExceeded):
+            await new.next(0.01)
+
+
+async def test_history_that_is_compacted_is_not_needed(stage: Stage, client: aio.Client) -> None:
+    topic = client.topic("orders")
+    sent = [await topic.publish(f"{number}") for number in range(5)]
+    deadline = asyncio.get_running_loop().time() + 5
+    await stage.bus.nodes[0].propose(Compact(sent[3].revision), deadline)
+    async with topic.read(after=sent[1].revision) as reader:
+        assert await texts(reader, 3) == ["2", "3", "4"]
+        await topic.publish("5")
+        assert await texts(reader, 1) == ["5"]
+
+
+async def test_old_messages_are_deleted_by_their_number(client: aio.Client) -> None:
+    topic = client.topic("orders", keep=20)
+    for number in range(50):
+        await topic.publish(f"{number}")
+    kept = [kv.text for kv in (await client.range(topic.prefix, prefix=True)).kvs]
+    assert 20 <= len(kept) <= 22 and kept == [f"{number}" for number in range(50)][-len(kept) :]
+
+
+@pytest.mark.parametrize(
+    ("id", "keep", "oldest"), [("10", 10, None), ("11", 10, 2), ("105", 100, None)]
+)
+def test_which_messages_are_deleted(id: str, keep: int, oldest: int | None) -> None:
+    assert first_kept(id, keep) == oldest
+
+
+async def test_old_messages_are_deleted_by_their_age(client: aio.Client) -> None:
+    topic = client.topic("orders", keep_s=1)
+    for _ in range(2):
+        await topic.publish("a")
+    (session,) = [each for each in await client.sessions() if "topic" in each.metadata]
+    assert session.ttl_s == 1.1 and session.key_count == 2
+    await client.close_session(session.id)
+    await topic.publish("b")
+    async with topic.read(after=0) as reader:
+        assert await texts(reader, 1) == ["b"]
+    async with asyncio.timeout(WAIT_S):
+        while (await client.range(topic.prefix, prefix=True)).kvs:
+            await idle(0.05)
+
+
+def test_the_blocking_client(blocking: Client) -> None:
+    topic = blocking.topic("orders")
+    with topic.read(after=0) as messages:
+        topic.publish(b"\xff")
+        assert next(messages).value == b"\xff"
+
+
+@pytest.mark.parametrize("options", [{"keep": 0}, {"keep_s": 0}, {"keep": "x"}])
+async def test_invalid_arguments_are_refused(
+    client: aio.Client, options: dict[str, object]
+) -> None:
+    with pytest.raises(InvalidArgument):
+        client.topic("orders", **options)  # type: ignore[arg-type]  # wrong on purpose
+    with pytest.raises(InvalidArgument):
+        client.topic("a/b")

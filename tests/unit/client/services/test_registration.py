@@ -1,0 +1,428 @@
+from __future__ import annotations
+
+import asyncio
+import dataclasses
+import json
+import threading
+import time
+from collections.abc import Callable
+from typing import Any
+
+import pytest
+
+import coordinator_client
+from coordinator_client import (
+    Closed,
+    InvalidArgument,
+    Put,
+    SessionLost,
+    TlsMismatch,
+    Unavailable,
+    aio,
+)
+from coordinator_client._sync import registration
+from coordinator_client._transport import io_sync as _io_sync
+from tests.unit.client.stage import Stage
+from tests.waiting import idle, until, wait_until
+
+WAIT_S = 10
+DEFINITION, STATE = "/services/pay/instances/i-1", "/services/pay/state/i-1"
+
+
+async def test_both_keys_are_written_with_one_session_in_one_revision(client: aio.Client) -> None:
+    async with client.register("pay", "127.0.0.1", 80, id="i-1", metadata={"k": "v"}) as mine:
+        assert mine.registered and mine.session is not None
+        found = await client.range("/services/pay/", prefix=True)
+        assert [kv.name for kv in found.kvs] == [DEFINITION, STATE]
+        assert {kv.session for kv in found.kvs} == {mine.session.id}
+        assert len({kv.mod_revision for kv in found.kvs}) == 1
+        assert json.loads(found.kvs[0].value) == {
+            "id": "i-1", "service": "pay", "address": "127.0.0.1", "port": 80, "metadata": {"k": "v"},
+        }  # fmt: skip
+        assert json.loads(found.kvs[1].value) == {"state": "passing"}
+        assert mine.instance == (await client.instances("pay"))[0]
+        record = await client.get_session(mine.session.id)
+        assert record.metadata == {"service": "pay", "instance": "i-1"}
+    assert not mine.registered
+    assert (await client.range("/services/", prefix=True)).count == 0
+
+
+@pytest.mark.parametrize(
+    ("settings", "grace_s"),
+    [
+        ({}, 1.0),
+        ({"disconnect_grace": None}, None),
+        ({"disconnect_grace": 0.25}, 0.25),
+        ({"ttl": 0.6}, 0.6),
+    ],
+)
+async def test_an_instance_is_removed_soon_after_its_program_ends(
+    client: aio.Client, settings: dict[str, Any], grace_s: float | None
+) -> None:
+    async with client.register("pay", "127.0.0.1", 80, id="i-1", **settings) as mine:
+        assert mine.session is not None
+        record = await client.get_session(mine.session.id)
+        assert record.disconnect_grace_s == grace_s
+
+
+async def test_an_instance_registers_again_after_a_lost_session(client: aio.Client) -> None:
+    async with (
+        client.discover("pay") as view,
+        client.register("pay", "127.0.0.1", 80, id="i-1", ttl=2.0) as mine,
+    ):
+        changes = view.changes()
+        for _ in range(2):
+            assert (await changes.next(WAIT_S)).type.value == "added"
+            # Watchers may see it before the program that registered it.
+            assert await mine.wait_registered(WAIT_S)
+            assert mine.session is not None
+            await client.close_session(mine.session.id)
+            assert (await changes.next(WAIT_S)).type.value == "removed"
+        assert (await changes.next(WAIT_S)).type.value == "added"
+        assert await mine.wait_registered(WAIT_S)
+        assert mine.registered
+        assert mine.instance == (await client.instances("pay"))[0]
+
+
+async def test_an_instance_registers_again_after_all_nodes_were_down(
+    stage: Stage, client: aio.Client
+) -> None:
+    async with client.register("pay", "127.0.0.1", 80, id="i-1", ttl=0.6) as mine:
+        first = mine.session
+        assert first is not None
+        for node in range(3):
+            await stage.stop_front(node)
+        assert await first.lost.wait(WAIT_S)
+        assert not mine.registered
+        for node in range(3):
+            await stage.start_front(node)
+        assert await mine.wait_registered(WAIT_S)
+        assert mine.session is not first
+        (found,) = await client.instances("pay")
+        assert mine.session is not None and found.session == mine.session.id
+
+
+async def test_the_state_of_an_instance_can_be_set(client: aio.Client) -> None:
+    async with client.register("pay", "127.0.0.1", 80, id="i-1") as mine:
+        await mine.set_state("critical", "no disk")
+        (found,) = await client.instances("pay")
+        assert (found.state.status, found.state.note, found.passing) == (
+            "critical",
+            "no disk",
+            False,
+        )
+        assert mine.instance.state == found.state
+
+
+async def test_a_state_that_an_operator_set_survives_a_new_session(client: aio.Client) -> None:
+    async with client.register("pay", "127.0.0.1", 80, id="i-1", ttl=0.6) as mine:
+        # The operator's key belongs to no session, so it still exists after the first session.
+        await client.put(STATE, '{"state":"maintenance"}')
+        assert mine.session is not None
+        first = mine.session
+        await client.close_session(first.id)
+        assert await first.lost.wait(WAIT_S)
+        assert await mine.wait_registered(WAIT_S)
+        (found,) = await client.instances("pay")
+        assert found.state.status == "maintenance"
+        state = await client.get(STATE)
+        assert state is not None and mine.session is not first
+        assert state.session == mine.session.id
+    assert await client.get(STATE) is None
+
+
+@pytest.mark.parametrize(
+    ("found", "wanted"),
+    [
+        ({"state": "critical", "note": "kept", "guarded": True}, {"state": "warning", "note": "w"}),
+        (
+            {"state": "maintenance", "note": "disk", "guarded": True},
+            {"state": "maintenance", "note": "disk"},
+        ),
+        ({"state": "draining", "guarded": True}, {"state": "draining"}),
+    ],
+    ids=["guarded", "maintenance", "draining"],
+)
+async def test_an_instance_takes_back_the_keys_that_the_guard_kept(
+    client: aio.Client, found: dict[str, Any], wanted: dict[str, Any]
+) -> None:
+    async with client.register("pay", "127.0.0.1", 80, id="i-1") as mine:
+        await mine.set_state("warning", "w")
+        assert mine.session is not None
+        # As the guard leaves it: both keys belong to another session.
+        async with client.session(5) as heir:
+            kept = client.txn().then(
+                Put(DEFINITION, mine.instance.to_json(), heir), Put(STATE, json.dumps(found), heir)
+            )
+            revision = (await kept.commit()).revision
+            await until(lambda: mine.instance.mod_revision > revision)
+        state, definition = await client.get(STATE), await client.get(DEFINITION)
+        assert state is not None and definition is not None
+        assert json.loads(state.value) == wanted
+        assert state.session == definition.session == mine.session.id
+
+
+async def test_a_restarted_program_takes_over_its_id(client: aio.Client) -> None:
+    old = await client.register("pay", "127.0.0.1", 80, id="i-1").open()
+    await old.set_state("critical")
+    async with client.register("pay", "127.0.0.1", 81, id="i-1") as new:
+        await old.close()
+        (found,) = await client.instances("pay")
+        assert (found.port, found.state.status) == (81, "passing")
+        assert found.session == (new.session.id if new.session else 0)
+
+
+async def test_opening_and_closing(stage: Stage, client: aio.Client) -> None:
+    mine = client.register("pay", "127.0.0.1", 80)
+    assert not mine.registered and mine.session is None
+    with pytest.raises(Closed):
+        await mine.set_state("passing")
+    await mine.open()
+    with pytest.raises(Closed):
+        await mine.open()
+    await mine.close()
+    await mine.close()
+    with pytest.raises(Closed):
+        await mine.set_state("passing")
+    never = client.register("pay", "127.0.0.1", 80)
+    await never.close()
+    with pytest.raises(Closed):
+        await never.open()
+    async with aio.connect("127.0.0.1:1", timeout_s=0.2) as lonely:
+        with pytest.raises(Unavailable):
+            await lonely.register("pay", "127.0.0.1", 80).open()
+
+
+async def test_a_state_set_without_a_session_is_written_later(
+    stage: Stage, client: aio.Client
+) -> None:
+    async with client.register("pay", "127.0.0.1", 80, id="i-1", ttl=0.6) as mine:
+        assert mine.session is not None
+        session = mine.session
+        for node in range(3):
+            await stage.stop_front(node)
+        assert await session.lost.wait(WAIT_S)
+        with pytest.raises(SessionLost):
+            await mine.set_state("warning")
+        # Long enough for the cluster to end the session, too.
+        await idle(0.7)
+        for node in range(3):
+            await stage.start_front(node)
+        assert await mine.wait_registered(WAIT_S)
+        (found,) = await client.instances("pay")
+        assert found.state.status == "warning"
+
+
+async def test_a_registration_ends_with_its_client(stage: Stage) -> None:
+    client = await aio.connect(stage.addresses)
+    mine = await client.register("pay", "127.0.0.1", 80, ttl=0.5).open()
+    await client.close()
+    assert mine.session is not None
+    assert await mine.session.lost.wait(WAIT_S)
+    await mine.close()
+
+
+async def test_a_state_that_was_set_without_a_session_is_written_with_the_next(
+    client: aio.Client,
+) -> None:
+    async with client.register("pay", "127.0.0.1", 80, id="i-1") as mine:
+        assert mine.session is not None
+        # The cluster does not know of the loss yet, and still has the key.
+        mine.session.declare_lost("nobody confirmed it in time")
+        with pytest.raises(SessionLost):
+            await mine.set_state("critical", "no database")
+        assert await mine.wait_registered(WAIT_S)
+        (instance,) = await client.instances("pay")
+        assert (instance.state.status, instance.state.note) == ("critical", "no database")
+
+
+async def test_a_drain_that_is_cancelled_deregisters_at_once(client: aio.Client) -> None:
+    mine = await client.register("pay", "127.0.0.1", 80, id="i-1", drain=60).open()
+    closing = asyncio.create_task(mine.close())
+    while (await client.instances("pay"))[0].state.status != "draining":
+        await idle(0.01)
+    closing.cancel()
+    with pytest.raises(asyncio.CancelledError):
+        await closing
+    assert await client.instances("pay") == ()
+
+
+async def test_a_replaced_instance_registers_again_when_its_successor_ends(
+    client: aio.Client,
+) -> None:
+    async with client.register("pay", "127.0.0.1", 80, id="i-1") as old:
+        new = await client.register("pay", "127.0.0.1", 81, id="i-1").open()
+        await until(lambda: "replaced" in repr(old))
+        assert not old.registered
+        with pytest.raises(SessionLost, match="not listed any more"):
+            await old.set_state("critical")
+        (found,) = await client.instances("pay")
+        assert (found.port, found.state.status) == (81, "passing")
+        await new.close()
+        assert await old.wait_registered(WAIT_S)
+        # The state that was set meanwhile is written now.
+        (found,) = await client.instances("pay")
+        assert (found.port, found.state.status) == (80, "critical")
+        assert old.session is not None and found.session == old.session.id
+
+
+@pytest.mark.parametrize("cause", ["crash", "deregistered"])
+async def test_a_replaced_instance_returns_however_its_successor_ended(
+    client: aio.Client, cause: str, caplog: pytest.LogCaptureFixture
+) -> None:
+    async with client.register("pay", "127.0.0.1", 80, id="i-1") as old:
+        other = await client.session(20).open()
+        await other.put(DEFINITION, '{"address":"127.0.0.1","port":81}')
+        await until(lambda: "replaced" in repr(old))
+        for weight in range(3):
+            value = f'{{"address":"127.0.0.1","port":81,"weight":{weight}}}'
+            seen = (await other.put(DEFINITION, value)).revision
+            await until(lambda seen=seen: old._seen_revision >= seen)
+        assert caplog.text.count("registered by another program now, at 127.0.0.1:81") == 1
+        if cause == "crash":
+            await client.close_session(other.id)
+        else:
+            await client.deregister("pay", "i-1")
+        assert await old.wait_registered(WAIT_S)
+        assert (await client.instances("pay"))[0].port == 80
+
+
+async def test_a_replaced_instance_that_loses_its_session_does_not_take_the_id_back(
+    client: aio.Client,
+) -> None:
+    async with (
+        client.register("pay", "127.0.0.1", 80, id="i-1") as old,
+        client.register("pay", "127.0.0.1", 81, id="i-1") as new,
+    ):
+        first = old.session
+        assert first is not None
+        await client.close_session(first.id)
+        await until(lambda: old.session is not first and "replaced" in repr(old))
+        assert new.registered and not old.registered
+        assert (await client.instances("pay"))[0].port == 81
+
+
+async def test_closing_a_replaced_registration_does_not_affect_its_successor(
+    client: aio.Client,
+) -> None:
+    old = await client.register("pay", "127.0.0.1", 80, id="i-1", drain=30).open()
+    async with client.register("pay", "127.0.0.1", 81, id="i-1"):
+        await until(lambda: not old.registered)
+        await asyncio.wait_for(old.close(), WAIT_S)
+        (found,) = await client.instances("pay")
+        assert (found.port, found.state.status) == (81, "passing")
+
+
+@pytest.mark.parametrize("prefix", [DEFINITION, "/services/"])
+async def test_an_instance_registers_again_if_its_key_is_deleted(
+    client: aio.Client, prefix: str
+) -> None:
+    async with client.register("pay", "127.0.0.1", 80, id="i-1") as mine:
+        session, revision = mine.session, mine.instance.create_revision
+        await client.delete(prefix, prefix=True)
+        await until(lambda: mine.instance.create_revision != revision)
+        assert await mine.wait_registered(WAIT_S)
+        assert mine.session is session
+        assert await client.instances("pay") == (mine.instance,)
+    assert (await client.range("/services/", prefix=True)).count == 0
+
+
+async def test_an_invalid_definition_is_overwritten(client: aio.Client) -> None:
+    async with client.register("pay", "127.0.0.1", 80, id="i-1") as mine:
+        revision = (await client.put(DEFINITION, "junk")).revision
+        await until(lambda: mine.instance.mod_revision > revision)
+        assert await client.instances("pay") == (mine.instance,)
+
+
+async def test_an_instance_stays_deregistered_after_compaction(
+    stage: Stage, client: aio.Client
+) -> None:
+    async with client.register("pay", "127.0.0.1", 80, id="i-1") as mine:
+        await client.deregister("pay", "i-1")
+        await until(lambda: "removed" in repr(mine))
+        watch = mine._watch
+        for _ in range(10):
+            written = await client.put("/other")
+        await client.compact(written.revision)
+        for node in range(3):
+            await stage.stop_front(node)
+            await stage.start_front(node)
+        # The watch can't continue where it was.
+        await until(lambda: mine._watch not in (None, watch) and mine._watch.served)
+        assert await client.instances("pay") == ()
+        assert "removed" in repr(mine)
+
+
+def test_a_late_report_of_a_loss_does_not_affect_a_new_registration(
+    blocking: coordinator_client.Client, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    late: list[Callable[[], None]] = []
+    monkeypatch.setattr(_io_sync, "run_aside", late.append)
+    with blocking.register("pay", "127.0.0.1", 80, id="i-1") as mine:
+        first = mine.session
+        assert first is not None
+        first._lose("as a keep-alive finds out")
+        blocking.close_session(first.id)
+        wait_until(lambda: mine.session is not first and mine.registered)
+        (tell,) = late
+        tell()
+        assert mine.registered
+
+
+def test_a_state_set_while_it_registers_is_kept(
+    blocking: coordinator_client.Client, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    mine = blocking.register("pay", "127.0.0.1", 80, id="i-1")
+    setting = threading.Thread(target=lambda: mine.set_state("warning"))
+
+    def replace(instance: Any, **changes: Any) -> Any:
+        if "create_revision" in changes and setting.ident is None:
+            setting.start()
+            setting.join(0.1)  # it may have to wait for this thread
+        return dataclasses.replace(instance, **changes)
+
+    monkeypatch.setattr(registration, "replace", replace)
+    with mine:
+        setting.join(WAIT_S)
+        assert mine.instance.state.status == "warning"
+        assert blocking.instances("pay")[0].state.status == "warning"
+
+
+async def test_a_program_can_start_while_the_cluster_is_down(stage: Stage) -> None:
+    for node in range(3):
+        await stage.stop_front(node)
+    async with aio.connect(stage.addresses, timeout_s=1) as client:
+        async with client.register("pay", "127.0.0.1", 80, wait_s=0.1) as mine:
+            assert not mine.registered and mine.session is None
+            with pytest.raises(SessionLost, match="not registered yet"):
+                await mine.set_state("warning")
+            for node in range(3):
+                await stage.start_front(node)
+            assert await mine.wait_registered(WAIT_S)
+            (found,) = await client.instances("pay")
+            assert found.state.status == "warning"
+        assert await client.instances("pay") == ()
+
+
+async def test_a_refusal_is_raised_at_once(client: aio.Client) -> None:
+    mine = client.register("pay", "127.0.0.1", 80, ttl=0.01, wait_s=30)
+    with pytest.raises(InvalidArgument, match="ttl_ms"):
+        await mine.open()
+    with pytest.raises(InvalidArgument, match="wait_s"):
+        client.register("pay", "127.0.0.1", 80, wait_s=-1)
+    async with client.register("pay", "127.0.0.1", 80, wait_s=30) as fine:
+        assert fine.registered
+
+
+async def test_a_connection_that_can_never_work_is_an_error(stage: Stage) -> None:
+    async with aio.connect(stage.addresses, tls=aio.Tls()) as client:
+        with pytest.raises(TlsMismatch, match="does not speak TLS"):
+            await client.register("pay", "127.0.0.1", 80, wait_s=30).open()
+
+
+def test_closing_does_not_wait_for_a_cluster_that_is_down() -> None:
+    with coordinator_client.connect("127.0.0.1:1") as client:
+        began_s = time.monotonic()
+        with client.register("pay", "127.0.0.1", 80, wait_s=0):
+            pass
+        assert time.monotonic() - began_s < client._connection.timeout_s / 2

@@ -1,0 +1,80 @@
+from __future__ import annotations
+
+import asyncio
+import ssl
+
+import pytest
+
+from coordinator_client import Tls, Unavailable, aio, connect
+from coordinator_client._transport.tls_probe import GREETING, find_tls_fault
+from tests.certificates import Authority, needs_openssl
+from tests.clocks import now
+
+
+@pytest.fixture(scope="module")
+def authority(tmp_path_factory):
+    return Authority(tmp_path_factory.mktemp("tls"))
+
+
+async def fault_of(serve, tls, context=None):
+    """Returns the fault that a client finds with a server whose connections `serve` handles."""
+
+    async def answer(reader, writer):
+        await serve(reader, writer)
+        writer.close()
+
+    async with await asyncio.start_server(answer, "127.0.0.1", 0, ssl=context) as server:
+        port = server.sockets[0].getsockname()[1]
+        return await asyncio.to_thread(find_tls_fault, f"127.0.0.1:{port}", tls)
+
+
+async def greet(reader, writer):
+    await reader.read(1)
+    writer.write(GREETING[-9:])
+
+
+async def close(reader, writer):
+    pass
+
+
+@needs_openssl
+async def test_the_requirements_of_a_server_are_detected(authority, tmp_path):
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    context.load_cert_chain(*authority.issue("node", "127.0.0.1"))
+    assert "requires an encrypted connection" in await fault_of(greet, None, context)
+    assert await fault_of(greet, Tls(authority.file), context) == ""
+    context.verify_mode = ssl.CERT_REQUIRED
+    context.load_verify_locations(authority.file)
+    assert "requires a client certificate" in await fault_of(greet, Tls(authority.file), context)
+    shown = authority.issue("somebody")
+    assert await fault_of(greet, Tls(authority.file, *shown), context) == ""
+    stranger = Authority(tmp_path).issue("stranger")
+    fault = await fault_of(greet, Tls(authority.file, *stranger), context)
+    assert "does not accept the certificate" in fault
+
+
+@needs_openssl
+async def test_a_node_that_only_closes_connections_has_no_fault(authority):
+    for tls in (None, Tls(authority.file)):
+        assert await fault_of(close, tls) == ""
+        assert find_tls_fault("127.0.0.1:1", tls) == ""
+
+
+@needs_openssl
+async def test_a_node_without_tls_is_reported_at_once(stage, authority):
+    began_s = now()
+    async with aio.connect(stage.addresses, tls=Tls(authority.file), timeout_s=60) as client:
+        with pytest.raises(Unavailable, match="does not speak TLS"):
+            await client.put("/a")
+        with pytest.raises(Unavailable, match="does not speak TLS"):
+            await client.status()
+        with pytest.raises(Unavailable, match="does not speak TLS"):
+            await client.watch("/a").open()
+
+    def blocking():
+        with connect(stage.addresses, tls=Tls(authority.file), timeout_s=60) as client:
+            client.get("/a")
+
+    with pytest.raises(Unavailable, match="does not speak TLS"):
+        await asyncio.to_thread(blocking)
+    assert now() - began_s < 30
