@@ -24,16 +24,16 @@ sys.path.insert(0, str(Path(__file__).resolve().parent.parent))
 
 import uvloop
 
-from benchmarks.peers import unary
-from benchmarks.peers.bare_streams import BareWatched
-from benchmarks.peers.etcd_client import EtcdClient
-from benchmarks.peers.fanout import FanOut
-from benchmarks.peers.holding import OPENERS
-from benchmarks.peers.loops import LOOPS, closed_loop, prepare
-from benchmarks.peers.plan import APART, OPENS
-from benchmarks.peers.report import Sample
-from benchmarks.peers.systems import Coordinator, System
-from benchmarks.peers.usage import cpu_times_s
+from benchmarks.comparison import unary
+from benchmarks.comparison.bare_streams import BareWatched
+from benchmarks.comparison.etcd_client import EtcdClient
+from benchmarks.comparison.fanout import FanOut
+from benchmarks.comparison.holding import OPENERS
+from benchmarks.comparison.loops import LOOPS, closed_loop, prepare
+from benchmarks.comparison.plan import APART, OPENS
+from benchmarks.comparison.report import Sample
+from benchmarks.comparison.systems import Coordinator, System
+from benchmarks.comparison.usage import cpu_times_s
 
 SHARED_STREAMS = "events to 1,000 watchers"
 ROWS = (

@@ -21,7 +21,7 @@ import httpx
 
 sys.path.insert(0, str(Path(__file__).resolve().parent.parent))
 
-from benchmarks.peers.usage import cpu_s
+from benchmarks.comparison.usage import cpu_s
 from tests.cluster.harness import Cluster
 
 KEY = "benchmark/colour"

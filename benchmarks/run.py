@@ -17,10 +17,10 @@ sys.path.insert(0, str(Path(__file__).resolve().parent.parent))
 
 import uvloop
 
-from benchmarks.peers.document import facts_of, write
-from benchmarks.peers.plan import Found, Scale, measure, units
-from benchmarks.peers.report import Sample, table
-from benchmarks.peers.systems import COMPILED, JAR, PROGRAMS, SYSTEMS, CompiledCoordinator
+from benchmarks.comparison.document import facts_of, write
+from benchmarks.comparison.plan import Found, Scale, measure, units
+from benchmarks.comparison.report import Sample, table
+from benchmarks.comparison.systems import COMPILED, JAR, PROGRAMS, SYSTEMS, CompiledCoordinator
 
 ROOT = Path(__file__).resolve().parent.parent
 

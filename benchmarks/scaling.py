@@ -23,7 +23,7 @@ import uvloop
 
 sys.path.insert(0, str(Path(__file__).resolve().parent.parent))
 
-from benchmarks.peers.usage import cpu_s, peak_resident_mib, resident_mib
+from benchmarks.comparison.usage import cpu_s, peak_resident_mib, resident_mib
 from coordinator.settings.core import Limits
 from coordinator.tools.localcluster.cluster import LocalCluster
 from coordinator_client import aio

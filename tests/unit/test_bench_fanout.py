@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from benchmarks.peers.fanout import Delivery
+from benchmarks.comparison.fanout import Delivery
 
 
 async def puts(count: int) -> tuple[Delivery, list[bytes]]:

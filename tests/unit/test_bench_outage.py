@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from benchmarks.peers.outage import longest_gap_s
+from benchmarks.comparison.outage import longest_gap_s
 
 
 def test_the_gap_lasts_from_the_last_write_before_to_the_first_after() -> None:

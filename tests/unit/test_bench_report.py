@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from benchmarks.peers.plan import units
-from benchmarks.peers.report import TARGETS, Sample, median, verdict
+from benchmarks.comparison.plan import units
+from benchmarks.comparison.report import TARGETS, Sample, median, verdict
 
 PUT = "put, 64 callers"
 

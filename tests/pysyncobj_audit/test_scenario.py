@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.audit.scenario import Bench, PropertyViolated, require, scenario
+from tests.pysyncobj_audit.scenario import Bench, PropertyViolated, require, scenario
 
 
 async def holds(bench: Bench) -> None:

@@ -9,7 +9,7 @@ from typing import Any
 
 import grpc
 
-from benchmarks.peers.clients import Background, Seen
+from benchmarks.comparison.clients import Background, Seen
 from coordinator.gateways.etcd.pb import kv_pb2 as pb
 from coordinator.gateways.etcd.pb import lease_pb2, maintenance_pb2, mvcc_pb2, watch_pb2
 

@@ -7,10 +7,10 @@ import statistics
 import time
 from collections.abc import Awaitable, Callable
 
-from benchmarks.peers.clients import Client, Sessions
-from benchmarks.peers.report import Sample
-from benchmarks.peers.systems import System
-from benchmarks.peers.usage import cpu_s
+from benchmarks.comparison.clients import Client, Sessions
+from benchmarks.comparison.report import Sample
+from benchmarks.comparison.systems import System
+from benchmarks.comparison.usage import cpu_s
 
 CONNECTIONS = 8
 OPENERS = 64

@@ -29,7 +29,7 @@ from coordinator.consensus.codec import (
     Vote,
 )
 from coordinator.consensus.journal import NO_OP, REGULAR
-from tests.audit.member import (
+from tests.pysyncobj_audit.member import (
     ELECTION_S_MAX,
     ELECTION_S_MIN,
     HEARTBEAT_S,

@@ -17,8 +17,8 @@ from importlib.metadata import PackageNotFoundError, version
 from pathlib import Path
 from statistics import median
 
-from benchmarks.peers.report import Results, shown, table
-from benchmarks.peers.systems import JAR
+from benchmarks.comparison.report import Results, shown, table
+from benchmarks.comparison.systems import JAR
 
 BEGIN, END = "<!-- `make bench ARGS=--write` writes this. -->\n", "<!-- End of the figures. -->\n"
 PLOTS = Path("docs/images/benchmarks")

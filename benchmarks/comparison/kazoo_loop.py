@@ -6,9 +6,9 @@ import asyncio
 import threading
 import time
 
-from benchmarks.peers.loops import VALUE, key_of, summed_up
-from benchmarks.peers.report import Sample
-from benchmarks.peers.usage import cpu_s
+from benchmarks.comparison.loops import VALUE, key_of, summed_up
+from benchmarks.comparison.report import Sample
+from benchmarks.comparison.usage import cpu_s
 
 JOIN_S_MAX = 60.0
 

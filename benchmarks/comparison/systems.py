@@ -13,10 +13,10 @@ from pathlib import Path
 from typing import Protocol, TypeVar
 from unittest.mock import patch
 
-from benchmarks.peers.clients import Client, CoordinatorClient, CoordinatorSessions, Sessions
-from benchmarks.peers.etcd_client import EtcdClient, EtcdSessions
-from benchmarks.peers.zookeeper_adapter import ZooKeeperAdapter, ZooKeeperSessions
-from benchmarks.peers.zookeeper_client import ZooKeeperClient
+from benchmarks.comparison.clients import Client, CoordinatorClient, CoordinatorSessions, Sessions
+from benchmarks.comparison.etcd_client import EtcdClient, EtcdSessions
+from benchmarks.comparison.zookeeper_adapter import ZooKeeperAdapter, ZooKeeperSessions
+from benchmarks.comparison.zookeeper_client import ZooKeeperClient
 from coordinator.tools.localcluster.cluster import LocalCluster
 from tests.ports import find_base_port, find_free_ports
 

@@ -8,10 +8,10 @@ import signal
 import statistics
 import time
 
-from benchmarks.peers.clients import Client
-from benchmarks.peers.report import Sample
-from benchmarks.peers.systems import MEMBERS, System, until
-from benchmarks.peers.usage import cpu_s, resident_mib
+from benchmarks.comparison.clients import Client
+from benchmarks.comparison.report import Sample
+from benchmarks.comparison.systems import MEMBERS, System, until
+from benchmarks.comparison.usage import cpu_s, resident_mib
 
 VALUE = b"v" * 128
 CALLERS = 256

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any
 
-from tests.audit.member import Member, Setting
-from tests.audit.scenario import Bench
+from tests.pysyncobj_audit.member import Member, Setting
+from tests.pysyncobj_audit.scenario import Bench
 
 Waiting = tuple[float, int, int, Any]
 """(arrival time, sender, receiver, message)."""

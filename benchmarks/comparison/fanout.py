@@ -8,10 +8,10 @@ from collections import defaultdict
 from functools import partial
 from typing import Protocol
 
-from benchmarks.peers.clients import Client
-from benchmarks.peers.report import Sample
-from benchmarks.peers.systems import until
-from benchmarks.peers.usage import cpu_s
+from benchmarks.comparison.clients import Client
+from benchmarks.comparison.report import Sample
+from benchmarks.comparison.systems import until
+from benchmarks.comparison.usage import cpu_s
 
 CLIENTS = 8
 WRITERS = 16

@@ -18,11 +18,11 @@ from pathlib import Path
 
 from google.protobuf.wrappers_pb2 import BytesValue
 
-from benchmarks.peers.etcd_client import EtcdClient
-from benchmarks.peers.loops import VALUE, Step, closed_loop, gets, key_of, local_gets, puts
-from benchmarks.peers.report import Sample
-from benchmarks.peers.systems import System
-from benchmarks.peers.usage import cpu_s
+from benchmarks.comparison.etcd_client import EtcdClient
+from benchmarks.comparison.loops import VALUE, Step, closed_loop, gets, key_of, local_gets, puts
+from benchmarks.comparison.report import Sample
+from benchmarks.comparison.systems import System
+from benchmarks.comparison.usage import cpu_s
 from coordinator.gateways.etcd.pb import kv_pb2 as pb
 
 H2LOAD = "h2load"

@@ -13,9 +13,9 @@ import pysyncobj.syncobj as syncobj
 import pytest
 from pysyncobj.journal import ResizableFile
 
-from tests.audit.hardened import HardenedMember
-from tests.audit.member import Clock, Member, Setting
-from tests.audit.stock import StockMember
+from tests.pysyncobj_audit.hardened import HardenedMember
+from tests.pysyncobj_audit.member import Clock, Member, Setting
+from tests.pysyncobj_audit.stock import StockMember
 
 
 class PropertyViolated(Exception):

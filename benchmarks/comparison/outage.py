@@ -9,9 +9,9 @@ import os
 import signal
 import time
 
-from benchmarks.peers.clients import Client
-from benchmarks.peers.report import Sample
-from benchmarks.peers.systems import MEMBERS, System, until
+from benchmarks.comparison.clients import Client
+from benchmarks.comparison.report import Sample
+from benchmarks.comparison.systems import MEMBERS, System, until
 
 PERIOD_S = 0.01
 STEADY_S = 1.0

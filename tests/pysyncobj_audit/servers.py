@@ -15,7 +15,7 @@ from pysyncobj import SyncObj, SyncObjConf
 
 from coordinator.consensus.codec import HEADER, Append, Message, encode_frame
 from coordinator.consensus.engine.engine import Engine
-from tests.audit.scenario import Bench
+from tests.pysyncobj_audit.scenario import Bench
 from tests.unit.consensus.faults import FaultDisk
 from tests.unit.consensus.sockets import Stranger, free_peers, hello, make_config
 from tests.unit.consensus.toy import ToyApplication

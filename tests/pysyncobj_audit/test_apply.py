@@ -16,9 +16,9 @@ from coordinator.state.commands import (
 )
 from coordinator.state.machine import StateMachine
 from coordinator.state.results import RangeResult
-from tests.audit.cluster import Cluster
-from tests.audit.member import Member
-from tests.audit.scenario import Bench, require, scenario
+from tests.pysyncobj_audit.cluster import Cluster
+from tests.pysyncobj_audit.member import Member
+from tests.pysyncobj_audit.scenario import Bench, require, scenario
 from tests.unit.state.workload import bundle
 
 

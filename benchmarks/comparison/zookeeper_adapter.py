@@ -5,8 +5,8 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable
 
-from benchmarks.peers.clients import Background, Seen
-from benchmarks.peers.zookeeper_client import (
+from benchmarks.comparison.clients import Background, Seen
+from benchmarks.comparison.zookeeper_client import (
     EPHEMERAL,
     NODE_CHANGED,
     NODE_DELETED,

@@ -5,9 +5,9 @@ from __future__ import annotations
 import itertools
 
 from coordinator.consensus.codec import AppendAck, RequestVote, Vote
-from tests.audit.cluster import Cluster
-from tests.audit.member import Member, RefusedToStart
-from tests.audit.scenario import Bench, require, scenario
+from tests.pysyncobj_audit.cluster import Cluster
+from tests.pysyncobj_audit.member import Member, RefusedToStart
+from tests.pysyncobj_audit.scenario import Bench, require, scenario
 
 
 async def follow(member: Member, count: int, commit: int | None = None) -> int:

@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 from coordinator.consensus.codec import Append, AppendAck, Vote
-from tests.audit.cluster import Cluster
-from tests.audit.member import Member
-from tests.audit.scenario import Bench, require, scenario
+from tests.pysyncobj_audit.cluster import Cluster
+from tests.pysyncobj_audit.member import Member
+from tests.pysyncobj_audit.scenario import Bench, require, scenario
 
 
 class AcknowledgedEntries:

@@ -6,10 +6,10 @@ import asyncio
 import time
 from collections.abc import Awaitable, Callable
 
-from benchmarks.peers.clients import Client
-from benchmarks.peers.report import Sample
-from benchmarks.peers.systems import System
-from benchmarks.peers.usage import cpu_s
+from benchmarks.comparison.clients import Client
+from benchmarks.comparison.report import Sample
+from benchmarks.comparison.systems import System
+from benchmarks.comparison.usage import cpu_s
 
 VALUE = b"x" * 128
 CALLERS_MAX = 1_024

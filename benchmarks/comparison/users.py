@@ -8,11 +8,11 @@ from __future__ import annotations
 import shutil
 from functools import partial
 
-from benchmarks.peers.clients import CoordinatorClient
-from benchmarks.peers.loops import VALUE, closed_loop, gets, key_of, prepare, puts
-from benchmarks.peers.report import Sample
-from benchmarks.peers.systems import System, until
-from benchmarks.peers.unary import BLASTS, H2LOAD, KEY, blast_once
+from benchmarks.comparison.clients import CoordinatorClient
+from benchmarks.comparison.loops import VALUE, closed_loop, gets, key_of, prepare, puts
+from benchmarks.comparison.report import Sample
+from benchmarks.comparison.systems import System, until
+from benchmarks.comparison.unary import BLASTS, H2LOAD, KEY, blast_once
 from coordinator_client import aio
 
 OFF = "users off"

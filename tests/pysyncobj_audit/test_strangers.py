@@ -13,8 +13,8 @@ from pathlib import Path
 import pysyncobj.pickle as stock_bytes
 
 from coordinator.consensus.codec import Append
-from tests.audit.scenario import Bench, require, scenario
-from tests.audit.servers import as_ours, pretend, serve, stock_frame
+from tests.pysyncobj_audit.scenario import Bench, require, scenario
+from tests.pysyncobj_audit.servers import as_ours, pretend, serve, stock_frame
 from tests.unit.consensus.sockets import Stranger, hello
 
 MANY = 10**6

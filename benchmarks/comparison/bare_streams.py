@@ -10,9 +10,9 @@ import asyncio
 from collections.abc import Callable
 from typing import cast
 
-from benchmarks.peers.clients import Client, Seen
-from benchmarks.peers.etcd_client import STAND_S_MAX, EtcdClient
-from benchmarks.peers.systems import System
+from benchmarks.comparison.clients import Client, Seen
+from benchmarks.comparison.etcd_client import STAND_S_MAX, EtcdClient
+from benchmarks.comparison.systems import System
 from coordinator.gateways.etcd.pb import watch_pb2
 from coordinator_client._shared.http2.frames import (
     ACK,

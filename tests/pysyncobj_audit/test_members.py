@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from tests.audit.scenario import Bench, require, scenario
+from tests.pysyncobj_audit.scenario import Bench, require, scenario
 
 
 @scenario

@@ -9,23 +9,23 @@ from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, replace
 from pathlib import Path
 
-from benchmarks.peers import lifecycle
-from benchmarks.peers.bare_streams import BareWatched
-from benchmarks.peers.fanout import FanOut
-from benchmarks.peers.holding import Holding
-from benchmarks.peers.kazoo_loop import kazoo_puts
-from benchmarks.peers.loops import LOOPS, closed_loop, prepare
-from benchmarks.peers.outage import measure_outage
-from benchmarks.peers.report import OURS, Sample
-from benchmarks.peers.systems import (
+from benchmarks.comparison import lifecycle
+from benchmarks.comparison.bare_streams import BareWatched
+from benchmarks.comparison.fanout import FanOut
+from benchmarks.comparison.holding import Holding
+from benchmarks.comparison.kazoo_loop import kazoo_puts
+from benchmarks.comparison.loops import LOOPS, closed_loop, prepare
+from benchmarks.comparison.outage import measure_outage
+from benchmarks.comparison.report import OURS, Sample
+from benchmarks.comparison.systems import (
     SYSTEMS,
     CompiledCoordinator,
     CoordinatorOnGrpcio,
     System,
     ZooKeeper,
 )
-from benchmarks.peers.unary import ECHO, measure_echo, run_unary, unary_rows
-from benchmarks.peers.users import measure_users, user_rows
+from benchmarks.comparison.unary import ECHO, measure_echo, run_unary, unary_rows
+from benchmarks.comparison.users import measure_users, user_rows
 
 WARM_UP_CALLERS = 64
 WARM_UP_S_MAX = 3.0

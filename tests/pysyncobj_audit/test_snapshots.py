@@ -5,9 +5,9 @@ from __future__ import annotations
 import threading
 
 from coordinator.consensus.codec import Append, AppendAck, SnapshotChunk
-from tests.audit.cluster import Cluster
-from tests.audit.member import Member, RefusedToStart
-from tests.audit.scenario import Bench, require, scenario
+from tests.pysyncobj_audit.cluster import Cluster
+from tests.pysyncobj_audit.member import Member, RefusedToStart
+from tests.pysyncobj_audit.scenario import Bench, require, scenario
 
 TERM = 4
 """The term in which member 2 leads and sends snapshots."""

@@ -19,7 +19,7 @@ from coordinator.consensus.member_set import configuration_of
 from coordinator.consensus.settings import EngineConfig
 from coordinator.consensus.snapshots import Description, SnapshotStore
 from coordinator.errors import CoordinatorError, DamageError
-from tests.audit.member import Member, Proposal, RefusedToStart, Setting
+from tests.pysyncobj_audit.member import Member, Proposal, RefusedToStart, Setting
 from tests.unit.consensus.faults import FaultDisk
 from tests.unit.consensus.stage import CLUSTER_KEY, ScriptedTransport, make_peers
 from tests.unit.consensus.toy import Applied, ToyApplication, ToyCapture
