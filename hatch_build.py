@@ -20,6 +20,11 @@ MODULES = (
     "api/kv",
     "api/pipeline",
     "api/render",
+    "net/grpc/front/connection",
+    "net/grpc/front/request_headers",
+    "net/grpc/front/responses",
+    "net/grpc/front/server_state",
+    "net/protobuf",
     "node/barriers",
     "node/numbered_writes",
     "node/proposals",
@@ -27,7 +32,6 @@ MODULES = (
     "node/selector_index",
     "node/space",
     "node/watches",
-    "protobuf",
     "state/copy_on_write",
     "state/digest",
     "state/history",
@@ -37,12 +41,8 @@ MODULES = (
     "state/sessions",
     "state/transaction",
     "state/view",
-    "wire/front/connection",
-    "wire/front/request_headers",
-    "wire/front/responses",
-    "wire/front/server_state",
 )
-"""They call each other without the interpreter. Compiling `coordinator_client._shared.http2` as well made nothing faster."""
+"""They call each other without the interpreter. Compiling the HTTP/2 protocol as well made nothing faster."""
 
 
 class CompilingHook(BuildHookInterface[Any]):

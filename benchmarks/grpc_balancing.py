@@ -1,4 +1,4 @@
-"""Counts the gRPC calls that fail while the servers behind a balanced channel change: `python benchmarks/grpc_balancing.py`.
+"""Counts the gRPC calls that fail while the servers behind a balanced channel change.
 
 Two programs, one with the blocking client (grpc) and one with the asyncio client (grpc.aio), call real gRPC servers all
 the time. In each round, one server is drained with `coordctl drain` and then killed, one drains and deregisters by

@@ -1,8 +1,8 @@
 #!/usr/bin/env python3
 """Generates the blocking client, `_sync/` and `_blocking.py`, from the asyncio client, `_async/` and `aio.py`.
 
-It replaces words, such as `await`. This is enough because the source only waits through the functions of `_io_async`,
-and `_io_sync` has blocking versions with the same names. It needs ruff, which formats the result.
+It replaces words, such as `await`. This is enough because the source only waits through the functions of `io_async`,
+and `io_sync` has blocking versions with the same names. It needs ruff, which formats the result.
 
     python scripts/unasync.py            writes the files that differ
     python scripts/unasync.py --check    writes nothing; prints the files that differ and exits with 1 if there are any
@@ -37,7 +37,7 @@ REPLACEMENTS: tuple[tuple[re.Pattern[str], str], ...] = tuple(
         (r"\b__a(enter|exit|iter|next)__\b", r"__\1__"),
         (r"\bStopAsyncIteration\b", "StopIteration"),
         (r"\bAsync(Iterator|Iterable|Generator)\b", r"\1"),
-        (r"\b_io_async\b", "_io_sync"),
+        (r"\bio_async\b", "io_sync"),
         (r"\b_async\b", "_sync"),
         (r"\bcoordinator_client\.aio\b", "coordinator_client"),
         (r"\baio_channel\b", "blocking_channel"),

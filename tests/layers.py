@@ -24,21 +24,22 @@ def allow(own: str, third_party: str, banned_stdlib: str = "") -> Allowed:
 
 
 NODE = (
-    "node.interface node.snapshot_downloads node.watches node.channels consensus.interface "
+    "node.interface node.slots node.snapshot_downloads node.watches node.channels consensus.interface "
     "node.client_sessions node.key_history node.progress node.requests node.failures node.feed node.numbered_writes "
     "state.commands state.model state.results"
 )
 """The interface of a node, and the modules whose types it uses."""
 
 GATEWAY = (
-    "errors settings.core net.naming net.rpc gateways.interface gateways.kit net.http.statuses access.user_node access.user_catalog "
+    "errors settings.core net.naming net.rpc gateways.interface gateways.kit net.http.statuses "
+    "access.user_node access.user_catalog "
     f"catalog node.messages state.accounts state.past state.view {NODE}"
 )
 """What every gateway may import."""
 
 UNCHECKED = {"node.interface.UncheckedNode", "catalog.catalog", "access.gate", "net.listening"}
 """What no gateway may import, whatever its entry allows: with these, it could bypass the host."""
-HOSTED = {"gateways", "checks", "gateways.dashboard"}
+HOSTED = {"gateways", "features", "checks"}
 """The packages that run on the host."""
 
 PACKAGES = {
@@ -65,29 +66,30 @@ PACKAGES = {
         "msgspec structlog coordinator_client._shared.printing",
     ),
     "access": allow(
-        "errors settings.core net.rpc audit catalog certificates.names node.messages state.accounts state.past state.view "
+        "errors settings.core net.rpc audit catalog certificates.names node.messages state.accounts state.past "
+        "state.view "
         f"{NODE}",
         "argon2 msgspec",
     ),
     "catalog": allow(
-        f"errors settings.core catalog.check_definitions node.expiry state.machine state.view {NODE}",
+        f"errors settings.core node.expiry state.machine state.view {NODE}",
         "msgspec structlog coordinator_client._shared.service_rules coordinator_client._shared.validation",
     ),
     "checks": allow(
-        GATEWAY,
+        f"net.outbound {GATEWAY}",
         "aiohttp yarl grpc grpc_health msgspec structlog",
     ),
     "api": allow(
-        "errors settings.core net.rpc net.protobuf net.naming access audit catalog catalog.check_definitions node.expiry node.messages "
+        "errors settings.core net.rpc net.protobuf net.naming access audit catalog node.expiry node.messages "
         f"state.past state.view {NODE}",
         "coordinator_client.pb coordinator_client._shared.service_rules google.protobuf structlog",
     ),
     "net.grpc.front": allow(
-        "errors settings.core net.listening net.protobuf net.rpc net.grpc",
+        "errors settings.core net.listening net.protobuf net.rpc net.grpc net.encryption net.tls_listener",
         "coordinator_client._shared.http2 google grpc_health prometheus_client structlog",
     ),
     "net.grpc": allow(
-        "errors settings.core net.rpc certificates.files certificates.revocation",
+        "errors settings.core net.rpc net.encryption",
         "grpc grpc_health grpc_reflection google structlog",
     ),
     "gateways.interface": allow(
@@ -95,7 +97,7 @@ PACKAGES = {
     ),
     "gateways.dns": allow(f"net.outbound.resolver {GATEWAY}", "structlog"),
     "gateways.etcd": allow(
-        f"metrics.measures net.protobuf net.http access gateways.metrics state.digest state.frozen_state {GATEWAY}",
+        f"metrics.measures net.protobuf net.http access metrics.families state.digest state.frozen_state {GATEWAY}",
         "aiohttp google.protobuf prometheus_client structlog xxhash",
     ),
     "features.flags": allow(
@@ -103,7 +105,7 @@ PACKAGES = {
         "aiohttp msgspec structlog coordinator_client._shared.flags",
     ),
     "gateways.kit": allow(NODE, ""),
-    "gateways.metrics": allow(f"metrics.measures {GATEWAY}", "aiohttp prometheus_client"),
+    "gateways.metrics": allow(f"metrics {GATEWAY}", "aiohttp prometheus_client"),
     "gateways.redis": allow(f"access.changes audit.entries {GATEWAY}", "msgspec structlog"),
     "gateways.rest": allow(
         f"metrics.measures net.http access audit.entries {GATEWAY}",
@@ -111,42 +113,47 @@ PACKAGES = {
         "coordinator_client._shared.configuration.text coordinator_client._shared.files.json_text",
     ),
     "features.configuration": allow(
-        f"net.http access checks gateways.rest features.webhooks state.schemas {GATEWAY}",
+        f"net.http net.outbound access checks gateways.rest features.webhooks state.schemas {GATEWAY}",
         "aiohttp msgspec structlog yaml coordinator_client._shared.configuration",
     ),
     "features.webhooks": allow(
-        f"metrics.measures access audit.entries checks gateways.metrics gateways.rest {GATEWAY}",
+        f"metrics net.outbound access audit.entries checks gateways.rest {GATEWAY}",
         "aiohttp msgspec prometheus_client structlog yarl",
     ),
     "gateways": allow(GATEWAY, "aiohttp msgspec prometheus_client structlog"),
+    "features": allow(f"gateways.rest {GATEWAY}", "aiohttp msgspec prometheus_client structlog"),
     "gateways.dashboard": allow("gateways.interface", "aiohttp"),
     "net.http": allow("errors settings.core", "aiohttp structlog"),
     "server": allow(
-        "errors settings.core net.listening metrics.measures net.naming net.rpc settings.fields access net.http net.grpc gateways.interface "
+        "errors settings.core settings.fields metrics.measures net access gateways.interface "
         f"{NODE}",
         "aiohttp prometheus_client structlog",
     ),
     "server.server": allow(
-        "errors settings.core metrics.measures server.bootstrap server.garbage_collection server.open_files access api audit catalog consensus "
-        "gateways.interface net.http node schemas server state net.grpc",
+        "errors settings.core metrics.measures access api audit catalog consensus "
+        "gateways.interface net node schemas server state",
         "structlog",
     ),
-    "server.gateways": allow("gateways checks.settings", ""),
+    "server.gateways": allow("gateways features checks.settings", ""),
+    "net": allow("errors certificates.files certificates.revocation", "grpc structlog"),
     "net.rpc": allow("errors", ""),
     "net.protobuf": allow("net.rpc", ""),
     "errors": allow("", ""),
+    "metrics": allow("", "prometheus_client"),
     "metrics.measures": allow("", ""),
     "settings.core": allow("errors net.naming settings.fields", ""),
     "settings": allow(
         "settings.core errors net.naming", "coordinator_client._shared.configuration.text"
     ),
+    "tools": allow("", ""),
+    "tools.certs": allow(
+        "errors net.naming certificates", "click cryptography coordinator_client._shared.printing"
+    ),
     "tools.localcluster": allow(
-        "errors certificates server.gateways settings",
+        "errors certificates tools.certs server.gateways settings",
         "click grpc coordinator_client.pb coordinator_client._shared.standard_streams coordinator_client._shared.tls",
     ),
-    "certificates": allow(
-        "errors net.naming", "click cryptography structlog coordinator_client._shared.printing"
-    ),
+    "certificates": allow("errors net.naming", "cryptography structlog"),
     "net.naming": allow("", ""),
     "server.garbage_collection": allow("", ""),
     "net.listening": allow("", ""),
@@ -173,24 +180,26 @@ DECLARING = {"settings.core", "errors", "settings.fields"}
 COMPOSITION = ("cli", "__main__", "")
 """The modules that put the packages together may import them all."""
 
+SHARED = "coordinator_client._shared coordinator_client.errors coordinator_client.pb"
+"""All that the server may import of the client library, and all that this code may import in turn."""
+
 CLIENT_PACKAGES = {
     "cli": allow("coordinator_client", "click msgspec rich"),
-    "configuration": allow(
-        "coordinator_client", "dotenv javaproperties jsonschema_rs msgspec yaml"
-    ),
-    "flags": allow(
+    "_shared": allow(SHARED, "grpc"),
+    "_shared.configuration": allow(SHARED, "dotenv javaproperties jsonschema_rs msgspec yaml"),
+    "_shared.flags": allow(
         "coordinator_client._shared.configuration coordinator_client._shared.files coordinator_client._shared.flags "
         "coordinator_client._shared.validation",
         "mmh3 msgspec",
     ),
-    "http2": allow("coordinator_client._shared.http2", "hpack msgspec"),
-    "model": allow("", "msgspec"),
+    "_shared.http2": allow("coordinator_client._shared.http2", "hpack msgspec"),
+    "_model.values": allow("", "msgspec"),
     "openfeature": allow("coordinator_client", "openfeature"),
     "pb": allow("coordinator_client.pb", "grpc google"),
     "testing": allow("coordinator_client", "pytest"),
     "_async": allow("coordinator_client", "grpc grpc_status google httpx"),
     "_sync": allow("coordinator_client", "grpc grpc_status google httpx"),
-    "http_retries": allow("coordinator_client", "httpx"),
+    "_services.http_retries": allow("coordinator_client", "httpx"),
     "": allow("coordinator_client", "grpc grpc_status google"),
 }
 
@@ -216,6 +225,8 @@ def complain_about_import(module: str, imported: str) -> str | None:
         return f"{home}/ is pure and must not import {top}: make it a field of the command"
     if top in sys.stdlib_module_names:
         return None
+    if top == "coordinator_client" and not includes(set(SHARED.split()), imported):
+        return f"{home}/ may not import {imported}: move it to _shared/"
     if top != "coordinator":
         fine = includes(rules.third_party, imported)
         return None if fine else f"{home}/ may not import {top}: see PACKAGES in tests/layers.py"

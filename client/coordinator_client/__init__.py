@@ -11,9 +11,13 @@
 import importlib.util
 import typing
 
+from coordinator_client import _moved
+
 if typing.TYPE_CHECKING:
     from coordinator_client._blocking import *  # noqa: F403  the same names, not a second list
     from coordinator_client._blocking import __all__ as __all__
+
+_moved.install()
 
 
 def __getattr__(name: str) -> object:

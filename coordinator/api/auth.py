@@ -14,7 +14,8 @@ from coordinator.api import render
 from coordinator.api.audit import AuditSearch
 from coordinator.api.convert import Converter
 from coordinator.audit.log import AuditLog
-from coordinator.net.rpc import Call, Service, Unary, deadline_of, invalid, too_large
+from coordinator.errors import invalid, too_large
+from coordinator.net.rpc import Call, Service, Unary, deadline_of
 from coordinator.node.failures import error_of
 from coordinator.state.commands import (
     AccountChange,

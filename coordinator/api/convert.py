@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from coordinator.errors import RequestError
-from coordinator.net.rpc import Message, invalid, too_large
+from coordinator.errors import RequestError, invalid, too_large
+from coordinator.net.rpc import Message
 from coordinator.node.requests import (
     check_key,
     check_key_size,

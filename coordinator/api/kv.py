@@ -10,6 +10,7 @@ from typing import Any, Generic, NamedTuple, TypeVar
 from coordinator.api import render
 from coordinator.api.convert import Converter
 from coordinator.api.encoded_keys import EncodedKeyCache
+from coordinator.errors import invalid, too_large
 from coordinator.net.protobuf import PartlyEncoded
 from coordinator.net.rpc import (
     Call,
@@ -21,8 +22,6 @@ from coordinator.net.rpc import (
     TooDeeplyNested,
     Unary,
     deadline_of,
-    invalid,
-    too_large,
 )
 from coordinator.node.failures import error_of
 from coordinator.node.interface import Node

@@ -6,7 +6,7 @@ import asyncio
 
 from coordinator.api import render
 from coordinator.api.convert import Converter
-from coordinator.errors import RequestError, Status
+from coordinator.errors import RequestError, Status, invalid, too_large
 from coordinator.net.rpc import (
     ENDED_BY_SERVER,
     Bidi,
@@ -16,8 +16,6 @@ from coordinator.net.rpc import (
     Stream,
     Unary,
     deadline_of,
-    invalid,
-    too_large,
 )
 from coordinator.node.client_sessions import close_session, list_sessions, open_session
 from coordinator.node.interface import Node

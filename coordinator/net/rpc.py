@@ -15,8 +15,6 @@ from dataclasses import dataclass
 from typing import Any, Protocol, TypeVar
 
 from coordinator.errors import RequestError, Status
-from coordinator.errors import invalid as invalid
-from coordinator.errors import too_large as too_large
 
 RequestT = TypeVar("RequestT", covariant=True)
 ResponseT = TypeVar("ResponseT", contravariant=True)

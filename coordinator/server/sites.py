@@ -11,11 +11,11 @@ from aiohttp import BasicAuth, hdrs, web
 
 from coordinator.access.browsers import HEADERS, check_name, check_page
 from coordinator.access.gate import Gate
-from coordinator.errors import RequestError, Status
+from coordinator.errors import RequestError, Status, invalid, too_large
 from coordinator.gateways.interface import Caller
 from coordinator.net.http.listener import REFUSAL, HttpListener, Route, Stopping
 from coordinator.net.http.statuses import HTTP_STATUS
-from coordinator.net.rpc import CLIENT, invalid, stopping, too_large
+from coordinator.net.rpc import CLIENT, stopping
 from coordinator.server.callers import Client
 from coordinator.server.ports import TcpEndpoint
 from coordinator.settings.core import Config

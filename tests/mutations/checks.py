@@ -50,10 +50,10 @@ MUTATIONS: list[Mutation] = [
     ),
     of_services(
         "a-node-without-a-confirmed-session-drops-its-slots",
-        "checks/assignment",
+        "node/slots",
         "            if now >= self._confirmed_until:",
         "            if False:",
-        "assignment",
+        "slots",
     ),
     of_services(
         "without-checks-no-node-takes-part",
@@ -72,14 +72,14 @@ MUTATIONS: list[Mutation] = [
     ),
     of_services(
         "addresses-are-checked-in-every-notation",
-        "checks/resolver",
+        "net/outbound/resolver",
         "(mapped or ip) in network",
         "ip in network",
         "resolver",
     ),
     of_services(
         "checks-connect-to-allowed-networks-only",
-        "checks/resolver",
+        "net/outbound/resolver",
         "if self._networks.admit(address)]",
         "]",
         "resolver",

@@ -36,14 +36,14 @@ MUTATIONS = [
     ),
     of_client(
         "a-pause-is-not-the-silence-of-a-node",
-        "clock",
+        "_process/clock",
         "self._part_s if paused else passed_s",
         "passed_s",
         "tests/unit/client/process/test_clock.py",
     ),
     of_client(
         "answers-are-read-before-a-session-is-lost",
-        "keepalive_schedule",
+        "_model/keepalive_schedule",
         "if unread and not entry.last_look_s:",
         "if False:",
         PAUSES,

@@ -95,10 +95,10 @@ MEMBERS = [
     ),
     of_consensus(
         "cut-configurations-do-not-count",
-        "configuration",
+        "member_set",
         "while self._changes and self._changes[-1][0] >= first:",
         "while False:",
-        "configuration",
+        "member_set",
     ),
     of_consensus(
         "removed-members-informed-once-committed",
@@ -130,10 +130,10 @@ MEMBERS = [
     ),
     of_consensus(
         "removed-ids-stay-away",
-        "configuration",
+        "member_set",
         "if peer.id in configuration.removed or configuration.get(peer.id) is not None:",
         "if configuration.get(peer.id) is not None:",
-        "configuration",
+        "member_set",
     ),
     of_consensus(
         "a-member-without-its-data-is-refused",
@@ -151,10 +151,10 @@ MEMBERS = [
     ),
     of_consensus(
         "the-last-voter-stays",
-        "configuration",
+        "member_set",
         "if configuration.voters == {id}:",
         "if False:",
-        "configuration",
+        "member_set",
     ),
     of_consensus(
         "transfers-append-nothing",

@@ -3,27 +3,28 @@
 from __future__ import annotations
 
 from tests.mutations.mutation import Mutation
+from tests.mutations.services import of_services
 
 
 def of_webhooks(name: str, module: str, old: str, new: str, test: str) -> Mutation:
     """A mutation of `coordinator/features/webhooks/<module>.py`, and the unit test module that must detect it."""
-    package = "gateways/webhooks"
+    package = "features/webhooks"
     return Mutation(
         name, f"coordinator/{package}/{module}.py", old, new, f"tests/unit/{package}/test_{test}.py"
     )
 
 
 MUTATIONS = [
-    of_webhooks(
+    of_services(
         "a-large-network-includes-no-metadata",
-        "networks",
+        "net/outbound/networks",
         "all(_includes(each, network) for each in restricted)",
         "True",
         "networks",
     ),
-    of_webhooks(
+    of_services(
         "an-address-in-an-address-is-checked",
-        "networks",
+        "net/outbound/networks",
         "return ip.ipv4_mapped or ip.sixtofour or ip",
         "return ip",
         "networks",

@@ -20,6 +20,7 @@ from coordinator_client._model.calls import Method, Reply, Request
 from coordinator_client._model.keepalive_schedule import Lifetime
 from coordinator_client._process import forks
 from coordinator_client._shared import validation
+from coordinator_client._shared.grpc_options import MESSAGE_SIZE_BYTES_MAX
 from coordinator_client._shared.tls import Tls, explain, is_distrust, is_unclear, secured
 from coordinator_client._transport import io_async as io
 from coordinator_client._transport.choice import choose
@@ -196,9 +197,9 @@ class Connection:
 
     def check_size(self, request: Message) -> None:
         """Raises LimitExceeded for a request that is too large for every node."""
-        if request.ByteSize() > calls.MESSAGE_SIZE_BYTES_MAX:
+        if request.ByteSize() > MESSAGE_SIZE_BYTES_MAX:
             raise errors.LimitExceeded(
-                f"the request has {request.ByteSize()} bytes, more than {calls.MESSAGE_SIZE_BYTES_MAX}"
+                f"the request has {request.ByteSize()} bytes, more than {MESSAGE_SIZE_BYTES_MAX}"
             )
 
     async def wait_closed(self, timeout_s: float) -> bool:

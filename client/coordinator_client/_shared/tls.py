@@ -14,8 +14,8 @@ from typing import Self
 
 import grpc
 
-from coordinator_client._model import calls
 from coordinator_client._shared import validation
+from coordinator_client._shared.grpc_options import CHANNEL_OPTIONS
 from coordinator_client.errors import InvalidArgument
 
 __all__ = ["VARIABLES", "Secured", "Tls", "explain", "is_distrust", "is_unclear", "secured"]
@@ -96,7 +96,7 @@ def secured(tls: Tls) -> Secured:
     if (tls.cert_file is None) != (tls.key_file is None):
         raise InvalidArgument("give both cert_file and key_file, or neither")
     context = CurrentContext(tls)
-    options: tuple[tuple[str, int | str], ...] = calls.CHANNEL_OPTIONS
+    options: tuple[tuple[str, int | str], ...] = CHANNEL_OPTIONS
     name = None
     if tls.server_name is not None:
         name = validation.text(tls.server_name, "server_name")

@@ -7,8 +7,8 @@ from typing import Final, Protocol
 
 import grpc
 
-from coordinator_client._model.calls import MESSAGE_SIZE_BYTES_MAX
 from coordinator_client._process.clock import Patience
+from coordinator_client._shared.grpc_options import MESSAGE_SIZE_BYTES_MAX
 from coordinator_client._shared.http2 import (
     ClientConnection,
     ConnectionEnded,

@@ -8,8 +8,8 @@ from typing import Any
 import grpc
 import grpc.aio
 
-from coordinator_client._model.calls import CHANNEL_OPTIONS
 from coordinator_client._process import grpc_start
+from coordinator_client._shared.grpc_options import CHANNEL_OPTIONS
 from coordinator_client._shared.tls import Secured
 from coordinator_client._transport.failures import CANCELED, CallFailed, Failure, failure_from
 from coordinator_client._transport.interface import Metadata, Receiver

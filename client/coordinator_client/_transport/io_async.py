@@ -1,6 +1,6 @@
 """How the asyncio client waits, runs work in the background, and makes calls.
 
-`_io_sync` has the same names for threads. The rest of the client, `_async/`, uses only these names, so that the
+`io_sync` has the same names for threads. The rest of the client, `_async/`, uses only these names, so that the
 blocking client, `_sync/`, can be generated from it.
 """
 
@@ -125,7 +125,7 @@ def _checked(method: Any, *, closes: bool) -> Any:
 
 
 class Mutex(contextlib.nullcontext[None]):
-    """Does nothing: code between two awaits has the event loop for itself. `_io_sync.Mutex` excludes other threads."""
+    """Does nothing: code between two awaits has the event loop for itself. `io_sync.Mutex` excludes other threads."""
 
 
 def current_task() -> object:

@@ -1,6 +1,6 @@
 """How the blocking client waits, runs work in the background, and makes calls.
 
-`_io_async` has the same names for asyncio. Background work runs in daemon threads; there is no event loop.
+`io_async` has the same names for asyncio. Background work runs in daemon threads; there is no event loop.
 """
 
 from __future__ import annotations

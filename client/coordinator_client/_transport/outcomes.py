@@ -9,7 +9,7 @@ from urllib.parse import unquote_to_bytes
 
 import grpc
 
-from coordinator_client._model.calls import MESSAGE_SIZE_BYTES_MAX
+from coordinator_client._shared.grpc_options import MESSAGE_SIZE_BYTES_MAX
 from coordinator_client._shared.http2 import Block, ErrorCode
 from coordinator_client._transport.failures import (
     CODES,

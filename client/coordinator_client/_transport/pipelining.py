@@ -47,7 +47,7 @@ class PipelinedCall(Generic[Waiter]):
         self.request = request
         self.deadline_s = deadline_s
         self.waiter = waiter
-        """What the caller waits for; `_pipeline_async` and `_pipeline_sync` each have their own."""
+        """What the caller waits for; `pipeline_async` and `pipeline_sync` each have their own."""
         self.number = 0
         self.sent = False
 

@@ -18,7 +18,8 @@ from coordinator.catalog.instances import Instance
 from coordinator.catalog.interface import Services
 from coordinator.catalog.listing import SLICE_INSTANCES, InstanceFilter
 from coordinator.catalog.subscriptions import Step, Subscription
-from coordinator.net.rpc import Call, Stream, deadline_of, invalid
+from coordinator.errors import invalid
+from coordinator.net.rpc import Call, Stream, deadline_of
 from coordinator.node.interface import Node
 from coordinator.node.requests import ITEM_OVERHEAD_BYTES
 from coordinator_client.pb import registry_pb2

@@ -9,7 +9,8 @@ from coordinator.api.registry.queries import RegistryQueries
 from coordinator.catalog import registration
 from coordinator.catalog.encoding import field_errors
 from coordinator.catalog.interface import Services
-from coordinator.net.rpc import Bidi, Call, Service, Unary, deadline_of, invalid
+from coordinator.errors import invalid
+from coordinator.net.rpc import Bidi, Call, Service, Unary, deadline_of
 from coordinator.node.interface import Node
 from coordinator.state.commands import RequestId
 from coordinator_client.pb import registry_pb2

@@ -9,7 +9,7 @@ from typing import Annotated
 import msgspec
 from msgspec import UNSET, Meta, Struct, UnsetType
 
-from coordinator.errors import RequestError, Status
+from coordinator.errors import RequestError, Status, invalid
 from coordinator.features.configuration.endpoints import ApplicationName, ApplicationPath
 from coordinator.features.configuration.reading import aside, size_of
 from coordinator.gateways.rest.calls import HttpCall
@@ -23,7 +23,6 @@ from coordinator.gateways.rest.many_keys import (
     unchanged,
 )
 from coordinator.gateways.rest.values import Revision, signature, text_of
-from coordinator.net.rpc import invalid
 from coordinator.node.failures import error_of
 from coordinator.node.interface import Node
 from coordinator.state.commands import (

@@ -6,11 +6,11 @@ from typing import Annotated, Any
 
 from msgspec import UNSET, Meta, Struct, UnsetType
 
+from coordinator.errors import invalid
 from coordinator.features.configuration.reading import aside, read_entries, read_keys, size_of
 from coordinator.gateways.rest.calls import HttpCall
 from coordinator.gateways.rest.endpoints import Endpoint
 from coordinator.gateways.rest.values import Base64Value, TextValue, signature, text_of
-from coordinator.net.rpc import invalid
 from coordinator.state.accounts import needs_of
 from coordinator.state.commands import Range, Selector
 from coordinator.state.model import KeyValue

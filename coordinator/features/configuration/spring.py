@@ -16,7 +16,7 @@ import yaml
 from aiohttp import ETag, web
 
 from coordinator.access.browsers import HEADERS
-from coordinator.errors import RequestError, Status
+from coordinator.errors import RequestError, Status, invalid
 from coordinator.features.configuration.endpoints import profiles_in
 from coordinator.features.configuration.reading import (
     Found,
@@ -29,7 +29,6 @@ from coordinator.gateways.interface import Caller, Host
 from coordinator.gateways.rest.calls import HttpCall
 from coordinator.gateways.rest.failures import failure
 from coordinator.gateways.rest.gateway import RestGateway
-from coordinator.net.rpc import invalid
 from coordinator_client._shared.configuration.documents import Leaf, Properties, nest
 from coordinator_client._shared.configuration.keys import DEFAULT_LABEL, FILES, Place
 from coordinator_client._shared.configuration.merged import Merged

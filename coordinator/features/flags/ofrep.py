@@ -25,7 +25,7 @@ from msgspec import UNSET, Struct, UnsetType
 from coordinator.access import tokens
 from coordinator.access.browsers import HEADERS
 from coordinator.access.user_node import UserNode
-from coordinator.errors import RequestError, Status
+from coordinator.errors import RequestError, Status, too_large
 from coordinator.features.flags.reader import EVERY, FlagReader, StoredFlag, key_of
 from coordinator.features.flags.settings import FlagSettings
 from coordinator.features.flags.use import UseRecorder
@@ -37,7 +37,6 @@ from coordinator.gateways.rest.gateway import RestGateway
 from coordinator.gateways.rest.server_sent_events import PING_S, event, ping, send_events
 from coordinator.net.http.listener import Route
 from coordinator.net.http.statuses import HTTP_STATUS
-from coordinator.net.rpc import too_large
 from coordinator.node.feed import follow
 from coordinator.state.commands import Range, Selector
 from coordinator.state.model import SYSTEM

@@ -18,7 +18,7 @@ from coordinator.access.changes import change
 from coordinator.access.user_node import UserNode
 from coordinator.audit.entries import format_time
 from coordinator.catalog.check_definitions import InvalidCheck
-from coordinator.errors import RequestError, Status
+from coordinator.errors import RequestError, Status, invalid
 from coordinator.features.webhooks.definitions import (
     ALL_DEFINITIONS,
     Definition,
@@ -44,7 +44,6 @@ from coordinator.gateways.rest.values import (
     text_of,
 )
 from coordinator.net.outbound.resolver import Outside, Resolver, Unreachable
-from coordinator.net.rpc import invalid
 from coordinator.node.failures import error_of
 from coordinator.node.feed import compacted
 from coordinator.node.slots import unchanged

@@ -9,6 +9,7 @@ from typing import Annotated
 from aiohttp import web
 from msgspec import UNSET, Meta, Struct, UnsetType
 
+from coordinator.errors import invalid
 from coordinator.gateways.rest.calls import HttpCall
 from coordinator.gateways.rest.endpoints import Endpoint
 from coordinator.gateways.rest.server_sent_events import (
@@ -19,7 +20,6 @@ from coordinator.gateways.rest.server_sent_events import (
     send_events,
 )
 from coordinator.gateways.rest.values import Base64Value, TextValue, text_of
-from coordinator.net.rpc import invalid
 from coordinator.node.channels import listing
 from coordinator.node.channels.subscriber import STREAM_COST, Delivery
 

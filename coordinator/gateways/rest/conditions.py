@@ -8,7 +8,7 @@ from dataclasses import dataclass
 
 from aiohttp import web
 
-from coordinator.net.rpc import invalid
+from coordinator.errors import invalid
 
 _TAG = re.compile(
     r'[ \t,]*(?:(W/)?"([!\x23-\x7e\x80-\U0010ffff]*)"|([0-9]+))[ \t]*(?=,|$)', re.ASCII

@@ -20,8 +20,7 @@ from urllib.parse import unquote_to_bytes
 import msgspec
 from msgspec import inspect
 
-from coordinator.errors import RequestError
-from coordinator.net.rpc import invalid
+from coordinator.errors import RequestError, invalid
 from coordinator_client._shared.configuration.text import InvalidDocument, decode
 from coordinator_client._shared.files.json_text import as_utf8
 

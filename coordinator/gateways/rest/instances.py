@@ -12,12 +12,11 @@ from msgspec import Meta, Struct
 from coordinator.catalog import instance_sessions, registration
 from coordinator.catalog.declared_checks import stored_check
 from coordinator.catalog.encoding import definition_key, field_errors
-from coordinator.errors import RequestError, Status
+from coordinator.errors import RequestError, Status, invalid
 from coordinator.gateways.rest.calls import HttpCall
 from coordinator.gateways.rest.endpoints import Endpoint, Reply
 from coordinator.gateways.rest.sessions import Alive, TtlSeconds, milliseconds, renew
 from coordinator.gateways.rest.values import Id, session_of
-from coordinator.net.rpc import invalid
 from coordinator.state.model import KeyValue, signed_id
 
 UP = "up"

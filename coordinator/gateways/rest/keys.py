@@ -9,7 +9,7 @@ import msgspec
 from aiohttp import web
 from msgspec import Meta, Struct
 
-from coordinator.errors import RequestError, Status
+from coordinator.errors import RequestError, Status, invalid
 from coordinator.gateways.kit.long_polls import wait_for_change
 from coordinator.gateways.rest.calls import HttpCall
 from coordinator.gateways.rest.conditions import Conditions
@@ -17,7 +17,6 @@ from coordinator.gateways.rest.endpoints import Endpoint, Reply
 from coordinator.gateways.rest.failures import key_not_found, revision_mismatch
 from coordinator.gateways.rest.selection import AtRevision, Local, Wait, one_key
 from coordinator.gateways.rest.values import Id, session_of, signature
-from coordinator.net.rpc import invalid
 from coordinator.node.failures import error_of
 from coordinator.node.requests import check_request_size, size_of_put
 from coordinator.state.commands import (

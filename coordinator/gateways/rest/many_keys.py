@@ -4,9 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from coordinator.errors import RequestError, Status
+from coordinator.errors import RequestError, Status, too_large
 from coordinator.gateways.rest.calls import HttpCall
-from coordinator.net.rpc import too_large
 from coordinator.node.failures import error_of
 from coordinator.node.interface import Node
 from coordinator.state.commands import (

@@ -10,11 +10,11 @@ from typing import Annotated
 
 from msgspec import UNSET, Meta, Struct, UnsetType
 
+from coordinator.errors import invalid
 from coordinator.gateways.rest.calls import HttpCall
 from coordinator.gateways.rest.endpoints import Endpoint
 from coordinator.gateways.rest.selection import AtRevision, Local, Prefix, ValueLimit
 from coordinator.gateways.rest.values import Entry, entry, text_of
-from coordinator.net.rpc import invalid
 from coordinator.node.failures import error_of
 from coordinator.node.interface import Node
 from coordinator.state.commands import Range, Selector

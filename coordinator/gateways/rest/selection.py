@@ -8,8 +8,8 @@ from msgspec import Meta
 
 from coordinator.access.user_catalog import keys_of
 from coordinator.catalog.encoding import check_service_field
+from coordinator.errors import invalid
 from coordinator.gateways.rest.values import Revision
-from coordinator.net.rpc import invalid
 from coordinator.node.requests import check_key
 from coordinator.settings.core import Limits
 from coordinator.state.commands import Selector

@@ -6,13 +6,12 @@ from typing import Annotated
 
 from msgspec import UNSET, Meta, Struct, UnsetType
 
-from coordinator.errors import RequestError, Status
+from coordinator.errors import RequestError, Status, invalid
 from coordinator.gateways.rest.calls import HttpCall
 from coordinator.gateways.rest.endpoints import Endpoint, Reply
 from coordinator.gateways.rest.ranges import HasNext, Limit, Next
 from coordinator.gateways.rest.selection import Local
 from coordinator.gateways.rest.values import Id, session_of
-from coordinator.net.rpc import invalid
 from coordinator.node import client_sessions
 from coordinator.state import model
 from coordinator.state.model import session_id, signed_id

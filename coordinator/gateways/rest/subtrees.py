@@ -10,7 +10,7 @@ import msgspec
 from aiohttp import web
 from msgspec import UNSET, Meta, Struct, UnsetType
 
-from coordinator.errors import RequestError, Status
+from coordinator.errors import RequestError, Status, invalid
 from coordinator.gateways.rest.calls import HttpCall
 from coordinator.gateways.rest.endpoints import Endpoint
 from coordinator.gateways.rest.export_formats import (
@@ -37,7 +37,6 @@ from coordinator.gateways.rest.values import (
     bytes_of,
     text_of,
 )
-from coordinator.net.rpc import invalid
 from coordinator.node.failures import error_of
 from coordinator.node.interface import Node
 from coordinator.state.commands import (

@@ -7,6 +7,7 @@ from typing import Annotated, Literal
 import msgspec
 from msgspec import UNSET, Meta, Struct, UnsetType
 
+from coordinator.errors import invalid
 from coordinator.gateways.rest.calls import HttpCall
 from coordinator.gateways.rest.endpoints import Endpoint
 from coordinator.gateways.rest.selection import one_key
@@ -22,7 +23,6 @@ from coordinator.gateways.rest.values import (
     entry,
     session_of,
 )
-from coordinator.net.rpc import invalid
 from coordinator.node.failures import error_of
 from coordinator.node.requests import (
     check_key_size,

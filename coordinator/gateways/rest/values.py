@@ -9,7 +9,7 @@ from typing import Annotated, TypeVar
 from msgspec import UNSET, Meta, Struct, UnsetType
 
 from coordinator.audit.entries import format_time
-from coordinator.net.rpc import invalid
+from coordinator.errors import invalid
 from coordinator.state.model import KeyValue, Stamp, author_and_time, signed_id
 
 REVISION_MAX = (1 << 63) - 1

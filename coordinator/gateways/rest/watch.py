@@ -9,6 +9,7 @@ import msgspec
 from aiohttp import web
 from msgspec import UNSET, Meta, Struct, UnsetType
 
+from coordinator.errors import invalid
 from coordinator.gateways.kit.long_polls import wait_for_change
 from coordinator.gateways.rest.calls import HttpCall
 from coordinator.gateways.rest.endpoints import Endpoint
@@ -30,7 +31,6 @@ from coordinator.gateways.rest.values import (
     signature,
     text_of,
 )
-from coordinator.net.rpc import invalid
 from coordinator.node.failures import error_of
 from coordinator.node.feed import compacted, follow
 from coordinator.node.interface import Node

@@ -77,7 +77,7 @@ def test_parts_can_be_used_without_a_client() -> None:
 import sys
 import coordinator_client.pb.kv_pb2
 import coordinator_client.testing.plugin  # pytest does that in every run
-assert not [name for name in sys.modules if name.startswith("coordinator_client._")]
+assert [name for name in sys.modules if name.startswith("coordinator_client._")] == ["coordinator_client._moved"]
 assert coordinator_client.testing.nodes.Nodes is coordinator_client.testing.Nodes
 import coordinator_client
 assert "connect" in dir(coordinator_client)

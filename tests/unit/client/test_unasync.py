@@ -25,8 +25,8 @@ SCRIPT = Path(unasync.__file__)
         ("raise StopAsyncIteration from None", "raise StopIteration from None"),
         ("from collections.abc import AsyncIterator", "from collections.abc import Iterator"),
         (
-            "from coordinator_client import _io_async as io",
-            "from coordinator_client import _io_sync as io",
+            "from coordinator_client._transport import io_async as io",
+            "from coordinator_client._transport import io_sync as io",
         ),
         (
             "from coordinator_client._async.watch import Watch",

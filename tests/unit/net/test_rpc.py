@@ -7,8 +7,8 @@ from typing import Any, cast
 
 import pytest
 
-from coordinator.errors import Status
-from coordinator.net.rpc import Call, Message, SplitMethod, deadline_of, invalid, too_large
+from coordinator.errors import Status, invalid, too_large
+from coordinator.net.rpc import Call, Message, SplitMethod, deadline_of
 from coordinator_client.pb import kv_pb2
 
 

@@ -16,8 +16,7 @@ from coordinator_client import (
     RangeResult,
     TxnResult,
 )
-from coordinator_client._transport import io_async as _io_async
-from coordinator_client._transport import io_sync as _io_sync
+from coordinator_client._transport import io_async, io_sync
 
 
 def test_key_value_as_text() -> None:
@@ -79,7 +78,7 @@ def test_ambiguous_results_have_no_truth_value():
         bool(Key("/a").version)
 
 
-@pytest.mark.parametrize("flag", [_io_async.Flag, _io_sync.Flag])
+@pytest.mark.parametrize("flag", [io_async.Flag, io_sync.Flag])
 def test_a_flag_is_true_once_it_is_set(flag):
     lost = flag()
     assert not lost

@@ -21,7 +21,7 @@ from coordinator_client import (
     aio,
 )
 from coordinator_client._sync import registration
-from coordinator_client._transport import io_sync as _io_sync
+from coordinator_client._transport import io_sync
 from tests.unit.client.stage import Stage
 from tests.waiting import idle, until, wait_until
 
@@ -357,7 +357,7 @@ def test_a_late_report_of_a_loss_does_not_affect_a_new_registration(
     blocking: coordinator_client.Client, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     late: list[Callable[[], None]] = []
-    monkeypatch.setattr(_io_sync, "run_aside", late.append)
+    monkeypatch.setattr(io_sync, "run_aside", late.append)
     with blocking.register("pay", "127.0.0.1", 80, id="i-1") as mine:
         first = mine.session
         assert first is not None

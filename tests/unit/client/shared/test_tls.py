@@ -10,7 +10,7 @@ import pytest
 
 import coordinator_client
 from coordinator_client import InvalidArgument, Tls, aio
-from coordinator_client._model.calls import CHANNEL_OPTIONS
+from coordinator_client._shared.grpc_options import CHANNEL_OPTIONS
 from coordinator_client._shared.tls import _read, explain, is_distrust, secured
 from tests.certificates import Authority, needs_openssl
 

@@ -1,0 +1,52 @@
+"""The module paths of released versions can still be imported."""
+
+import importlib
+import sys
+
+import pytest
+
+import coordinator_client
+
+RELEASED = """
+aio balancing cached_keys calls channel_messages checks cli cli.accounts cli.arguments cli.audit cli.channels
+cli.child cli.cluster cli.commands cli.config cli.die_with_parent cli.flags cli.keys cli.options cli.output
+cli.passwords cli.permissions cli.services cli.sessions cli.signals cli.transaction clock compares configuration
+configuration.changes configuration.documents configuration.keys configuration.placeholders configuration.profiles
+configuration.rollouts configuration.sources configuration.text configuration.typed configuration.values
+configuration.yaml_text credentials errors failures flags flags.buckets flags.definitions flags.evaluation
+flags.faults flags.flagd flags.rollouts flags.table flags.targeting flags.use flags.values flags.versions forks
+grpc_channels grpc_channels.aio_channel grpc_channels.blocking_channel grpc_channels.call_options
+grpc_channels.failed_call grpc_channels.late_future grpc_channels.outcomes grpc_channels.subchannels
+grpc_channels.view grpc_start http2 http2.client http2.connection http2.errors http2.events http2.flow_control
+http2.frames http2.header_compression http2.headers http2.limits http2.messages http2.server http_retries instances
+keepalive_schedule leaders lock_rules model openfeature operations pb pipelining printing queue_items quick_imports
+service_rules service_settings service_table snapshots standard_streams stored_views testing testing.nodes
+testing.plugin tls tls_probe topic_messages transport transport.choice transport.destination transport.grpc_connection
+transport.grpcio_async transport.grpcio_sync transport.http2_async transport.http2_sync transport.interface
+transport.outcomes transport.poller transport.request_heads transport.sockets transport.tls_engine validation
+watch_cursor
+"""
+
+
+def test_each_released_path_gives_the_one_module():
+    for name in RELEASED.split():
+        module = importlib.import_module(f"coordinator_client.{name}")
+        assert module is sys.modules[module.__spec__.name], name
+        assert module.__name__ == module.__spec__.name, name
+        assert "._" in module.__name__ or module.__name__.endswith(name), name
+
+
+def test_all_forms_of_import_work():
+    import coordinator_client.flags.table
+    from coordinator_client import model
+    from coordinator_client._shared.flags import table
+    from coordinator_client.tls import Tls
+
+    assert Tls is coordinator_client.Tls and model.KeyValue is coordinator_client.KeyValue
+    assert coordinator_client.flags.table is table
+
+
+def test_a_name_that_never_existed_is_an_error():
+    with pytest.raises(ModuleNotFoundError, match=r"coordinator_client\.flags\.nothing"):
+        importlib.import_module("coordinator_client.flags.nothing")
+    assert not hasattr(coordinator_client, "nothing")
