@@ -30,7 +30,7 @@ from coordinator.node.freed_memory import return_freed_memory
 from coordinator.node.member import MemberNode
 from coordinator.server.bootstrap import find_initial_cluster
 from coordinator.server.server import Server
-from coordinator.settings.core import Config, Limits
+from coordinator.settings.core import Limits, Settings
 from coordinator.state.commands import Put, Txn, Write
 
 PUTS_PER_TXN = 100
@@ -134,7 +134,7 @@ def memory_mib() -> int:
 
 async def measure(keys: int, value: bytes, puts: int) -> dict[str, object]:
     with tempfile.TemporaryDirectory() as folder:
-        config = Config(
+        config = Settings(
             data_dir=folder,
             client_address=free_address(),
             peer_address=free_address(),

@@ -15,7 +15,7 @@ import click
 from coordinator import __version__
 from coordinator.errors import ConfigError, FatalError
 from coordinator.server.gateways import GATEWAYS, SECTIONS
-from coordinator.settings.core import Config
+from coordinator.settings.core import Settings
 from coordinator.settings.load import all_settings, load
 from coordinator_client._shared.printing import visible
 from coordinator_client._shared.quick_imports import quick_imports
@@ -135,13 +135,13 @@ def serve_command(file: str | None, force_new_cluster: bool, **flags: Any) -> No
     Without options, it is a cluster of one that listens on loopback. Settings also come from the TOML file and from
     environment variables, such as COORDINATOR_NAME and COORDINATOR_DATA_DIR. docs/reference/settings.md lists them all.
     """
-    config = load(flags, file=file, sections=SECTIONS)
+    settings = load(flags, file=file, sections=SECTIONS)
     # Imported late, because it takes long, and errors in the settings should appear at once.
     with quick_imports(without=UNUSED_EXTRAS):
         from coordinator.server import logs
-    logs.configure(config.log_level, config.log_format)
+    logs.configure(settings.log_level, settings.log_format)
     if force_new_cluster:
-        _force_once(config)
+        _force_once(settings)
     with quick_imports(without=UNUSED_EXTRAS):
         import asyncio
 
@@ -150,30 +150,30 @@ def serve_command(file: str | None, force_new_cluster: bool, **flags: Any) -> No
         from coordinator.server.server import serve
 
         for gateway in GATEWAYS:
-            if gateway.is_on(config):
+            if gateway.is_on(settings):
                 gateway.load()
     sys.setswitchinterval(SWITCH_INTERVAL_S)
     try:
-        uvloop.run(serve(config))
+        uvloop.run(serve(settings))
     except asyncio.CancelledError:
         sys.exit(EXIT_FAILED)
 
 
-def _force_once(config: Config) -> None:
+def _force_once(settings: Settings) -> None:
     """Converts the data folder to a new cluster, unless that was done before. Raises ConfigError or FatalError."""
     import structlog
 
     from coordinator.tools.recovery import new_cluster
     from coordinator.tools.recovery.render import new_cluster_lines
 
-    log, folder = structlog.get_logger(), Path(config.data_dir)
+    log, folder = structlog.get_logger(), Path(settings.data_dir)
     if new_cluster.was_forced(folder):
         log.warning(
             "this data folder was already converted to a new cluster, so --force-new-cluster has no effect; "
             "to convert it again, use the command force-new-cluster",
-            data_dir=config.data_dir,
+            data_dir=settings.data_dir,
         )
         return
-    reborn = new_cluster.force_new_cluster(folder, config.peer_address, name=config.name)
-    for line in new_cluster_lines(reborn, config.data_dir):
+    reborn = new_cluster.force_new_cluster(folder, settings.peer_address, name=settings.name)
+    for line in new_cluster_lines(reborn, settings.data_dir):
         log.warning(line)

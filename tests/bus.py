@@ -22,7 +22,7 @@ from coordinator.consensus.interface import (
     Role,
 )
 from coordinator.consensus.member_set import (
-    configuration_of,
+    member_set_of,
     moved,
     promoted,
     with_learner,
@@ -90,7 +90,7 @@ class BusConsensus:
 
     @property
     def members(self) -> tuple[Peer, ...]:
-        return self._bus.configuration.peers
+        return self._bus.member_set.peers
 
     async def start(self) -> None:
         pass
@@ -151,13 +151,13 @@ class BusConsensus:
         match change:
             case AddLearner():
                 learner = Peer(change.id, change.name, change.address)
-                bus.configuration = with_learner(bus.configuration, learner)
+                bus.member_set = with_learner(bus.member_set, learner)
             case Promote():
-                bus.configuration = promoted(bus.configuration, change.id)
+                bus.member_set = promoted(bus.member_set, change.id)
             case Remove():
-                bus.configuration = without(bus.configuration, change.id)
+                bus.member_set = without(bus.member_set, change.id)
             case Move():
-                bus.configuration = moved(bus.configuration, change.id, change.address)
+                bus.member_set = moved(bus.member_set, change.id, change.address)
         for member in bus.members:
             member.application.members_changed(member.members)
 
@@ -238,7 +238,7 @@ class Bus:
             node._state_version.ask_soon = lambda: None
             self.members.append(consensus)
             self.nodes.append(node)
-        self.configuration = configuration_of(tuple(member.peer for member in self.members))
+        self.member_set = member_set_of(tuple(member.peer for member in self.members))
 
     async def __aenter__(self) -> Bus:
         for node in self.nodes:

@@ -19,7 +19,7 @@ from coordinator.net.http.listener import HttpListener
 from coordinator.node.member import MemberNode
 from coordinator.server.gateways import GATEWAYS
 from coordinator.server.host import NodeHost
-from coordinator.settings.core import Config
+from coordinator.settings.core import Settings
 from coordinator.settings.fields import Section
 from tests.ports import find_free_ports
 
@@ -41,7 +41,7 @@ class Hosted:
         self,
         node: MemberNode,
         *gateways: Gateway,
-        config: Config | None = None,
+        config: Settings | None = None,
         audit: AuditLog | None = None,
         gate: Gate | None = None,
         encryption: Encryption | None = None,
@@ -59,7 +59,7 @@ class Hosted:
             gate = Gate(node, self.catalog, audit)
         self.gate = gate
         (self.port,) = find_free_ports(1)
-        config = replace(config or Config(), http_address=f"127.0.0.1:{self.port}")
+        config = replace(config or Settings(), http_address=f"127.0.0.1:{self.port}")
         config = config.having(node.limits, node.timing)
         self.host = NodeHost(gate, config, gateways, node.measures, encryption)
 

@@ -27,7 +27,7 @@ from coordinator.gateways.interface import Background, Host
 from coordinator.net.outbound.resolver import AllowedNetworks, Resolver
 from coordinator.node.interface import Node
 from coordinator.node.slots import SLOTS, SlotAssignment, slot_of
-from coordinator.settings.core import Config
+from coordinator.settings.core import Settings
 from coordinator.state.commands import Txn, Write
 from coordinator.state.model import SYSTEM
 from coordinator.state.results import TxnResult
@@ -62,25 +62,25 @@ log = structlog.get_logger()
 def setup(host: Host) -> None:
     """Runs health checks on this node."""
     system = host.acting_as(SYSTEM)
-    CheckRunner(system.node, system.catalog, host.config).register(host)
+    CheckRunner(system.node, system.catalog, host.settings).register(host)
 
 
 class CheckRunner:
     """Runs the health checks of one node."""
 
-    def __init__(self, node: Node, catalog: CheckedServices, config: Config) -> None:
+    def __init__(self, node: Node, catalog: CheckedServices, settings: Settings) -> None:
         self._node = node
         self._catalog = catalog
-        self._limits = config.limits
-        self._settings = settings = config.of(CheckSettings)
+        self._limits = settings.limits
+        self._settings = own = settings.of(CheckSettings)
         self._loop = asyncio.get_running_loop()
-        networks = AllowedNetworks(settings.checks_allowed_networks)
-        self._prober = Prober(Resolver(networks), settings.check_body_bytes_max)
+        networks = AllowedNetworks(own.checks_allowed_networks)
+        self._prober = Prober(Resolver(networks), own.check_body_bytes_max)
         self._assignment = SlotAssignment(
-            node, config.timing.checks_session_ttl_ms, self._slots_changed
+            node, settings.timing.checks_session_ttl_ms, self._slots_changed
         )
         self._concurrency: ConcurrencyLimit[ScheduledCheck] = ConcurrencyLimit(
-            settings.checks_concurrent_max
+            own.checks_concurrent_max
         )
         self._schedule: Schedule[ScheduledCheck] = Schedule()
         self._timer: asyncio.TimerHandle | None = None

@@ -17,7 +17,7 @@ from coordinator.consensus.codec import (
     decode_payload,
 )
 from coordinator.consensus.encryption import TlsStream, begins_tls, explain
-from coordinator.consensus.settings import EngineConfig
+from coordinator.consensus.settings import EngineSettings
 
 
 class _Listener(Protocol):
@@ -30,7 +30,7 @@ class ConnectionOwner(Protocol):
     """What a connection needs from its transport."""
 
     @property
-    def config(self) -> EngineConfig: ...
+    def settings(self) -> EngineSettings: ...
 
     @property
     def listener(self) -> _Listener: ...
@@ -78,7 +78,7 @@ class Connection(asyncio.Protocol):
         self._refused = False
         self._tls = tls
         self._answered = False
-        self._may_use_tls = dialed is None and owner.config.tls is not None
+        self._may_use_tls = dialed is None and owner.settings.tls is not None
         """Whether it is still unknown if the peer uses TLS."""
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
@@ -89,14 +89,14 @@ class Connection(asyncio.Protocol):
         connected = transport.get_extra_info("socket")
         if connected is not None:
             connected.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-        window = self._owner.config.send_window_bytes_max
+        window = self._owner.settings.send_window_bytes_max
         self._transport.set_write_buffer_limits(high=window // 2, low=window // 4)
         self.last_received = self.last_sent = self._loop.time()
         if not self._owner.connection_made(self):
             self.abort()
             return
         self._hello_timer = self._loop.call_later(
-            self._owner.config.hello_timeout_ms / 1_000, self._hello_timed_out
+            self._owner.settings.hello_timeout_ms / 1_000, self._hello_timed_out
         )
         if self._tls is not None:
             self._decrypt(b"")
@@ -124,7 +124,7 @@ class Connection(asyncio.Protocol):
     def _detect_tls(self, data: bytes) -> None:
         """Detects whether the peer uses TLS; refuses it if it does not but must."""
         self._may_use_tls = False
-        tls = self._owner.config.tls
+        tls = self._owner.settings.tls
         assert tls is not None
         if begins_tls(data):
             self._tls = tls.open(dialed=False)
@@ -164,7 +164,7 @@ class Connection(asyncio.Protocol):
 
     def refuse_revoked(self) -> bool:
         """Closes the connection if the peer's certificate is revoked; returns whether it is."""
-        tls = self._owner.config.tls
+        tls = self._owner.settings.tls
         revoked = self._tls is not None and tls is not None and tls.refuses(self._tls)
         if revoked:
             self._refuse("its certificate is revoked")
@@ -206,7 +206,7 @@ class Connection(asyncio.Protocol):
             return False
         if (
             transport.get_write_buffer_size() + len(frame)
-            > self._owner.config.send_window_bytes_max
+            > self._owner.settings.send_window_bytes_max
         ):
             return False
         self.write(frame)
@@ -247,7 +247,7 @@ class Connection(asyncio.Protocol):
             return 0
         size: int
         size, _ = HEADER.unpack_from(view, position)
-        limit = self._owner.config.frame_size_bytes_max if self.member else HELLO_SIZE_BYTES_MAX
+        limit = self._owner.settings.frame_size_bytes_max if self.member else HELLO_SIZE_BYTES_MAX
         if not 0 < size <= limit:
             if not self.member and self._tls is None and begins_tls(view):
                 self._refuse("it uses TLS, for which this member has no certificate")

@@ -56,7 +56,7 @@ class Dialer:
     def __init__(self, owner: DialOwner, peer: Peer) -> None:
         self._owner = owner
         self._peer = peer
-        self._dials = peer.id < owner.config.this.id
+        self._dials = peer.id < owner.settings.this.id
         """Whether this member dials, and not the peer."""
         self._loop = asyncio.get_running_loop()
         self._broke = asyncio.Event()
@@ -122,7 +122,7 @@ class Dialer:
 
     async def _dial(self) -> Dialed:
         """Makes a connection, and returns when it has ended or failed."""
-        tls = self._owner.config.tls
+        tls = self._owner.settings.tls
         if tls is None:
             return await self._connect_and_wait(Connection(self._owner, self._peer.id))
         connection = Connection(self._owner, self._peer.id, tls.open(dialed=True))
@@ -157,7 +157,7 @@ class Dialer:
         host, port = split_address(self._peer.address)
         refusals = 0
         try:
-            async with asyncio.timeout(self._owner.config.hello_timeout_ms / 1_000):
+            async with asyncio.timeout(self._owner.settings.hello_timeout_ms / 1_000):
                 found = await self._loop.getaddrinfo(host, port, type=socket.SOCK_STREAM)
                 for *_, address in found:
                     try:

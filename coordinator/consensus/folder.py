@@ -15,10 +15,10 @@ from coordinator.consensus import staging
 from coordinator.consensus.disk import WAY_OUT, Disk, LocalDisk, replace_file
 from coordinator.consensus.folder_ids import FolderIds
 from coordinator.consensus.journal import Journal
-from coordinator.consensus.member_set import Configuration, configuration_of
+from coordinator.consensus.member_set import MemberSet, member_set_of
 from coordinator.consensus.segments import PREFIX as JOURNAL_PREFIX
 from coordinator.consensus.segments import damage
-from coordinator.consensus.settings import EngineConfig
+from coordinator.consensus.settings import EngineSettings
 from coordinator.consensus.snapshots import Description, Snapshot, SnapshotStore
 from coordinator.errors import ConfigError, CoordinatorError, DamageError, FatalError
 from coordinator.settings.core import MIB
@@ -37,7 +37,7 @@ class Identity(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_def
     cluster_key: int
     member_id: int
     name: str
-    configuration: Configuration
+    member_set: MemberSet = msgspec.field(name="configuration")
     """The members when the folder was created; the log contains the changes since."""
     reborn: Literal["", "restored", "forced"] = ""
     """How the cluster was created from an earlier one: from a snapshot, or by its last survivor. Empty: it was not."""
@@ -169,34 +169,34 @@ def unusable(path: Path, error: OSError) -> CoordinatorError:
 class Storage:
     """The data folder, the journal and the snapshots of one member."""
 
-    def __init__(self, config: EngineConfig, disk: Disk | None = None) -> None:
+    def __init__(self, settings: EngineSettings, disk: Disk | None = None) -> None:
         """Locks and reads the folder, or reads `disk`, which replaces its files.
 
         Raises ConfigError if the folder is in use, unusable or owned by another member, FatalError if the disk fails,
         DamageError if the data is damaged.
         """
-        self._folder = MemberFolder(config.data_dir, disk)
+        self._folder = MemberFolder(settings.data_dir, disk)
         self._identity = Identity(
             FORMAT_VERSION,
-            config.cluster_key,
-            config.this.id,
-            config.this.name,
-            configuration_of(config.peers),
+            settings.cluster_key,
+            settings.this.id,
+            settings.this.name,
+            member_set_of(settings.peers),
         )
         try:
             found = self._folder.check(self._identity)
             self._used_before = found is not None
-            self.first_configuration = (found or self._identity).configuration
-            """The initial configuration of the log, as this member knew it when its folder was created."""
-            self.folder_ids = FolderIds(self._folder.disk, config.cluster_key, new=found is None)
-            self.journal = Journal(self._folder.disk, config.segment_size_bytes)
+            self.first_member_set = (found or self._identity).member_set
+            """The initial member set of the log, as this member knew it when its folder was created."""
+            self.folder_ids = FolderIds(self._folder.disk, settings.cluster_key, new=found is None)
+            self.journal = Journal(self._folder.disk, settings.segment_size_bytes)
             self.snapshots = SnapshotStore(self._folder.disk)
             self.newest = self.snapshots.newest()
             """The newest snapshot at the time the folder was opened."""
             check_consistent(self.journal, self.newest, used_before=self._used_before)
         except OSError as error:
             self._folder.release()
-            raise unusable(config.data_dir, error) from error
+            raise unusable(settings.data_dir, error) from error
         except BaseException:
             self._folder.release()
             raise

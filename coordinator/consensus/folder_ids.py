@@ -1,6 +1,6 @@
 """Data folders have ids, so that a member that lost its data can't take part as if it still had it.
 
-The first members compute their ids from the configuration. So a first member that is started with an empty data folder
+The first members compute their ids from the member set. So a first member that is started with an empty data folder
 looks like the same member to the others, but has forgotten its votes and the entries that it acknowledged. Therefore
 each data folder gets a random id, and each member stores which folder it has seen for each of the others. They are in a
 file of their own, because earlier releases refuse an `identity.json` with other fields.

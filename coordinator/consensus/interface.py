@@ -187,7 +187,7 @@ class Consensus(Protocol):
 
     @property
     def members(self) -> tuple[Peer, ...]:
-        """The members, learners included, of the newest configuration in the log; sorted by name."""
+        """The members, learners included, of the newest member set in the log; sorted by name."""
         ...
 
     @property

@@ -53,7 +53,7 @@ NO_OP: Final = b"\x01"
 MEMBERS: Final = b"\x02"
 REGULAR_2: Final = b"\x03"
 REGULAR_3: Final = b"\x04"
-"""First byte of an entry's content: an entry of the application, a leader's no-op, or a configuration.
+"""First byte of an entry's content: an entry of the application, a leader's no-op, or a member set.
 
 REGULAR_2 and REGULAR_3 are entries of the application, too. A member stops when it receives an entry of a kind that its
 program does not know, so programs that don't know that version of the application can't ignore the entry and diverge.

@@ -1,7 +1,7 @@
-"""The configuration: the members of the cluster, as stored in the log, in snapshots and in `identity.json`.
+"""The member set, which Raft calls configuration, as stored in the log, in snapshots and in `identity.json`.
 
-Each change concerns one member, so that any majority of one configuration overlaps with any majority of the next
-(Ongaro 2014, section 4.1). The newest configuration in the log is in effect, committed or not. It follows from the
+Each change concerns one member, so that any majority of one member set overlaps with any majority of the next
+(Ongaro 2014, section 4.1). The newest member set in the log is in effect, committed or not. It follows from the
 snapshot and the log alone: truncating the log restores the one before, and a snapshot contains that of its own index.
 """
 
@@ -28,16 +28,16 @@ class Member(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields
     voter: bool = True
 
 
-class Configuration(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True):
+class MemberSet(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True):
     """The members, sorted by name, and the ids of removed members in the order of their removal."""
 
     members: tuple[Member, ...]
     removed: tuple[int, ...] = ()
 
     def __post_init__(self) -> None:
-        # Checked here, so that it is checked wherever a configuration is read: log, snapshot, `identity.json`.
+        # Checked here, so that it is checked wherever a member set is read: log, snapshot, `identity.json`.
         if not self.voters:
-            raise ValueError("a configuration has no voter")
+            raise ValueError("a member set has no voter")
 
     @property
     def peers(self) -> tuple[Peer, ...]:
@@ -51,33 +51,33 @@ class Configuration(msgspec.Struct, frozen=True, array_like=True, forbid_unknown
         return next((member for member in self.members if member.id == id), None)
 
 
-def configuration_of(peers: tuple[Peer, ...], removed: tuple[int, ...] = ()) -> Configuration:
-    """Returns the configuration with these members."""
+def member_set_of(peers: tuple[Peer, ...], removed: tuple[int, ...] = ()) -> MemberSet:
+    """Returns the member set with these members."""
     members = (Member(peer.id, peer.name, peer.address, peer.voter) for peer in peers)
-    return Configuration(tuple(sorted(members, key=lambda member: member.name)), removed)
+    return MemberSet(tuple(sorted(members, key=lambda member: member.name)), removed)
 
 
 _encoder = msgspec.msgpack.Encoder()
-_decoder = msgspec.msgpack.Decoder(Configuration)
+_decoder = msgspec.msgpack.Decoder(MemberSet)
 
 
-def encode_configuration(configuration: Configuration) -> bytes:
-    return _encoder.encode(configuration)
+def encode_member_set(member_set: MemberSet) -> bytes:
+    return _encoder.encode(member_set)
 
 
-def decode_configuration(content: bytes) -> Configuration:
-    """Raises ValueError or RecursionError if the bytes are not a configuration."""
+def decode_member_set(content: bytes) -> MemberSet:
+    """Raises ValueError or RecursionError if the bytes are not a member set."""
     return _decoder.decode(content)
 
 
-# Changes. Each returns the next configuration or raises RequestError.
+# Changes. Each returns the next member set or raises RequestError.
 
 
-def with_learner(configuration: Configuration, peer: Peer) -> Configuration:
+def with_learner(member_set: MemberSet, peer: Peer) -> MemberSet:
     """Adds a learner."""
-    if peer.id in configuration.removed or configuration.get(peer.id) is not None:
+    if peer.id in member_set.removed or member_set.get(peer.id) is not None:
         raise _refused(Status.ALREADY_EXISTS, "MEMBER_EXISTS", f"member {peer.id} exists already")
-    for member in configuration.members:
+    for member in member_set.members:
         if member.name == peer.name:
             raise _refused(
                 Status.ALREADY_EXISTS, "MEMBER_EXISTS", f"a member {peer.name} exists already"
@@ -88,62 +88,62 @@ def with_learner(configuration: Configuration, peer: Peer) -> Configuration:
                 "MEMBER_EXISTS",
                 f"member {member.name} has the address {peer.address} already",
             )
-    if len(configuration.members) >= MEMBERS_MAX:
+    if len(member_set.members) >= MEMBERS_MAX:
         raise _refused(
             Status.RESOURCE_EXHAUSTED,
             "TOO_MANY_MEMBERS",
             f"a cluster can have at most {MEMBERS_MAX} members",
         )
     learner = Peer(peer.id, peer.name, peer.address, voter=False)
-    return configuration_of((*configuration.peers, learner), configuration.removed)
+    return member_set_of((*member_set.peers, learner), member_set.removed)
 
 
-def promoted(configuration: Configuration, id: int) -> Configuration:
+def promoted(member_set: MemberSet, id: int) -> MemberSet:
     """Makes a learner a voter."""
-    member = _find(configuration, id)
+    member = _find(member_set, id)
     if member.voter:
         raise _refused(
             Status.FAILED_PRECONDITION, "MEMBER_VOTES", f"member {member.name} votes already"
         )
-    return _replaced(configuration, Member(id, member.name, member.address))
+    return _replaced(member_set, Member(id, member.name, member.address))
 
 
-def without(configuration: Configuration, id: int) -> Configuration:
+def without(member_set: MemberSet, id: int) -> MemberSet:
     """Removes a member."""
-    member = _find(configuration, id)
-    if configuration.voters == {id}:
+    member = _find(member_set, id)
+    if member_set.voters == {id}:
         raise _refused(
             Status.FAILED_PRECONDITION,
             "LAST_VOTER",
             f"member {member.name} is the only one that votes",
         )
-    left = tuple(peer for peer in configuration.peers if peer.id != id)
-    return configuration_of(left, (*configuration.removed, id)[-REMOVED_MAX:])
+    left = tuple(peer for peer in member_set.peers if peer.id != id)
+    return member_set_of(left, (*member_set.removed, id)[-REMOVED_MAX:])
 
 
-def moved(configuration: Configuration, id: int, address: str) -> Configuration:
+def moved(member_set: MemberSet, id: int, address: str) -> MemberSet:
     """Changes the address of a member."""
-    member = _find(configuration, id)
-    for other in configuration.members:
+    member = _find(member_set, id)
+    for other in member_set.members:
         if other.address == address and other.id != id:
             raise _refused(
                 Status.ALREADY_EXISTS,
                 "MEMBER_EXISTS",
                 f"member {other.name} has the address {address} already",
             )
-    return _replaced(configuration, Member(id, member.name, address, member.voter))
+    return _replaced(member_set, Member(id, member.name, address, member.voter))
 
 
-def _find(configuration: Configuration, id: int) -> Member:
-    member = configuration.get(id)
+def _find(member_set: MemberSet, id: int) -> Member:
+    member = member_set.get(id)
     if member is None:
         raise _refused(Status.NOT_FOUND, "MEMBER_NOT_FOUND", f"there is no member {id}")
     return member
 
 
-def _replaced(configuration: Configuration, member: Member) -> Configuration:
-    members = tuple(member if m.id == member.id else m for m in configuration.members)
-    return Configuration(members, configuration.removed)
+def _replaced(member_set: MemberSet, member: Member) -> MemberSet:
+    members = tuple(member if m.id == member.id else m for m in member_set.members)
+    return MemberSet(members, member_set.removed)
 
 
 def _refused(status: Status, reason: str, message: str) -> RequestError:
@@ -151,34 +151,34 @@ def _refused(status: Status, reason: str, message: str) -> RequestError:
 
 
 class ConfigurationHistory:
-    """The configurations in a log, by index."""
+    """The member sets in a log, by index."""
 
-    def __init__(self, base: Configuration, journal: Journal, base_index: int) -> None:
-        """`base` is the configuration at `base_index`: from the newest snapshot, or the initial one."""
+    def __init__(self, base: MemberSet, journal: Journal, base_index: int) -> None:
+        """`base` is the member set at `base_index`: from the newest snapshot, or the initial one."""
         self._journal = journal
         self._rebase(base, base_index)
         self.log_changed(base_index + 1)
 
-    def _rebase(self, base: Configuration, base_index: int) -> None:
+    def _rebase(self, base: MemberSet, base_index: int) -> None:
         self._base = base
         self._base_index = base_index
-        self._changes: list[tuple[int, Configuration]] = []
+        self._changes: list[tuple[int, MemberSet]] = []
 
     @property
-    def newest(self) -> Configuration:
+    def newest(self) -> MemberSet:
         return self._changes[-1][1] if self._changes else self._base
 
     @property
     def newest_index(self) -> int:
-        """Index of the newest configuration."""
+        """Index of the newest member set."""
         return self._changes[-1][0] if self._changes else self._base_index
 
-    def at(self, index: int) -> Configuration:
-        """Returns the configuration in effect at an index, which must not be before the snapshot's."""
+    def at(self, index: int) -> MemberSet:
+        """Returns the member set in effect at an index, which must not be before the snapshot's."""
         return next((c for i, c in reversed(self._changes) if i <= index), self._base)
 
     def log_changed(self, first_index: int) -> bool:
-        """Reads the entries from an index on again. Returns whether the newest configuration may have changed."""
+        """Reads the entries from an index on again. Returns whether the newest member set may have changed."""
         first = max(first_index, self._base_index + 1)
         cut = bool(self._changes) and self._changes[-1][0] >= first
         while self._changes and self._changes[-1][0] >= first:
@@ -193,21 +193,21 @@ class ConfigurationHistory:
         return cut or found
 
     def snapshot_taken(self, index: int) -> None:
-        """Forgets the configurations before the one at an index that a snapshot on disk covers."""
+        """Forgets the member sets before the one at an index that a snapshot on disk covers."""
         if index > self._base_index:
             base = self.at(index)
             self._changes = [change for change in self._changes if change[0] > index]
             self._base, self._base_index = base, index
 
-    def snapshot_adopted(self, index: int, configuration: Configuration) -> None:
+    def snapshot_adopted(self, index: int, member_set: MemberSet) -> None:
         """Continues from a snapshot of the leader, which has replaced the log up to its index."""
-        self._rebase(configuration, index)
+        self._rebase(member_set, index)
         self.log_changed(index + 1)
 
 
-def read_members(content: bytes) -> Configuration:
-    """Decodes the configuration in an entry of the kind MEMBERS. Raises FatalError."""
+def read_members(content: bytes) -> MemberSet:
+    """Decodes the member set in an entry of the kind MEMBERS. Raises FatalError."""
     try:
-        return decode_configuration(content[1:])
+        return decode_member_set(content[1:])
     except (ValueError, RecursionError) as error:
         raise FatalError(f"a configuration in the log can't be read: {error}") from None

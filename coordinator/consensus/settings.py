@@ -15,7 +15,7 @@ _TIMING = Timing()
 
 
 @dataclass(frozen=True)
-class EngineConfig:
+class EngineSettings:
     """Settings of one engine. The names contain the units of times and sizes."""
 
     name: str

@@ -1,6 +1,6 @@
 """Snapshot files: the application's state at one index, which replaces the log up to there.
 
-A file is a header (magic, format version, size of the description, the description: index, term, configuration), a
+A file is a header (magic, format version, size of the description, the description: index, term, member set), a
 Zstandard stream of slices, each `u32 length | bytes`, and a trailer (magic, BLAKE2b-128 of everything before it). It is
 written under a temporary name, synced and renamed, and used only after the whole file was checked. Only the newest file
 is used.
@@ -18,7 +18,7 @@ import zstandard
 
 from coordinator.consensus.codec import Count
 from coordinator.consensus.disk import WAY_OUT, Disk
-from coordinator.consensus.member_set import Configuration
+from coordinator.consensus.member_set import MemberSet
 from coordinator.errors import DamageError
 from coordinator.settings.core import KIB, MIB
 
@@ -45,7 +45,7 @@ class Description(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_f
 
     index: Count
     term: Count
-    configuration: Configuration
+    member_set: MemberSet
     """The members as of `index`."""
 
 

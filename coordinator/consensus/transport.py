@@ -29,7 +29,7 @@ from coordinator.consensus.connection import Connection
 from coordinator.consensus.dialing import Dialer
 from coordinator.consensus.encryption import PeerTls
 from coordinator.consensus.interface import Peer
-from coordinator.consensus.settings import EngineConfig, split_address
+from coordinator.consensus.settings import EngineSettings, split_address
 from coordinator.errors import ConfigError
 
 _log = logging.getLogger(__name__)
@@ -88,8 +88,8 @@ class Transport(Protocol):
 class TcpTransport:
     """The transport over TCP, with or without TLS."""
 
-    def __init__(self, config: EngineConfig, listener: PeerListener) -> None:
-        self.config = config
+    def __init__(self, settings: EngineSettings, listener: PeerListener) -> None:
+        self.settings = settings
         self.listener = listener
         self._peers: dict[int, Peer] = {}
         self._removed: frozenset[int] = frozenset()
@@ -102,16 +102,16 @@ class TcpTransport:
         self._refusals: set[str] = set()
         self._hello = Hello(
             protocol=PROTOCOL_VERSION,
-            cluster_key=config.cluster_key,
-            member=config.this.id,
-            name=config.this.name,
-            client_address=config.client_address,
+            cluster_key=settings.cluster_key,
+            member=settings.this.id,
+            name=settings.this.name,
+            client_address=settings.client_address,
         )
 
     async def start(self) -> None:
-        config = self.config
+        settings = self.settings
         loop = asyncio.get_running_loop()
-        address = config.bind_address or config.this.address
+        address = settings.bind_address or settings.this.address
         host, port = split_address(address)
         try:
             self._server = await loop.create_server(lambda: Connection(self, None), host, port)
@@ -121,13 +121,13 @@ class TcpTransport:
             reason = error.strerror or str(error)
             raise ConfigError(f"can't listen for peers on {address}: {reason}") from None
         self._keeping_alive = loop.create_task(self._keep_alive())
-        if config.tls is not None:
-            self._renewing = loop.create_task(self._renew(config.tls))
+        if settings.tls is not None:
+            self._renewing = loop.create_task(self._renew(settings.tls))
         for peer in self._peers.values():
             self._dialing[peer.id] = Dialer(self, peer)
 
     def set_peers(self, peers: Iterable[Peer], removed: Collection[int]) -> None:
-        present = {peer.id: peer for peer in peers if peer.id != self.config.this.id}
+        present = {peer.id: peer for peer in peers if peer.id != self.settings.this.id}
         for id, known in self._peers.items():
             if known != present.get(id) and (dialer := self._dialing.pop(id, None)) is not None:
                 dialer.cancel()
@@ -209,7 +209,7 @@ class TcpTransport:
             connection.write(self.hello_frame())
         connection.member = hello.member
         self._open[hello.member] = connection
-        if self.config.tls is None or connection.certified is not None:
+        if self.settings.tls is None or connection.certified is not None:
             _log.info("connected to member %s", hello.name)
         else:
             _log.warning("connected to member %s without TLS", hello.name)
@@ -254,18 +254,18 @@ class TcpTransport:
             return f"{hello.name!r} has the certificate of {', '.join(connection.certified)}"
         if hello.protocol != PROTOCOL_VERSION:
             return f"it speaks protocol {hello.protocol}, this member protocol {PROTOCOL_VERSION}"
-        if hello.cluster_key != self.config.cluster_key:
+        if hello.cluster_key != self.settings.cluster_key:
             return f"{hello.name!r} belongs to another cluster"
         if hello.member in self._removed:
             return _REMOVED
         peer = self._peers.get(hello.member)
-        if (peer is not None and peer.name != hello.name) or hello.member == self.config.this.id:
+        if (peer is not None and peer.name != hello.name) or hello.member == self.settings.this.id:
             return f"{hello.name!r} has the id of another member"
         if connection.dialed not in (None, hello.member):
             return f"{hello.name!r} answers at the address of another member"
         if (
             connection.dialed is None
-            and hello.member < self.config.this.id
+            and hello.member < self.settings.this.id
             and hello.member in self._open
         ):
             return f"{hello.name!r} dials, and there is a connection already"
@@ -274,8 +274,8 @@ class TcpTransport:
     async def _keep_alive(self) -> None:
         """Closes silent connections, and sends `Ping` over idle ones."""
         loop = asyncio.get_running_loop()
-        period = self.config.heartbeat_ms / 1_000
-        silence_max = self.config.silence_ms_max / 1_000
+        period = self.settings.heartbeat_ms / 1_000
+        silence_max = self.settings.silence_ms_max / 1_000
         ping = encode_frame(Ping())
         last_check = loop.time()
         while True:

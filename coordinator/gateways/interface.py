@@ -30,7 +30,7 @@ if TYPE_CHECKING:
     from coordinator.errors import RequestError
     from coordinator.metrics.measures import Measures
     from coordinator.net.rpc import Service
-    from coordinator.settings.core import Config
+    from coordinator.settings.core import Settings
 
     ErrorFormat = Callable[[RequestError, web.Request], web.StreamResponse]
     """Returns the response for a request that was refused."""
@@ -51,11 +51,11 @@ class Gateway:
     switch: str = ""
     """The setting that turns the gateway on when it has a value; empty: it is always on."""
 
-    def is_on(self, config: Config) -> bool:
+    def is_on(self, settings: Settings) -> bool:
         """Returns whether a node with this configuration runs the gateway."""
         if self.settings is None or not self.switch:
             return True
-        return bool(getattr(config.of(self.settings), self.switch))
+        return bool(getattr(settings.of(self.settings), self.switch))
 
     def load(self) -> Callable[[Host], None]:
         """Imports the gateway's code, and returns its `setup`."""
@@ -202,7 +202,7 @@ class Host(Background, Protocol):
     """
 
     @property
-    def config(self) -> Config: ...
+    def settings(self) -> Settings: ...
 
     @property
     def node(self) -> UserNode:

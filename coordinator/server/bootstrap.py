@@ -20,7 +20,7 @@ import structlog
 from coordinator.consensus.folder import Identity, read_identity
 from coordinator.consensus.interface import Peer
 from coordinator.errors import ConfigError
-from coordinator.settings.core import Config, Member
+from coordinator.settings.core import Member, Settings
 from coordinator_client._shared.tls import Secured, Tls, explain, secured
 from coordinator_client.errors import InvalidArgument
 from coordinator_client.pb import cluster_pb2
@@ -68,46 +68,46 @@ def cluster_key(token: str, names: tuple[str, ...]) -> int:
     return int.from_bytes(hashlib.sha256(text.encode()).digest()[:8], "big")
 
 
-async def find_initial_cluster(config: Config) -> InitialCluster:
+async def find_initial_cluster(settings: Settings) -> InitialCluster:
     """Returns the initial cluster of this member.
 
     Raises ConfigError if the configuration doesn't allow to start, or the data folder belongs to another member, and
     DamageError.
     """
-    identity = read_identity(Path(config.data_dir))
+    identity = read_identity(Path(settings.data_dir))
     if identity is not None:
-        return _from_identity(identity, config)
-    return await join(config) if config.join else first_members(config)
+        return _from_identity(identity, settings)
+    return await join(settings) if settings.join else first_members(settings)
 
 
-def first_members(config: Config) -> InitialCluster:
+def first_members(settings: Settings) -> InitialCluster:
     """Returns the initial cluster that the configuration lists."""
-    members = config.cluster or (Member(config.name, config.peer_address),)
+    members = settings.cluster or (Member(settings.name, settings.peer_address),)
     first = (
-        Peer(member_id(config.cluster_token, m.name), m.name, m.peer_address)
+        Peer(member_id(settings.cluster_token, m.name), m.name, m.peer_address)
         for m in sorted(members, key=lambda m: m.name)
     )
-    key = cluster_key(config.cluster_token, tuple(m.name for m in members))
-    return InitialCluster(key, config.name, tuple(first))
+    key = cluster_key(settings.cluster_token, tuple(m.name for m in members))
+    return InitialCluster(key, settings.name, tuple(first))
 
 
-def _from_identity(identity: Identity, config: Config) -> InitialCluster:
-    folder = config.data_dir
-    if identity.name != config.name:
+def _from_identity(identity: Identity, settings: Settings) -> InitialCluster:
+    folder = settings.data_dir
+    if identity.name != settings.name:
         raise ConfigError(
-            f"the data folder {folder} belongs to member {identity.name!r}, not {config.name!r}: "
+            f"the data folder {folder} belongs to member {identity.name!r}, not {settings.name!r}: "
             "name the folder of this member"
         )
-    initial = InitialCluster(identity.cluster_key, identity.name, identity.configuration.peers)
+    initial = InitialCluster(identity.cluster_key, identity.name, identity.member_set.peers)
     names = tuple(peer.name for peer in initial.peers)
     # The key of a cluster that was made from the last survivor of another one does not follow from the configuration.
     derived_key = not initial.joined and not identity.reborn
-    if derived_key and cluster_key(config.cluster_token, names) != initial.cluster_key:
+    if derived_key and cluster_key(settings.cluster_token, names) != initial.cluster_key:
         raise ConfigError(
             f"the data folder {folder} belongs to another cluster: check the cluster token, or name "
             "another folder"
         )
-    if config.join or (config.cluster and {m.name for m in config.cluster} != set(names)):
+    if settings.join or (settings.cluster and {m.name for m in settings.cluster} != set(names)):
         log.info(
             "the data folder was used before, so the settings cluster and join are ignored",
             data_dir=folder,
@@ -115,46 +115,46 @@ def _from_identity(identity: Identity, config: Config) -> InitialCluster:
     return initial
 
 
-async def join(config: Config) -> InitialCluster:
+async def join(settings: Settings) -> InitialCluster:
     """Asks the members of a running cluster, to which this node was added. Raises ConfigError."""
     loop = asyncio.get_running_loop()
-    deadline = loop.time() + config.timing.join_ms / 1_000
+    deadline = loop.time() + settings.timing.join_ms / 1_000
     logged = False
-    encrypted = _secured(config)
+    encrypted = _secured(settings)
     while True:
-        for address in config.join:
-            reply = await _ask(address, config, encrypted)
+        for address in settings.join:
+            reply = await _ask(address, settings, encrypted)
             if isinstance(reply, str):
                 error = reply
                 continue
             leader = next((m for m in reply.members if m.leader), None)
             if leader is not None and leader.client_address and leader.id != reply.header.member_id:
                 # Only the leader certainly knows whether a member with this id ran before.
-                confirmed = await _ask(leader.client_address, config, encrypted)
+                confirmed = await _ask(leader.client_address, settings, encrypted)
                 reply = reply if isinstance(confirmed, str) else confirmed
-            return _joined(config, reply)
+            return _joined(settings, reply)
         if loop.time() > deadline:
             raise ConfigError(
-                f"join: no member of the cluster could answer at {', '.join(config.join)} within "
-                f"{config.timing.join_ms / 1_000:g} seconds: {error}"
+                f"join: no member of the cluster could answer at {', '.join(settings.join)} within "
+                f"{settings.timing.join_ms / 1_000:g} seconds: {error}"
             )
         if not logged:
             logged = True
             log.info(
                 "waiting for a member of the cluster to answer",
-                addresses=config.join,
+                addresses=settings.join,
                 error=error,
             )
         await asyncio.sleep(PAUSE_S)
 
 
-def _secured(config: Config) -> Secured | None:
+def _secured(settings: Settings) -> Secured | None:
     """Returns the TLS settings for connections to other members; None if this node has no TLS. Raises ConfigError."""
-    if not config.tls_cert_file:
+    if not settings.tls_cert_file:
         return None
-    authorities = config.tls_join_ca_file or config.tls_client_ca_file or None
+    authorities = settings.tls_join_ca_file or settings.tls_client_ca_file or None
     try:
-        return secured(Tls(authorities, config.tls_cert_file, config.tls_key_file))
+        return secured(Tls(authorities, settings.tls_cert_file, settings.tls_key_file))
     except InvalidArgument as error:
         raise ConfigError(str(error)) from None
 
@@ -166,7 +166,7 @@ def _channel(address: str, encrypted: Secured | None) -> grpc.aio.Channel:
 
 
 async def _ask(
-    address: str, config: Config, encrypted: Secured | None
+    address: str, settings: Settings, encrypted: Secured | None
 ) -> cluster_pb2.JoinResponse | str:
     """Asks one member; returns a message if it can't answer now.
 
@@ -178,7 +178,7 @@ async def _ask(
             request_serializer=cluster_pb2.JoinRequest.SerializeToString,
             response_deserializer=cluster_pb2.JoinResponse.FromString,
         )
-        request = cluster_pb2.JoinRequest(name=config.name, join_secret=config.join_secret)
+        request = cluster_pb2.JoinRequest(name=settings.name, join_secret=settings.join_secret)
         try:
             reply: cluster_pb2.JoinResponse = await call(request, timeout=ASK_TIMEOUT_S)
             return reply
@@ -186,8 +186,8 @@ async def _ask(
             code, message = error.code(), explain(error.details() or error.code().name)
     if code is grpc.StatusCode.NOT_FOUND:
         raise ConfigError(
-            f"join: the cluster at {address} has no member {config.name}: add it first, with "
-            f"`coordctl member add {config.name} {config.peer_address}`"
+            f"join: the cluster at {address} has no member {settings.name}: add it first, with "
+            f"`coordctl member add {settings.name} {settings.peer_address}`"
         )
     if code is grpc.StatusCode.UNIMPLEMENTED:
         raise ConfigError(f"join: the server at {address} is not a member of a Coordinator cluster")
@@ -196,15 +196,15 @@ async def _ask(
     return message
 
 
-def _joined(config: Config, reply: cluster_pb2.JoinResponse) -> InitialCluster:
+def _joined(settings: Settings, reply: cluster_pb2.JoinResponse) -> InitialCluster:
     peers = tuple(Peer(m.id, m.name, m.peer_address, m.voter) for m in reply.members)
-    own = next((p for p in peers if (p.id, p.name) == (reply.member_id, config.name)), None)
+    own = next((p for p in peers if (p.id, p.name) == (reply.member_id, settings.name)), None)
     if own is None or own.voter:
         raise ConfigError("join: the cluster's reply does not include this member")
-    if own.address != config.peer_address:
+    if own.address != settings.peer_address:
         log.warning(
             "the other members have another address for this one; correct it with `coordctl member update-address`",
             known=own.address,
-            peer_address=config.peer_address,
+            peer_address=settings.peer_address,
         )
-    return InitialCluster(reply.cluster_key, config.name, peers)
+    return InitialCluster(reply.cluster_key, settings.name, peers)

@@ -22,7 +22,7 @@ from coordinator.server.callers import NamedUser
 from coordinator.server.ports import TcpEndpoint, TcpPort, UdpPort
 from coordinator.server.sites import HttpServer, HttpSite
 from coordinator.server.tasks import Supervisor
-from coordinator.settings.core import Config
+from coordinator.settings.core import Settings
 from coordinator.settings.fields import Setting, declared
 
 if TYPE_CHECKING:
@@ -42,13 +42,13 @@ class NodeHost:
     def __init__(
         self,
         gate: Gate,
-        config: Config,
+        settings: Settings,
         gateways: Sequence[Gateway],
         measures: Measures,
         encryption: Encryption | None = None,
     ) -> None:
         """Sets up those of the gateways that are turned on. `encryption`: the TLS settings for clients."""
-        self.config = config
+        self.settings = settings
         self.node = gate.node_of("")
         self.encrypted_only = encryption is not None and encryption.required
         self.logins = gate.logins
@@ -58,8 +58,8 @@ class NodeHost:
         """The gRPC services of the gateways."""
         self._gate = gate
         self._encryption = encryption
-        self._settings = {
-            setting.name: (setting, getattr(config.of(gateway.settings), setting.name))
+        self._declarations = {
+            setting.name: (setting, getattr(settings.of(gateway.settings), setting.name))
             for gateway in gateways
             if gateway.settings is not None
             for setting in declared(gateway.settings)
@@ -69,18 +69,18 @@ class NodeHost:
         self.on_stop = self._tasks.on_stop
         self._tcp: dict[str, TcpPort] = {}
         self._udp: list[UdpPort] = []
-        self._http = {HTTP_ADDRESS: self._http_server(config.limits.http_connections_max)}
+        self._http = {HTTP_ADDRESS: self._http_server(settings.limits.http_connections_max)}
         """By the names of their addresses."""
         self._collectors: list[Collector] = []
         self._shared: dict[object, Any] = {}
         self._revocation_check: asyncio.TimerHandle | None = None
         self.node.on_accounts_change(self._accounts_changed)
-        if config.http_address:
+        if settings.http_address:
             # It has no encryption, so with TLS it only serves metrics and probes.
-            endpoint = self._http[HTTP_ADDRESS].endpoint("HTTP", config.http_address)
+            endpoint = self._http[HTTP_ADDRESS].endpoint("HTTP", settings.http_address)
             self._add_tcp(HTTP_ADDRESS, endpoint, tls=False)
         for gateway in gateways:
-            if gateway.is_on(config):
+            if gateway.is_on(settings):
                 self._purpose = gateway.name
                 gateway.load()(self)
 
@@ -111,7 +111,7 @@ class NodeHost:
         if name in self._tcp:
             raise ValueError(f"{name} is registered twice")
         if endpoint.address:
-            greeting_s = self.config.timing.client_greeting_ms / 1000
+            greeting_s = self.settings.timing.client_greeting_ms / 1000
             encryption = self._encryption if tls else None
             self._tcp[name] = TcpPort(endpoint, self._gate, encryption, greeting_s)
 
@@ -139,7 +139,7 @@ class NodeHost:
 
     def _http_server(self, connections_max: int) -> HttpServer:
         return HttpServer(
-            self._gate, self.config, connections_max, encrypted_only=self.encrypted_only
+            self._gate, self.settings, connections_max, encrypted_only=self.encrypted_only
         )
 
     def grpc(
@@ -193,9 +193,9 @@ class NodeHost:
         return found
 
     def _declared(self, name: str) -> tuple[Setting, Any]:
-        if name not in self._settings:
+        if name not in self._declarations:
             raise ValueError(f"{name!r} is not among the settings of the gateways")
-        return self._settings[name]
+        return self._declarations[name]
 
     def _address(self, name: str) -> tuple[str, bool]:
         """Returns the value of a setting to which the `insecure` rule was applied, and whether the rule assumed TLS."""
@@ -220,7 +220,7 @@ class NodeHost:
 
     def addresses(self) -> Iterator[tuple[str, str]]:
         """Yields the addresses of all gateways: the name without `_address`, and the value."""
-        for name, (setting, value) in self._settings.items():
+        for name, (setting, value) in self._declarations.items():
             if setting.listening is not None:
                 yield name.removesuffix("_address"), value
 

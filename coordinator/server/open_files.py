@@ -8,7 +8,7 @@ from dataclasses import replace
 
 import structlog
 
-from coordinator.settings.core import Config
+from coordinator.settings.core import Settings
 from coordinator.settings.fields import Section, addresses, declared
 
 RESERVED = 256
@@ -19,7 +19,7 @@ OPEN_MAX = 10_240
 log = structlog.get_logger()
 
 
-def fit_open_files(config: Config) -> Config:
+def fit_open_files(settings: Settings) -> Settings:
     """Raises the limit of open files to what the connection limits need; returns the settings to use.
 
     If the system allows fewer open files, the connection limits are reduced in proportion: a node without a free file
@@ -27,13 +27,13 @@ def fit_open_files(config: Config) -> Config:
     """
     configured = {
         name: count
-        for section in config.sections
+        for section in settings.sections
         for name, count in _connection_limits(section).items()
     }
     needed = RESERVED + sum(configured.values())
     allowed = _raise_to(needed)
     if allowed >= needed:
-        return config
+        return settings
     share = (allowed - min(RESERVED, allowed // 2)) / (needed - RESERVED)
     reduced = {name: max(1, int(share * count)) for name, count in configured.items()}
     log.warning(
@@ -43,10 +43,10 @@ def fit_open_files(config: Config) -> Config:
         needed=needed,
         **reduced,
     )
-    return config.having(
+    return settings.having(
         *(
             replace(section, **{name: reduced[name] for name in names})
-            for section in config.sections
+            for section in settings.sections
             if (names := _connection_limits(section))
         )
     )
@@ -54,10 +54,10 @@ def fit_open_files(config: Config) -> Config:
 
 def _connection_limits(section: Section) -> dict[str, int]:
     """Returns the limits that take file descriptors; none if the section has addresses and all of them are empty."""
-    settings = list(declared(type(section)))
-    if any(each.listening for each in settings) and not any(addresses(section)):
+    declarations = list(declared(type(section)))
+    if any(each.listening for each in declarations) and not any(addresses(section)):
         return {}
-    return {each.name: getattr(section, each.name) for each in settings if each.descriptors}
+    return {each.name: getattr(section, each.name) for each in declarations if each.descriptors}
 
 
 def _raise_to(needed: int) -> int:

@@ -23,7 +23,7 @@ from coordinator.catalog.catalog import Catalog
 from coordinator.catalog.guard import Guard
 from coordinator.consensus.encryption import PeerTls
 from coordinator.consensus.engine.engine import Engine
-from coordinator.consensus.settings import EngineConfig
+from coordinator.consensus.settings import EngineSettings
 from coordinator.errors import RequestError
 from coordinator.gateways.interface import Gateway
 from coordinator.metrics.measures import Measures
@@ -41,7 +41,7 @@ from coordinator.server.gateways import GATEWAYS
 from coordinator.server.host import NodeHost
 from coordinator.server.open_files import fit_open_files
 from coordinator.server.tasks import Supervisor
-from coordinator.settings.core import Config
+from coordinator.settings.core import Settings
 
 HEALTH_PERIOD_S = 0.1
 HAND_OVER_SHARE = 0.5
@@ -65,32 +65,32 @@ def free_bytes(folder: str) -> int:
     return found.f_bavail * found.f_frsize
 
 
-def encryption_of(config: Config) -> Encryption | None:
+def encryption_of(settings: Settings) -> Encryption | None:
     """Returns the TLS settings for clients; None: no encryption. Raises ConfigError if a file can't be used."""
-    if not config.tls_cert_file:
+    if not settings.tls_cert_file:
         return None
-    authorities = Path(config.tls_client_ca_file) if config.tls_client_ca_file else None
+    authorities = Path(settings.tls_client_ca_file) if settings.tls_client_ca_file else None
     return Encryption(
-        Path(config.tls_cert_file),
-        Path(config.tls_key_file),
+        Path(settings.tls_cert_file),
+        Path(settings.tls_key_file),
         authorities,
-        required=not config.tls_optional,
+        required=not settings.tls_optional,
     )
 
 
-def peer_tls_of(config: Config) -> PeerTls | None:
+def peer_tls_of(settings: Settings) -> PeerTls | None:
     """Returns the encryption of the connections with other members; None: they have none.
 
     Raises ConfigError if a file can't be used.
     """
-    if not config.peer_tls_cert_file:
+    if not settings.peer_tls_cert_file:
         return None
     return PeerTls(
-        config.name,
-        Path(config.peer_tls_cert_file),
-        Path(config.peer_tls_key_file),
-        Path(config.peer_tls_ca_file),
-        required=not config.peer_tls_optional,
+        settings.name,
+        Path(settings.peer_tls_cert_file),
+        Path(settings.peer_tls_key_file),
+        Path(settings.peer_tls_ca_file),
+        required=not settings.peer_tls_optional,
     )
 
 
@@ -98,34 +98,34 @@ class Server:
     """One node with its gateways."""
 
     def __init__(
-        self, config: Config, initial: InitialCluster, gateways: Sequence[Gateway] = GATEWAYS
+        self, settings: Settings, initial: InitialCluster, gateways: Sequence[Gateway] = GATEWAYS
     ) -> None:
-        self.config = config
+        self.settings = settings
         self._failed: asyncio.Future[BaseException] = asyncio.get_running_loop().create_future()
-        limits, timing = config.limits, config.timing
+        limits, timing = settings.limits, settings.timing
         self._measures = Measures()
         self._prover = Prover()
         self.node = MemberNode(
             initial.this,
-            config.client_address,
+            settings.client_address,
             limits,
             timing,
             initial.cluster_key,
-            disk_free=lambda: free_bytes(config.data_dir),
+            disk_free=lambda: free_bytes(settings.data_dir),
             expiry_policy=Guard(limits, timing),
-            data_dir=Path(config.data_dir),
+            data_dir=Path(settings.data_dir),
             measures=self._measures,
             prove=self._prover.prove,
         )
         self._engine = Engine(
-            EngineConfig(
-                name=config.name,
+            EngineSettings(
+                name=settings.name,
                 peers=initial.peers,
                 cluster_key=initial.cluster_key,
-                data_dir=Path(config.data_dir),
-                bind_address=config.peer_address,
-                client_address=config.client_address,
-                tls=peer_tls_of(config),
+                data_dir=Path(settings.data_dir),
+                bind_address=settings.peer_address,
+                client_address=settings.client_address,
+                tls=peer_tls_of(settings),
                 heartbeat_ms=timing.heartbeat_ms,
                 election_timeout_ms_min=timing.election_timeout_ms_min,
                 election_timeout_ms_max=timing.election_timeout_ms_max,
@@ -141,13 +141,13 @@ class Server:
         )
         self.node.attach(self._engine)
         self._catalog = Catalog(self.node)
-        log_file = config.audit_log_file or Path(config.data_dir) / AUDIT_LOG
+        log_file = settings.audit_log_file or Path(settings.data_dir) / AUDIT_LOG
         self._audit = AuditLog(Path(log_file), limits)
-        self._encryption = encryption_of(config)
+        self._encryption = encryption_of(settings)
         self._gate = Gate(
-            self.node, self._catalog, self._audit, login_required=config.login_required
+            self.node, self._catalog, self._audit, login_required=settings.login_required
         )
-        self._host = NodeHost(self._gate, config, gateways, self._measures, self._encryption)
+        self._host = NodeHost(self._gate, settings, gateways, self._measures, self._encryption)
         register_health(self._host.listener, self._not_ready)
         self._grpc = self._listen_for_grpc()
         self._opening: asyncio.Task[None] | None = None
@@ -159,14 +159,14 @@ class Server:
         self._stopping = False
 
     def _listen_for_grpc(self) -> FrontServer | GrpcAioServer:
-        config = self.config
+        settings = self.settings
         services = [*native_services_for_users(self._gate), *self._host.services]
-        if config.grpc_host == "grpcio":
-            return GrpcAioServer(services, config.limits, encryption=self._encryption)
+        if settings.grpc_host == "grpcio":
+            return GrpcAioServer(services, settings.limits, encryption=self._encryption)
         front = FrontServer(
             services,
-            config.limits,
-            config.timing,
+            settings.limits,
+            settings.timing,
             encryption=self._encryption,
             http1=self._host.listener.accept,
         )
@@ -190,7 +190,7 @@ class Server:
 
         Clients are served as soon as this node has caught up with the cluster; until then their connections wait.
         """
-        self._grpc.bind(self.config.client_address)
+        self._grpc.bind(self.settings.client_address)
         self._host.bind()
         await self.node.start()
         return_freed_memory()  # The log that was read took as much as the state.
@@ -212,16 +212,16 @@ class Server:
         self._health.start()
         log.info(
             "serving",
-            name=self.config.name,
+            name=self.settings.name,
             version=__version__,
-            clients=self.config.client_address,
-            tls=_tls_mode(self.config),
-            peers=self.config.peer_address,
-            peer_tls=_peer_tls_mode(self.config),
-            http=self.config.http_address
-            or ("as clients" if self.config.grpc_host == "front" else "off"),
+            clients=self.settings.client_address,
+            tls=_tls_mode(self.settings),
+            peers=self.settings.peer_address,
+            peer_tls=_peer_tls_mode(self.settings),
+            http=self.settings.http_address
+            or ("as clients" if self.settings.grpc_host == "front" else "off"),
             **{name: address or "off" for name, address in self._host.addresses()},
-            data_dir=self.config.data_dir,
+            data_dir=self.settings.data_dir,
             members=len(self._engine.members),
         )
 
@@ -233,7 +233,7 @@ class Server:
         """
         if not any(peer.voter and peer.id != self.node.member.id for peer in self._engine.members):
             return
-        timeout_s = ELECTIONS_AWAITED * self.config.timing.election_timeout_ms_max / 1000
+        timeout_s = ELECTIONS_AWAITED * self.settings.timing.election_timeout_ms_max / 1000
         deadline = asyncio.get_running_loop().time() + timeout_s
         with contextlib.suppress(RequestError):
             await self.node.read(local=False, min_revision=0, deadline=deadline)
@@ -263,7 +263,7 @@ class Server:
     async def stop(self) -> None:
         """Transfers leadership, sends clients to other members, lets requests finish, and stops. Idempotent."""
         loop = asyncio.get_running_loop()
-        drain_s = self.config.timing.drain_ms / 1000
+        drain_s = self.settings.timing.drain_ms / 1000
         ends_at = loop.time() + drain_s
         self._stopping = True
         if self._opening is not None:
@@ -272,7 +272,7 @@ class Server:
         await self._host.stop_tasks()
         if not await self.node.hand_over(HAND_OVER_SHARE * drain_s):
             log.info(
-                "no other member took over; a new leader will be elected", name=self.config.name
+                "no other member took over; a new leader will be elected", name=self.settings.name
             )
         await self._health.stop()
         self.node.drain()
@@ -290,18 +290,18 @@ class Server:
         await self._audit.close()
 
 
-def _tls_mode(config: Config) -> str:
-    if not config.tls_cert_file:
+def _tls_mode(settings: Settings) -> str:
+    if not settings.tls_cert_file:
         return "off"
-    if config.tls_optional:
+    if settings.tls_optional:
         return "optional"
-    return "mutual" if config.tls_client_ca_file else "on"
+    return "mutual" if settings.tls_client_ca_file else "on"
 
 
-def _peer_tls_mode(config: Config) -> str:
-    if not config.peer_tls_cert_file:
+def _peer_tls_mode(settings: Settings) -> str:
+    if not settings.peer_tls_cert_file:
         return "off"
-    return "optional" if config.peer_tls_optional else "on"
+    return "optional" if settings.peer_tls_optional else "on"
 
 
 def end_within(seconds: float, loop: asyncio.AbstractEventLoop) -> None:
@@ -333,7 +333,7 @@ def _await_chain(awaited: object) -> Iterator[str]:
         awaited = getattr(awaited, "cr_await", None)
 
 
-async def serve(config: Config) -> None:
+async def serve(settings: Settings) -> None:
     """Runs a node until SIGINT or SIGTERM. Raises ConfigError or FatalError."""
     stopping = asyncio.Event()
     loop = asyncio.get_running_loop()
@@ -341,18 +341,18 @@ async def serve(config: Config) -> None:
         loop.add_signal_handler(number, stopping.set)
     stopped = asyncio.create_task(stopping.wait())
     # Files that can't be used are an error at once, and not after the other members were asked.
-    encryption_of(config)
-    peer_tls_of(config)
-    if config.audit_log_file:
-        check_file(Path(config.audit_log_file))
-    finding = asyncio.create_task(find_initial_cluster(config))
+    encryption_of(settings)
+    peer_tls_of(settings)
+    if settings.audit_log_file:
+        check_file(Path(settings.audit_log_file))
+    finding = asyncio.create_task(find_initial_cluster(settings))
     await asyncio.wait({finding, stopped}, return_when=asyncio.FIRST_COMPLETED)
     if not finding.done():
         finding.cancel()
         await asyncio.wait({finding})
         return
-    config = fit_open_files(config)
-    server = Server(config, finding.result())
+    settings = fit_open_files(settings)
+    server = Server(settings, finding.result())
     try:
         await server.start()
         failed = asyncio.create_task(server.failed())
@@ -361,7 +361,7 @@ async def serve(config: Config) -> None:
         if failed.done():
             raise failed.result()
         failed.cancel()
-        log.info("stopping", name=config.name)
+        log.info("stopping", name=settings.name)
     finally:
-        end_within(config.timing.drain_ms / 1000 + STOP_EXCESS_S, loop)
+        end_within(settings.timing.drain_ms / 1000 + STOP_EXCESS_S, loop)
         await server.stop()

@@ -18,7 +18,7 @@ from coordinator.net.http.statuses import HTTP_STATUS
 from coordinator.net.rpc import CLIENT, stopping
 from coordinator.server.callers import Client
 from coordinator.server.ports import TcpEndpoint
-from coordinator.settings.core import Config
+from coordinator.settings.core import Settings
 
 if TYPE_CHECKING:
     from coordinator.gateways.interface import ErrorFormat
@@ -31,16 +31,16 @@ class HttpServer:
     """An HTTP server, which several sites may share."""
 
     def __init__(
-        self, gate: Gate, config: Config, connections_max: int, *, encrypted_only: bool
+        self, gate: Gate, settings: Settings, connections_max: int, *, encrypted_only: bool
     ) -> None:
         """`encrypted_only`: serve no data of users without TLS."""
         self.gate = gate
         self.node = gate.node_of("")
-        self.names = tuple(name.lower() for name in config.http_names)
+        self.names = tuple(name.lower() for name in settings.http_names)
         self.encrypted_only = encrypted_only
-        self.timeout_s = config.timing.http_request_ms / 1000
+        self.timeout_s = settings.timing.http_request_ms / 1000
         self.listener = HttpListener(
-            2 * config.limits.request_size_bytes_max, connections_max, self.timeout_s
+            2 * settings.limits.request_size_bytes_max, connections_max, self.timeout_s
         )
         self.waiting_max = max(int(connections_max * WAITING_SHARE), 1)
         self.waiting = 0

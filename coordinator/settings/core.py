@@ -192,7 +192,7 @@ class Limits(Section):
         "Size of messages that wait to be sent to one other node; above it, that node misses messages.",
     )
 
-    def check(self, config: Config) -> None:
+    def check(self, settings: Settings) -> None:
         if self.session_ttl_ms_min > self.session_ttl_ms_max:
             raise ConfigError("limits.session_ttl_ms_min is above session_ttl_ms_max")
         if self.peer_frame_size_bytes_max < 2 * self.request_size_bytes_max:
@@ -295,7 +295,7 @@ class Timing(Section):
         most=600_000,
     )
 
-    def check(self, config: Config) -> None:
+    def check(self, settings: Settings) -> None:
         if self.election_timeout_ms_max <= self.election_timeout_ms_min:
             raise ConfigError(
                 "timing.election_timeout_ms_max must be above election_timeout_ms_min"
@@ -331,7 +331,7 @@ def parse_cluster(setting: str, value: object) -> tuple[Member, ...]:
 
 
 @dataclass(frozen=True)
-class Config(Section):
+class Settings(Section):
     """All settings of a node. The defaults run a cluster of one node on loopback."""
 
     name: str = text("n1", "Name of this node.", metavar="NAME")
@@ -439,14 +439,14 @@ class Config(Section):
         """Returns a section; its defaults if none was given."""
         return next((each for each in self.sections if isinstance(each, kind)), None) or kind()
 
-    def having(self, *sections: Section) -> Config:
+    def having(self, *sections: Section) -> Settings:
         """Returns the same settings, with these sections in place of those of their kind."""
         found = {type(each): each for each in (self.limits, self.timing, *self.further, *sections)}
         limits, timing, *further = found.values()
         assert isinstance(limits, Limits) and isinstance(timing, Timing)
         return replace(self, limits=limits, timing=timing, further=tuple(further))
 
-    def check(self, config: Config) -> None:
+    def check(self, settings: Settings) -> None:
         if not NAME_PATTERN.fullmatch(self.name):
             raise ConfigError(f"name: {self.name!r} must be {NAME_RULE}")
         if not self.data_dir:
@@ -493,5 +493,5 @@ class Config(Section):
             )
 
 
-CORE: tuple[type[Section], ...] = (Config, Limits, Timing)
+CORE: tuple[type[Section], ...] = (Settings, Limits, Timing)
 """The sections of every node."""

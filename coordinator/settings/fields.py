@@ -22,7 +22,7 @@ from coordinator.errors import ConfigError
 from coordinator.net.naming import split_address
 
 if TYPE_CHECKING:
-    from coordinator.settings.core import Config
+    from coordinator.settings.core import Settings
 
 TABLES = ("limits", "timing")
 """The tables of the file. Their settings have no flags."""
@@ -39,7 +39,7 @@ ValueT = TypeVar("ValueT")
 class Section:
     """The settings of one part of a node."""
 
-    def check(self, config: Config) -> None:
+    def check(self, settings: Settings) -> None:
         """Raises ConfigError if the settings don't fit together. Each of them is valid by itself."""
 
 

@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import Any
 
 from coordinator.errors import ConfigError
-from coordinator.settings.core import CORE, Config
+from coordinator.settings.core import CORE, Settings
 from coordinator.settings.fields import (
     TABLES,
     Listening,
@@ -34,7 +34,7 @@ def load(
     file: str | None = None,
     *,
     sections: Sequence[type[Section]],
-) -> Config:
+) -> Settings:
     """Returns the validated settings.
 
     `flags`: the values from the command line, by name. `sections`: those of gateways and features.
@@ -48,16 +48,16 @@ def load(
         if name not in known:
             raise ConfigError(f"there is no setting {name}")
         values[known[name].name] = known[name].parse(name, value)
-    config, *others = (
+    settings, *others = (
         kind(**{each.name: values[each.name] for each in declared(kind) if each.name in values})
         for kind in (*CORE, *sections)
     )
-    assert isinstance(config, Config)
-    config = config.having(*others)
-    for section in config.sections:
-        section.check(config)
-    _check_addresses(config)
-    return config
+    assert isinstance(settings, Settings)
+    settings = settings.having(*others)
+    for section in settings.sections:
+        section.check(settings)
+    _check_addresses(settings)
+    return settings
 
 
 def all_settings(sections: Sequence[type[Section]]) -> dict[str, Setting]:
@@ -112,14 +112,14 @@ def _read_file(path: Path) -> dict[str, Any]:
         raise ConfigError(f"the configuration file {path} is not TOML: {error}") from error
 
 
-def _check_addresses(config: Config) -> None:
+def _check_addresses(settings: Settings) -> None:
     """Refuses an address that is used twice, or that other machines can reach without protection."""
     seen: dict[str, str] = {}
-    for section in config.sections:
+    for section in settings.sections:
         for name, address, listening in addresses(section):
             host, _ = parse_address(name, address)
-            danger = _danger(config, name, listening)
-            if danger and not config.insecure and not is_loopback(host):
+            danger = _danger(settings, name, listening)
+            if danger and not settings.insecure and not is_loopback(host):
                 raise ConfigError(
                     f"{name}: {host} can be reached from other machines, and {danger}, use a loopback address, or "
                     "allow it with --insecure"
@@ -128,29 +128,29 @@ def _check_addresses(config: Config) -> None:
                 raise ConfigError(f"{seen[address]} and {name} are the same")
 
 
-def _danger(config: Config, name: str, listening: Listening) -> str:
+def _danger(settings: Settings, name: str, listening: Listening) -> str:
     """Returns the danger if other machines can reach an address, and the remedy; empty: there is none."""
     if listening.tls:
-        if not config.tls_cert_file:
+        if not settings.tls_cert_file:
             return (
                 "connections are not encrypted; set tls_cert_file, tls_key_file and either tls_client_ca_file or "
                 "login_required"
             )
-        if not config.tls_client_ca_file and not config.login_required:
+        if not settings.tls_client_ca_file and not settings.login_required:
             return (
                 "without tls_client_ca_file anybody may write there; set it, or login_required for clients with "
                 "passwords"
             )
-        if config.tls_optional:
+        if settings.tls_optional:
             return "with tls_optional anybody may write there; leave it out"
         return ""
     if name == "peer_address":
-        if not config.peer_tls_cert_file:
+        if not settings.peer_tls_cert_file:
             return (
                 "connections are not encrypted; set peer_tls_cert_file, peer_tls_key_file and "
                 "peer_tls_ca_file"
             )
-        if config.peer_tls_optional:
+        if settings.peer_tls_optional:
             return "with peer_tls_optional members need no certificate; leave it out"
         return ""
     return "connections are not encrypted; leave it out"

@@ -11,7 +11,7 @@ from typing import TypeVar
 
 from coordinator.server.bootstrap import find_initial_cluster
 from coordinator.server.server import Server
-from coordinator.settings.core import Config, Limits
+from coordinator.settings.core import Limits, Settings
 from coordinator.state.model import VERSION
 from tests.hosts import HOST
 from tests.ports import find_free_ports
@@ -24,7 +24,7 @@ ResultT = TypeVar("ResultT")
 def node(folder: Path) -> Iterator[str]:
     """Runs a node with its data in a folder. Yields its address once it serves."""
     client, peer = (f"127.0.0.1:{port}" for port in find_free_ports(2))
-    config = Config(
+    config = Settings(
         data_dir=str(folder),
         client_address=client,
         peer_address=peer,
@@ -50,7 +50,7 @@ def node(folder: Path) -> Iterator[str]:
         loop.close()
 
 
-async def _start(config: Config) -> Server:
+async def _start(config: Settings) -> Server:
     server = Server(config, await find_initial_cluster(config))
     await server.start()
     # Before this, no users can be added.

@@ -10,7 +10,7 @@ from coordinator.consensus import codec
 from coordinator.consensus.codec import Message
 from coordinator.consensus.interface import Role
 from coordinator.consensus.journal import MEMBERS, NO_OP, REGULAR, Entry
-from coordinator.consensus.member_set import configuration_of, encode_configuration
+from coordinator.consensus.member_set import encode_member_set, member_set_of
 from coordinator.consensus.snapshots import Description, SnapshotStore
 from tests.fuzz.target import LOOP, Choices, Target
 from tests.unit.consensus.faults import FaultDisk
@@ -26,10 +26,10 @@ STOPS = re.compile(
 """The only reasons for which an engine may stop: conflicting histories, or another version."""
 
 _MEMBERS = [
-    MEMBERS + encode_configuration(configuration_of(make_peers(3))),
-    MEMBERS + encode_configuration(configuration_of(make_peers(4))),
-    MEMBERS + encode_configuration(configuration_of(make_peers(3)[:2], (3,))),
-    MEMBERS + encode_configuration(configuration_of(make_peers(3)[1:], (1,))),
+    MEMBERS + encode_member_set(member_set_of(make_peers(3))),
+    MEMBERS + encode_member_set(member_set_of(make_peers(4))),
+    MEMBERS + encode_member_set(member_set_of(make_peers(3)[:2], (3,))),
+    MEMBERS + encode_member_set(member_set_of(make_peers(3)[1:], (1,))),
     MEMBERS + b"\xc1",
 ]
 _CONTENTS = [REGULAR + b"a", REGULAR + b"b", REGULAR + b"c", NO_OP, REGULAR]
@@ -43,7 +43,7 @@ def _snapshots() -> list[tuple[int, int, bytes]]:
         application = ToyApplication()
         application.applied = [(at, 1, b"%d" % at) for at in range(2, index + 1)]
         store = SnapshotStore(FaultDisk())
-        description = Description(index, term, configuration_of(make_peers(3)))
+        description = Description(index, term, member_set_of(make_peers(3)))
         snapshot = store.write(description, application.slices())
         found.append((index, term, store.read(snapshot, 0, snapshot.size)))
     return found

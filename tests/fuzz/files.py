@@ -20,9 +20,9 @@ from coordinator.consensus.folder import FORMAT_VERSION, IDENTITY, Identity, rea
 from coordinator.consensus.folder_ids import FOLDERS, FolderIds
 from coordinator.consensus.journal import Entry, Journal
 from coordinator.consensus.member_set import (
-    configuration_of,
-    decode_configuration,
-    encode_configuration,
+    decode_member_set,
+    encode_member_set,
+    member_set_of,
 )
 from coordinator.consensus.segments import seal_frame, segment_header, segment_name
 from coordinator.consensus.snapshots import Description, SnapshotStore
@@ -37,7 +37,7 @@ SALT = int.from_bytes(b"salt", "little")
 FRAME_MAGIC = seal_frame(0, 1, b"")[:4]
 LAST_FRAME_SIZE_BYTES = len(seal_frame(0, 1, bytes(21 + 25)))
 """An entry of 25 bytes, in a record."""
-MEMBERS = configuration_of(make_peers(3), (7,))
+MEMBERS = member_set_of(make_peers(3), (7,))
 SLICES = [b"", b"text " * 100, bytes(range(256)) * 4, b"end"]
 
 # The journal.
@@ -190,7 +190,7 @@ def check_snapshot(content: bytes) -> None:
         assert not disk.names()
         return
     assert SnapshotStore(disk).newest() == snapshot
-    assert snapshot.description.configuration.voters
+    assert snapshot.description.member_set.voters
     pieces = []
     with contextlib.suppress(DamageError):
         for piece in store.slices(snapshot):
@@ -221,7 +221,7 @@ def check_identity(content: bytes) -> None:
     again = FaultDisk()
     again.append(IDENTITY, msgspec.json.encode(identity))
     assert read_identity(Path("folder"), again) == identity
-    assert identity.configuration.voters
+    assert identity.member_set.voters
 
 
 def identity_seeds() -> list[bytes]:
@@ -248,17 +248,17 @@ def folder_ids_seeds() -> list[bytes]:
     return [ids.encode()]
 
 
-def check_configuration(content: bytes) -> None:
+def check_member_set(content: bytes) -> None:
     try:
-        configuration = decode_configuration(content)
+        member_set = decode_member_set(content)
     except (ValueError, RecursionError):
         return
-    assert configuration.voters
-    assert decode_configuration(encode_configuration(configuration)) == configuration
+    assert member_set.voters
+    assert decode_member_set(encode_member_set(member_set)) == member_set
 
 
-def configuration_seeds() -> list[bytes]:
-    return [encode_configuration(MEMBERS), encode_configuration(configuration_of(make_peers(1)))]
+def member_set_seeds() -> list[bytes]:
+    return [encode_member_set(MEMBERS), encode_member_set(member_set_of(make_peers(1)))]
 
 
 def bomb(size: int) -> bytes:
@@ -298,5 +298,5 @@ TARGETS = [
     Target("snapshot", check_snapshot, snapshot_seeds),
     Target("identity", check_identity, identity_seeds),
     Target("folder-ids", check_folder_ids, folder_ids_seeds),
-    Target("configuration", check_configuration, configuration_seeds),
+    Target("configuration", check_member_set, member_set_seeds),
 ]

@@ -35,7 +35,7 @@ from coordinator.consensus.transport import TcpTransport
 from coordinator.tools.certs.authority import Use, create_authority
 from coordinator.tools.certs.folder import CertificateFolder
 from tests.fuzz.target import LOOP, Choices, Target, pack, unpack
-from tests.unit.consensus.sockets import NotedListener, hello, make_config
+from tests.unit.consensus.sockets import NotedListener, hello, make_settings
 
 PEERS = tuple(Peer(number, f"n{number}", f"127.0.0.1:{number}") for number in (1, 2, 3))
 FRAME_SIZE_BYTES_MAX = 64 * 1024
@@ -103,7 +103,7 @@ async def receive(stream: bytes, sizes: list[int], *, dialed: bool, known: bool)
     """Returns what a member receives from a stream that is split into these sizes; the last one is repeated."""
     listener = NotedListener()
     transport = TcpTransport(
-        make_config(PEERS, 1, frame_size_bytes_max=FRAME_SIZE_BYTES_MAX), listener
+        make_settings(PEERS, 1, frame_size_bytes_max=FRAME_SIZE_BYTES_MAX), listener
     )
     transport.set_peers(PEERS, (4,))
     wire = Wire()
@@ -160,7 +160,7 @@ def peer_tls() -> PeerTls:
 
 async def _check_handshake(content: bytes) -> None:
     listener = NotedListener()
-    transport = TcpTransport(make_config(PEERS, 1, tls=peer_tls()), listener)
+    transport = TcpTransport(make_settings(PEERS, 1, tls=peer_tls()), listener)
     wire = Wire()
     connection = Connection(transport, None)
     connection.connection_made(wire)

@@ -74,8 +74,8 @@ MUTATIONS = [
     of_consensus(
         "members-being-removed-can-campaign",
         "engine/replica",
-        "this in configuration.voters or this in committed.voters",
-        "this in configuration.voters",
+        "this in member_set.voters or this in committed.voters",
+        "this in member_set.voters",
         "elections",
     ),
     of_consensus(

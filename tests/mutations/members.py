@@ -124,15 +124,15 @@ MEMBERS = [
     of_consensus(
         "removed-stop-once-committed",
         "engine/replica",
-        "if index == self._committed_configuration_index or index > self.core.applied_index:",
-        "if index == self._committed_configuration_index:",
+        "if index == self._committed_member_set_index or index > self.core.applied_index:",
+        "if index == self._committed_member_set_index:",
         "membership",
     ),
     of_consensus(
         "removed-ids-stay-away",
         "member_set",
-        "if peer.id in configuration.removed or configuration.get(peer.id) is not None:",
-        "if configuration.get(peer.id) is not None:",
+        "if peer.id in member_set.removed or member_set.get(peer.id) is not None:",
+        "if member_set.get(peer.id) is not None:",
         "member_set",
     ),
     of_consensus(
@@ -152,7 +152,7 @@ MEMBERS = [
     of_consensus(
         "the-last-voter-stays",
         "member_set",
-        "if configuration.voters == {id}:",
+        "if member_set.voters == {id}:",
         "if False:",
         "member_set",
     ),

@@ -342,7 +342,7 @@ FRAMES = [
     of_consensus(
         "members-of-another-cluster",
         "transport",
-        "if hello.cluster_key != self.config.cluster_key:",
+        "if hello.cluster_key != self.settings.cluster_key:",
         "if False:",
         "transport",
     ),

@@ -15,8 +15,8 @@ import pytest
 from coordinator.consensus.codec import Append, Message
 from coordinator.consensus.engine.engine import Engine
 from coordinator.consensus.interface import AddLearner, MemberChange, Remove, Role
-from coordinator.consensus.member_set import configuration_of
-from coordinator.consensus.settings import EngineConfig
+from coordinator.consensus.member_set import member_set_of
+from coordinator.consensus.settings import EngineSettings
 from coordinator.consensus.snapshots import Description, SnapshotStore
 from coordinator.errors import CoordinatorError, DamageError
 from tests.pysyncobj_audit.member import Member, Proposal, RefusedToStart, Setting
@@ -88,7 +88,7 @@ class HardenedMember(Member):
         self.application = CarefulApplication()
         self.application.refuses = self.refuses
         peers = make_peers(self.setting.count)
-        config = EngineConfig(
+        config = EngineSettings(
             name=f"n{self.number}",
             peers=peers,
             cluster_key=CLUSTER_KEY,
@@ -224,7 +224,7 @@ class HardenedMember(Member):
         first = index - len(contents) + 1
         application.applied = [(first + at, term, one) for at, one in enumerate(contents)]
         store = SnapshotStore(FaultDisk())
-        members = configuration_of(make_peers(self.setting.count))
+        members = member_set_of(make_peers(self.setting.count))
         written = store.write(Description(index, term, members), application.slices())
         return store.read(written, 0, written.size)
 
@@ -306,7 +306,7 @@ class HardenedMember(Member):
     def members_in_snapshot(self) -> set[int]:
         newest = self.engine.replica.log_compaction.newest
         assert newest is not None
-        return {peer.id for peer in newest.description.configuration.peers}
+        return {peer.id for peer in newest.description.member_set.peers}
 
     async def add_member(self, number: int) -> None:
         await self._change(AddLearner(number, f"n{number}", f"127.0.0.1:{number}"))

@@ -17,7 +17,7 @@ from coordinator.consensus.codec import HEADER, Append, Message, encode_frame
 from coordinator.consensus.engine.engine import Engine
 from tests.pysyncobj_audit.scenario import Bench
 from tests.unit.consensus.faults import FaultDisk
-from tests.unit.consensus.sockets import Stranger, free_peers, hello, make_config
+from tests.unit.consensus.sockets import Stranger, free_peers, hello, make_settings
 from tests.unit.consensus.toy import ToyApplication
 
 HEARD_S_MAX = 10.0
@@ -120,7 +120,7 @@ class HardenedServer(Server):
 
     async def start(self) -> None:
         folder = self.bench.folder / "n1"
-        config = make_config(self.peers, 1, data_dir=folder, hello_timeout_ms=200)
+        config = make_settings(self.peers, 1, data_dir=folder, hello_timeout_ms=200)
         self.engine = Engine(config, ToyApplication(), disk=FaultDisk())
         await self.engine.start()
 

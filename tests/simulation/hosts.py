@@ -13,7 +13,7 @@ from coordinator.catalog.guard import Guard
 from coordinator.consensus.engine.disk_pace import DiskPace
 from coordinator.consensus.engine.engine import Engine
 from coordinator.consensus.interface import Peer, Role
-from coordinator.consensus.settings import EngineConfig
+from coordinator.consensus.settings import EngineSettings
 from coordinator.errors import ConfigError, DamageError, FatalError, FolderReplaced, MemberRemoved
 from tests.simulation.chance import chance_of
 from tests.simulation.disk import SimDisk
@@ -173,9 +173,9 @@ class Hosts:
         host.end = end
         return end
 
-    def _config(self, host: Host) -> EngineConfig:
+    def _config(self, host: Host) -> EngineSettings:
         profile = self.profile
-        return EngineConfig(
+        return EngineSettings(
             name=host.peer.name,
             peers=host.peers,
             cluster_key=1,

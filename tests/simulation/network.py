@@ -14,7 +14,7 @@ from dataclasses import dataclass, field
 
 from coordinator.consensus.codec import HEADER, Message, Payload, decode_payload, encode_frame
 from coordinator.consensus.interface import Peer
-from coordinator.consensus.settings import EngineConfig
+from coordinator.consensus.settings import EngineSettings
 from coordinator.consensus.transport import PeerListener
 from tests.simulation.loop import Life, SimLoop
 from tests.simulation.trace import Trace
@@ -60,7 +60,7 @@ class SimTransport:
     """One member's end of the network: a `consensus.transport.Transport`."""
 
     def __init__(
-        self, network: Network, life: Life, config: EngineConfig, listener: PeerListener
+        self, network: Network, life: Life, config: EngineSettings, listener: PeerListener
     ) -> None:
         self.life = life
         self.member = config.this.id

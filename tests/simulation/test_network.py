@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from coordinator.consensus.codec import Message, Payload, Probe
-from coordinator.consensus.settings import EngineConfig
+from coordinator.consensus.settings import EngineSettings
 from tests.simulation.hosts import make_peer
 from tests.simulation.loop import Life, SimLoop, simulated
 from tests.simulation.network import Network, SimTransport
@@ -64,7 +64,7 @@ class Stage:
         self.ends = {peer.id: self.make_end(peer.id) for peer in PEERS}
 
     def make_end(self, member: int) -> SimTransport:
-        config = EngineConfig(
+        config = EngineSettings(
             name=f"n{member}",
             peers=PEERS,
             cluster_key=1,

@@ -91,7 +91,7 @@ class Connection:
         """The leader's endpoint, which answers calls fastest; None: not known, or not one of the endpoints."""
         self._failed: dict[str, float] = {}
         """Endpoints that failed, and until when calls avoid them even if they are the leader's."""
-        self._channels: dict[str, io.Channel] = {}
+        self._links: dict[str, io.Link] = {}
         self._watch_streams: dict[str, WatchStream] = {}
         """The newest stream for watches to each endpoint."""
         self._keep_alives: list[KeepAlive] = []
@@ -108,8 +108,8 @@ class Connection:
 
     def restart_in_child(self) -> None:
         """See `forks`: the child makes its own connections."""
-        forks.abandon(self._channels, self._watch_streams, self._keep_alives)
-        self._channels, self._watch_streams, self._keep_alives = {}, {}, []
+        forks.abandon(self._links, self._watch_streams, self._keep_alives)
+        self._links, self._watch_streams, self._keep_alives = {}, {}, []
         self._choose_first()
 
     @property
@@ -151,10 +151,10 @@ class Connection:
         at = self.endpoints.index(silent) if silent in self.endpoints else 0
         for endpoint in (*self.endpoints[at + 1 :], *self.endpoints[:at]):
             try:
-                leader = await self._channel(endpoint).find_leader(FIND_LEADER_TIMEOUT_S)
+                leader = await self._link(endpoint).find_leader(FIND_LEADER_TIMEOUT_S)
                 if leader not in ("", silent) and leader in self.endpoints:
                     self.note_leader(leader)
-                    self._channel(silent).give_up()
+                    self._link(silent).give_up()
             except CallFailed:
                 continue
             except errors.Closed:
@@ -182,7 +182,7 @@ class Connection:
     async def find_cluster(self, endpoint: str) -> int:
         """Returns the id of the cluster that an endpoint serves now; 0: it serves none, or does not answer."""
         try:
-            reply = await self._channel(endpoint).call(
+            reply = await self._link(endpoint).call(
                 calls.ANONYMOUS_TXN, calls.LINEARIZABLE_PROBE, FIND_CLUSTER_TIMEOUT_S, True
             )
         except CallFailed:
@@ -206,17 +206,17 @@ class Connection:
         """Waits until the client is closed, at most `timeout_s` seconds; returns whether it is."""
         return await self._closed.wait(timeout_s)
 
-    def _channel(self, endpoint: str) -> io.Channel:
+    def _link(self, endpoint: str) -> io.Link:
         self.check_open()
-        channel = self._channels.get(endpoint)
-        if channel is not None:
-            return channel
+        link = self._links.get(endpoint)
+        if link is not None:
+            return link
         with self._mutex:
-            # Check again: `close` closes only the channels that exist when it has the mutex.
+            # Check again: `close` closes only the links that exist when it has the mutex.
             self.check_open()
-            channel = self._channels.get(endpoint)
-            if channel is None:
-                channel = self._channels[endpoint] = io.Channel(
+            link = self._links.get(endpoint)
+            if link is None:
+                link = self._links[endpoint] = io.Link(
                     endpoint,
                     _unless_gone(self.note_leader),
                     _unless_gone(self._note_silence),
@@ -224,12 +224,12 @@ class Connection:
                     lambda: self.login.token,
                     self._transport,
                 )
-            return channel
+            return link
 
     async def log_in(self, endpoint: str, timeout_s: float) -> None:
         """Logs in if that is necessary before a stream is opened; raises CallFailed."""
         if not self.login.ready:
-            await self.login.ensure(self._channel(endpoint), timeout_s)
+            await self.login.ensure(self._link(endpoint), timeout_s)
 
     async def log_in_again(self, endpoint: str, failure: Failure, number: int) -> Failure:
         """Logs in again if a stream failed because that is necessary; `number` is that of its log-in.
@@ -255,14 +255,14 @@ class Connection:
         safe: bool = False,
     ) -> Reply:
         """Makes a unary call on one endpoint; logs in if necessary, and again if the token is not valid any more."""
-        channel, login = self._channel(endpoint), self.login
+        link, login = self._link(endpoint), self.login
         repeated = False
         while True:
             if not login.ready and not method.anonymous:
-                timeout_s = await login.ensure(channel, timeout_s)
+                timeout_s = await login.ensure(link, timeout_s)
             number, began_s = login.number, io.now_s()
             try:
-                return await channel.call(method, request, timeout_s, safe)
+                return await link.call(method, request, timeout_s, safe)
             except CallFailed as failed:
                 if repeated or not login.may_help(failed.failure, number):
                     raise
@@ -407,17 +407,17 @@ class Connection:
 
     def open_stream(self, method: Method[Request, Reply]) -> io.Stream[Request, Reply]:
         """Opens a stream on the endpoint in use."""
-        return self._channel(self.stream_endpoint).open_stream(method)
+        return self._link(self.stream_endpoint).open_stream(method)
 
     def open_watch(self) -> Subscription:
         """Returns a subscription for a watch on the endpoint in use, if possible on the stream of earlier ones."""
         endpoint = self.stream_endpoint
-        channel = self._channel(endpoint)
+        link = self._link(endpoint)
         with self._mutex:
             stream = self._watch_streams.get(endpoint)
             subscription = None if stream is None else stream.subscribe()
             if subscription is None:
-                stream = WatchStream(channel.open_stream(calls.WATCH))
+                stream = WatchStream(link.open_stream(calls.WATCH))
                 self._watch_streams[endpoint] = stream
                 subscription = stream.subscribe()
                 assert subscription is not None  # a new stream has room
@@ -449,9 +449,9 @@ class Connection:
         """Closes all connections. Calls that wait for an answer raise Closed, or OutcomeUnknown."""
         self._closed.set()
         with self._mutex:
-            channels = list(self._channels.values())
+            links = list(self._links.values())
             keep_alives = list(self._keep_alives)
         for keep_alive in keep_alives:
             await keep_alive.join(CLOSE_TIMEOUT_S)
-        for channel in channels:
-            await channel.close()
+        for link in links:
+            await link.close()

@@ -115,8 +115,8 @@ class Login:
                 self.number += bool(self.token)
         return bool(self._credentials.user)
 
-    async def ensure(self, channel: io.Channel, timeout_s: float) -> float:
-        """Logs in on a channel if necessary, or waits until another call has done so. Raises CallFailed.
+    async def ensure(self, link: io.Link, timeout_s: float) -> float:
+        """Logs in on a link if necessary, or waits until another call has done so. Raises CallFailed.
 
         Returns how many of the `timeout_s` seconds are left.
         """
@@ -130,7 +130,7 @@ class Login:
             if self._flight.begin():
                 try:
                     if not self.ready:
-                        await self._log_in(channel, left_s)
+                        await self._log_in(link, left_s)
                 finally:
                     self._flight.finish()
             else:
@@ -138,12 +138,12 @@ class Login:
                 if not self.ready and self._failure is not None:
                     raise CallFailed(self._failure)
 
-    async def _log_in(self, channel: io.Channel, timeout_s: float) -> None:
+    async def _log_in(self, link: io.Link, timeout_s: float) -> None:
         if self._failure is not None and io.now_s() < self._refused_until_s:
             raise CallFailed(self._failure)
         self._failure = None
         try:
-            token = await self._request_token(channel, timeout_s)
+            token = await self._request_token(link, timeout_s)
         except CallFailed as failed:
             failure = failed.failure
             off = failure.reason == "AUTHENTICATION_OFF"
@@ -159,17 +159,17 @@ class Login:
             self.number += 1
             self.ready = True
 
-    async def _request_token(self, channel: io.Channel, timeout_s: float) -> str:
+    async def _request_token(self, link: io.Link, timeout_s: float) -> str:
         """Raises CallFailed."""
         user = self._credentials.user
         # If there was a token, it probably ended with the old password.
         if self._next_password and self.token:
             request = auth_pb2.LoginRequest(user=user, password=self._next_password)
             try:
-                return (await channel.call(calls.LOGIN, request, timeout_s)).token
+                return (await link.call(calls.LOGIN, request, timeout_s)).token
             except CallFailed as failed:
                 if failed.failure.code is not grpc.StatusCode.UNAUTHENTICATED:
                     raise
                 self._next_password = ""
         request = auth_pb2.LoginRequest(user=user, password=self._credentials.password)
-        return (await channel.call(calls.LOGIN, request, timeout_s)).token
+        return (await link.call(calls.LOGIN, request, timeout_s)).token

@@ -19,14 +19,14 @@ from coordinator_client._process import forks
 from coordinator_client._process.clock import now_s
 from coordinator_client._shared import validation
 from coordinator_client._transport.failures import CANCELED
-from coordinator_client._transport.link_async import Channel, Stream
+from coordinator_client._transport.link_async import Link, Stream
 
 __all__ = [
     "CANCELED",
     "Affinity",
     "Awaited",
-    "Channel",
     "Flag",
+    "Link",
     "Listing",
     "LoopBound",
     "Mailbox",

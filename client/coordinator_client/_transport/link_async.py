@@ -28,7 +28,7 @@ waits for an answer, so a node that accepts none for so long has a problem, and 
 """
 
 
-class Channel:
+class Link:
     """The connection to one endpoint."""
 
     def __init__(

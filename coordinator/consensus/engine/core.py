@@ -21,7 +21,7 @@ from pysyncobj.transport import Transport as SyncObjTransport
 from coordinator.consensus.codec import Append, Message, RequestVote, Vote
 from coordinator.consensus.interface import Role
 from coordinator.consensus.journal import APPLICATION_KINDS, MEMBERS, NO_OP, Entry, Journal
-from coordinator.consensus.settings import EngineConfig
+from coordinator.consensus.settings import EngineSettings
 from coordinator.errors import FatalError
 
 VERSION = "0.3.17"
@@ -101,7 +101,7 @@ class Core(SyncObj):  # type: ignore[misc]  # pysyncobj has no types
 
     def __init__(
         self,
-        config: EngineConfig,
+        settings: EngineSettings,
         journal: Journal,
         callbacks: CoreCallbacks,
         voters: Collection[int],
@@ -110,7 +110,7 @@ class Core(SyncObj):  # type: ignore[misc]  # pysyncobj has no types
         self._callbacks = callbacks
         self._quorum_index = 0
         self._nodes: dict[int, Any] = {}
-        self.this = config.this.id
+        self.this = settings.this.id
         self.voting = self.this in voters
         """Whether this member votes."""
         self.may_lead = self.voting
@@ -122,7 +122,7 @@ class Core(SyncObj):  # type: ignore[misc]  # pysyncobj has no types
             super().__init__(
                 self._node(self.this),
                 others,
-                conf=_syncobj_conf(config),
+                conf=_syncobj_conf(settings),
                 nodeClass=SyncObjMember,
                 transport=TransportAdapter(callbacks),
             )
@@ -280,7 +280,7 @@ class Core(SyncObj):  # type: ignore[misc]  # pysyncobj has no types
         return index
 
     def append_members(self, content: bytes) -> int:
-        """Appends a configuration, which takes effect at once, and returns its index."""
+        """Appends a member set, which takes effect at once, and returns its index."""
         index = self._journal.last_index + 1
         self._journal.append(MEMBERS + content, index, self.term)
         self._callbacks.log_changed(index)
@@ -539,8 +539,8 @@ class NoPoller:
         """Does nothing."""
 
 
-def _syncobj_conf(config: EngineConfig) -> SyncObjConf:
-    election_s_max = config.election_timeout_ms_max / 1_000
+def _syncobj_conf(settings: EngineSettings) -> SyncObjConf:
+    election_s_max = settings.election_timeout_ms_max / 1_000
     return SyncObjConf(
         autoTick=False,
         appendEntriesUseBatch=True,
@@ -548,9 +548,9 @@ def _syncobj_conf(config: EngineConfig) -> SyncObjConf:
         dynamicMembershipChange=False,
         fullDumpFile=None,
         useFork=False,
-        raftMinTimeout=config.election_timeout_ms_min / 1_000,
+        raftMinTimeout=settings.election_timeout_ms_min / 1_000,
         raftMaxTimeout=election_s_max,
-        appendEntriesPeriod=config.heartbeat_ms / 1_000,
+        appendEntriesPeriod=settings.heartbeat_ms / 1_000,
         leaderFallbackTimeout=election_s_max,
-        connectionTimeout=config.silence_ms_max / 1_000,
+        connectionTimeout=settings.silence_ms_max / 1_000,
     )

@@ -84,7 +84,7 @@ class Dispatcher:
     def receive(self, member: int, message: Message) -> None:
         """Handles a message. An exception must stop this member.
 
-        The sender may not be in this member's configuration yet. Leaders and candidates are accepted all the same, as
+        The sender may not be in this member's member set yet. Leaders and candidates are accepted all the same, as
         their logs may be newer; votes and replies to a leader only count from voters.
         """
         match message:

@@ -24,7 +24,7 @@ from collections.abc import Callable
 
 from coordinator.consensus.codec import PreVote, RequestVote, Send
 from coordinator.consensus.engine.core import Core
-from coordinator.consensus.settings import EngineConfig
+from coordinator.consensus.settings import EngineSettings
 
 SUSPICION_SHARE_MIN = 0.25
 SUSPICION_SHARE_MAX = 0.5
@@ -49,13 +49,13 @@ class Elections:
     """Pre-votes, leader stickiness, and elections to transfer leadership."""
 
     def __init__(
-        self, config: EngineConfig, core: Core, send: Send, connected: Callable[[int], bool]
+        self, settings: EngineSettings, core: Core, send: Send, connected: Callable[[int], bool]
     ) -> None:
         self._core = core
         self._send = send
         self._connected = connected
-        self._timeout_s_min = config.election_timeout_ms_min / 1_000
-        self._heartbeat_s = config.heartbeat_ms / 1_000
+        self._timeout_s_min = settings.election_timeout_ms_min / 1_000
+        self._heartbeat_s = settings.heartbeat_ms / 1_000
         self._race_s = RACE_SHARE * self._timeout_s_min
         self._asked_at: float | None = None
         """When the current round of pre-votes began; None: there is none."""

@@ -22,8 +22,8 @@ from coordinator.consensus.interface import (
     Peer,
     Role,
 )
-from coordinator.consensus.member_set import configuration_of
-from coordinator.consensus.settings import EngineConfig
+from coordinator.consensus.member_set import member_set_of
+from coordinator.consensus.settings import EngineSettings
 from coordinator.consensus.transport import PeerListener, TcpTransport, Transport
 from coordinator.errors import FatalError, MemberRemoved, RequestError, Status
 from coordinator.metrics.measures import Measures
@@ -37,12 +37,12 @@ class Engine:
 
     def __init__(
         self,
-        config: EngineConfig,
+        settings: EngineSettings,
         application: Application,
         *,
         on_fatal: Callable[[FatalError], None] | None = None,
         disk: Disk | None = None,
-        make_transport: Callable[[EngineConfig, PeerListener], Transport] = TcpTransport,
+        make_transport: Callable[[EngineSettings, PeerListener], Transport] = TcpTransport,
         measures: Measures | None = None,
         pace: DiskPace | None = None,
     ) -> None:
@@ -51,7 +51,7 @@ class Engine:
         `disk` and `make_transport` replace the data folder and TCP, for tests. With `disk`, no sync runs on the loop
         unless `pace` allows it.
         """
-        self.config = config
+        self.settings = settings
         self.measures = measures or Measures()
         self.failure: FatalError | None = None
         """The error that stopped the engine; None: there was none."""
@@ -59,8 +59,8 @@ class Engine:
         self._on_fatal = on_fatal
         self._disk = disk
         self._pace = pace or DiskPace(PROOF if disk is None else math.inf)
-        self._transport = make_transport(config, self)
-        self._client_addresses = {config.this.id: config.client_address}
+        self._transport = make_transport(settings, self)
+        self._client_addresses = {settings.this.id: settings.client_address}
         self._replica: Replica | None = None
         self._running: Replica | None = None
         """The same object, but only while this member takes part."""
@@ -82,7 +82,7 @@ class Engine:
     @property
     def members(self) -> tuple[Peer, ...]:
         if self._replica is None:
-            return configuration_of(self.config.peers).peers
+            return member_set_of(self.settings.peers).peers
         return self._replica.members
 
     @property
@@ -98,10 +98,10 @@ class Engine:
 
     async def start(self) -> None:
         check_release()
-        storage = Storage(self.config, self._disk)
+        storage = Storage(self.settings, self._disk)
         try:
             replica = self._replica = Replica(
-                self.config,
+                self.settings,
                 self._application,
                 self._transport,
                 storage,
@@ -142,8 +142,8 @@ class Engine:
             replica.storage.release()
 
     def propose(self, entry: bytes, version: int = 1) -> int | None:
-        """See the interface. Raises ValueError if the entry is larger than `config.entry_size_bytes_max`."""
-        if len(entry) > self.config.entry_size_bytes_max:
+        """See the interface. Raises ValueError if the entry is larger than `settings.entry_size_bytes_max`."""
+        if len(entry) > self.settings.entry_size_bytes_max:
             raise ValueError(f"an entry of {len(entry)} bytes is too large for a frame")
         replica = self._running
         if replica is None or not replica.core.leading or replica.leadership_transfer.active:
@@ -193,7 +193,7 @@ class Engine:
         return await replica.log_compaction.open()
 
     def send(self, member: int, payload: bytes) -> bool:
-        if self._running is None or len(payload) > self.config.entry_size_bytes_max:
+        if self._running is None or len(payload) > self.settings.entry_size_bytes_max:
             return False
         return self._transport.send(member, Payload(payload))
 
@@ -267,7 +267,7 @@ class Engine:
         try:
             replica.recover()
         except OSError as error:
-            raise unusable(self.config.data_dir, error) from error
+            raise unusable(self.settings.data_dir, error) from error
 
     def _note_connection(self, member: int, connected: bool) -> None:
         replica = self._running

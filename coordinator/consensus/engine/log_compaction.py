@@ -19,7 +19,7 @@ from coordinator.consensus.engine.core import Core
 from coordinator.consensus.interface import Application, Capture
 from coordinator.consensus.journal import Journal
 from coordinator.consensus.member_set import ConfigurationHistory
-from coordinator.consensus.settings import EngineConfig
+from coordinator.consensus.settings import EngineSettings
 from coordinator.consensus.snapshots import Description, Snapshot, SnapshotStore, SnapshotWriter
 from coordinator.errors import FatalError, RequestError, Status
 from coordinator.metrics.measures import Histogram
@@ -76,7 +76,7 @@ class LogCompaction:
 
     def __init__(
         self,
-        config: EngineConfig,
+        settings: EngineSettings,
         core: Core,
         journal: Journal,
         store: SnapshotStore,
@@ -94,7 +94,7 @@ class LogCompaction:
         `first_index_needed`: of the entries that these followers will need; None: they need none.
         `changed` is called when the journal was shortened, `failed` when a snapshot can't be written.
         """
-        self._config = config
+        self._settings = settings
         self._core = core
         self._journal = journal
         self._store = store
@@ -126,11 +126,11 @@ class LogCompaction:
     @property
     def interval_size_bytes(self) -> int:
         """The size of the journal at which the next snapshot is due."""
-        return max(self._config.journal_size_bytes_max, self._content_size)
+        return max(self._settings.journal_size_bytes_max, self._content_size)
 
     def tick(self) -> None:
         """Starts a snapshot if the journal has grown beyond its limit, and frees memory of old entries."""
-        if self._journal.memory_size_bytes > self._config.journal_size_bytes_max:
+        if self._journal.memory_size_bytes > self._settings.journal_size_bytes_max:
             self._free_entries()
         size = self._journal.size_bytes
         limit = self.interval_size_bytes
@@ -142,7 +142,7 @@ class LogCompaction:
     def free_recovered(self) -> None:
         """Drops most of the log from memory after a start; on disk it may be as large as the state."""
         journal = self._journal
-        excess = journal.memory_size_bytes - self._config.journal_size_bytes_max
+        excess = journal.memory_size_bytes - self._settings.journal_size_bytes_max
         stop = 0
         for entry in journal.entries:
             if excess <= 0:
@@ -275,13 +275,13 @@ class LogCompaction:
     @property
     def _memory_size_max(self) -> int:
         """The size of entries in memory up to which a follower that receives a snapshot finds those after it."""
-        return max(4 * self._config.journal_size_bytes_max, self._content_size)
+        return max(4 * self._settings.journal_size_bytes_max, self._content_size)
 
     async def _shorten_journal(self, index: int) -> None:
         """Keeps the snapshot's last entry and some before it, for followers that are slightly behind."""
         journal = self._journal
         first = journal.first_index
-        budget = self._config.journal_size_bytes_max // 4
+        budget = self._settings.journal_size_bytes_max // 4
         keep = index
         needed = self._first_index_needed()
         if (
@@ -291,7 +291,7 @@ class LogCompaction:
         ):
             # Otherwise a follower that is receiving that snapshot would need another one afterwards.
             keep = min(keep, max(first, needed))
-        while keep > first and index - keep < self._config.retained_entries:
+        while keep > first and index - keep < self._settings.retained_entries:
             entry = journal.entry(keep - 1)
             if entry is None or (budget := budget - len(entry.content)) < 0:
                 break

@@ -15,9 +15,9 @@ from coordinator.consensus.interface import (
     Remove,
 )
 from coordinator.consensus.member_set import (
-    Configuration,
     ConfigurationHistory,
-    encode_configuration,
+    MemberSet,
+    encode_member_set,
     moved,
     promoted,
     with_learner,
@@ -30,7 +30,7 @@ LEARNER_LAG_MAX = 1_000
 
 
 class Membership:
-    """Appends changed configurations and waits until they are committed."""
+    """Appends changed member sets and waits until they are committed."""
 
     def __init__(
         self,
@@ -53,11 +53,11 @@ class Membership:
         """See `interface.Consensus.change_members`."""
         core = self._core
         self._check_ready()
-        configuration = self._next(change)
+        member_set = self._next(change)
         self._check_learner(change)
         if not force:
-            self._check_quorum(change, configuration)
-        index = core.append_members(encode_configuration(configuration))
+            self._check_quorum(change, member_set)
+        index = core.append_members(encode_member_set(member_set))
         future: asyncio.Future[bool] = asyncio.get_running_loop().create_future()
         self._waiting = (index, core.term, future)
         self._changed()
@@ -99,7 +99,7 @@ class Membership:
                 Status.ABORTED, "CHANGE_UNDER_WAY", "another change of the members is under way"
             )
 
-    def _next(self, change: MemberChange) -> Configuration:
+    def _next(self, change: MemberChange) -> MemberSet:
         present = self._history.newest
         match change:
             case AddLearner():
@@ -129,10 +129,10 @@ class Membership:
                     f"the learner is {behind} entries behind or does not answer: wait until it has caught up",
                 )
 
-    def _check_quorum(self, change: MemberChange, configuration: Configuration) -> None:
+    def _check_quorum(self, change: MemberChange, member_set: MemberSet) -> None:
         core = self._core
         if isinstance(change, Promote | Remove):
-            voters = configuration.voters
+            voters = member_set.voters
             well = [id for id in voters if id == core.this or self._responsive(id)]
             if 2 * len(well) <= len(voters):
                 raise RequestError(

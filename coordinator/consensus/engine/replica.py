@@ -28,11 +28,11 @@ from coordinator.consensus.engine.snapshot_transfer import (
 from coordinator.consensus.folder import Storage
 from coordinator.consensus.interface import Application, ConsensusStatus, Role
 from coordinator.consensus.member_set import (
-    Configuration,
     ConfigurationHistory,
-    configuration_of,
+    MemberSet,
+    member_set_of,
 )
-from coordinator.consensus.settings import EngineConfig
+from coordinator.consensus.settings import EngineSettings
 from coordinator.consensus.snapshots import Snapshot
 from coordinator.consensus.transport import Transport
 from coordinator.errors import MemberRemoved
@@ -49,7 +49,7 @@ class Replica:
 
     def __init__(
         self,
-        config: EngineConfig,
+        settings: EngineSettings,
         application: Application,
         transport: Transport,
         storage: Storage,
@@ -59,29 +59,29 @@ class Replica:
         failed: Callable[[BaseException], None],
     ) -> None:
         """`failed` receives exceptions that must stop this member."""
-        self.config = config
+        self.settings = settings
         self.application = application
         self.transport = transport
         self.storage = storage
         self.measures = measures
         self.pace = pace
         self.failed = failed
-        self.members = configuration_of(config.peers).peers
+        self.members = member_set_of(settings.peers).peers
         self.ended = False
         """Whether this member has stopped or failed."""
-        self._committed_configuration_index = 0
+        self._committed_member_set_index = 0
         self._answer_turns = 0
         """Turns of the event loop until the followers are told of the newest commit; 0: they were."""
         self._reported: tuple[object, ...] = ()
         newest = storage.newest
         self.journal = storage.journal
         if newest is None:
-            self.history = ConfigurationHistory(storage.first_configuration, self.journal, 1)
+            self.history = ConfigurationHistory(storage.first_member_set, self.journal, 1)
         else:
             self.history = ConfigurationHistory(
-                newest.description.configuration, self.journal, newest.index
+                newest.description.member_set, self.journal, newest.index
             )
-        self.core = Core(config, self.journal, self, self.history.newest.voters)
+        self.core = Core(settings, self.journal, self, self.history.newest.voters)
         self._make_follower_parts()
         self._make_leader_parts()
         self.dispatcher = Dispatcher(
@@ -100,20 +100,20 @@ class Replica:
 
     def _make_follower_parts(self) -> None:
         """Creates what every member needs."""
-        config, core, journal, send = self.config, self.core, self.journal, self.transport.send
+        settings, core, journal, send = self.settings, self.core, self.journal, self.transport.send
         self.scheduler = Scheduler(
             self._run_pass,
             wait_s=lambda: core.due_at - core.now(),
-            again_s=config.tick_ms / 1_000,
-            rest_s=min(config.heartbeat_ms / 1_000, config.election_timeout_ms_min / 6_000),
-            stalled_s=config.election_timeout_ms_min / 2_000,
+            again_s=settings.tick_ms / 1_000,
+            rest_s=min(settings.heartbeat_ms / 1_000, settings.election_timeout_ms_min / 6_000),
+            stalled_s=settings.election_timeout_ms_min / 2_000,
             stalled=self._note_stall,
             failed=self.failed,
         )
         self.applier = Applier(
             core,
             self.application,
-            slice_s=config.apply_slice_ms / 1_000,
+            slice_s=settings.apply_slice_ms / 1_000,
             more=self.scheduler.request_pass,
         )
         self.durability = Durability(
@@ -128,7 +128,7 @@ class Replica:
             self.storage.folder_ids, self.durability, send, self._deliver
         )
         self.log_compaction = LogCompaction(
-            config,
+            settings,
             core,
             journal,
             self.storage.snapshots,
@@ -142,7 +142,7 @@ class Replica:
         )
         self.background = LowPriorityThread("incoming-snapshot")
         self.receiver = SnapshotReceiver(
-            config,
+            settings,
             core,
             self.storage.snapshots,
             send,
@@ -151,14 +151,14 @@ class Replica:
             acknowledge=self.acknowledge,
             failed=self.failed,
         )
-        self.reads = Reads(core, send, 2 * config.heartbeat_ms / 1_000)
-        self.elections = Elections(config, core, send, self.transport.connected)
+        self.reads = Reads(core, send, 2 * settings.heartbeat_ms / 1_000)
+        self.elections = Elections(settings, core, send, self.transport.connected)
 
     def _make_leader_parts(self) -> None:
         """Creates what a leader needs."""
-        config, core, send = self.config, self.core, self.transport.send
+        settings, core, send = self.settings, self.core, self.transport.send
         self.sender = SnapshotSender(
-            config,
+            settings,
             core,
             self.storage.snapshots,
             self.log_compaction.for_follower,
@@ -166,19 +166,19 @@ class Replica:
             self.failed,
         )
         self.replication = Replication(
-            config, core, self.journal, send, self.transport.connected, self.sender
+            settings, core, self.journal, send, self.transport.connected, self.sender
         )
         self.leadership_transfer = LeadershipTransfer(
             core,
             send,
             self.transport.connected,
-            2 * config.heartbeat_ms / 1_000,
+            2 * settings.heartbeat_ms / 1_000,
             self.scheduler.request_pass,
         )
         self.membership = Membership(
             core,
             self.history,
-            responsive=lambda m: core.answered_within(m, config.election_timeout_ms_max / 1_000),
+            responsive=lambda m: core.answered_within(m, settings.election_timeout_ms_max / 1_000),
             transferring=lambda: self.leadership_transfer.active,
             changed=self.scheduler.request_pass,
         )
@@ -194,8 +194,8 @@ class Replica:
             self.log_compaction.newest = newest
         self.applier.apply_all()
         self.log_compaction.free_recovered()
-        self._apply_configuration()
-        self._check_configuration_committed()
+        self._apply_member_set()
+        self._check_member_set_committed()
         self.storage.finish_recovery()
 
     @property
@@ -247,7 +247,7 @@ class Replica:
 
     def log_changed(self, first_index: int) -> None:
         if self.history.log_changed(first_index):
-            self._apply_configuration()
+            self._apply_member_set()
 
     def acknowledge(self, member: int, match: int) -> None:
         self.dispatcher.acknowledge(member, match)
@@ -286,7 +286,7 @@ class Replica:
                 self.replication.send_notices()
             self.leadership_transfer.tick()
         self.reads.tick()
-        self._check_configuration_committed()
+        self._check_member_set_committed()
         self.membership.tick()
         self.log_compaction.tick()
         self.durability.tick(sending=self.core.leading)
@@ -338,41 +338,41 @@ class Replica:
 
     # Members.
 
-    def _apply_configuration(self) -> None:
-        """Puts the newest configuration in the log into effect."""
-        configuration = self.history.newest
-        self.members = configuration.peers
-        this = self.config.this.id
+    def _apply_member_set(self) -> None:
+        """Puts the newest member set in the log into effect."""
+        member_set = self.history.newest
+        self.members = member_set.peers
+        this = self.settings.this.id
         committed = self.history.at(self.core.commit_index)
         self.core.set_voters(
-            configuration.voters, may_lead=this in configuration.voters or this in committed.voters
+            member_set.voters, may_lead=this in member_set.voters or this in committed.voters
         )
         self.replication.set_members(peer.id for peer in self.members if peer.id != this)
         self._update_transport()
         self.application.members_changed(self.members)
 
     @property
-    def _committed_members(self) -> Configuration:
+    def _committed_members(self) -> MemberSet:
         return self.history.at(self.core.applied_index)
 
     def _update_transport(self) -> None:
         # Removed members are only informed once their removal is committed.
         self.transport.set_peers(self.members, self._committed_members.removed)
 
-    def _check_configuration_committed(self) -> None:
-        """Informs the transport and removed members once the newest configuration is committed.
+    def _check_member_set_committed(self) -> None:
+        """Informs the transport and removed members once the newest member set is committed.
 
         Raises MemberRemoved if this member was removed.
         """
         index = self.history.newest_index
-        if index == self._committed_configuration_index or index > self.core.applied_index:
+        if index == self._committed_member_set_index or index > self.core.applied_index:
             return
-        self._committed_configuration_index = index
+        self._committed_member_set_index = index
         self._update_transport()
         for member in self.history.newest.removed:
             # A removed member may have missed the entry or its commit, and no other member will send it.
             self.transport.send(member, RemovalNotice())
-        if self.config.this.id in self.history.newest.removed:
+        if self.settings.this.id in self.history.newest.removed:
             raise MemberRemoved
 
     async def _install(self, snapshot: Snapshot) -> None:
@@ -385,8 +385,8 @@ class Replica:
                 self.application.restore(snapshot.index, snapshot.term, prepared)
                 self.measures.snapshots_received += 1
                 self.core.adopt_snapshot(snapshot.index, snapshot.term)
-                self.history.snapshot_adopted(snapshot.index, snapshot.description.configuration)
-                self._apply_configuration()
+                self.history.snapshot_adopted(snapshot.index, snapshot.description.member_set)
+                self._apply_member_set()
                 self.reads.release()
                 _log.info("took over the leader's snapshot of entry %d", snapshot.index)
         if not self.ended:

@@ -15,7 +15,7 @@ from typing import Protocol
 from coordinator.consensus.codec import Append, AppendAck, Send
 from coordinator.consensus.engine.core import Core
 from coordinator.consensus.journal import Journal
-from coordinator.consensus.settings import EngineConfig
+from coordinator.consensus.settings import EngineSettings
 
 
 @dataclass
@@ -68,14 +68,14 @@ class Replication:
 
     def __init__(
         self,
-        config: EngineConfig,
+        settings: EngineSettings,
         core: Core,
         journal: Journal,
         send: Send,
         connected: Callable[[int], bool],
         snapshots: SnapshotFeed,
     ) -> None:
-        self._config = config
+        self._settings = settings
         self._core = core
         self._journal = journal
         self._send = send
@@ -210,8 +210,8 @@ class Replication:
         if progress.probing:
             return progress.awaiting is None
         return (
-            len(progress.in_flight) < self._config.appends_in_flight_max
-            and progress.in_flight_size_bytes < self._config.appends_in_flight_size_bytes_max
+            len(progress.in_flight) < self._settings.appends_in_flight_max
+            and progress.in_flight_size_bytes < self._settings.appends_in_flight_size_bytes_max
         )
 
     def _gather(self, index: int) -> tuple[tuple[tuple[int, bytes], ...], int]:
@@ -219,8 +219,8 @@ class Replication:
         entries: list[tuple[int, bytes]] = []
         size = 0
         start = index - self._core.first_index
-        for entry in self._journal.entries[start : start + self._config.append_entries_max]:
-            if entries and size + len(entry.content) > self._config.append_size_bytes:
+        for entry in self._journal.entries[start : start + self._settings.append_entries_max]:
+            if entries and size + len(entry.content) > self._settings.append_size_bytes:
                 break
             entries.append((entry.term, entry.content))
             size += len(entry.content)

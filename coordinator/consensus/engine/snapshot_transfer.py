@@ -19,7 +19,7 @@ from typing import ParamSpec, TypeVar
 
 from coordinator.consensus.codec import Send, SnapshotAck, SnapshotChunk
 from coordinator.consensus.engine.core import Core
-from coordinator.consensus.settings import EngineConfig
+from coordinator.consensus.settings import EngineSettings
 from coordinator.consensus.snapshots import Snapshot, SnapshotStore
 from coordinator.errors import DamageError, FatalError
 
@@ -47,7 +47,7 @@ class SnapshotSender:
 
     def __init__(
         self,
-        config: EngineConfig,
+        settings: EngineSettings,
         core: Core,
         store: SnapshotStore,
         newest: Callable[[], Snapshot | None],
@@ -55,7 +55,7 @@ class SnapshotSender:
         failed: Callable[[BaseException], None],
     ) -> None:
         """`newest` returns the snapshot to send; None while that is being written."""
-        self._config = config
+        self._settings = settings
         self._core = core
         self._store = store
         self._newest = newest
@@ -72,7 +72,7 @@ class SnapshotSender:
     @property
     def first_index_needed(self) -> int | None:
         """The index of the oldest snapshot that a follower is receiving, which will need all entries after it."""
-        since = self._core.now() - AWAITED_S - self._config.silence_ms_max / 1_000
+        since = self._core.now() - AWAITED_S - self._settings.silence_ms_max / 1_000
         awaited = (s.snapshot.index for s in self._sending.values() if s.heard_at > since)
         return min(awaited, default=None)
 
@@ -85,7 +85,7 @@ class SnapshotSender:
                 return
             sending = self._sending[member] = _Sending(newest, heard_at=self._core.now())
             _log.info("sending the snapshot of entry %d to member %d", newest.index, member)
-        if self._core.now() - sending.heard_at > self._config.silence_ms_max / 1_000:
+        if self._core.now() - sending.heard_at > self._settings.silence_ms_max / 1_000:
             sending.sent, sending.heard_at = sending.acked, self._core.now()
         if not sending.reading and self._window_open(sending):
             sending.reading = True
@@ -100,12 +100,14 @@ class SnapshotSender:
             await asyncio.wait(self._tasks)
 
     def _window_open(self, sending: _Sending) -> bool:
-        window = self._config.snapshot_chunk_size_bytes * self._config.snapshot_chunks_in_flight_max
+        window = (
+            self._settings.snapshot_chunk_size_bytes * self._settings.snapshot_chunks_in_flight_max
+        )
         return sending.sent < sending.snapshot.size and sending.sent - sending.acked < window
 
     async def _read(self, member: int, sending: _Sending) -> None:
         """Reads and sends chunks while the window is open."""
-        snapshot, size = sending.snapshot, self._config.snapshot_chunk_size_bytes
+        snapshot, size = sending.snapshot, self._settings.snapshot_chunk_size_bytes
         try:
             while self._sending.get(member) is sending and self._window_open(sending):
                 pause_s = sending.paced_until - self._core.now()
@@ -122,7 +124,7 @@ class SnapshotSender:
                 if not self._send(member, chunk):
                     return
                 sending.sent += len(content)
-                rate = self._config.snapshot_bytes_per_s_max
+                rate = self._settings.snapshot_bytes_per_s_max
                 sending.paced_until = self._core.now() + len(content) / rate
         except FileNotFoundError:
             # A newer snapshot has replaced it: the next call of `feed` starts with that one.
@@ -183,7 +185,7 @@ class SnapshotReceiver:
 
     def __init__(
         self,
-        config: EngineConfig,
+        settings: EngineSettings,
         core: Core,
         store: SnapshotStore,
         send: Send,
@@ -194,7 +196,7 @@ class SnapshotReceiver:
         failed: Callable[[BaseException], None],
     ) -> None:
         """`install` receives a complete, checked snapshot; `acknowledge` sends the leader the match index."""
-        self._config = config
+        self._settings = settings
         self._core = core
         self._store = store
         self._send = send
@@ -227,17 +229,17 @@ class SnapshotReceiver:
             # This snapshot or a newer one is complete.
             self._send(member, SnapshotAck(self._core.term, chunk.index, chunk.size, False))
             return
-        if chunk.size > self._config.snapshot_size_bytes_max:
+        if chunk.size > self._settings.snapshot_size_bytes_max:
             raise FatalError(
                 f"the leader's snapshot has {chunk.size} bytes, and this member takes at most "
-                f"{self._config.snapshot_size_bytes_max}"
+                f"{self._settings.snapshot_size_bytes_max}"
             )
         key = (member, chunk.term, chunk.index, chunk.snapshot_term, chunk.size)
         receiving = self._receiving
         if receiving is None or receiving.key != key:
             receiving = self._receiving = _Receiving(key)
         if chunk.offset != receiving.received:
-            if self._core.now() - receiving.asked_at > self._config.heartbeat_ms / 1_000:
+            if self._core.now() - receiving.asked_at > self._settings.heartbeat_ms / 1_000:
                 receiving.asked_at = self._core.now()
                 ack = SnapshotAck(self._core.term, chunk.index, receiving.received, True)
                 self._send(member, ack)
@@ -245,7 +247,7 @@ class SnapshotReceiver:
         receiving.asked_at = 0.0
         if not chunk.content or receiving.received + len(chunk.content) > chunk.size:
             return
-        if self._queue.qsize() > 2 * self._config.snapshot_chunks_in_flight_max:
+        if self._queue.qsize() > 2 * self._settings.snapshot_chunks_in_flight_max:
             return
         receiving.received += len(chunk.content)
         self._queue.put_nowait((receiving, member, chunk))

@@ -25,7 +25,7 @@ from coordinator.net.outbound.resolver import Resolver
 from coordinator.node.feed import Reload, follow_prefix
 from coordinator.node.interface import Node
 from coordinator.node.watches import MatchedBatch, Snapshot
-from coordinator.settings.core import Config
+from coordinator.settings.core import Settings
 from coordinator.state.model import SYSTEM
 from coordinator.state.view import with_prefix
 from coordinator_client._shared.configuration.keys import ROOT, SHARED, place_of
@@ -45,18 +45,18 @@ log = structlog.get_logger()
 def setup(host: Host) -> None:
     """Tells Spring programs of changes."""
     system = host.acting_as(SYSTEM)
-    Refresher(system.node, system.catalog, host.config).register(host)
+    Refresher(system.node, system.catalog, host.settings).register(host)
 
 
 class Refresher:
     """Follows the configuration, and tells the programs that it is for."""
 
-    def __init__(self, node: Node, services: Services, config: Config) -> None:
+    def __init__(self, node: Node, services: Services, settings: Settings) -> None:
         self._node = node
         self._services = services
-        self._config = config
+        self._settings = settings
         self._resolver = Resolver(
-            WebhookNetworks(config.of(RefreshSettings).refresh_networks), "refreshes"
+            WebhookNetworks(settings.of(RefreshSettings).refresh_networks), "refreshes"
         )
         self._changed: dict[str, float] = {}
         """The applications that were changed lately, and when."""
@@ -123,8 +123,8 @@ class Refresher:
         path = instance.metadata[PATH].removeprefix("/")
         fault = ""
         try:
-            target = parse_url(f"http://{host}:{port}/{path}", self._config.limits)
-            timeout_s = self._config.of(WebhookSettings).webhook_request_ms / 1000
+            target = parse_url(f"http://{host}:{port}/{path}", self._settings.limits)
+            timeout_s = self._settings.of(WebhookSettings).webhook_request_ms / 1000
             sender = Sender(target, b"", self._resolver, timeout_s)
             try:
                 for attempt in range(ATTEMPTS_MAX):

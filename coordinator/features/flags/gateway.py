@@ -22,9 +22,9 @@ def setup(host: Host) -> None:
 
 def serve_flags(host: Host) -> tuple[FlagReader, UseRecorder]:
     """Registers the endpoints; returns their cache of flags, and what records which ones they evaluate."""
-    settings, node = host.config.of(FlagSettings), host.acting_as(SYSTEM).node
+    own, node = host.settings.of(FlagSettings), host.acting_as(SYSTEM).node
     reader, use = FlagReader(), UseRecorder(node)
     use.register(host)
-    host.shared(RestGateway).add(FlagApi(node, reader, settings).endpoints())
-    OfrepGateway(host, reader, use, settings)
+    host.shared(RestGateway).add(FlagApi(node, reader, own).endpoints())
+    OfrepGateway(host, reader, use, own)
     return reader, use

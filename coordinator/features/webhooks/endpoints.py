@@ -158,8 +158,8 @@ class WebhookApi:
         self._audit = host.audit
         self._node = host.acting_as(SYSTEM).node
         self._resolver = resolver
-        self._limits = host.config.limits
-        self._settings = host.config.of(WebhookSettings)
+        self._limits = host.settings.limits
+        self._settings = host.settings.of(WebhookSettings)
         self._enabled = bool(self._settings.webhook_networks)
 
     def endpoints(self) -> tuple[Endpoint, ...]:

@@ -14,7 +14,7 @@ from coordinator.net.outbound.resolver import Resolver
 
 def setup(host: Host) -> None:
     """Registers the endpoints, tasks and metrics."""
-    networks = host.config.of(WebhookSettings).webhook_networks
+    networks = host.settings.of(WebhookSettings).webhook_networks
     resolver, metrics = Resolver(WebhookNetworks(networks), "webhooks"), WebhookMetrics()
     host.on_stop(resolver.close)
     host.metrics(metrics)

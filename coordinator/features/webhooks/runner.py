@@ -46,15 +46,15 @@ class WebhookRunner:
     """Delivers webhooks from one node."""
 
     def __init__(self, host: Host, resolver: Resolver, metrics: WebhookMetrics) -> None:
-        config = host.config
+        settings = host.settings
         self._host = host
         self._node = host.acting_as(SYSTEM).node
         self._resolver = resolver
-        self._settings = config.of(WebhookSettings)
+        self._settings = settings.of(WebhookSettings)
         self._metrics = metrics
         self._loop = asyncio.get_running_loop()
         self._assignment = SlotAssignment(
-            self._node, config.timing.checks_session_ttl_ms, self._reconcile, "deliveries"
+            self._node, settings.timing.checks_session_ttl_ms, self._reconcile, "deliveries"
         )
         self._webhooks: dict[str, Webhook] = {}
         """Those that should be delivered, by this or another node."""

@@ -25,25 +25,25 @@ DNS_USER = "dns"
 
 def setup(host: Host) -> None:
     """Serves DNS for the services in the catalog."""
-    settings = host.config.of(DnsSettings)
+    own = host.settings.of(DnsSettings)
     zone = Zone(
         host.acting_as(DNS_USER).catalog,
-        read_domain(settings.dns_domain),
-        settings.dns_ttl_s,
-        settings.dns_negative_ttl_s,
+        read_domain(own.dns_domain),
+        own.dns_ttl_s,
+        own.dns_negative_ttl_s,
         partial(_member_addresses, host.node),
     )
-    resolvers = [split_address(address) for address in settings.dns_forwarders]
-    timeout_s, concurrent_max = settings.dns_forward_ms / 1000, settings.dns_forwards_max
+    resolvers = [split_address(address) for address in own.dns_forwarders]
+    timeout_s, concurrent_max = own.dns_forward_ms / 1000, own.dns_forwards_max
     responder = Responder(
         zone,
-        ServerInfo(settings.dns_udp_size_bytes_max, recursive=bool(resolvers)),
-        ResponseRateLimit(settings.dns_large_answers_per_s_max),
+        ServerInfo(own.dns_udp_size_bytes_max, recursive=bool(resolvers)),
+        ResponseRateLimit(own.dns_large_answers_per_s_max),
         looks_up_hosts=True,
     )
     forwarder = Forwarder(resolvers, timeout_s, concurrent_max) if resolvers else None
     hosts = HostLookup(timeout_s, concurrent_max)
-    register(host, Listener(responder, forwarder, settings.dns_tcp_idle_ms / 1000, hosts))
+    register(host, Listener(responder, forwarder, own.dns_tcp_idle_ms / 1000, hosts))
 
 
 def register(host: Host, listener: Listener) -> None:

@@ -7,7 +7,7 @@ import re
 from dataclasses import dataclass
 
 from coordinator.errors import ConfigError
-from coordinator.settings.core import Config
+from coordinator.settings.core import Settings
 from coordinator.settings.fields import Section, address, items, limit, parse_address, text, timing
 
 LABEL_PATTERN = re.compile(r"[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?")
@@ -79,7 +79,7 @@ class DnsSettings(Section):
         "instance's host name.",
     )
 
-    def check(self, config: Config) -> None:
+    def check(self, settings: Settings) -> None:
         labels = self.dns_domain.lower().removesuffix(".").split(".")
         if len(self.dns_domain) > DOMAIN_LENGTH_MAX or not all(
             map(LABEL_PATTERN.fullmatch, labels)

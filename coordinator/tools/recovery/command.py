@@ -81,16 +81,16 @@ def restore_command(snapshot: str, file: str | None, bump_revision: int, **flags
     the nodes. Like `coordinator serve`, it also reads settings from the TOML file and the environment.
     """
     # `serve` checks whether the node may listen on its addresses; this command does not listen.
-    config = load({**flags, "insecure": True}, file=file, sections=SECTIONS)
+    settings = load({**flags, "insecure": True}, file=file, sections=SECTIONS)
     reborn = new_cluster.restore(
         Path(snapshot),
-        Path(config.data_dir),
-        config.name,
-        config.cluster or (Member(config.name, config.peer_address),),
-        token=config.cluster_token,
+        Path(settings.data_dir),
+        settings.name,
+        settings.cluster or (Member(settings.name, settings.peer_address),),
+        token=settings.cluster_token,
         revision_bump=bump_revision,
     )
-    _print(new_cluster_lines(reborn, config.data_dir))
+    _print(new_cluster_lines(reborn, settings.data_dir))
 
 
 @click.command("inspect")

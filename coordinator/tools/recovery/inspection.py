@@ -14,7 +14,7 @@ from coordinator.consensus.disk import LocalDisk
 from coordinator.consensus.folder import LOCK, Identity, check_consistent, read_identity
 from coordinator.consensus.folder_ids import read_folder_ids
 from coordinator.consensus.journal import Journal
-from coordinator.consensus.member_set import Configuration
+from coordinator.consensus.member_set import MemberSet
 from coordinator.consensus.segments import PREFIX
 from coordinator.consensus.snapshots import Snapshot, SnapshotStore
 from coordinator.errors import ConfigError, DamageError, FatalError
@@ -213,7 +213,7 @@ class _Inspection:
                 "cluster_key": identity.cluster_key,
                 "reborn": identity.reborn,
             }
-            self._report.members = _members(identity.configuration)
+            self._report.members = _members(identity.member_set)
         return identity
 
     def _check_folder_ids(self) -> None:
@@ -295,13 +295,13 @@ def _snapshot_report(
         ok=True,
         index=snapshot.index,
         term=snapshot.term,
-        members=_members(snapshot.description.configuration),
+        members=_members(snapshot.description.member_set),
         state=state,
     )
 
 
-def _members(configuration: Configuration) -> tuple[MemberReport, ...]:
-    return tuple(MemberReport(m.id, m.name, m.address, m.voter) for m in configuration.members)
+def _members(member_set: MemberSet) -> tuple[MemberReport, ...]:
+    return tuple(MemberReport(m.id, m.name, m.address, m.voter) for m in member_set.members)
 
 
 def _damage(error: FatalError) -> Damage:

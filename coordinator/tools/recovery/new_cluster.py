@@ -20,7 +20,7 @@ from coordinator.consensus.folder import (
 )
 from coordinator.consensus.interface import Peer
 from coordinator.consensus.journal import NO_OP
-from coordinator.consensus.member_set import configuration_of
+from coordinator.consensus.member_set import member_set_of
 from coordinator.consensus.snapshots import Description
 from coordinator.errors import ConfigError
 from coordinator.settings.core import Member
@@ -85,9 +85,7 @@ def restore(
         # by this release, whose states differ, don't form one cluster.
         key = _derived("key of an unnamed cluster", str(seed))
         identity = _identity(key, name, peers, "restored")
-        description = Description(
-            source.snapshot.index, source.snapshot.term, identity.configuration
-        )
+        description = Description(source.snapshot.index, source.snapshot.term, identity.member_set)
         term = source.snapshot.term
         return _write_folder(folder, identity, description, term, machine, revision_bump)
     except OSError as error:
@@ -135,7 +133,7 @@ def force_new_cluster(
         machine = data.load()
         peer = Peer(secrets.randbits(63) or 1, found.name, peer_address or own.address)
         identity = _identity(secrets.randbits(63), found.name, (peer,), "forced")
-        description = Description(data.last_index, data.last_term, identity.configuration)
+        description = Description(data.last_index, data.last_term, identity.member_set)
         term = max(data.journal.term, data.last_term)
         return _write_folder(folder, identity, description, term, machine, revision_bump)
     except OSError as error:
@@ -166,7 +164,7 @@ def _write_folder(
         revision=machine.revision + revision_bump,
         key_count=machine.key_count,
         session_count=machine.session_count,
-        members=identity.configuration.peers,
+        members=identity.member_set.peers,
     )
     try:
         slices = as_new_cluster(machine, revision_bump)
@@ -180,7 +178,7 @@ def _identity(
     key: int, name: str, peers: tuple[Peer, ...], how: Literal["restored", "forced"]
 ) -> Identity:
     this = next(peer for peer in peers if peer.name == name)
-    return Identity(FORMAT_VERSION, key, this.id, name, configuration_of(peers), how)
+    return Identity(FORMAT_VERSION, key, this.id, name, member_set_of(peers), how)
 
 
 def _checksum(source: SnapshotFile) -> str:

@@ -9,7 +9,7 @@ from pathlib import Path
 from coordinator.consensus.disk import WAY_OUT, Disk, LocalDisk
 from coordinator.consensus.folder import Identity, check_consistent
 from coordinator.consensus.journal import APPLICATION_KINDS, Journal
-from coordinator.consensus.member_set import Configuration, ConfigurationHistory
+from coordinator.consensus.member_set import ConfigurationHistory, MemberSet
 from coordinator.consensus.snapshots import Snapshot, SnapshotStore
 from coordinator.errors import ConfigError, DamageError
 from coordinator.settings.core import MIB
@@ -95,8 +95,8 @@ class MemberData:
         return machine
 
 
-def members_of(journal: Journal, newest: Snapshot | None, identity: Identity) -> Configuration:
+def members_of(journal: Journal, newest: Snapshot | None, identity: Identity) -> MemberSet:
     """Returns the members according to the last entry about them, committed or not. Raises FatalError."""
     if newest is None:
-        return ConfigurationHistory(identity.configuration, journal, 1).newest
-    return ConfigurationHistory(newest.description.configuration, journal, newest.index).newest
+        return ConfigurationHistory(identity.member_set, journal, 1).newest
+    return ConfigurationHistory(newest.description.member_set, journal, newest.index).newest

@@ -20,7 +20,7 @@ from coordinator.audit.files import Query
 from coordinator.audit.log import AuditLog
 from coordinator.catalog.catalog import Catalog
 from coordinator.features.webhooks.settings import WebhookSettings
-from coordinator.settings.core import Config, Limits
+from coordinator.settings.core import Limits, Settings
 from coordinator.state.commands import (
     AccountChange,
     AddRole,
@@ -55,7 +55,7 @@ class Gated:
 
     def __init__(self, bus: Bus, audit_file: Path) -> None:
         gateways = listed("etcd", "HTTP API", "configuration", "webhooks", "feature flags")
-        config = Config().having(WebhookSettings(webhook_networks=("127.0.0.0/8",)))
+        config = Settings().having(WebhookSettings(webhook_networks=("127.0.0.0/8",)))
         self.node = bus.nodes[0]
         self.audit = AuditLog(audit_file, self.node.limits)
         self.catalog = Catalog(self.node)

@@ -17,7 +17,7 @@ from coordinator.checks.settings import CheckSettings
 from coordinator.node.member import MemberNode
 from coordinator.node.slots import ROOT, ROOT_END, SLOTS, slot_key
 from coordinator.server.tasks import Supervisor
-from coordinator.settings.core import Config, Limits, Timing
+from coordinator.settings.core import Limits, Settings, Timing
 from coordinator.state.commands import DeleteRange, Put, Range, Selector, SessionOpen, Txn, Write
 from coordinator.state.results import Outcome, RangeResult
 from tests.bus import Bus
@@ -85,15 +85,15 @@ class Member:
 class Stage:
     """A cluster whose nodes run checks."""
 
-    def __init__(self, bus: Bus, config: Config) -> None:
+    def __init__(self, bus: Bus, config: Settings) -> None:
         self.bus = bus
-        self.config = config
+        self.settings = config
         self.members: list[Member] = []
 
     def start(self, number: int) -> Member:
         node = self.bus.nodes[number]
         catalog = Catalog(node)
-        runner = CheckRunner(node, catalog, replace(self.config, name=node.member.name))
+        runner = CheckRunner(node, catalog, replace(self.settings, name=node.member.name))
         tasks = Supervisor(node)
         runner.register(tasks)
         tasks.start()
@@ -147,7 +147,7 @@ async def stage(
     names: str = "a", limits: Limits = LIMITS, ttl_ms: int = 1_000, **settings: Any
 ) -> AsyncIterator[Stage]:
     timing = Timing(checks_session_ttl_ms=ttl_ms)
-    config = Config(limits=limits, timing=timing).having(CheckSettings(**settings))
+    config = Settings(limits=limits, timing=timing).having(CheckSettings(**settings))
     async with Bus(names, limits=limits, timing=timing) as bus:
         made = Stage(bus, config)
         for number in range(len(names)):

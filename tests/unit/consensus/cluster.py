@@ -11,7 +11,7 @@ from typing import Any
 from coordinator.consensus.codec import HEADER, Message, decode_payload, encode_frame
 from coordinator.consensus.engine.engine import Engine
 from coordinator.consensus.interface import Peer, Role
-from coordinator.consensus.settings import EngineConfig
+from coordinator.consensus.settings import EngineSettings
 from coordinator.consensus.transport import PeerListener
 from coordinator.errors import FatalError
 from tests.unit.consensus.faults import FaultDisk
@@ -132,7 +132,7 @@ class Cluster:
     def __init__(self, folder: Path, count: int = 3, **settings: Any) -> None:
         self.folder = folder
         self.peers = make_peers(count)
-        self.settings = settings
+        self.overrides = settings
         self.network = Network()
         self.disks = {peer.id: FaultDisk() for peer in self.peers}
         self.engines: dict[int, Engine] = {}
@@ -163,13 +163,13 @@ class Cluster:
             "journal_size_bytes_max": 64 * 1024,
             "snapshot_chunk_size_bytes": 1_024,
         }
-        config = EngineConfig(
+        config = EngineSettings(
             name=f"n{member}",
             peers=self.peers,
             cluster_key=CLUSTER_KEY,
             data_dir=self.folder / f"n{member}",
             client_address=f"client:{member}",
-            **values | self.settings,
+            **values | self.overrides,
         )
         application = ToyApplication(self._changed.set)
         engine = Engine(

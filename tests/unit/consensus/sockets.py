@@ -11,7 +11,7 @@ from typing import Any
 
 from coordinator.consensus.codec import PROTOCOL_VERSION, Hello, Message, encode_frame
 from coordinator.consensus.interface import Peer
-from coordinator.consensus.settings import EngineConfig, split_address
+from coordinator.consensus.settings import EngineSettings, split_address
 from coordinator.consensus.transport import TcpTransport
 from tests.ports import find_free_ports
 
@@ -26,7 +26,7 @@ def free_peers(count: int) -> tuple[Peer, ...]:
     )
 
 
-def make_config(peers: tuple[Peer, ...], member: int, **settings: Any) -> EngineConfig:
+def make_settings(peers: tuple[Peer, ...], member: int, **settings: Any) -> EngineSettings:
     values: dict[str, Any] = {
         "cluster_key": CLUSTER_KEY,
         "data_dir": Path("unused"),
@@ -39,7 +39,7 @@ def make_config(peers: tuple[Peer, ...], member: int, **settings: Any) -> Engine
         "frame_size_bytes_max": 64 * 1024,
         "send_window_bytes_max": 128 * 1024,
     }
-    return EngineConfig(name=peers[member - 1].name, peers=peers, **values | settings)
+    return EngineSettings(name=peers[member - 1].name, peers=peers, **values | settings)
 
 
 class NotedListener:
@@ -90,8 +90,8 @@ class End:
 
     def __init__(self, peers: tuple[Peer, ...], member: int, **settings: Any) -> None:
         self.listener = NotedListener()
-        self.config = make_config(peers, member, **settings)
-        self.transport = TcpTransport(self.config, self.listener)
+        self.settings = make_settings(peers, member, **settings)
+        self.transport = TcpTransport(self.settings, self.listener)
         self.transport.set_peers(peers, ())
 
     async def __aenter__(self) -> End:

@@ -20,7 +20,7 @@ from coordinator.consensus.codec import (
 from coordinator.consensus.engine.engine import Engine
 from coordinator.consensus.interface import Peer, Role
 from coordinator.consensus.journal import REGULAR
-from coordinator.consensus.settings import EngineConfig
+from coordinator.consensus.settings import EngineSettings
 from coordinator.consensus.transport import PeerListener
 from coordinator.errors import FatalError
 from tests.unit.consensus.faults import FaultDisk
@@ -88,7 +88,7 @@ class Stage:
         self.failures: list[FatalError] = []
         self.folder_notices: list[Payload] = []
         """The first message of each connection."""
-        self.config = EngineConfig(
+        self.settings = EngineSettings(
             name="n1",
             peers=make_peers(count),
             cluster_key=CLUSTER_KEY,
@@ -103,19 +103,19 @@ class Stage:
             tick_ms=5,
         )
         self.engine = Engine(
-            self.config,
+            self.settings,
             self.application,
             on_fatal=self.failures.append,
             disk=self.disk,
             make_transport=self._make_transport,
         )
 
-    def _make_transport(self, config: EngineConfig, listener: PeerListener) -> ScriptedTransport:
+    def _make_transport(self, config: EngineSettings, listener: PeerListener) -> ScriptedTransport:
         return self.transport
 
     @property
     def others(self) -> list[int]:
-        return [peer.id for peer in self.config.peers if peer.id != 1]
+        return [peer.id for peer in self.settings.peers if peer.id != 1]
 
     async def start(self) -> Stage:
         await self.engine.start()

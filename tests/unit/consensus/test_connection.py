@@ -13,7 +13,7 @@ from tests.unit.consensus.sockets import End, Stranger, free_peers, hello
 
 async def connect(end: End) -> Stranger:
     """A plain socket that introduces itself as member 2."""
-    stranger = await Stranger.connect(end.config.this)
+    stranger = await Stranger.connect(end.settings.this)
     stranger.send(hello(2))
     await end.listener.until(lambda: end.transport.connected(2))
     return stranger
@@ -63,7 +63,7 @@ async def test_before_the_hello_only_small_frames_are_accepted(
     caplog: pytest.LogCaptureFixture,
 ) -> None:
     async with End(free_peers(2), 1) as end:
-        stranger = await Stranger.connect(end.config.this)
+        stranger = await Stranger.connect(end.settings.this)
         stranger.write(HEADER.pack(4_097, 0))
         assert await stranger.rest() == b""
         await stranger.close()
@@ -74,7 +74,7 @@ async def test_undecodable_messages_end_the_connection() -> None:
     chance = random.Random(2)
     async with End(free_peers(2), 1) as end:
         for size in (8, 9, 50, 1_000):
-            stranger = await Stranger.connect(end.config.this)
+            stranger = await Stranger.connect(end.settings.this)
             stranger.write(chance.randbytes(size))
             assert await stranger.rest() == b""
             await stranger.close()
@@ -85,7 +85,7 @@ async def test_a_first_message_other_than_a_hello_ends_the_connection(
     caplog: pytest.LogCaptureFixture,
 ) -> None:
     async with End(free_peers(2), 1) as end:
-        stranger = await Stranger.connect(end.config.this)
+        stranger = await Stranger.connect(end.settings.this)
         stranger.send(Vote(1))
         assert await stranger.rest() == b""
         await stranger.close()
@@ -94,7 +94,7 @@ async def test_a_first_message_other_than_a_hello_ends_the_connection(
 
 async def test_a_silent_connection_is_closed(caplog: pytest.LogCaptureFixture) -> None:
     async with End(free_peers(2), 1, hello_timeout_ms=50) as end:
-        stranger = await Stranger.connect(end.config.this)
+        stranger = await Stranger.connect(end.settings.this)
         assert await stranger.rest() == b""
         await stranger.close()
     assert "did not introduce itself in time" in caplog.text

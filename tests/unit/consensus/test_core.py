@@ -18,7 +18,7 @@ from coordinator.consensus.engine.core import (
 )
 from coordinator.consensus.interface import Role
 from coordinator.consensus.journal import MEMBERS, NO_OP, REGULAR, Journal
-from coordinator.consensus.settings import EngineConfig
+from coordinator.consensus.settings import EngineSettings
 from coordinator.errors import FatalError
 from tests.unit.consensus.faults import FaultDisk
 from tests.unit.consensus.stage import make_peers
@@ -66,7 +66,7 @@ class Callbacks:
 
 
 def make(folder: Path, disk: FaultDisk | None = None) -> tuple[Core, Callbacks, Journal]:
-    config = EngineConfig(
+    config = EngineSettings(
         name="n1", peers=make_peers(3), cluster_key=1, data_dir=folder, client_address=""
     )
     callbacks, journal = Callbacks(), Journal(disk or FaultDisk(), 1 << 20)
@@ -124,7 +124,7 @@ def test_a_leader_appends_a_no_op_and_steps_down_without_answers(
     assert journal.entries[-1].content == NO_OP
     assert not core.noop_committed
     # As long as the longest election timeout of the others.
-    patience_s = EngineConfig.election_timeout_ms_max / 1_000
+    patience_s = EngineSettings.election_timeout_ms_max / 1_000
     later = core.now() + 0.9 * patience_s
     monkeypatch.setattr(pysyncobj.syncobj, "monotonicTime", lambda: later)
     core.tick()
@@ -252,7 +252,7 @@ def test_voters_can_be_added_and_removed(tmp_path: Path) -> None:
     assert sorted(core.others) == [2, 3]
 
 
-def test_a_configuration_is_in_effect_once_it_is_in_the_log(tmp_path: Path) -> None:
+def test_a_member_set_is_in_effect_once_it_is_in_the_log(tmp_path: Path) -> None:
     core, callbacks, journal = make(tmp_path)
     lead(core, callbacks)
     index = core.append_members(b"configuration")

@@ -21,7 +21,7 @@ from coordinator.consensus.engine.elections import (
 )
 from coordinator.consensus.interface import Peer, Role
 from coordinator.consensus.journal import MEMBERS
-from coordinator.consensus.member_set import configuration_of, encode_configuration, without
+from coordinator.consensus.member_set import encode_member_set, member_set_of, without
 from coordinator.errors import MemberRemoved
 from tests.unit.consensus.stage import Stage, make_peers
 
@@ -157,11 +157,11 @@ async def test_a_leader_whose_connection_broke_is_suspected_soon(tmp_path: Path)
         stage.disconnect(3)
         assert core._SyncObj__raftElectionDeadline - core.now() > 0.9 * patient
         stage.disconnect(2)
-        soon = stage.config.election_timeout_ms_min / 1_000 * SUSPICION_SHARE_MAX
+        soon = stage.settings.election_timeout_ms_min / 1_000 * SUSPICION_SHARE_MAX
         assert core._SyncObj__raftElectionDeadline - core.now() <= soon
         stage.connect(2)
         waits = core._SyncObj__raftElectionDeadline - core.now()
-        assert waits > 0.9 * stage.config.election_timeout_ms_min / 1_000, "it is back"
+        assert waits > 0.9 * stage.settings.election_timeout_ms_min / 1_000, "it is back"
 
 
 async def test_a_leader_that_refuses_connections_counts_as_gone(tmp_path: Path) -> None:
@@ -227,7 +227,7 @@ async def test_a_learner_never_starts_an_election(tmp_path: Path) -> None:
     async with Stage(tmp_path) as stage:
         this, *others = make_peers(3)
         learner = Peer(this.id, this.name, this.address, voter=False)
-        content = MEMBERS + encode_configuration(configuration_of((learner, *others)))
+        content = MEMBERS + encode_member_set(member_set_of((learner, *others)))
         stage.receive(2, Append(1, 1, 0, 2, ((1, content),)))
         await stage.settle()
         assert stage.role() is Role.LEARNER
@@ -242,8 +242,8 @@ async def test_a_learner_never_starts_an_election(tmp_path: Path) -> None:
 
 async def stand(stage: Stage) -> None:
     """Appends an uncommitted entry that removes this member, then starts an election."""
-    members = configuration_of(stage.config.peers)
-    content = MEMBERS + encode_configuration(without(members, 1))
+    members = member_set_of(stage.settings.peers)
+    content = MEMBERS + encode_member_set(without(members, 1))
     stage.receive(2, Append(1, 1, 0, 1, ((1, content),)))
     await stage.settle()
     assert not stage.engine.replica.core.voting

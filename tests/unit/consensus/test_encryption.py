@@ -63,8 +63,8 @@ async def dial(peer, files, **options):
 
 
 async def both_connected(one, two):
-    await one.listener.until(lambda: one.transport.connected(two.config.this.id))
-    await two.listener.until(lambda: two.transport.connected(one.config.this.id))
+    await one.listener.until(lambda: one.transport.connected(two.settings.this.id))
+    await two.listener.until(lambda: two.transport.connected(one.settings.this.id))
 
 
 async def logged(caplog, text):
@@ -220,7 +220,7 @@ async def test_no_more_than_the_window_is_buffered_for_a_member_that_does_not_re
             sent += 1
             assert sent < 1_000, "the buffer has no limit"
         waiting = one.transport._open[2]._transport.get_write_buffer_size()
-        assert waiting <= one.config.send_window_bytes_max * 1.01
+        assert waiting <= one.settings.send_window_bytes_max * 1.01
         while not one.listener.writable:
             await slow.reader.read(1 << 20)
         assert one.transport.send(2, Vote(1))

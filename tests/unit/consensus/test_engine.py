@@ -17,7 +17,7 @@ from coordinator.consensus.interface import Role
 from coordinator.errors import ConfigError, DamageError, FatalError, FolderReplaced
 from tests.unit.consensus.cluster import Cluster
 from tests.unit.consensus.faults import FaultDisk
-from tests.unit.consensus.sockets import free_peers, make_config
+from tests.unit.consensus.sockets import free_peers, make_settings
 from tests.unit.consensus.stage import Stage
 from tests.unit.consensus.toy import ToyApplication
 from tests.waiting import idle, until
@@ -333,7 +333,7 @@ async def test_three_members_over_tcp_with_files(tmp_path: Path) -> None:
     applications = [ToyApplication() for _ in peers]
 
     def make(member: int) -> Engine:
-        config = make_config(peers, member, data_dir=tmp_path / f"n{member}")
+        config = make_settings(peers, member, data_dir=tmp_path / f"n{member}")
         return Engine(config, applications[member - 1])
 
     engines = [make(member) for member in (1, 2, 3)]
@@ -358,17 +358,17 @@ async def test_three_members_over_tcp_with_files(tmp_path: Path) -> None:
 
 async def test_an_address_in_use_leaves_the_folder_free(tmp_path: Path) -> None:
     peers = free_peers(1)
-    first = Engine(make_config(peers, 1, data_dir=tmp_path / "a"), ToyApplication())
+    first = Engine(make_settings(peers, 1, data_dir=tmp_path / "a"), ToyApplication())
     await first.start()
-    second = Engine(make_config(peers, 1, data_dir=tmp_path / "b"), ToyApplication())
+    second = Engine(make_settings(peers, 1, data_dir=tmp_path / "b"), ToyApplication())
     with pytest.raises(ConfigError, match="can't listen"):
         await second.start()
     await second.stop()
-    same = Engine(make_config(peers, 1, data_dir=tmp_path / "a"), ToyApplication())
+    same = Engine(make_settings(peers, 1, data_dir=tmp_path / "a"), ToyApplication())
     with pytest.raises(ConfigError, match="in use by another process"):
         await same.start()
     await first.stop()
-    third = Engine(make_config(peers, 1, data_dir=tmp_path / "b"), ToyApplication())
+    third = Engine(make_settings(peers, 1, data_dir=tmp_path / "b"), ToyApplication())
     await third.start()
     await third.stop()
 

@@ -6,13 +6,13 @@ from typing import Any
 import pytest
 
 from coordinator.consensus.interface import Peer
-from coordinator.consensus.settings import EngineConfig, split_address
+from coordinator.consensus.settings import EngineSettings, split_address
 from coordinator.errors import ConfigError
 from coordinator.settings.core import Limits, Timing
 from tests.unit.consensus.stage import make_peers
 
 
-def make(**settings: Any) -> EngineConfig:
+def make(**settings: Any) -> EngineSettings:
     values: dict[str, Any] = {
         "name": "n2",
         "peers": make_peers(3),
@@ -20,7 +20,7 @@ def make(**settings: Any) -> EngineConfig:
         "data_dir": Path("unused"),
         "client_address": "",
     }
-    return EngineConfig(**values | settings)
+    return EngineSettings(**values | settings)
 
 
 def test_the_defaults_are_valid_and_equal_the_server_s() -> None:

@@ -20,21 +20,21 @@ from coordinator.consensus.folder import (
 )
 from coordinator.consensus.interface import Peer
 from coordinator.consensus.journal import Journal
-from coordinator.consensus.member_set import configuration_of
+from coordinator.consensus.member_set import member_set_of
 from coordinator.consensus.segments import PREFIX
-from coordinator.consensus.settings import EngineConfig
+from coordinator.consensus.settings import EngineSettings
 from coordinator.consensus.snapshots import Description, SnapshotStore
 from coordinator.errors import ConfigError, DamageError, FatalError
 from tests.unit.consensus.faults import FaultDisk
 from tests.unit.consensus.stage import make_peers
 
-MEMBERS = configuration_of((Peer(7, "n7", "127.0.0.1:7"), Peer(8, "n8", "127.0.0.1:8")))
+MEMBERS = member_set_of((Peer(7, "n7", "127.0.0.1:7"), Peer(8, "n8", "127.0.0.1:8")))
 OWNER = Identity(
     format=FORMAT_VERSION,
     cluster_key=(1 << 64) - 1,
     member_id=7,
     name="n7",
-    configuration=MEMBERS,
+    member_set=MEMBERS,
 )
 
 
@@ -100,9 +100,9 @@ def test_a_folder_of_another_member_is_refused(
         folder.check(stranger)
 
 
-def test_the_initial_configuration_is_kept(folder: MemberFolder) -> None:
+def test_the_initial_member_set_is_kept(folder: MemberFolder) -> None:
     folder.claim(OWNER)
-    later = msgspec.structs.replace(OWNER, configuration=configuration_of(MEMBERS.peers[:1]))
+    later = msgspec.structs.replace(OWNER, member_set=member_set_of(MEMBERS.peers[:1]))
     assert folder.check(later) == OWNER
     assert read_identity(folder.path) == OWNER
     assert read_identity(folder.path / "elsewhere") is None
@@ -167,8 +167,8 @@ def test_a_new_folder_that_may_not_be_on_disk_is_created_again(
     MemberFolder(path).release()
 
 
-def make_config(folder: Path, name: str = "n1", cluster_key: int = 5) -> EngineConfig:
-    return EngineConfig(
+def make_settings(folder: Path, name: str = "n1", cluster_key: int = 5) -> EngineSettings:
+    return EngineSettings(
         name=name,
         peers=make_peers(3),
         cluster_key=cluster_key,
@@ -180,11 +180,11 @@ def make_config(folder: Path, name: str = "n1", cluster_key: int = 5) -> EngineC
 def used(folder: Path) -> FaultDisk:
     """A folder with a few entries, a term and a snapshot of entry 5."""
     disk = FaultDisk()
-    storage = Storage(make_config(folder), disk)
+    storage = Storage(make_settings(folder), disk)
     for index in range(1, 11):
         storage.journal.append(b"\0", index, 1)
     storage.journal.set_state(1, 1)
-    storage.snapshots.write(Description(5, 1, configuration_of(make_peers(3))), [b"state"])
+    storage.snapshots.write(Description(5, 1, member_set_of(make_peers(3))), [b"state"])
     storage.finish_recovery()
     storage.release()
     return disk
@@ -192,7 +192,7 @@ def used(folder: Path) -> FaultDisk:
 
 def test_a_folder_is_recovered_after_a_restart(tmp_path: Path) -> None:
     disk = used(tmp_path)
-    storage = Storage(make_config(tmp_path), disk)
+    storage = Storage(make_settings(tmp_path), disk)
     assert storage.journal.last_index == 10
     assert storage.newest is not None
     assert storage.newest.index == 5
@@ -202,11 +202,11 @@ def test_a_folder_is_recovered_after_a_restart(tmp_path: Path) -> None:
 
 def test_a_crash_before_the_owner_is_stored_does_no_harm(tmp_path: Path) -> None:
     disk = FaultDisk()
-    storage = Storage(make_config(tmp_path), disk)
+    storage = Storage(make_settings(tmp_path), disk)
     storage.journal.append(b"\1", 1, 0)
     storage.journal.sync()
     storage.release()
-    storage = Storage(make_config(tmp_path), disk)
+    storage = Storage(make_settings(tmp_path), disk)
     storage.finish_recovery()
     storage.release()
     assert IDENTITY in disk.names()
@@ -218,26 +218,26 @@ def test_a_lost_journal_is_damage(tmp_path: Path) -> None:
         if name.startswith(PREFIX):
             disk.remove(name)
     with pytest.raises(DamageError, match="its files are missing"):
-        Storage(make_config(tmp_path), disk)
+        Storage(make_settings(tmp_path), disk)
 
 
 def test_a_lost_identity_is_damage(tmp_path: Path) -> None:
     disk = used(tmp_path)
     disk.remove(IDENTITY)
     with pytest.raises(DamageError, match=IDENTITY):
-        Storage(make_config(tmp_path), disk)
+        Storage(make_settings(tmp_path), disk)
 
 
 def test_a_lost_snapshot_is_damage(tmp_path: Path) -> None:
     disk = used(tmp_path)
-    storage = Storage(make_config(tmp_path), disk)
+    storage = Storage(make_settings(tmp_path), disk)
     storage.journal.drop_before(4)
     storage.finish_recovery()
     assert storage.newest is not None
     disk.remove(storage.newest.name)
     storage.release()
     with pytest.raises(DamageError, match="begins at entry 4, after the newest snapshot"):
-        Storage(make_config(tmp_path), disk)
+        Storage(make_settings(tmp_path), disk)
 
 
 def test_a_damaged_snapshot_never_leads_to_an_empty_state(tmp_path: Path) -> None:
@@ -245,15 +245,15 @@ def test_a_damaged_snapshot_never_leads_to_an_empty_state(tmp_path: Path) -> Non
     (name,) = [name for name in disk.names() if name.startswith("snapshot-")]
     disk.flip(name, 20)
     with pytest.raises(DamageError, match=name):
-        Storage(make_config(tmp_path), disk)
+        Storage(make_settings(tmp_path), disk)
 
 
 @pytest.mark.parametrize("changes", [{"name": "n2"}, {"cluster_key": 6}])
 def test_a_refused_folder_is_unlocked(tmp_path: Path, changes: dict[str, str | int]) -> None:
     disk = used(tmp_path)
     with pytest.raises(ConfigError):
-        Storage(make_config(tmp_path, **changes), disk)  # type: ignore[arg-type]  # one of each
-    Storage(make_config(tmp_path), disk).release()
+        Storage(make_settings(tmp_path, **changes), disk)  # type: ignore[arg-type]  # one of each
+    Storage(make_settings(tmp_path), disk).release()
 
 
 def test_an_unreadable_folder_is_a_config_error(
@@ -266,21 +266,21 @@ def test_an_unreadable_folder_is_a_config_error(
 
     monkeypatch.setattr(disk, "read", fail)
     with pytest.raises(ConfigError, match="Permission denied"):
-        Storage(make_config(tmp_path), disk)
+        Storage(make_settings(tmp_path), disk)
 
 
 def test_the_real_folder_is_used_and_locked_by_default(tmp_path: Path) -> None:
-    storage = Storage(make_config(tmp_path))
+    storage = Storage(make_settings(tmp_path))
     storage.journal.append(b"\1", 1, 0)
     storage.finish_recovery()
     assert (tmp_path / IDENTITY).exists()
     with pytest.raises(ConfigError, match="in use by another process"):
-        Storage(make_config(tmp_path))
+        Storage(make_settings(tmp_path))
     storage.release()
-    Storage(make_config(tmp_path)).release()
+    Storage(make_settings(tmp_path)).release()
 
 
-CONFIGURATION = configuration_of((Peer(1, "a", "h:1"),))
+CONFIGURATION = member_set_of((Peer(1, "a", "h:1"),))
 
 
 def identity(key: int) -> Identity:

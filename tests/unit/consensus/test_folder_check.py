@@ -27,7 +27,7 @@ async def test_each_connection_begins_with_the_id_of_the_folder(tmp_path: Path) 
         stage.disconnect(2)
         stage.connect(2)
         ids = [read_folder_notice(notice) for notice in stage.folder_notices]
-        assert ids == 3 * [FolderIds(stage.disk, stage.config.cluster_key, new=False).own]
+        assert ids == 3 * [FolderIds(stage.disk, stage.settings.cluster_key, new=False).own]
 
 
 async def test_another_folder_of_a_member_is_refused_after_a_restart(tmp_path: Path) -> None:

@@ -44,7 +44,7 @@ async def test_the_journal_stays_bounded(tmp_path: Path) -> None:
     stage = Stage(tmp_path, 1)
     async with stage:
         await alone(stage)
-        limit = stage.config.journal_size_bytes_max
+        limit = stage.settings.journal_size_bytes_max
         for _ in range(40):
             await fill(stage, limit // 4)
             await stage.until(lambda: stage.engine.replica.log_compaction._writing is None)
@@ -64,7 +64,7 @@ async def test_the_journal_stays_bounded(tmp_path: Path) -> None:
 
 async def fill_slowly(stage: Stage, size_bytes: int) -> None:
     """Like `fill`, but lets the member take snapshots when they are due."""
-    step = stage.config.journal_size_bytes_max // 8
+    step = stage.settings.journal_size_bytes_max // 8
     for _ in range(0, size_bytes, step):
         await fill(stage, step)
         await stage.until(lambda: stage.engine.replica.log_compaction._writing is None)
@@ -87,7 +87,7 @@ async def test_the_interval_of_snapshots_grows_with_the_state(
 ) -> None:
     async with Stage(tmp_path, 1) as stage:
         await alone(stage)
-        limit = stage.config.journal_size_bytes_max
+        limit = stage.settings.journal_size_bytes_max
         counts = []
         for entries in (50, 5 * limit // 1_000):
             captures = keep_last(stage, entries, monkeypatch)
@@ -106,7 +106,7 @@ async def test_a_restarted_member_knows_the_size_of_its_state(
 ) -> None:
     async with Stage(tmp_path, 1) as stage:
         await alone(stage)
-        limit = stage.config.journal_size_bytes_max
+        limit = stage.settings.journal_size_bytes_max
         await fill_slowly(stage, 5 * limit)
         await stage.engine.compact_now()
     async with Stage(tmp_path, 1, stage.disk) as again:
@@ -121,7 +121,7 @@ async def test_a_restarted_member_knows_the_size_of_its_state(
 async def test_a_follower_behind_the_log_in_memory_gets_another_snapshot(tmp_path: Path) -> None:
     async with Stage(tmp_path, 1) as stage:
         await alone(stage)
-        limit = stage.config.journal_size_bytes_max
+        limit = stage.settings.journal_size_bytes_max
         await fill_slowly(stage, 5 * limit)
         old = await stage.engine.compact_now()
         compaction = stage.engine.replica.log_compaction
@@ -148,13 +148,13 @@ async def test_some_entries_before_the_snapshot_are_kept(tmp_path: Path) -> None
         index = await stage.engine.compact_now()
         first = stage.engine.replica.core.first_index
         kept = index - first
-        budget = stage.config.journal_size_bytes_max // 4
+        budget = stage.settings.journal_size_bytes_max // 4
         assert budget - 1_100 < kept * 1_001 <= budget
 
 
 async def test_the_number_of_kept_entries_is_bounded_too(tmp_path: Path) -> None:
     stage = Stage(tmp_path, 1)
-    object.__setattr__(stage.config, "retained_entries", 5)
+    object.__setattr__(stage.settings, "retained_entries", 5)
     async with stage:
         await alone(stage)
         await fill(stage, 20_000)

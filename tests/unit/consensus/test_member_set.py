@@ -12,11 +12,11 @@ from coordinator.consensus.journal import MEMBERS, Journal
 from coordinator.consensus.member_set import (
     MEMBERS_MAX,
     REMOVED_MAX,
-    Configuration,
     ConfigurationHistory,
-    configuration_of,
-    decode_configuration,
-    encode_configuration,
+    MemberSet,
+    decode_member_set,
+    encode_member_set,
+    member_set_of,
     moved,
     promoted,
     read_members,
@@ -27,7 +27,7 @@ from coordinator.errors import FatalError, RequestError, Status
 from tests.unit.consensus.faults import FaultDisk
 from tests.unit.consensus.stage import make_peers
 
-THREE = configuration_of(make_peers(3))
+THREE = member_set_of(make_peers(3))
 FOURTH = Peer(4, "n4", "127.0.0.1:4")
 
 
@@ -45,7 +45,7 @@ def test_a_learner_joins_is_promoted_moves_and_leaves() -> None:
 
 
 def test_members_are_sorted_by_name() -> None:
-    assert configuration_of(make_peers(3)[::-1]) == THREE
+    assert member_set_of(make_peers(3)[::-1]) == THREE
 
 
 @pytest.mark.parametrize(
@@ -58,61 +58,61 @@ def test_members_are_sorted_by_name() -> None:
         (lambda: promoted(THREE, 1), Status.FAILED_PRECONDITION),
         (lambda: promoted(THREE, 9), Status.NOT_FOUND),
         (lambda: without(THREE, 9), Status.NOT_FOUND),
-        (lambda: without(configuration_of(make_peers(1)), 1), Status.FAILED_PRECONDITION),
+        (lambda: without(member_set_of(make_peers(1)), 1), Status.FAILED_PRECONDITION),
         (lambda: moved(THREE, 9, "127.0.0.1:9"), Status.NOT_FOUND),
         (lambda: moved(THREE, 1, "127.0.0.1:2"), Status.ALREADY_EXISTS),
     ],
 )
-def test_invalid_changes_are_refused(change: Callable[[], Configuration], status: Status) -> None:
+def test_invalid_changes_are_refused(change: Callable[[], MemberSet], status: Status) -> None:
     with pytest.raises(RequestError) as caught:
         change()
     assert caught.value.status is status
 
 
 def test_the_numbers_of_members_and_of_removed_members_are_bounded() -> None:
-    full = configuration_of(make_peers(MEMBERS_MAX))
+    full = member_set_of(make_peers(MEMBERS_MAX))
     with pytest.raises(RequestError, match=f"at most {MEMBERS_MAX} members"):
         with_learner(full, Peer(999, "n999", "127.0.0.1:999"))
-    configuration = THREE
+    member_set = THREE
     for number in range(100, 100 + REMOVED_MAX + 5):
         peer = Peer(number, f"n{number}", f"127.0.0.1:{number}")
-        configuration = without(with_learner(configuration, peer), number)
-    assert configuration.removed == tuple(range(105, 105 + REMOVED_MAX))
+        member_set = without(with_learner(member_set, peer), number)
+    assert member_set.removed == tuple(range(105, 105 + REMOVED_MAX))
 
 
-def test_a_configuration_is_decoded_as_it_was_encoded() -> None:
+def test_a_member_set_is_decoded_as_it_was_encoded() -> None:
     four = without(with_learner(THREE, FOURTH), 2)
-    assert decode_configuration(encode_configuration(four)) == four
+    assert decode_member_set(encode_member_set(four)) == four
 
 
 @given(st.binary(max_size=200))
-def test_bytes_that_are_no_configuration_are_refused(content: bytes) -> None:
+def test_bytes_that_are_no_member_set_are_refused(content: bytes) -> None:
     try:
-        found = decode_configuration(content)
+        found = decode_member_set(content)
     except (ValueError, RecursionError):
         return
     assert found.voters
 
 
-def test_a_configuration_without_a_voter_is_invalid() -> None:
+def test_a_member_set_without_a_voter_is_invalid() -> None:
     with pytest.raises(ValueError, match="no voter"):
-        configuration_of((Peer(1, "n1", "a:1", voter=False),))
+        member_set_of((Peer(1, "n1", "a:1", voter=False),))
     with pytest.raises(ValueError, match="no voter"):
-        decode_configuration(msgspec.msgpack.encode(([(1, "n1", "a:1", False)], [])))
+        decode_member_set(msgspec.msgpack.encode(([(1, "n1", "a:1", False)], [])))
 
 
 @pytest.mark.parametrize("id", [0, -1, 1 << 63])
 def test_an_id_out_of_range_is_invalid(id: int) -> None:
     with pytest.raises(ValueError):
-        decode_configuration(msgspec.msgpack.encode(([(id, "n1", "a:1", True)], [])))
+        decode_member_set(msgspec.msgpack.encode(([(id, "n1", "a:1", True)], [])))
 
 
-def test_the_newest_configuration_is_in_effect_until_it_is_truncated() -> None:
+def test_the_newest_member_set_is_in_effect_until_it_is_truncated() -> None:
     four = with_learner(THREE, FOURTH)
     left = without(four, 2)
     journal = Journal(FaultDisk(), 1 << 20)
     for index, content in enumerate(
-        (b"\1", MEMBERS + encode_configuration(four), b"\0x", MEMBERS + encode_configuration(left)),
+        (b"\1", MEMBERS + encode_member_set(four), b"\0x", MEMBERS + encode_member_set(left)),
         1,
     ):
         journal.append(content, index, 1)
@@ -130,6 +130,6 @@ def test_the_newest_configuration_is_in_effect_until_it_is_truncated() -> None:
     assert (history.newest, history.newest_index) == (left, 9)
 
 
-def test_an_unreadable_configuration_stops_the_member() -> None:
+def test_an_unreadable_member_set_stops_the_member() -> None:
     with pytest.raises(FatalError, match="can't be read"):
         read_members(MEMBERS + b"\xff")

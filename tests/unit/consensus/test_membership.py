@@ -9,22 +9,22 @@ from coordinator.consensus.codec import Append, PreVote, RemovalNotice, TermNoti
 from coordinator.consensus.interface import AddLearner, MemberChange, Move, Peer, Promote, Remove
 from coordinator.consensus.journal import MEMBERS
 from coordinator.consensus.member_set import (
-    configuration_of,
-    encode_configuration,
+    encode_member_set,
+    member_set_of,
     with_learner,
     without,
 )
 from coordinator.errors import MemberRemoved, OutcomeUnknown, RequestError
 from tests.unit.consensus.stage import Stage, make_peers
 
-THREE = configuration_of(make_peers(3))
+THREE = member_set_of(make_peers(3))
 FOURTH = AddLearner(4, "n4", "127.0.0.1:4")
 FOUR = with_learner(THREE, Peer(4, "n4", "127.0.0.1:4"))
 LEFT = without(FOUR, 2)
 
 
-def entry_of(configuration: object) -> bytes:
-    return MEMBERS + encode_configuration(configuration)  # type: ignore[arg-type]  # one of the above
+def entry_of(member_set: object) -> bytes:
+    return MEMBERS + encode_member_set(member_set)  # type: ignore[arg-type]  # one of the above
 
 
 async def change(

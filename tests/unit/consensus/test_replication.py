@@ -53,7 +53,7 @@ async def test_the_window_bounds_the_messages_in_flight(tmp_path: Path) -> None:
         for number in range(100):
             stage.engine.propose(b"%d" % number)
             await stage.settle()
-        full = stage.config.appends_in_flight_max
+        full = stage.settings.appends_in_flight_max
         sent = [append for append in stage.take(Append, 2) if append.entries]
         assert len(sent) == full
         stage.acknowledge(2, 2 + full)

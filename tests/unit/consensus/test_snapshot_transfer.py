@@ -13,7 +13,7 @@ import pytest
 
 from coordinator.consensus.codec import Append, AppendAck, SnapshotAck, SnapshotChunk
 from coordinator.consensus.engine.snapshot_transfer import NICENESS, LowPriorityThread
-from coordinator.consensus.member_set import configuration_of
+from coordinator.consensus.member_set import member_set_of
 from coordinator.consensus.snapshots import Description, Snapshot, SnapshotStore
 from tests.clocks import now
 from tests.unit.consensus.faults import FaultDisk
@@ -32,7 +32,7 @@ class Leader:
         application.applied = [(at, 1, b"%d" % at + salt) for at in range(2, index + 1)]
         store = SnapshotStore(FaultDisk())
         self.snapshot: Snapshot = store.write(
-            Description(index, term, configuration_of(make_peers(3))), application.slices()
+            Description(index, term, member_set_of(make_peers(3))), application.slices()
         )
         self.content = store.read(self.snapshot, 0, self.snapshot.size)
         self.applied = application.applied
@@ -250,7 +250,7 @@ async def test_heartbeats_during_a_transfer_commit_nothing(tmp_path: Path) -> No
 
 async def lead_with_snapshot(stage: Stage) -> int:
     """Makes member 1 the leader, with a shortened log. Member 3 has no log yet."""
-    object.__setattr__(stage.config, "retained_entries", 2)
+    object.__setattr__(stage.settings, "retained_entries", 2)
     term = await stage.lead()
     for number in range(100):
         stage.engine.propose(b"content %d" % number)
@@ -277,7 +277,7 @@ async def test_a_follower_whose_next_entry_is_not_in_the_log_receives_the_snapsh
         content, size = b"", 1
         while len(content) < size:
             chunks = await sent(stage)
-            assert len(chunks) <= stage.config.snapshot_chunks_in_flight_max
+            assert len(chunks) <= stage.settings.snapshot_chunks_in_flight_max
             for chunk in chunks:
                 assert chunk.offset == len(content)
                 content += chunk.content

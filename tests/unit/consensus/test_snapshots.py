@@ -8,7 +8,7 @@ import msgspec
 import pytest
 
 from coordinator.consensus import snapshots
-from coordinator.consensus.member_set import configuration_of
+from coordinator.consensus.member_set import member_set_of
 from coordinator.consensus.snapshots import (
     Description,
     Snapshot,
@@ -18,7 +18,7 @@ from coordinator.errors import DamageError
 from tests.unit.consensus.faults import Crash, FaultDisk
 from tests.unit.consensus.stage import make_peers
 
-MEMBERS = configuration_of(make_peers(2), (7,))
+MEMBERS = member_set_of(make_peers(2), (7,))
 
 
 def describe(index: int, term: int = 3) -> Description:
@@ -47,7 +47,7 @@ def test_slices_are_read_as_they_were_written() -> None:
     assert (written.index, written.term) == (42, 3)
     assert written.size == disk.size(written.name)
     assert newest_of(disk) == written
-    assert written.description.configuration == MEMBERS
+    assert written.description.member_set == MEMBERS
 
 
 def test_a_snapshot_without_slices() -> None:

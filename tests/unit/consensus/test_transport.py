@@ -15,8 +15,8 @@ from tests.waiting import idle, until
 
 
 async def both_connected(one: End, two: End) -> None:
-    await one.listener.until(lambda: one.transport.connected(two.config.this.id))
-    await two.listener.until(lambda: two.transport.connected(one.config.this.id))
+    await one.listener.until(lambda: one.transport.connected(two.settings.this.id))
+    await two.listener.until(lambda: two.transport.connected(one.settings.this.id))
 
 
 async def test_members_connect_and_their_messages_arrive_in_order() -> None:
@@ -202,7 +202,7 @@ async def test_idle_members_stay_connected() -> None:
     peers = free_peers(2)
     async with End(peers, 2) as two, End(peers, 1) as one:
         await both_connected(one, two)
-        await idle(1.5 * one.config.silence_ms_max / 1_000)
+        await idle(1.5 * one.settings.silence_ms_max / 1_000)
         assert not one.listener.losses
         assert not two.listener.losses
 

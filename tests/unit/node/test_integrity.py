@@ -8,7 +8,7 @@ import msgspec
 import pytest
 
 from coordinator.consensus.interface import Peer
-from coordinator.consensus.member_set import Configuration, with_learner, without
+from coordinator.consensus.member_set import MemberSet, with_learner, without
 from coordinator.errors import FatalError, RequestError
 from coordinator.node.integrity import GRACE_S, REPORTS_MAX, SKIPPED_MAX, Integrity
 from coordinator.node.interface import AlarmKind
@@ -123,7 +123,7 @@ async def test_a_diverged_peer_raises_an_alarm_until_it_agrees_or_leaves() -> No
     observer.report(2, 11, "other")
     observer.report(3, 11)
     assert observer.alarms == [(AlarmKind.DIVERGED, 2)]
-    observer.bus.configuration = without(observer.bus.configuration, 2)
+    observer.bus.member_set = without(observer.bus.member_set, 2)
     assert not observer.alarms
 
 
@@ -160,8 +160,8 @@ async def test_two_differing_members_raise_an_alarm_at_once() -> None:
 
 async def test_learners_are_compared_but_do_not_count_for_the_majority() -> None:
     observer = Observer("ab")
-    observer.bus.configuration = with_learner(observer.bus.configuration, Peer(3, "c", "c:1"))
-    observer.bus.configuration = with_learner(observer.bus.configuration, Peer(4, "d", "d:1"))
+    observer.bus.member_set = with_learner(observer.bus.member_set, Peer(3, "c", "c:1"))
+    observer.bus.member_set = with_learner(observer.bus.member_set, Peer(4, "d", "d:1"))
     observer.report(3, 7, "other")
     observer.report(4, 7, "other")
     observer.own(7)
@@ -172,9 +172,9 @@ async def test_learners_are_compared_but_do_not_count_for_the_majority() -> None
 
 async def test_a_learner_that_differs_stops() -> None:
     observer = Observer()
-    this, *others = observer.bus.configuration.members
+    this, *others = observer.bus.member_set.members
     members = (msgspec.structs.replace(this, voter=False), *others)
-    observer.bus.configuration = Configuration(members)
+    observer.bus.member_set = MemberSet(members)
     observer.own(7)
     observer.report(2, 7, "other")
     assert not observer.failures

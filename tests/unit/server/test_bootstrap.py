@@ -11,7 +11,7 @@ import structlog.testing
 
 from coordinator.consensus.folder import FORMAT_VERSION, IDENTITY, Identity, MemberFolder
 from coordinator.consensus.interface import AddLearner
-from coordinator.consensus.member_set import configuration_of
+from coordinator.consensus.member_set import member_set_of
 from coordinator.errors import ConfigError, DamageError
 from coordinator.server.bootstrap import (
     InitialCluster,
@@ -21,7 +21,7 @@ from coordinator.server.bootstrap import (
     join,
     member_id,
 )
-from coordinator.settings.core import Config, Member, Timing
+from coordinator.settings.core import Member, Settings, Timing
 from tests.ports import find_free_ports
 from tests.unit.client.stage import Stage
 from tests.waiting import idle
@@ -35,17 +35,17 @@ async def stage() -> AsyncIterator[Stage]:
         yield stage
 
 
-def config(path: Path, **more: object) -> Config:
+def config(path: Path, **more: object) -> Settings:
     settings = {"name": "n9", "data_dir": str(path), "peer_address": "n9:1", "timing": QUICK}
-    return Config(**{**settings, **more})  # type: ignore[arg-type]  # fields by name
+    return Settings(**{**settings, **more})  # type: ignore[arg-type]  # fields by name
 
 
 def claim(path: Path, origin: InitialCluster) -> None:
     """Creates the identity of an empty folder, as the engine does."""
     folder = MemberFolder(path)
-    configuration = configuration_of(origin.peers)
+    member_set = member_set_of(origin.peers)
     this = origin.this
-    folder.claim(Identity(FORMAT_VERSION, origin.cluster_key, this.id, this.name, configuration))
+    folder.claim(Identity(FORMAT_VERSION, origin.cluster_key, this.id, this.name, member_set))
     folder.release()
 
 

@@ -23,7 +23,7 @@ from coordinator.server import host as host_module
 from coordinator.server.bootstrap import find_initial_cluster
 from coordinator.server.host import NodeHost
 from coordinator.server.server import Server
-from coordinator.settings.core import Config
+from coordinator.settings.core import Settings
 from coordinator.settings.fields import Section, address, limit, text
 from coordinator.settings.load import load
 from coordinator.state.commands import (
@@ -76,7 +76,7 @@ class Toy:
         addresses = {f"{name}_address": f"127.0.0.1:{port}" for name, port in self.ports.items()}
         self.data = folder / "data"
         given = {"data_dir": str(self.data), **addresses, **flags}
-        self.config = load(given, variables, sections=[ToySettings])
+        self.settings = load(given, variables, sections=[ToySettings])
         self.lines: list[Line] = []
         self.server: Server
         self.web: aiohttp.ClientSession
@@ -116,7 +116,7 @@ async def running(
 ) -> AsyncIterator[Toy]:
     toy = Toy(folder, variables or {}, flags)
     gateways = (TOY, *listed("metrics"))
-    toy.server = Server(toy.config, await find_initial_cluster(toy.config), gateways)
+    toy.server = Server(toy.settings, await find_initial_cluster(toy.settings), gateways)
     try:
         await toy.server.start()
         await toy.put(b"/a/1", b"one")
@@ -308,7 +308,7 @@ async def test_what_would_bypass_a_rule_is_refused(setup: Any, complaint: str) -
 async def test_the_code_of_a_gateway_is_only_imported_if_it_is_on() -> None:
     gateway = Gateway("toys", "no.such.module", ToySettings, switch="toy_address")
     async with Bus("a") as bus, Hosted(bus.nodes[0], gateway) as hosted:
-        config = Config().having(ToySettings(toy_address="127.0.0.1:1"))
+        config = Settings().having(ToySettings(toy_address="127.0.0.1:1"))
         with pytest.raises(ModuleNotFoundError):
             Hosted(bus.nodes[0], gateway, config=config, gate=hosted.gate)
 

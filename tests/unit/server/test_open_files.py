@@ -10,9 +10,11 @@ from coordinator.checks.settings import CheckSettings
 from coordinator.gateways.dns.settings import DnsSettings
 from coordinator.gateways.redis.settings import RedisSettings
 from coordinator.server import open_files
-from coordinator.settings.core import Config, Limits
+from coordinator.settings.core import Limits, Settings
 
-CONFIG = Config().having(DnsSettings(dns_address="127.0.0.1:53"), CheckSettings(), RedisSettings())
+CONFIG = Settings().having(
+    DnsSettings(dns_address="127.0.0.1:53"), CheckSettings(), RedisSettings()
+)
 NEEDED = 256 + 10_000 + 1_000 + 3 * 256
 UNLIMITED = resource.RLIM_INFINITY
 

@@ -25,7 +25,7 @@ from coordinator.node.interface import AlarmKind
 from coordinator.server import server as server_module
 from coordinator.server.bootstrap import find_initial_cluster
 from coordinator.server.server import Server
-from coordinator.settings.core import Config, Limits, Member, Timing
+from coordinator.settings.core import Limits, Member, Settings, Timing
 from coordinator.state.commands import Put, Write
 from coordinator_client import aio
 from coordinator_client.errors import Compacted, LimitExceeded
@@ -40,8 +40,8 @@ def free_port() -> int:
     return find_free_ports(1)[0]
 
 
-def config(path: Path) -> Config:
-    return Config(
+def config(path: Path) -> Settings:
+    return Settings(
         grpc_host=HOST,
         data_dir=str(path),
         client_address=f"127.0.0.1:{free_port()}",
@@ -49,7 +49,7 @@ def config(path: Path) -> Config:
     )
 
 
-async def make(settings: Config) -> Server:
+async def make(settings: Settings) -> Server:
     return Server(settings, await find_initial_cluster(settings))
 
 
@@ -126,7 +126,7 @@ async def test_three_nodes_elect_replicate_and_agree(tmp_path: Path) -> None:
     cluster = tuple(Member(name, f"127.0.0.1:{free_port()}") for name in names)
     servers = [
         await make(
-            Config(
+            Settings(
                 grpc_host=HOST,
                 name=member.name,
                 data_dir=str(tmp_path / member.name),
@@ -141,13 +141,13 @@ async def test_three_nodes_elect_replicate_and_agree(tmp_path: Path) -> None:
         for server in servers:
             await server.start()
         for server in servers:
-            await put(server.config.client_address, server.config.name.encode())
+            await put(server.settings.client_address, server.settings.name.encode())
         await until(lambda: len({s.node.consensus_status.applied_index for s in servers}) <= 1, 5)
         assert len({s.node.state.digest() for s in servers}) == 1
         assert {s.node.state.revision for s in servers} == {4}
         members = servers[0].node.members()
         assert [m.peer.name for m in members] == list(names)
-        assert [m.client_address for m in members] == [s.config.client_address for s in servers]
+        assert [m.client_address for m in members] == [s.settings.client_address for s in servers]
         assert sum(m.leader for m in members) == 1
     finally:
         for server in servers:
@@ -325,7 +325,7 @@ async def test_a_diverged_node_stops_and_the_others_continue(tmp_path: Path, lea
     )
     servers = [
         await make(
-            Config(
+            Settings(
                 grpc_host=HOST,
                 name=f"n{i}",
                 data_dir=str(tmp_path / f"n{i}"),
@@ -340,7 +340,7 @@ async def test_a_diverged_node_stops_and_the_others_continue(tmp_path: Path, lea
     for server in servers:
         await server.start()
     try:
-        await put(servers[0].config.client_address, b"/a")
+        await put(servers[0].settings.client_address, b"/a")
         odd = next(s for s in servers if (s.node.consensus_status.role is Role.LEADER) == leads)
         odd.node.state.apply(bundle([Write(Put(b"/by nobody", b""))]))
         async with asyncio.timeout(20):
@@ -348,7 +348,7 @@ async def test_a_diverged_node_stops_and_the_others_continue(tmp_path: Path, lea
         assert "differs from that of a majority" in str(failure)
         await odd.stop()
         others = [server for server in servers if server is not odd]
-        revisions = [await put(other.config.client_address, b"/b") for other in others]
+        revisions = [await put(other.settings.client_address, b"/b") for other in others]
         assert revisions == [3, 4]
         await until(
             lambda: all(

@@ -28,7 +28,7 @@ class ToySettings(Section):
 
 
 def setup(host: Host) -> None:
-    missing = host.config.of(ToySettings).toy_missing.encode()
+    missing = host.settings.of(ToySettings).toy_missing.encode()
     reads = Counter("toy_reads", "Keys that were read.", registry=None)
     system = host.acting_as(SYSTEM).node
 

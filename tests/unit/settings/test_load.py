@@ -13,7 +13,7 @@ from coordinator.checks.settings import CheckSettings
 from coordinator.errors import ConfigError
 from coordinator.server.gateways import SECTIONS
 from coordinator.settings import load as loading
-from coordinator.settings.core import Config, Limits, Member, Timing, parse_cluster
+from coordinator.settings.core import Limits, Member, Settings, Timing, parse_cluster
 from coordinator.settings.fields import Section, address, declared, limit, parse_address
 from coordinator.settings.load import all_settings, is_loopback
 from coordinator.tools.localcluster.layout import PORTS_PER_NODE
@@ -27,7 +27,7 @@ PEER_ENV = {f"COORDINATOR_{field.upper()}": file for field, file in PEER_TLS.ite
 
 
 def test_the_defaults_are_a_cluster_of_one_on_loopback() -> None:
-    assert load({}, {}) == Config().having(*DEFAULTS)
+    assert load({}, {}) == Settings().having(*DEFAULTS)
 
 
 def test_a_flag_wins_over_the_environment_over_the_file(tmp_path: Path) -> None:
@@ -193,7 +193,7 @@ def test_an_empty_variable_is_ignored_unless_it_is_a_valid_value(tmp_path):
         "HTTP_ADDRESS",
     )
     config = load({}, {f"COORDINATOR_{name}": "" for name in empty}, str(file))
-    assert config == Config(name="f").having(*DEFAULTS)
+    assert config == Settings(name="f").having(*DEFAULTS)
 
 
 def test_a_missing_file_is_reported(tmp_path: Path) -> None:

@@ -90,8 +90,8 @@ def create(revision: int) -> watch_pb2.WatchRequest:
 async def test_a_stream_works_in_both_directions_and_ends() -> None:
     async with scripted() as server:
         server.on_stream(calls.WATCH, echo)
-        channel = io.Channel(server.endpoint)
-        stream = channel.open_stream(calls.WATCH)
+        link = io.Link(server.endpoint)
+        stream = link.open_stream(calls.WATCH)
         for revision in (1, 2, 3):
             stream.send(create(revision))
         assert [(await stream.next(5)).created.start_revision for _ in range(3)] == [1, 2, 3]
@@ -102,14 +102,14 @@ async def test_a_stream_works_in_both_directions_and_ends() -> None:
             with pytest.raises(CallFailed, match="ended the stream"):
                 await stream.next(5)
         stream.send(create(4))
-        await channel.close()
+        await link.close()
 
 
 async def test_canceling_a_stream_wakes_its_reader() -> None:
     async with scripted() as server:
         server.on_stream(calls.WATCH, echo)
-        channel = io.Channel(server.endpoint)
-        stream = channel.open_stream(calls.WATCH)
+        link = io.Link(server.endpoint)
+        stream = link.open_stream(calls.WATCH)
         reader = asyncio.create_task(stream.next())
         await idle(0.02)
         stream.cancel()
@@ -118,14 +118,14 @@ async def test_canceling_a_stream_wakes_its_reader() -> None:
             await reader
         with pytest.raises(CallFailed):
             await stream.next()
-        await channel.close()
+        await link.close()
 
 
 async def test_sending_does_not_wait_for_a_silent_node() -> None:
     """A paused node: the operating system accepts connections for it."""
     with socket.create_server(("127.0.0.1", 0)) as listening:
-        channel = io.Channel(f"127.0.0.1:{listening.getsockname()[1]}")
-        stream = channel.open_stream(calls.WATCH)
+        link = io.Link(f"127.0.0.1:{listening.getsockname()[1]}")
+        stream = link.open_stream(calls.WATCH)
         stream.send(create(1))
         with pytest.raises(TimeoutError):
             await stream.next(0.05)
@@ -134,18 +134,18 @@ async def test_sending_does_not_wait_for_a_silent_node() -> None:
         stream.cancel()
         with pytest.raises(CallFailed, match="canceled"):
             await asyncio.wait_for(reader, 1)
-        await channel.close()
+        await link.close()
         await only_this_task()
 
 
 async def test_closing_a_channel_ends_its_streams() -> None:
     async with scripted() as server:
         server.on_stream(calls.WATCH, echo)
-        channel = io.Channel(server.endpoint)
-        stream = channel.open_stream(calls.WATCH)
+        link = io.Link(server.endpoint)
+        stream = link.open_stream(calls.WATCH)
         stream.send(create(1))
         await stream.next(5)
-        await channel.close()
+        await link.close()
         with pytest.raises(CallFailed):
             await stream.next(5)
 
@@ -178,13 +178,13 @@ async def test_a_slow_reader_makes_the_node_wait() -> None:
     flood = Flood()
     async with scripted() as server:
         server.on_stream(calls.WATCH, flood.serve)
-        channel = io.Channel(server.endpoint)
-        stream = channel.open_stream(calls.WATCH)
+        link = io.Link(server.endpoint)
+        stream = link.open_stream(calls.WATCH)
         await stream.next(5)
         await flood.wait_until_it_stands()
         for number in range(1, 200):
             assert (await stream.next(5)).created.start_revision == number
-        await channel.close()
+        await link.close()
 
 
 async def never_reads(context: Context) -> None:
@@ -194,8 +194,8 @@ async def never_reads(context: Context) -> None:
 async def test_a_pending_message_ends_with_its_stream() -> None:
     async with scripted() as server:
         server.on_stream(calls.WATCH, never_reads)
-        channel = io.Channel(server.endpoint)
-        stream = channel.open_stream(calls.WATCH)
+        link = io.Link(server.endpoint)
+        stream = link.open_stream(calls.WATCH)
         large = create(1)
         large.create.selector.key = bytes(10_000_000)
         stream.send(large)
@@ -203,7 +203,7 @@ async def test_a_pending_message_ends_with_its_stream() -> None:
         stream.cancel()
         with pytest.raises(CallFailed):
             await stream.next(5)
-        await channel.close()
+        await link.close()
 
 
 class NotEncoded(calls.Method[watch_pb2.WatchRequest, watch_pb2.WatchResponse]):
@@ -222,28 +222,28 @@ WATCH = (calls.WATCH.path, calls.WATCH.request, calls.WATCH.reply)
 async def test_a_message_that_cannot_be_encoded_ends_its_stream() -> None:
     async with scripted() as server:
         server.on_stream(calls.WATCH, echo)
-        channel = io.Channel(server.endpoint)
-        stream = channel.open_stream(NotEncoded(*WATCH))
+        link = io.Link(server.endpoint)
+        stream = link.open_stream(NotEncoded(*WATCH))
         stream.send(create(1))
         for _ in range(2):
             with pytest.raises(CallFailed) as raised:
                 await stream.next(5)
             assert raised.value.failure.code is grpc.StatusCode.INTERNAL
         stream.send(create(2))
-        await channel.close()
+        await link.close()
 
 
 async def test_a_message_that_cannot_be_decoded_ends_its_stream() -> None:
     async with scripted() as server:
         server.on_stream(calls.WATCH, echo)
-        channel = io.Channel(server.endpoint)
-        stream = channel.open_stream(NotDecoded(*WATCH))
+        link = io.Link(server.endpoint)
+        stream = link.open_stream(NotDecoded(*WATCH))
         stream.send(create(1))
         with pytest.raises(CallFailed) as raised:
             await stream.next(5)
         assert raised.value.failure.code is grpc.StatusCode.INTERNAL
         stream.send(create(2))
-        await channel.close()
+        await link.close()
 
 
 @pytest.mark.parametrize("kind", [NotEncoded, NotDecoded])
@@ -255,17 +255,17 @@ async def test_a_call_with_an_invalid_message_fails(
 
     async with scripted() as server:
         server.on_call(calls.WATCH, answer)
-        channel = io.Channel(server.endpoint)
+        link = io.Link(server.endpoint)
         with pytest.raises(CallFailed) as raised:
-            await channel.call(kind(*WATCH), create(1), 5)
+            await link.call(kind(*WATCH), create(1), 5)
         assert raised.value.failure.code is grpc.StatusCode.INTERNAL
-        await channel.close()
+        await link.close()
 
 
 async def test_messages_for_a_node_that_does_not_read_are_bounded() -> None:
     with socket.create_server(("127.0.0.1", 0)) as listening:
-        channel = io.Channel(f"127.0.0.1:{listening.getsockname()[1]}")
-        stream = channel.open_stream(calls.WATCH)
+        link = io.Link(f"127.0.0.1:{listening.getsockname()[1]}")
+        stream = link.open_stream(calls.WATCH)
         # grpcio accepts a message before it has sent the previous one.
         for revision in range(STREAM_OUTGOING_MAX + 2):
             stream.send(create(revision))
@@ -273,4 +273,4 @@ async def test_messages_for_a_node_that_does_not_read_are_bounded() -> None:
             await stream.next(5)
         assert raised.value.failure.code is grpc.StatusCode.UNAVAILABLE
         assert "takes no" in raised.value.failure.message
-        await channel.close()
+        await link.close()

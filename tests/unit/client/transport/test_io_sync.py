@@ -73,8 +73,8 @@ def test_the_clock_advances() -> None:
 
 
 def test_a_stream_works_in_both_directions_and_ends(stage_thread: StageThread) -> None:
-    channel = io.Channel(stage_thread.endpoints[0])
-    stream = channel.open_stream(calls.WATCH)
+    link = io.Link(stage_thread.endpoints[0])
+    stream = link.open_stream(calls.WATCH)
     stream.send(create(5))
     assert stream.next(5).created.start_revision == 5
     with pytest.raises(TimeoutError):
@@ -84,15 +84,15 @@ def test_a_stream_works_in_both_directions_and_ends(stage_thread: StageThread) -
         with pytest.raises(CallFailed) as caught:
             stream.next(5)
         assert caught.value.failure.reason == "INVALID_ARGUMENT"
-    channel.close()
+    link.close()
 
 
 def test_canceling_a_stream_wakes_its_reader_and_ends_its_threads(
     stage_thread: StageThread,
 ) -> None:
     before = threading.active_count()
-    channel = io.Channel(stage_thread.endpoints[0])
-    stream = channel.open_stream(calls.WATCH)
+    link = io.Link(stage_thread.endpoints[0])
+    stream = link.open_stream(calls.WATCH)
     stream.send(create(5))
     stream.next(5)
     timer = threading.Timer(0.05, stream.cancel)
@@ -101,21 +101,21 @@ def test_canceling_a_stream_wakes_its_reader_and_ends_its_threads(
         stream.next()
     timer.join()
     stream.cancel()
-    channel.close()
+    link.close()
     wait_until(lambda: threading.active_count() <= before)
 
 
 def test_a_closed_channel_makes_no_calls(stage_thread: StageThread) -> None:
-    channel = io.Channel(stage_thread.endpoints[0])
-    stream = channel.open_stream(calls.WATCH)
+    link = io.Link(stage_thread.endpoints[0])
+    stream = link.open_stream(calls.WATCH)
     stream.send(create(5))
     stream.next(5)
-    channel.close()
+    link.close()
     with pytest.raises(CallFailed):
         stream.next(5)
     with pytest.raises(CallFailed):
-        channel.call(calls.STATUS, calls.STATUS.request(), 1)
-    late = channel.open_stream(calls.WATCH)
+        link.call(calls.STATUS, calls.STATUS.request(), 1)
+    late = link.open_stream(calls.WATCH)
     with pytest.raises(CallFailed):
         late.next(1)
     late.cancel()
@@ -127,21 +127,21 @@ async def test_a_slow_reader_makes_the_node_wait() -> None:
         server.on_stream(calls.WATCH, flood.serve)
 
         def read() -> None:
-            channel = io.Channel(server.endpoint)
-            stream = channel.open_stream(calls.WATCH)
+            link = io.Link(server.endpoint)
+            stream = link.open_stream(calls.WATCH)
             stream.next(5)
             asyncio.run_coroutine_threadsafe(flood.wait_until_it_stands(), loop).result()
             for number in range(1, 200):
                 assert stream.next(5).created.start_revision == number
-            channel.close()
+            link.close()
 
         await asyncio.to_thread(read)
 
 
 def test_messages_for_a_node_that_does_not_read_are_bounded() -> None:
     with socket.create_server(("127.0.0.1", 0)) as listening:
-        channel = io.Channel(f"127.0.0.1:{listening.getsockname()[1]}")
-        stream = channel.open_stream(calls.WATCH)
+        link = io.Link(f"127.0.0.1:{listening.getsockname()[1]}")
+        stream = link.open_stream(calls.WATCH)
         # grpcio accepts one or two messages before it has sent them.
         for revision in range(STREAM_OUTGOING_MAX + 3):
             stream.send(create(revision))
@@ -151,4 +151,4 @@ def test_messages_for_a_node_that_does_not_read_are_bounded() -> None:
         assert "takes no" in raised.value.failure.message
         assert len(stream._outgoing) <= STREAM_OUTGOING_MAX
         stream.cancel()
-        channel.close()
+        link.close()

@@ -50,10 +50,10 @@ async def test_calls_of_one_turn_share_messages() -> None:
 
     async with scripted() as server:
         serve(server, run)
-        channel = io.Channel(server.endpoint)
+        link = io.Link(server.endpoint)
 
         async def make_calls() -> None:
-            made = [channel.call(calls.PUT, put(f"/{n}"), 5) for n in range(100)]
+            made = [link.call(calls.PUT, put(f"/{n}"), 5) for n in range(100)]
             replies = await asyncio.gather(*made)
             assert [reply.key for reply in replies] == [f"/{n}".encode() for n in range(100)]
 
@@ -62,8 +62,8 @@ async def test_calls_of_one_turn_share_messages() -> None:
         sizes.clear()
         await make_calls()
         assert sizes[0] == pipelining.CALLS_TOGETHER and len(sizes) <= 4
-        assert (await channel.call(calls.PUT, put("/x"), 5)).key == b"/x"
-        await channel.close()
+        assert (await link.call(calls.PUT, put("/x"), 5)).key == b"/x"
+        await link.close()
 
 
 async def test_a_broken_stream_leaves_outcomes_unknown() -> None:
@@ -73,23 +73,23 @@ async def test_a_broken_stream_leaves_outcomes_unknown() -> None:
 
     async with scripted() as server:
         serve(server, run)
-        channel = io.Channel(server.endpoint)
+        link = io.Link(server.endpoint)
         for _ in range(2):
             with pytest.raises(CallFailed) as raised:
-                await channel.call(calls.PUT, put("/a"), 5)
+                await link.call(calls.PUT, put("/a"), 5)
             assert raised.value.failure.code is grpc.StatusCode.UNAVAILABLE
             assert not raised.value.failure.surely_not_applied
-        await channel.close()
+        await link.close()
 
 
 async def test_calls_without_a_connection_were_certainly_not_applied() -> None:
     with socket.create_server(("127.0.0.1", 0)) as taken:
         endpoint = f"127.0.0.1:{taken.getsockname()[1]}"
-    channel = io.Channel(endpoint)
+    link = io.Link(endpoint)
     with pytest.raises(CallFailed) as raised:
-        await channel.call(calls.PUT, put("/a"), 5)
+        await link.call(calls.PUT, put("/a"), 5)
     assert raised.value.failure.surely_not_applied
-    await channel.close()
+    await link.close()
 
 
 async def silent(context: Context) -> None:
@@ -100,61 +100,61 @@ async def silent(context: Context) -> None:
 async def test_each_call_has_its_own_deadline() -> None:
     async with scripted() as server:
         serve(server, silent)
-        channel = io.Channel(server.endpoint)
-        long = asyncio.create_task(channel.call(calls.PUT, put("/long"), 0.3))
+        link = io.Link(server.endpoint)
+        long = asyncio.create_task(link.call(calls.PUT, put("/long"), 0.3))
         loop = asyncio.get_running_loop()
         began = loop.time()
         with pytest.raises(CallFailed) as raised:
-            await channel.call(calls.PUT, put("/short"), 0.05)
+            await link.call(calls.PUT, put("/short"), 0.05)
         assert raised.value.failure.code is grpc.StatusCode.DEADLINE_EXCEEDED
         assert 0.04 < loop.time() - began < 0.25 and not long.done()
         with pytest.raises(CallFailed):
             await long
-        await channel.close()
+        await link.close()
 
 
 async def test_canceling_a_call_does_not_affect_others() -> None:
     async with scripted() as server:
         server.on_call(calls.PUT, answer_put)
-        channel = io.Channel(server.endpoint)
-        gone = asyncio.create_task(channel.call(calls.PUT, put("/a"), 5))
+        link = io.Link(server.endpoint)
+        gone = asyncio.create_task(link.call(calls.PUT, put("/a"), 5))
         await asyncio.sleep(0)
         gone.cancel()
         with pytest.raises(asyncio.CancelledError):
             await gone
-        assert (await channel.call(calls.PUT, put("/b"), 5)).key == b"/b"
-        await channel.close()
+        assert (await link.call(calls.PUT, put("/b"), 5)).key == b"/b"
+        await link.close()
 
 
 async def test_a_node_without_pipelines_is_called_one_by_one() -> None:
     async with scripted() as server:
         server.pipelines = False
         server.on_call(calls.PUT, answer_put)
-        channel = io.Channel(server.endpoint)
-        made = [channel.call(calls.PUT, put(f"/{n}"), 5) for n in range(3)]
+        link = io.Link(server.endpoint)
+        made = [link.call(calls.PUT, put(f"/{n}"), 5) for n in range(3)]
         assert [reply.key for reply in await asyncio.gather(*made)] == [b"/0", b"/1", b"/2"]
-        assert (await channel.call(calls.PUT, put("/x"), 5)).key == b"/x"
+        assert (await link.call(calls.PUT, put("/x"), 5)).key == b"/x"
         assert server.calls == [calls.PUT.path] * 4
-        await channel.close()
+        await link.close()
 
 
 async def test_a_method_that_a_node_does_not_know_fails_as_such() -> None:
     async with scripted() as server:
-        channel = io.Channel(server.endpoint)
+        link = io.Link(server.endpoint)
         with pytest.raises(CallFailed) as raised:
-            await channel.call(calls.PUT, put("/a"), 5)
+            await link.call(calls.PUT, put("/a"), 5)
         assert raised.value.failure.code is grpc.StatusCode.UNIMPLEMENTED
-        await channel.close()
+        await link.close()
 
 
 async def test_a_large_request_does_not_delay_small_ones() -> None:
     async with scripted() as server:
         serve(server, silent)
         server.on_call(calls.PUT, answer_put)
-        channel = io.Channel(server.endpoint)
+        link = io.Link(server.endpoint)
         large = put("/large", bytes(pipelining.CALL_SIZE_BYTES_MAX))
-        assert (await channel.call(calls.PUT, large, 5)).key == b"/large"
-        await channel.close()
+        assert (await link.call(calls.PUT, large, 5)).key == b"/large"
+        await link.close()
 
 
 async def test_an_undecodable_reply_ends_the_stream() -> None:
@@ -167,25 +167,25 @@ async def test_an_undecodable_reply_ends_the_stream() -> None:
 
     async with scripted() as server:
         serve(server, run)
-        channel = io.Channel(server.endpoint)
+        link = io.Link(server.endpoint)
         with pytest.raises(CallFailed) as raised:
-            await channel.call(calls.PUT, put("/a"), 5)
+            await link.call(calls.PUT, put("/a"), 5)
         assert raised.value.failure.code is grpc.StatusCode.INTERNAL
-        await channel.close()
+        await link.close()
 
 
 async def test_closing_ends_pending_calls() -> None:
     async with scripted() as server:
         serve(server, silent)
-        channel = io.Channel(server.endpoint)
-        waiting = asyncio.create_task(channel.call(calls.PUT, put("/a"), 5))
+        link = io.Link(server.endpoint)
+        waiting = asyncio.create_task(link.call(calls.PUT, put("/a"), 5))
         await idle(0.05)
-        await channel.close()
+        await link.close()
         with pytest.raises(CallFailed) as raised:
             await waiting
         assert raised.value.failure.code is grpc.StatusCode.CANCELLED
         with pytest.raises(CallFailed):
-            await channel.call(calls.PUT, put("/a"), 5)
+            await link.call(calls.PUT, put("/a"), 5)
 
 
 async def test_writes_of_many_tasks_are_applied_once_while_nodes_fail(

@@ -189,19 +189,19 @@ def test_writes_of_many_threads_are_applied_once_while_nodes_fail(
 def test_calls_share_a_pipeline_unless_this_needs_more_threads(
     stage_thread: StageThread, transport: str
 ) -> None:
-    channel = io.Channel(stage_thread.endpoints[0], transport=transport)
+    link = io.Link(stage_thread.endpoints[0], transport=transport)
     request = kv_pb2.RangeRequest(local=True)
     request.selector.prefix = True
     for _ in range(3):
-        channel.call(calls.RANGE, request, 10)
-    assert (channel._pipeline is None) == (transport == GRPCIO)
-    channel._under_way = 1  # as if another thread had a call in progress
-    channel.call(calls.RANGE, request, 10)
-    first = channel._pipeline
-    channel.call(calls.RANGE, request, 10)
-    assert first is not None and channel._pipeline is first
+        link.call(calls.RANGE, request, 10)
+    assert (link._pipeline is None) == (transport == GRPCIO)
+    link._under_way = 1  # as if another thread had a call in progress
+    link.call(calls.RANGE, request, 10)
+    first = link._pipeline
+    link.call(calls.RANGE, request, 10)
+    assert first is not None and link._pipeline is first
     large = kv_pb2.PutRequest(key=b"/l", value=bytes(pipelining.CALL_SIZE_BYTES_MAX))
-    channel.call(calls.PUT, large, 10)
-    channel.close()
+    link.call(calls.PUT, large, 10)
+    link.close()
     with pytest.raises(CallFailed):
-        channel.call(calls.RANGE, request, 10)
+        link.call(calls.RANGE, request, 10)

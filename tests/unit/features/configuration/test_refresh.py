@@ -10,7 +10,7 @@ from contextlib import AsyncExitStack, asynccontextmanager
 from aiohttp import web
 
 from coordinator.features.configuration.settings import RefreshSettings
-from coordinator.settings.core import Config
+from coordinator.settings.core import Settings
 from coordinator.state.commands import Put, Write
 from tests.bus import Bus
 from tests.hosting import Hosted, listed
@@ -61,7 +61,7 @@ async def register(bus: Bus, service: str, port: int, **metadata: str) -> None:
 @asynccontextmanager
 async def refreshing(networks: tuple[str, ...]) -> AsyncIterator[Bus]:
     """Members that tell programs in these networks."""
-    config = Config().having(RefreshSettings(refresh_networks=networks))
+    config = Settings().having(RefreshSettings(refresh_networks=networks))
     async with Bus() as bus, AsyncExitStack() as stack:
         for node in bus.nodes:
             await stack.enter_async_context(Hosted(node, *listed("refresh"), config=config))

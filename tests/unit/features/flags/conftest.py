@@ -20,7 +20,7 @@ from coordinator.features.flags.settings import FlagSettings
 from coordinator.features.flags.use import UseRecorder
 from coordinator.gateways.interface import Host
 from coordinator.server.tasks import Supervisor
-from coordinator.settings.core import Config, Limits
+from coordinator.settings.core import Limits, Settings
 from coordinator.state.commands import (
     AddRole,
     AddUser,
@@ -60,7 +60,7 @@ class Stage:
         self.runners = []
         """The tasks for the rollouts of each member."""
         self.uses: list[UseRecorder] = []
-        gateway, config = trial(self._setup, FlagSettings), Config().having(settings)
+        gateway, config = trial(self._setup, FlagSettings), Settings().having(settings)
         self.hosted = [Hosted(node, gateway, config=config, audit=self.audit) for node in bus.nodes]
         self.ports = [each.port for each in self.hosted]
         self.catalogs = [each.catalog for each in self.hosted]

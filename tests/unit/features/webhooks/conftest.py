@@ -24,7 +24,7 @@ from coordinator.gateways.rest.gateway import RestGateway
 from coordinator.net.outbound.networks import WebhookNetworks
 from coordinator.net.outbound.resolver import Resolver
 from coordinator.server.tasks import Supervisor
-from coordinator.settings.core import Config
+from coordinator.settings.core import Settings
 from coordinator.state.commands import (
     AccountChange,
     ChangeAccounts,
@@ -113,9 +113,9 @@ class Runner(Supervisor):
 class Stage:
     """Members, which deliver webhooks."""
 
-    def __init__(self, bus: Bus, config: Config, folder: Path) -> None:
+    def __init__(self, bus: Bus, config: Settings, folder: Path) -> None:
         self.bus = bus
-        self.config = config
+        self.settings = config
         self.audit = AuditLog(folder / "audit.log", config.limits)
         api = trial(self._serve_api, WebhookSettings)
         self.hosted = [Hosted(node, api, config=config, audit=self.audit) for node in bus.nodes]
@@ -127,7 +127,7 @@ class Stage:
 
     def make_resolver(self) -> Resolver:
         return Resolver(
-            WebhookNetworks(self.config.of(WebhookSettings).webhook_networks), "webhooks"
+            WebhookNetworks(self.settings.of(WebhookSettings).webhook_networks), "webhooks"
         )
 
     def _serve_api(self, host: Host) -> None:
@@ -192,7 +192,7 @@ async def open_stage(
     networks: tuple[str, ...] = LOOPBACK,
     **settings: int,
 ) -> AsyncIterator[Stage]:
-    config = Config().having(WebhookSettings(webhook_networks=networks, **QUICK | settings))
+    config = Settings().having(WebhookSettings(webhook_networks=networks, **QUICK | settings))
     async with Bus(members, config.limits, config.timing) as bus:
         stage = Stage(bus, config, folder)
         for runner in stage.runners:

@@ -8,7 +8,7 @@ import dns.asyncquery
 import dns.message
 
 from coordinator.gateways.dns.settings import DnsSettings
-from coordinator.settings.core import Config
+from coordinator.settings.core import Settings
 from coordinator.state.commands import Put, Write
 from tests.bus import Bus
 from tests.hosting import Hosted, listed
@@ -29,7 +29,7 @@ async def test_settings_are_applied() -> None:
         dns_ttl_s=7,
         dns_negative_ttl_s=8,
     )
-    config = Config().having(settings)
+    config = Settings().having(settings)
     async with Bus() as bus:
         bus.addresses.update({2: "10.0.0.2:2379", 3: "0.0.0.0:2379"})
         node = bus.nodes[0]

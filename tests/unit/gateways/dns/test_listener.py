@@ -18,7 +18,7 @@ from coordinator.gateways.dns.forwarding import Forwarder
 from coordinator.gateways.dns.gateway import register
 from coordinator.gateways.dns.listener import Listener
 from coordinator.gateways.dns.settings import DnsSettings
-from coordinator.settings.core import Config
+from coordinator.settings.core import Settings
 from tests.bus import Bus
 from tests.hosting import Hosted, listed, trial
 from tests.ports import find_free_ports
@@ -42,7 +42,7 @@ async def serving(listener: Listener, connections_max: int = 10) -> AsyncIterato
     (port,) = find_free_ports(1)
     settings = DnsSettings(dns_address=f"127.0.0.1:{port}", dns_tcp_connections_max=connections_max)
     gateway = trial(lambda host: register(host, listener), DnsSettings)
-    async with Bus("a") as bus, Hosted(bus.nodes[0], gateway, config=Config().having(settings)):
+    async with Bus("a") as bus, Hosted(bus.nodes[0], gateway, config=Settings().having(settings)):
         yield port
 
 
@@ -207,7 +207,7 @@ async def test_an_address_in_use_is_a_config_error(kind: socket.SocketKind) -> N
         taken.bind(("127.0.0.1", 0))
         if kind == socket.SOCK_STREAM:
             taken.listen()
-        config = Config().having(DnsSettings(dns_address=f"127.0.0.1:{taken.getsockname()[1]}"))
+        config = Settings().having(DnsSettings(dns_address=f"127.0.0.1:{taken.getsockname()[1]}"))
         with pytest.raises(ConfigError, match="can't listen for DNS"):
             async with Bus("a") as bus, Hosted(bus.nodes[0], *listed("DNS"), config=config):
                 pass

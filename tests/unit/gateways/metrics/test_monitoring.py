@@ -14,7 +14,7 @@ from prometheus_client.parser import text_string_to_metric_families
 
 from coordinator.server.bootstrap import find_initial_cluster
 from coordinator.server.server import Server
-from coordinator.settings.core import Config
+from coordinator.settings.core import Settings
 from tests.ports import find_free_ports
 
 ROOT = Path(__file__).resolve().parents[4]
@@ -25,7 +25,7 @@ NAME = re.compile(r"\b(?:coordinator|etcd|grpc_server|process)_[a-z0-9_]+")
 async def read_metrics(folder: Path) -> dict[str, str]:
     """Returns the names of a node's samples, each with that of its metric as users know it."""
     client, peer = find_free_ports(2)
-    config = Config(
+    config = Settings(
         data_dir=str(folder),
         client_address=f"127.0.0.1:{client}",
         peer_address=f"127.0.0.1:{peer}",

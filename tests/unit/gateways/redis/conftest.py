@@ -14,7 +14,7 @@ import pytest
 
 from coordinator.audit.log import AuditLog
 from coordinator.gateways.redis.settings import RedisSettings
-from coordinator.settings.core import Config, Limits, Timing
+from coordinator.settings.core import Limits, Settings, Timing
 from coordinator.state.commands import AccountChange, ChangeAccounts, UseVersion
 from coordinator.state.model import SYSTEM
 from coordinator.state.results import Failure
@@ -80,7 +80,7 @@ class Members:
         self.ports = find_free_ports(2)
         self.hosted = []
         for node, port in zip(bus.nodes, self.ports, strict=True):
-            config = Config(limits=limits).having(
+            config = Settings(limits=limits).having(
                 RedisSettings(redis_address=f"127.0.0.1:{port}", **settings)
             )
             self.hosted.append(

@@ -10,7 +10,7 @@ from pathlib import Path
 from coordinator.gateways.redis.settings import RedisSettings
 from coordinator.server.bootstrap import find_initial_cluster
 from coordinator.server.server import Server
-from coordinator.settings.core import Config
+from coordinator.settings.core import Settings
 from tests.certificates import Authority, needs_openssl
 from tests.ports import find_free_ports
 from tests.waiting import idle
@@ -23,7 +23,7 @@ async def test_clients_need_a_certificate(tmp_path: Path) -> None:
     authority = Authority(tmp_path)
     certificate, key = authority.issue("node", "127.0.0.1")
     client, peer, redis = find_free_ports(3)
-    config = Config(
+    config = Settings(
         data_dir=str(tmp_path / "data"),
         client_address=f"127.0.0.1:{client}",
         peer_address=f"127.0.0.1:{peer}",

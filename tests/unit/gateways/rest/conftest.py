@@ -15,7 +15,7 @@ from yarl import URL
 
 from coordinator.audit.log import AuditLog
 from coordinator.gateways.rest.gateway import RestGateway
-from coordinator.settings.core import Config, Limits, Timing
+from coordinator.settings.core import Limits, Settings, Timing
 from coordinator.state.commands import AccountChange, ChangeAccounts, UseVersion
 from coordinator.state.model import SYSTEM
 from coordinator.state.results import Failure
@@ -56,7 +56,7 @@ class Rest:
         self.hosted = Hosted(
             self.node,
             *listed("HTTP API", "configuration"),
-            config=Config(http_names=names),
+            config=Settings(http_names=names),
             audit=self.audit,
             encryption=encryption,
         )

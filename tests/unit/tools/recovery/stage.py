@@ -6,7 +6,7 @@ from coordinator.consensus.disk import Disk
 from coordinator.consensus.folder import FORMAT_VERSION, Identity, write_identity
 from coordinator.consensus.interface import Peer
 from coordinator.consensus.journal import NO_OP, REGULAR, Journal
-from coordinator.consensus.member_set import Configuration, configuration_of
+from coordinator.consensus.member_set import MemberSet, member_set_of
 from coordinator.consensus.snapshots import Description, Snapshot, SnapshotStore
 from coordinator.settings.core import MIB
 from coordinator.state.commands import LeaderElected, Put, SessionOpen, Write
@@ -14,7 +14,7 @@ from coordinator.state.machine import StateMachine
 from tests.unit.state.workload import bundle
 
 PEERS = tuple(Peer(i, f"n{i}", f"127.0.0.1:{7000 + i}") for i in (1, 2, 3))
-CONFIGURATION = configuration_of(PEERS)
+CONFIGURATION = member_set_of(PEERS)
 IDENTITY = Identity(FORMAT_VERSION, 99, 1, "n1", CONFIGURATION)
 TERM = 4
 
@@ -32,12 +32,10 @@ def state_after(contents: list[bytes]) -> StateMachine:
     return machine
 
 
-def write_snapshot(
-    disk: Disk, count: int, configuration: Configuration = CONFIGURATION
-) -> Snapshot:
+def write_snapshot(disk: Disk, count: int, member_set: MemberSet = CONFIGURATION) -> Snapshot:
     """A snapshot of a state with this many keys."""
     machine = state_after(entries(count))
-    description = Description(count + 2, TERM, configuration)
+    description = Description(count + 2, TERM, member_set)
     return SnapshotStore(disk).write(description, machine.capture().encode())
 
 

@@ -8,7 +8,7 @@ import pytest
 
 from coordinator.consensus.disk import LocalDisk
 from coordinator.consensus.journal import MEMBERS, REGULAR_2, Journal
-from coordinator.consensus.member_set import configuration_of, encode_configuration
+from coordinator.consensus.member_set import encode_member_set, member_set_of
 from coordinator.errors import ConfigError, DamageError
 from coordinator.tools.recovery.stored_state import MemberData, open_snapshot
 from tests.unit.consensus.faults import FaultDisk
@@ -32,12 +32,12 @@ def test_snapshot_and_log_give_the_state_together(snapshot_of: int) -> None:
     assert data.load().digest() == state_after(entries(5)).digest()
 
 
-def test_the_last_configuration_applies() -> None:
+def test_the_last_member_set_applies() -> None:
     disk = FaultDisk()
     write_member(disk)
     journal = Journal(disk, 1 << 20)
-    left = configuration_of(PEERS[:2])
-    journal.append(MEMBERS + encode_configuration(left), 8, TERM)
+    left = member_set_of(PEERS[:2])
+    journal.append(MEMBERS + encode_member_set(left), 8, TERM)
     journal.sync()
     data = MemberData(disk, IDENTITY)
     assert data.members == left
