@@ -27,7 +27,7 @@ class Gate:
         *,
         login_required: bool = False,
     ) -> None:
-        """`login_required`: see `Config.login_required`."""
+        """`login_required`: see `Settings.login_required`."""
         self._node = node
         self._login_required = login_required
         self.audit = audit

@@ -298,5 +298,5 @@ TARGETS = [
     Target("snapshot", check_snapshot, snapshot_seeds),
     Target("identity", check_identity, identity_seeds),
     Target("folder-ids", check_folder_ids, folder_ids_seeds),
-    Target("configuration", check_member_set, member_set_seeds),
+    Target("member-set", check_member_set, member_set_seeds),
 ]

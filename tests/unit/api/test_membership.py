@@ -46,7 +46,7 @@ async def test_a_member_is_added_moved_promoted_and_removed(api: Api) -> None:
     )
     assert removed.header.member_id == 2
     assert api.bus.changes[-1][2]
-    assert [member.name for member in api.bus.configuration.members] == ["a", "b"]
+    assert [member.name for member in api.bus.member_set.members] == ["a", "b"]
 
 
 async def test_ids_of_members_are_never_reused(api: Api) -> None:

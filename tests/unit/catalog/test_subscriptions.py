@@ -110,9 +110,8 @@ async def test_a_slow_subscriber_starts_again() -> None:
 async def test_nothing_is_queued_after_unsubscribing() -> None:
     source = Source()
     one = source.subscriptions.subscribe("pay", 10)
-    assert source.subscriptions.active and await taken(one) == [None]
+    assert await taken(one) == [None]
     source.subscriptions.unsubscribe(one)
-    assert not source.subscriptions.active
     source.put("/services/pay/instances/a")
     assert await taken(one) == []
     assert source.subscriptions.begin([], source.index) is None

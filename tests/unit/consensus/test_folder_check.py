@@ -6,15 +6,28 @@ import errno
 import random
 from pathlib import Path
 
+import msgspec
 import pytest
 
-from coordinator.consensus.codec import FolderRefusal, Vote, folder_notice, read_folder_notice
+from coordinator.consensus.codec import (
+    FolderRefusal,
+    Payload,
+    Vote,
+    folder_notice,
+    read_folder_notice,
+)
 from coordinator.consensus.folder_ids import FOLDERS, FolderIds
 from coordinator.consensus.interface import Role
 from coordinator.errors import DamageError, FolderReplaced
-from coordinator.node.messages import ConnectionLost, decode_message
+from coordinator.node.messages import ConnectionLost, encode_message
 from tests.unit.consensus.faults import Crash, FaultDisk
 from tests.unit.consensus.stage import Stage
+
+
+class FirstReport(msgspec.Struct, array_like=True, tag="l"):
+    """`ConnectionLost`, as releases without folder ids read it."""
+
+    attachments: tuple[tuple[int, int], ...]
 
 
 async def ask_for_votes(stage: Stage) -> Vote:
@@ -85,7 +98,14 @@ async def test_a_member_of_an_earlier_release_takes_part(tmp_path: Path) -> None
         stage.receive(2, await ask_for_votes(stage))
         await stage.settle()
         assert stage.role() is Role.LEADER
-        assert decode_message(stage.folder_notices[0].content) == ConnectionLost(())
+        assert msgspec.msgpack.decode(
+            stage.folder_notices[0].content, type=FirstReport
+        ) == FirstReport(())
+
+
+@pytest.mark.parametrize("streams", [(), ((1, 2),), ((2**63, 2**63),)])
+def test_a_report_of_streams_is_not_taken_for_a_notice(streams) -> None:
+    assert read_folder_notice(Payload(encode_message(ConnectionLost((), streams)))) is None
 
 
 async def test_a_refused_member_stops(tmp_path: Path) -> None:

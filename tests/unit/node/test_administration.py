@@ -37,7 +37,7 @@ async def bus() -> AsyncIterator[Bus]:
 
 
 def names(bus: Bus) -> list[str]:
-    return [member.name for member in bus.configuration.members]
+    return [member.name for member in bus.member_set.members]
 
 
 async def refusal(bus: Bus, node: int, change: MemberChange, seconds: float = 5.0) -> RequestError:
@@ -53,7 +53,7 @@ async def test_any_member_forwards_changes_to_the_leader(bus: Bus, node: int) ->
     assert [(p.name, p.voter) for p in bus.members[0].members][-1] == ("n9", False)
     await asked.change_members(Promote(9), force=False, deadline=soon())
     await asked.change_members(Move(9, "n9:7"), force=False, deadline=soon())
-    found = bus.configuration.get(9)
+    found = bus.member_set.get(9)
     assert found is not None and found.voter and found.address == "n9:7"
     await asked.change_members(Remove(9), force=True, deadline=soon())
     assert names(bus) == ["a", "b", "c"]

@@ -12,7 +12,7 @@ import pytest
 PROGRAM = """
 import logging
 import structlog
-from coordinator import logs
+from coordinator.server import logs
 logs.configure("warning", "{form}")
 log = structlog.get_logger()
 log.info("quiet")

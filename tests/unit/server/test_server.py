@@ -366,7 +366,7 @@ async def test_a_diverged_node_stops_and_the_others_continue(tmp_path: Path, lea
 HANGING = """
 import asyncio, signal, sys
 from coordinator.server import server
-from coordinator.settings.core import Config, Timing
+from coordinator.settings.core import Settings, Timing
 from coordinator.node.member import MemberNode
 
 async def never_ends(self):
@@ -374,7 +374,7 @@ async def never_ends(self):
 
 MemberNode.stop = never_ends
 server.STOP_EXCESS_S = 0.2
-config = Config(
+config = Settings(
     data_dir=sys.argv[1],
     client_address=sys.argv[2],
     peer_address=sys.argv[3],

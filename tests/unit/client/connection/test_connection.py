@@ -382,4 +382,4 @@ def test_no_connection_is_made_while_the_client_closes(monkeypatch: pytest.Monke
     monkeypatch.setattr(connection, "_mutex", Closing())
     with pytest.raises(Closed):
         connection.open_stream(calls.WATCH)
-    assert not connection._channels
+    assert not connection._links
