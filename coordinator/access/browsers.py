@@ -56,7 +56,7 @@ def check_page(node: Node, method: str, headers: Mapping[str, str]) -> None:
 
 
 def check_name(node: Node, headers: Mapping[str, str], names: Sequence[str]) -> None:
-    """Raises RequestError if a browser uses a name that may belong to a stranger. `names`: see `Settings.http_names`."""
+    """Raises RequestError if a browser uses a name that may belong to a stranger. `names`: the setting `http_names`."""
     if node.state.accounts.enabled or not _may_be_browser(headers):
         return
     name = _name_in(headers.get("Host", ""))
