@@ -1,1 +1,1 @@
-"""Configuration documents: reading, merging, and typed values for programs (docs/guides/app-settings.md)."""
+"""Configuration documents: reading, merging, and typed values for programs (docs/reference/documents.md)."""
