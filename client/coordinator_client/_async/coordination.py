@@ -38,7 +38,9 @@ class Coordination(KeySpace):
     ) -> Lock:
         """Returns a fair lock, which has one holder at a time: a context manager with `acquire` and `release`.
 
-        `reentrant`: the task or thread that holds it may acquire it again.
+        `ttl`: how many seconds the holder keeps it without a keep-alive; `disconnect_grace`: after its connection
+        broke. `reentrant`: the task or thread that holds it may acquire it again. `owner`: describes the holder for
+        people, by default by its host and process. `on_lost`: called once, in the background, with a lock that is lost.
         """
         queue = self._queue(lock_rules.LOCK, name, Exclusive(), ttl, owner, disconnect_grace)
         return Lock(queue, reentrant, on_lost)

@@ -38,7 +38,7 @@ class InstanceState:
     """The state of an instance."""
 
     status: str = "passing"
-    """One of STATUSES; `unknown` if this version does not know the status."""
+    """`passing`, `warning`, `starting`, `critical`, `draining` or `maintenance`; `unknown` for any other."""
     note: str = ""
     """An explanation for people."""
     guarded: bool = False

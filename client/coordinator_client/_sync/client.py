@@ -286,8 +286,8 @@ class Client(Coordination, Configuration, Administration, Accounts, io.Awaited):
     def deregister(self, service: str, id: str) -> None:
         """Removes another program's instance. Views report the removal with `Cause.DEREGISTERED`.
 
-        Its program keeps its session and is not notified. It registers again after that session was lost, or when it is
-        restarted.
+        Its program keeps its session; with this library it logs a warning, and `registered` becomes false. It
+        registers again after that session was lost, or when it is restarted.
         Raises NotFound if there is no such instance.
         """
         request = registry_pb2.DeregisterRequest(

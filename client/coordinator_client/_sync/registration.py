@@ -285,7 +285,7 @@ class Registration(io.LoopBound):
             session.lost.wait(drain_s)
 
     def set_state(self, status: str, note: str = "") -> None:
-        """Writes the instance's state: one of `instances.STATUSES`, and a note.
+        """Writes the instance's state: one of those in docs/reference/keys.md, such as `draining`, and a note.
 
         Raises SessionLost while the instance is not registered; the state is then written together with the instance.
         """

@@ -117,7 +117,7 @@ class Node:
         self._paused = False
 
     def kill(self) -> None:
-        """Kills it (SIGKILL), like a power failure; everything that it acknowledged is on its disk."""
+        """Kills it (SIGKILL), like a crash; everything that it acknowledged is on its disk."""
         if self.running:
             self._send(signal.SIGKILL)
             self._wait()

@@ -154,7 +154,7 @@ def read_document(
         parts = _READERS[format](content, as_written)
     except ModuleNotFoundError as error:
         raise InvalidDocument(
-            f"{format} needs the package {error.name}: pip install pyyaml javaproperties"
+            f"{format} needs the package {error.name}: pip install pyyaml javaproperties python-dotenv"
         ) from None
     except RecursionError:
         raise InvalidDocument(_TOO_DEEP) from None

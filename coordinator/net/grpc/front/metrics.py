@@ -56,22 +56,22 @@ class FrontCollector(Collector):
             yield GaugeMetricFamily(PREFIX + name, text, value=float(value))
         connections = CounterMetricFamily(
             PREFIX + "connections",
-            "Connections: all accepted; those refused because of the limit, handed_on to the HTTP/1 server, or closed "
-            "because the client was silent or stalled by not reading.",
+            "Connections by `fate`: all `accepted`; those `refused` because of the limit, `handed_on` to the HTTP/1 "
+            "server, or closed because the client was `silent` or `stalled` by not reading.",
             labels=["fate"],
         )
         for fate in ("accepted", "refused", "handed_on", "silent", "stalled"):
             connections.add_metric([fate], getattr(statistics, f"connections_{fate}"))
         yield connections
         calls = CounterMetricFamily(
-            PREFIX + "calls", "Calls that ended, by status code.", labels=["grpc_code"]
+            PREFIX + "calls", "Calls that ended, by `grpc_code`.", labels=["grpc_code"]
         )
         for code, name in STATUS_NAMES.items():
             calls.add_metric([name], statistics.ended[code])
         yield calls
         abuse = CounterMetricFamily(
             PREFIX + "http2_events",
-            "Behaviour of HTTP/2 clients that is only frequent if they are broken or hostile.",
+            "Behaviour of HTTP/2 clients that is only frequent if they are broken or hostile, by `kind`.",
             labels=["kind"],
         )
         for kind, count in statistics.abuse.totals.items():
