@@ -2,8 +2,8 @@
 
 MESSAGE_SIZE_BYTES_MAX = 16 * 1024 * 1024
 
-# With pings, a node that disappeared silently is noticed within seconds, also on idle
-# connections. Each client has its own connections, so that it is not delayed by the back-off of another one.
+# With pings, a node that disappeared silently is noticed within seconds, also on idle connections. Each client has its
+# own connections, so that it is not delayed by the back-off of another one.
 CHANNEL_OPTIONS: tuple[tuple[str, int], ...] = (
     ("grpc.max_send_message_length", MESSAGE_SIZE_BYTES_MAX),
     ("grpc.max_receive_message_length", MESSAGE_SIZE_BYTES_MAX),
