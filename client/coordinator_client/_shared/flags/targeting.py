@@ -14,6 +14,7 @@ import time
 from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 from typing import Any
+from uuid import UUID
 
 from coordinator_client._shared.flags import buckets, values, versions
 from coordinator_client._shared.flags.faults import Fault
@@ -123,8 +124,15 @@ class _Builder:
             known = ", ".join(versions.COMPARISONS)
             raise Fault(f"'sem_ver' compares with {known}, not with {shown(arguments[1])}")
         if operator in _OF_IDS and not self._inner and any(map(_is_user, arguments)):
-            arguments = [_as_ids(argument) for argument in arguments]
+            return make([self._ids(argument, depth + 1) for argument in arguments])
         return make([self.logic(argument, depth + 1) for argument in arguments])
+
+    def _ids(self, rule: Any, depth: int) -> Logic:
+        """Returns what the id of the user is compared with, be it a constant or an attribute."""
+        logic = self.logic(_as_ids(rule), depth)
+        if isinstance(logic, _Constant) or _is_user(rule):
+            return logic
+        return lambda user, data: _as_ids(logic(user, data))
 
     # --- attributes -------------------------------------------------------------------------------
 
@@ -235,9 +243,9 @@ def _is_user(rule: Any) -> bool:
 
 
 def _as_ids(given: Any) -> Any:
-    """Returns a constant, or a list of them, with text in place of whole numbers."""
+    """Returns a value, or a list of them, with text in place of whole numbers and UUIDs."""
     if isinstance(given, list):
-        return [str(item) if item.__class__ is int else item for item in given]
+        return [str(item) if item.__class__ in (int, UUID) else item for item in given]
     return str(given) if given.__class__ is int else given
 
 

@@ -5,6 +5,7 @@ import math
 from datetime import date
 from decimal import Decimal
 from typing import Any
+from uuid import UUID
 
 import pytest
 
@@ -161,3 +162,10 @@ def test_weights_can_be_calculated() -> None:
     rule = build({"fractional": [["on", {"var": "share"}], ["off", 1]]}, "flag", ("on", "off"))
     found = [rule("u1", {"share": share}) for share in (-5, 0, 1 << 30, 1 << 40)]
     assert found == ["off", "off", "on", None]
+
+
+@pytest.mark.parametrize("user", [42, UUID(int=5)])
+def test_ids_in_attributes_match_as_their_text(user: Any) -> None:
+    key = {"var": "targetingKey"}
+    rule = {"merge": [{"in": [key, {"var": "team"}]}, {"===": [key, {"var": "owner"}]}]}
+    assert build(rule, "flag", ())(str(user), {"team": [user], "owner": user}) == [True, True]
