@@ -154,6 +154,15 @@ def test_prune_deletes_only_what_the_folder_is_about(client, tmp_path):
     assert stored(client).keys() == kept
 
 
+@pytest.mark.parametrize("pattern", ["a-dev.yml", "*-dev.yml", "team/a-dev.yml", "dev/"])
+def test_an_excluded_file_need_not_exist(client, tmp_path, pattern):
+    for key in ("a/default.yml", "a/dev.yml", "a/prod.yml"):
+        client.put(f"/config/{key}", "a: 1")
+    run("push", fill(tmp_path, {"a.yml": "a: 1"}), "--prune", "--exclude", pattern)
+    assert stored(client).keys() == {"a/default.yml", "a/dev.yml"}
+    assert run("pull", tmp_path, "--exclude", pattern).stdout == "nothing to change\n"
+
+
 def test_a_file_can_say_which_application_it_is_for(client, tmp_path):
     fill(
         tmp_path,

@@ -26,10 +26,12 @@ from coordinator_client.cli.config_files import review
 from coordinator_client.cli.config_files.folder import Folder, read_folder
 from coordinator_client.cli.config_files.layout import (
     Match,
+    is_document,
     match_files,
     name_files,
     possible_applications,
     shows_application,
+    usual_paths,
 )
 from coordinator_client.cli.config_files.review import warn
 from coordinator_client.cli.config_files.stored import Stored, read_schemas, read_stored
@@ -247,9 +249,12 @@ def _changed_files(
 
 
 def _excluded_documents(folder: Folder, stored: Stored, label: str) -> set[Place]:
-    """Returns the documents of the files that `--exclude` hides, which stay as they are."""
-    paths = dict.fromkeys(folder.excluded, ())
-    return {each.place for each in match_files(paths, stored.documents(label), label).values()}
+    """Returns the documents of the files that `--exclude` names, be they absent, which stay as they are."""
+    documents = stored.documents(label)
+    named = [PurePosixPath(each) for each in folder.patterns]
+    paths = dict.fromkeys([*folder.excluded, *filter(is_document, named)], ())
+    found = {each.place for each in match_files(paths, documents, label).values()}
+    return found | {each for each in documents if any(map(folder.is_excluded, usual_paths(each)))}
 
 
 def _without_files(

@@ -24,6 +24,8 @@ class Folder:
     """A folder as it was when it was read."""
 
     root: Path
+    patterns: Sequence[str] = ()
+    """Those of the names and paths that the user wants to be ignored."""
     files: dict[PurePosixPath, bytes] = field(default_factory=dict)
     """The documents, by their paths below `root`."""
     skipped: list[PurePosixPath] = field(default_factory=list)
@@ -32,6 +34,13 @@ class Folder:
     """Links to folders, which are not followed."""
     excluded: list[PurePosixPath] = field(default_factory=list)
     """The documents that the user wants to be ignored."""
+
+    def is_excluded(self, path: PurePosixPath) -> bool:
+        """Returns whether a path is to be ignored, whether or not it exists."""
+        levels = (path, *path.parents[:-1])
+        return any(
+            _matches(name, self.patterns) for each in levels for name in (each.name, str(each))
+        )
 
     def names(self, applications: Collection[str]) -> dict[PurePosixPath, set[str]]:
         """Returns each file with the names that the user, or the file itself, gives to applications."""
@@ -73,15 +82,8 @@ def read_folder(root: Path, excluded: Sequence[str]) -> Folder:
         # With --prune, the documents of a folder that can't be read would be deleted.
         raise error
 
-    patterns = [str(PurePosixPath(each)) for each in excluded]
-
-    def is_excluded(path: PurePosixPath) -> bool:
-        levels = (path, *path.parents[:-1])
-        return any(
-            _matches(each.name, patterns) or _matches(str(each), patterns) for each in levels
-        )
-
-    found = Folder(root)
+    found = Folder(root, [str(PurePosixPath(each)) for each in excluded])
+    is_excluded = found.is_excluded
     for parent, folders, names in os.walk(root, onerror=fail) if root.exists() else ():
         below = PurePosixPath(Path(parent).relative_to(root))
         folders[:] = sorted(name for name in folders if not name.startswith("."))

@@ -163,6 +163,16 @@ def name_files(
         unclear |= misread
 
 
+def usual_paths(place: Place) -> list[PurePosixPath]:
+    """Returns the paths that the file of a document usually has, among them all that `name_files` gives it."""
+    plain, in_folder = _path_of(place, False), _path_of(place, True)
+    of_profile = PurePosixPath(
+        _encode(place.profile), f"{_encode(place.application)}.{place.format}"
+    )
+    found = [plain, in_folder, in_folder.with_name(plain.name)]
+    return [*found, of_profile] if place.profile in USUAL_PROFILES - {DEFAULT_PROFILE} else found
+
+
 def _path_of(place: Place, in_folder: bool) -> PurePosixPath:
     application = _encode(place.application)
     end = "" if place.profile == DEFAULT_PROFILE else f"-{_encode(place.profile)}"
