@@ -7,6 +7,8 @@ These habits of these programs decide what is listed:
 - A program asks twice, first for the profile `default` and then for its own ones. Of two sources with the same name,
   it keeps the first. So the source of a document has only the parts that apply to every program, and the values of
   the other parts are in sources whose names differ between both answers.
+- Only the program's type says whether `codes[0]` is in a list, which hides the `codes[1]` of an earlier part, or in a
+  mapping, which doesn't. So such properties are in a further source, with lower precedence.
 """
 
 from __future__ import annotations
@@ -17,6 +19,7 @@ from itertools import groupby
 
 from coordinator_client._shared.configuration.keys import DEFAULT_LABEL, DEFAULT_PROFILE, Place
 from coordinator_client._shared.configuration.merged import Merged
+from coordinator_client._shared.configuration.names import Kind, canonical, steps_of
 from coordinator_client._shared.configuration.profiles import (
     NO_PLATFORM,
     ON_PLATFORM,
@@ -78,9 +81,9 @@ def property_sources(
     def title(place: Place) -> str:
         return (place if with_label else replace(place, label=DEFAULT_LABEL)).title
 
+    whom = DEFAULT_PROFILE if first_answer else "profiles"
     for owner, group in groupby(places, _owner):
         for platform, values in reversed(conditional.items()):
-            whom = DEFAULT_PROFILE if first_answer else "profiles"
             found = PropertySource(
                 f"{title(owner)} (parts for {whom}{platform and ' on '}{platform})"
             )
@@ -91,8 +94,18 @@ def property_sources(
                 if first_answer and source.directives.on_profile is not None:
                     found.add(ON_PROFILE, DEFAULT_PROFILE, source)
             yield found
-        for place in group:
-            yield _joined(title(place), general.get(place, []))
+        joined = [_joined(title(place), general.get(place, [])) for place in group]
+        yield from joined
+        if for_spring:
+            listed = [name for each in joined for name in each.properties]
+            listed += (name for name, _, _ in conditional[""].get(owner, ()))
+            found = PropertySource(f"{title(owner)} (numbered keys for {whom})")
+            own = [source for source in sources if _owner(source.place) == owner]
+            for name, value, source in _numbered_keys(own, listed):
+                found.add(name, value, source)
+                if first_answer and source.directives.on_profile is not None:
+                    found.add(ON_PROFILE, DEFAULT_PROFILE, source)
+            yield found
 
 
 def _owner(place: Place) -> Place:
@@ -121,6 +134,20 @@ def _conditional_values(
             value = entry.name, entry.value, sources[entry.rank]
             found.setdefault(owners[entry.rank], []).append(value)
     return found
+
+
+def _numbered_keys(
+    sources: Sequence[Source], listed: Sequence[str]
+) -> Iterator[tuple[str, Leaf, Source]]:
+    """Yields the properties with flat names such as `codes[1]` that are not listed yet."""
+    seen = set(map(canonical, listed))
+    for source in sources:
+        for name, value in source.properties.items():
+            numbered = any(step.kind is Kind.INDEX for step in steps_of(name))
+            directive = is_condition(name) or chooses_profiles(name)
+            if numbered and not directive and canonical(name) not in seen:
+                seen.add(canonical(name))
+                yield name, value, source
 
 
 def _joined(name: str, parts: Sequence[Source]) -> PropertySource:

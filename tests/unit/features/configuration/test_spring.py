@@ -172,6 +172,13 @@ async def test_both_answers_of_a_spring_program_fit_together(rest: Rest) -> None
     assert sources(await ask(rest, "/orders/db,prod", Accept=WITH_ORIGINS)) == {}
 
 
+async def test_the_program_decides_whether_numbered_keys_are_a_list(rest: Rest) -> None:
+    text = b"codes[0]=a\ncodes[1]=b\n#---\ncodes[0]=c"
+    await rest.put("/keys/config/orders/default.properties", text)
+    found = sources(await ask(rest, "/orders/prod", Accept=WITH_ORIGINS))
+    assert [list(source) for source in found.values()] == [["codes[0]"], ["codes[1]"]]
+
+
 async def test_a_label_exists_for_each_application_separately(spring: Rest) -> None:
     await spring.put("/keys/config/web/default.yaml", b"a: 1")
     await spring.put("/keys/config/application/default@next.yaml", b"a: 2")
