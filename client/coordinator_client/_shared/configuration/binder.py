@@ -6,6 +6,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from typing import Any, TypeAlias
 
+from coordinator_client._shared.configuration.documents import TEXT_FORMATS
 from coordinator_client._shared.configuration.merged import Merged
 from coordinator_client._shared.configuration.names import (
     Kind,
@@ -58,7 +59,8 @@ class Binder:
     def document(self, shape: Shape) -> Any:
         """Returns the document for a shape. Raises InvalidDocument."""
         cursors = [(self._with_words(entry, shape), 0) for entry in self._merged.entries]
-        if shape.section:
+        # `dict[str, Any]` says no more about a whole document than `dict` does.
+        if shape.fields is not None or (shape.values is not None and not shape.values.anything):
             value = self._section(cursors, shape, ())
         else:
             value = self._merged.settings()
@@ -78,6 +80,10 @@ class Binder:
         self, cursors: Sequence[Cursor], shape: Shape, path: Path, whole: bool = False
     ) -> Any:
         """Returns the value of a node. `whole`: it is within a mapping, where keys stay as they are written."""
+        if shape.raw:
+            items = [replace(each, raw=True) for each in shape.items]
+            values = shape.values and replace(shape.values, raw=True)
+            shape = replace(shape, items=items, values=values)
         own, below = split(cursors)
         if own is not None and below and not self._hides(own, below[0], shape):
             own = None
@@ -89,10 +95,12 @@ class Binder:
             value = _read(self._merged.value_of(own), written, shape)
         else:
             first = below[0][0].steps[below[0][1]]
-            if shape.items and (first.kind is Kind.ITEM or not shape.section):
+            if shape.items and (first.kind is Kind.ITEM or not (shape.section or shape.raw)):
                 value = self._list(below, shape, path, whole)
             elif shape.section and first.kind is not Kind.ITEM:
                 value = self._section(below, shape, path)
+            elif shape.items and first.kind is Kind.INDEX:
+                value = self._list(below, shape, path, whole)
             else:
                 value = self._untyped(below, whole)
         entries = [entry for entry, _ in below] if own is None else [own]
@@ -113,9 +121,9 @@ class Binder:
             return listed and own.rank < entry.rank
         return own.rank < entry.rank or (listed and own.rank == entry.rank)
 
-    def _untyped(self, cursors: Sequence[Cursor], whole: bool) -> Any:
+    def _untyped(self, cursors: Sequence[Cursor], whole: bool, mapping: bool = False) -> Any:
         merger = Merger(as_written=whole)
-        tree = merger.value(cursors)
+        tree = merger.mapping(cursors, ()) if mapping else merger.value(cursors)
         if merger.gaps:
             raise self._merged.gap_at(merger.gaps[0])
         self.used += (entry for _, entry in merger.winners)
@@ -139,8 +147,11 @@ class Binder:
         others = list(cursors)
         if shape.fields is not None:
             others = self._fields(cursors, shape.fields, path, found)
-        if shape.values is not None:
-            for text, group in _keys(others, shape.values).items():
+        if shape.values is not None and shape.values.anything:
+            for text, value in self._untyped(others, whole=True, mapping=True).items():
+                found[text if shape.keys is None else shape.keys(text, text)] = value
+        elif shape.values is not None:
+            for text, group in self._keys(others, shape.values).items():
                 key = text if shape.keys is None else shape.keys(text, text)
                 found[key] = self._bind(group, shape.values, (*path, key), whole=True)
         elif others and shape.fields is not None:
@@ -179,6 +190,20 @@ class Binder:
             found[name] = self._bind(members, shape, (*path, name))
         return others
 
+    def _keys(self, cursors: Sequence[Cursor], values: Shape) -> dict[str, list[Cursor]]:
+        """Returns the keys of a mapping. Where a key ends, its document and the type of the values decide."""
+        written = [(cursor, written_length(cursor)) for cursor in cursors]
+        dotted = DottedKeys(
+            {key_of(each.steps[at : at + length]) for (each, at), length in written}
+        )
+        found: dict[str, list[Cursor]] = {}
+        for (entry, at), length in written:
+            known = max(length, dotted.length((entry, at)))
+            flat = self._merged.sources[entry.rank].place.format in ("", *TEXT_FORMATS)
+            length = _key_length(entry, at, known, values, flat)
+            found.setdefault(key_of(entry.steps[at : at + length]), []).append((entry, at + length))
+        return found
+
 
 def _read(value: Leaf, written: str | None, shape: Shape) -> Any:
     """Returns what a single value stands for."""
@@ -215,32 +240,32 @@ def _field_at(steps: Steps, at: int, fields: Fields) -> tuple[str, int]:
     """Returns the field that the next steps name, and their number; 0 if they name none."""
     for length in range(min(fields.depth, len(steps) - at), 0, -1):
         named = steps[at : at + length]
-        if (name := key_of(named)) in fields.shapes:
-            return name, length
+        for name in (text := key_of(named), text.replace("-", "_")):
+            if name in fields.shapes:
+                return name, length
         if other := fields.by_canonical.get(".".join([step.canonical for step in named])):
             return other, length
     return "", 0
 
 
-def _keys(cursors: Sequence[Cursor], values: Shape) -> dict[str, list[Cursor]]:
-    """Returns the keys of a mapping. Where a key ends, its document and the type of the values decide."""
-    written = [(cursor, written_length(cursor)) for cursor in cursors]
-    dotted = DottedKeys({key_of(entry.steps[at : at + length]) for (entry, at), length in written})
-    found: dict[str, list[Cursor]] = {}
-    for (entry, at), length in written:
-        known = max(length, dotted.length((entry, at)))
-        length = _key_length(entry, at, known, values)
-        found.setdefault(key_of(entry.steps[at : at + length]), []).append((entry, at + length))
-    return found
+def _key_length(entry: Entry, at: int, known: int, values: Shape, flat: bool) -> int:
+    """Returns the number of steps in a key.
 
-
-def _key_length(entry: Entry, at: int, known: int, values: Shape) -> int:
-    """Returns the number of steps in a key. `known`: that in a key which some document has there."""
-    if values.anything:
-        return known
+    `known`: that in a key which some document has there. `flat`: the format of the entry has no nesting.
+    """
     rest = entry.steps[at + 1 :]
     longest = next((n for n, step in enumerate(rest, 1) if step.kind is Kind.ITEM), len(rest) + 1)
     lengths = list(range(1, longest + 1))
+    if values.fields is not None:
+        # A property for which there is no field makes no key of its own, be it nested or empty.
+        most = (
+            longest
+            if flat
+            else next((n for n, step in enumerate(rest, 1) if not step.joined), longest)
+        )
+        if is_empty(entry.value):
+            most = min(most, len(rest))
+        lengths = lengths[: max(known, most)]
     # `main.size: 1` is the field `size` of `main`, if there is one.
     for length in lengths if values.fields is not None else [known, *lengths]:
         if _fits(entry, at + length, values):

@@ -117,8 +117,12 @@ def join(steps: Iterable[Step]) -> str:
 
 def key_of(steps: Steps) -> str:
     """Returns the key of a mapping that consists of these steps."""
-    rest = (f"[{step.text}]" if step.kind is Kind.INDEX else f".{step.text}" for step in steps[1:])
-    return steps[0].text + "".join(rest)
+    key = steps[0].text
+    for step in steps[1:]:
+        # In `filter[name]: 1`, the brackets are a part of the key.
+        own = step.kind is Kind.LITERAL and step.joined and not steps[0].joined
+        key += f"[{step.text}]" if own or step.kind is Kind.INDEX else f".{step.text}"
+    return key
 
 
 def is_variable(name: str) -> bool:

@@ -85,6 +85,7 @@ def read_duration(value: Leaf, text: str) -> Any:
 def choice_of(choices: Sequence[Any]) -> Reader:
     """Returns a reader for the members of an enum, by value or name in any spelling, or for those of a `Literal`."""
     values = [each.value if isinstance(each, enum.Enum) else each for each in choices]
+    by_name = {each.name: each.value for each in choices if isinstance(each, enum.Enum)}
     by_text: dict[str, Any] = {}
     for choice, value in zip(choices, values, strict=True):
         if isinstance(choice, enum.Enum):
@@ -96,7 +97,9 @@ def choice_of(choices: Sequence[Any]) -> Reader:
     def read(value: Leaf, text: str) -> Any:
         if any(type(each) is type(value) and each == value for each in values):
             return value
-        return text if text in values else by_text.get(Step(text.strip()).canonical, value)
+        if text in values:
+            return text
+        return by_name.get(text, by_text.get(Step(text.strip()).canonical, value))
 
     return read
 

@@ -118,9 +118,14 @@ def union_of(members: Sequence[Shape]) -> Shape:
     for member in members:
         found.optional |= member.optional
         found.may_be_empty |= member.may_be_empty
-        found.items = found.items or member.items
-        if found.values is None:
-            found.values, found.keys = member.values, member.keys
+    lists = [member.items for member in members if member.items]
+    found.items = [
+        union_of([items[min(index, len(items) - 1)] for items in lists])
+        for index in range(max(map(len, lists), default=0))
+    ]
+    if values := [member.values for member in members if member.values is not None]:
+        keys = {member.keys for member in members if member.values is not None}
+        found.values, found.keys = union_of(values), keys.pop() if len(keys) == 1 else None
     alternatives = [member.fields for member in members if member.fields is not None]
     if len(alternatives) == 1:
         found.fields = alternatives[0]
@@ -197,6 +202,9 @@ class _Types:
             key, value = arguments if len(arguments) == 2 else (Any, Any)
             keys = self.shape(key).read
             return Shape(values=self.shape(value), keys=keys)
+        if issubclass(kind, tuple) and hasattr(kind, "_fields"):
+            # pydantic reads a named tuple of a list or of a mapping.
+            return Shape()
         collection = issubclass(kind, collections.abc.Sequence | collections.abc.Set)
         if collection and not issubclass(kind, bytes | bytearray):
             return Shape(items=[self.shape(each) for each in arguments or [Any] if each is not ...])
@@ -233,7 +241,9 @@ def _declared_fields(kind: Any) -> list[tuple[str, Any, bool, bool]] | None:
             for each in dataclasses.fields(kind)
         ]
     if issubclass(kind, msgspec.Struct):
-        return [
+        config = kind.__struct_config__
+        tag = [(config.tag_field, type(config.tag), False, False)] if config.tag_field else []
+        return tag + [
             (each.encode_name, each.type, each.required, False)
             for each in msgspec.structs.fields(kind)
         ]

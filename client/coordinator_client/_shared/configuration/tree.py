@@ -138,6 +138,8 @@ class Merger:
     def value(self, cursors: Sequence[Cursor], path: Steps = ()) -> Tree:
         """Returns the tree of a node."""
         value, section = self._node(cursors, path)
+        if section and isinstance(value, Entry) and value.rank < split(cursors)[1][0][0].rank:
+            return value
         return section if section or value is None else value
 
     def _node(self, cursors: Sequence[Cursor], path: Steps) -> tuple[Tree | None, dict[str, Tree]]:
@@ -164,7 +166,7 @@ class Merger:
 
     def _groups(self, cursors: Sequence[Cursor]) -> Iterable[tuple[Step, list[Cursor]]]:
         """Yields the keys of a mapping, each as the source with the lowest precedence spells it."""
-        lengths = [written_length(cursor) if self.as_written else 1 for cursor in cursors]
+        lengths = _key_lengths(cursors) if self.as_written else [1] * len(cursors)
         pairs = list(zip(cursors, lengths, strict=True))
         dotted = DottedKeys({_step(cursor, length).text for cursor, length in pairs})
         groups: dict[str, list[tuple[Step, Cursor]]] = {}
@@ -183,6 +185,19 @@ class Merger:
             for step, cursor in group:
                 apart.setdefault(step.text, []).append(cursor)
             yield from ((Step(text), each) for text, each in apart.items())
+
+
+def _key_lengths(cursors: Sequence[Cursor]) -> list[int]:
+    """Returns the number of steps in each key. `a.b` overrides `a: {b: 1}` of another source, and is no new key."""
+    found = []
+    nested: dict[tuple[str, ...], int] = {}
+    for entry, at in reversed(cursors):
+        length = written_length((entry, at))
+        start = tuple(step.text for step in entry.steps[at : at + 2])
+        if length == 1:
+            nested.setdefault(start, entry.rank)
+        found.append(1 if nested.get(start, entry.rank) > entry.rank else length)
+    return found[::-1]
 
 
 def _step(cursor: Cursor, length: int) -> Step:

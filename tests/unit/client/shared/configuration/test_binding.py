@@ -7,7 +7,7 @@ import traceback
 from datetime import timedelta
 from decimal import Decimal
 from pathlib import Path
-from typing import Annotated, Any, Literal, TypedDict
+from typing import Annotated, Any, Literal, NamedTuple, TypedDict
 
 import msgspec
 import pydantic
@@ -333,3 +333,67 @@ def test_conditions_groups_and_includes(text, profiles, environment, wanted):
 def test_documents_that_are_refused(name, text, message):
     with pytest.raises(InvalidDocument, match=f"^/config/a/{name}: .*{message}"):
         settings({name: text})
+
+
+class Cat(msgspec.Struct, tag=True):
+    lives: int = 9
+
+
+class Dog(msgspec.Struct, tag=True):
+    type_: str = ""
+
+
+class Address(NamedTuple):
+    host: str
+    port: int
+
+
+@dataclasses.dataclass
+class Login:
+    username: str = ""
+    user_name: str = ""
+
+
+class Swapped(enum.Enum):
+    A = "b"
+    B = "a"
+
+
+AsText = Annotated[list[str], pydantic.BeforeValidator(lambda found: list(map(repr, found)))]
+
+
+@pytest.mark.parametrize(
+    ("kind", "default", "prod", "wanted"),
+    [
+        (dict[str, Pool], "{a: {size: 1, note: , tags: [], old: {size: 9}}}", "{}", {"a": Pool(1)}),
+        (dict[str, Any], "{a: {b: 1, c: 1}}", "{a.b: 2}", {"a": {"b": 2, "c": 1}}),
+        (dict[str, Any], "{a: {b: 1}}", "{a: false}", {"a": False, "a.b": 1}),
+        (Any, "{a: 1}", "5", 5),
+        (dict[str, int], "{'filter[name]': 1}", "{}", {"filter[name]": 1}),
+        (dict[str, Address], "{a: {host: h, port: 1}}", "{}", {"a": Address("h", 1)}),
+        (list[str] | list[int], "[1]", "{}", [1]),
+        (dict[str, str] | dict[str, int], "{a: 1}", "{}", {"a": 1}),
+        (Login, "{user-name: u}", "{}", Login(user_name="u")),
+        (Swapped, "B", "{}", Swapped.B),
+        (AsText, "[1, null]", "{}", ["1", "None"]),
+        (AsText, "{1: a, 5: b}", "{}", ["'1'", "'5'"]),
+    ],
+)
+def test_values_that_are_easily_misread(kind, default, prod, wanted):
+    into = pydantic.create_model("Settings", x=(kind, ...))
+    assert settings({"default.yaml": f"x: {default}", "prod.yaml": f"x: {prod}"}, into).x == wanted
+
+
+def test_an_empty_property_without_a_field_makes_no_key(record):
+    documents = {"default.properties": "x.a.size=1\nx.a.note="}
+    assert settings(documents, record(x=dict[str, Pool])).x == {"a": Pool(1)}
+
+
+def test_a_tag_is_not_taken_for_a_field():
+    documents = {"default.yaml": "a: {type: Cat}\nb: {type: Dog, type_: pug}"}
+    assert settings(documents, dict[str, Cat | Dog]) == {"a": Cat(), "b": Dog("pug")}
+
+
+def test_a_mapping_of_anything_is_like_no_type():
+    documents = {"default.yaml": "db.host: a\ndb.port: 1", "prod.yaml": "db: {host: b}"}
+    assert settings(documents, dict[str, Any]) == {"db": {"host": "b", "port": 1}}
