@@ -8,7 +8,8 @@ These habits of these programs decide what is listed:
   it keeps the first. So the source of a document has only the parts that apply to every program, and the values of
   the other parts are in sources whose names differ between both answers.
 - Only the program's type says whether `codes[0]` is in a list, which hides the `codes[1]` of an earlier part, or in a
-  mapping, which doesn't. So such properties are in a further source, with lower precedence.
+  mapping, which doesn't. So what joining the parts has hidden is in a further source, with lower precedence. Its name
+  is the same in both answers: a new one would be placed above all sources of the first.
 """
 
 from __future__ import annotations
@@ -81,9 +82,9 @@ def property_sources(
     def title(place: Place) -> str:
         return (place if with_label else replace(place, label=DEFAULT_LABEL)).title
 
-    whom = DEFAULT_PROFILE if first_answer else "profiles"
     for owner, group in groupby(places, _owner):
         for platform, values in reversed(conditional.items()):
+            whom = DEFAULT_PROFILE if first_answer else "profiles"
             found = PropertySource(
                 f"{title(owner)} (parts for {whom}{platform and ' on '}{platform})"
             )
@@ -97,15 +98,8 @@ def property_sources(
         joined = [_joined(title(place), general.get(place, [])) for place in group]
         yield from joined
         if for_spring:
-            listed = [name for each in joined for name in each.properties]
-            listed += (name for name, _, _ in conditional[""].get(owner, ()))
-            found = PropertySource(f"{title(owner)} (numbered keys for {whom})")
-            own = [source for source in sources if _owner(source.place) == owner]
-            for name, value, source in _numbered_keys(own, listed):
-                found.add(name, value, source)
-                if first_answer and source.directives.on_profile is not None:
-                    found.add(ON_PROFILE, DEFAULT_PROFILE, source)
-            yield found
+            parts = [part for place in general if _owner(place) == owner for part in general[place]]
+            yield _numbered_keys(f"{title(owner)} (numbered keys)", parts, joined)
 
 
 def _owner(place: Place) -> Place:
@@ -137,17 +131,18 @@ def _conditional_values(
 
 
 def _numbered_keys(
-    sources: Sequence[Source], listed: Sequence[str]
-) -> Iterator[tuple[str, Leaf, Source]]:
-    """Yields the properties with flat names such as `codes[1]` that are not listed yet."""
-    seen = set(map(canonical, listed))
-    for source in sources:
-        for name, value in source.properties.items():
+    title: str, parts: Sequence[Source], joined: Sequence[PropertySource]
+) -> PropertySource:
+    """Returns the properties with flat names such as `codes[1]` that were hidden when the parts were joined."""
+    found = PropertySource(title)
+    seen = {canonical(name) for each in joined for name in each.properties}
+    for part in parts:
+        for name, value in part.properties.items():
             numbered = any(step.kind is Kind.INDEX for step in steps_of(name))
-            directive = is_condition(name) or chooses_profiles(name)
-            if numbered and not directive and canonical(name) not in seen:
+            if numbered and not chooses_profiles(name) and canonical(name) not in seen:
                 seen.add(canonical(name))
-                yield name, value, source
+                found.add(name, value, part)
+    return found
 
 
 def _joined(name: str, parts: Sequence[Source]) -> PropertySource:
