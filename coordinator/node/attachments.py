@@ -36,8 +36,8 @@ class Attachments:
         self._loop = asyncio.get_running_loop()
         self._open: dict[int, int] = {}
         """The number of the newest stream, by session."""
-        self._broken: deque[tuple[float, Attachment]] = deque()
-        """With the time at which they broke, the oldest first."""
+        self._broken: deque[tuple[float, int | None, Attachment]] = deque()
+        """With the time at which they broke and the leader at that time, the oldest first."""
 
     def renewed(self, attachments: Iterable[Attachment]) -> None:
         """Takes the numbers with which the leader answered keep-alives; 0: there is none."""
@@ -53,12 +53,12 @@ class Attachments:
 
     def broke(self, attachments: Sequence[Attachment]) -> None:
         """Reports a broken stream. If no leader gets the report, the TTL applies."""
-        now = self._loop.time()
+        now, leader = self._loop.time(), self._consensus.status.leader
         self._drop_old(now)
         for session_id, number in attachments:
             if self._open.get(session_id) == number:
                 del self._open[session_id]
-                self._broken.append((now, (session_id, number)))
+                self._broken.append((now, leader, (session_id, number)))
         for start in range(0, len(attachments), REPORT_LENGTH_MAX):
             self._send(ConnectionLost(tuple(attachments[start : start + REPORT_LENGTH_MAX])))
 
@@ -66,7 +66,8 @@ class Attachments:
         """Called after applying a LeaderElected: tells the new leader what the previous one knew."""
         self._drop_old(self._loop.time())
         self.forget([i for i in self._open if self._state.session(i) is None])
-        alive, broken = tuple(self._open.items()), tuple(each for _, each in self._broken)
+        alive = tuple(self._open.items())
+        broken = tuple(each for _, leader, each in self._broken if not self._may_hang(leader))
         for start in range(0, max(len(alive), len(broken)), REPORT_LENGTH_MAX):
             end = start + REPORT_LENGTH_MAX
             self._send(ConnectionLost(broken[start:end], alive[start:end]))
@@ -75,6 +76,17 @@ class Attachments:
         """As leader: takes the report of a member."""
         self._expirer.still_attached(message.open)
         self._expirer.connection_lost(message.attachments)
+
+    def _may_hang(self, former: int | None) -> bool:
+        """Returns whether a former leader may hang.
+
+        A client whose stream broke may then have moved to that member. Nobody would report its new stream, and it takes
+        longer than the grace to notice the silence. If the member has ended, its clients move on at once.
+        """
+        consensus = self._consensus
+        return (
+            former is not None and former != consensus.status.leader and consensus.connected(former)
+        )
 
     def _drop_old(self, now: float) -> None:
         while self._broken and self._broken[0][0] < now - REPEAT_S:

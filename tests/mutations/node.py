@@ -194,8 +194,15 @@ SESSIONS = [
     of_node(
         "a-crash-during-an-election-is-reported",
         "attachments",
-        "                self._broken.append((now, (session_id, number)))\n",
+        "                self._broken.append((now, leader, (session_id, number)))\n",
         "",
+        "sessions",
+    ),
+    of_node(
+        "a-client-that-moved-to-a-hanging-leader-has-not-crashed",
+        "attachments",
+        " if not self._may_hang(leader))",
+        ")",
         "sessions",
     ),
     of_node(

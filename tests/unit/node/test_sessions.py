@@ -291,6 +291,8 @@ async def test_a_crash_around_an_election_starts_the_grace(
     for now_it_is, then in (("before", None), ("during", leader), ("after", leader)):
         if now_it_is == moment:
             bus.nodes[1].connection_lost({7: number})
+        if now_it_is == "before" and leader != 1:
+            bus.cut.add((2, 1))  # The leader's process ends.
         if now_it_is != "after":
             bus.elect(then)
         await bus.settle()
@@ -312,6 +314,17 @@ async def test_a_new_leader_ignores_the_end_of_an_older_stream(
     bus.nodes[1].connection_lost({7: older})
     await asyncio.sleep(0.5)
     assert bus.nodes[0].state.session(7) is not None
+
+
+async def test_a_client_that_moved_to_a_leader_that_then_hangs_has_not_crashed(bus: Bus) -> None:
+    older = await graceful(bus)
+    bus.nodes[1].connection_lost({7: older})
+    await bus.settle()
+    await attached(bus, 0, 0)
+    bus.cut.add((1, 3))  # Its report of the new stream does not arrive.
+    bus.elect(3)
+    await asyncio.sleep(0.5)
+    assert bus.nodes[2].state.session(7) is not None
 
 
 async def test_a_client_that_gave_up_during_an_election_has_not_crashed(bus: Bus) -> None:
