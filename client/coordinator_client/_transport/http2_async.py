@@ -6,6 +6,7 @@ import asyncio
 import contextlib
 import socket
 import threading
+from concurrent.futures import Future
 from typing import cast
 
 from coordinator_client._process import forks
@@ -232,34 +233,32 @@ class Link(asyncio.Protocol):
 async def _connect_aside(destination: Destination) -> socket.socket:
     """Connects in a thread that is not awaited, because looking up a name can take long."""
     loop = asyncio.get_running_loop()
-    connected: asyncio.Future[socket.socket] = loop.create_future()
-
-    def tell(result: socket.socket | NotConnected) -> None:
-        if isinstance(result, NotConnected):
-            if not connected.done():
-                connected.set_exception(result)
-        elif connected.done():
-            result.close()
-        else:
-            connected.set_result(result)
+    attempt: Future[socket.socket] = Future()
+    ended = asyncio.Event()
 
     def run() -> None:
-        result: socket.socket | NotConnected
         try:
-            result = destination.connect()
+            attempt.set_result(destination.connect())
         except NotConnected as error:
-            result = error
-        try:
-            loop.call_soon_threadsafe(tell, result)
-        except RuntimeError:  # The event loop was closed meanwhile.
-            if not isinstance(result, NotConnected):
-                result.close()
+            attempt.set_exception(error)
+        with contextlib.suppress(RuntimeError):  # The event loop was closed meanwhile.
+            loop.call_soon_threadsafe(ended.set)
+
+    def discard(_: object) -> None:
+        if attempt.exception() is None:
+            attempt.result().close()
 
     try:
         threading.Thread(target=run, name="coordinator-connect", daemon=True).start()
     except RuntimeError:
         raise no_thread(destination.endpoint) from None
-    return await connected
+    try:
+        await ended.wait()
+    except BaseException:
+        # The socket may exist already, or only when the event loop has stopped.
+        attempt.add_done_callback(discard)
+        raise
+    return attempt.result()
 
 
 class _Answer:
