@@ -6,7 +6,7 @@ It prints
 
     port 8080, 4 workers
     port 8080, 8 workers
-    refused: workers must be positive
+    refused: /config/shop/prod.yaml, /config/shop/default.yaml: workers must be positive
     port 8080, 8 workers
 """
 
@@ -46,7 +46,7 @@ async def main() -> None:
             for text in ("workers: 8", "workers: 0"):
                 await client.put(KEY, text)
                 if isinstance(found := await news.get(), InvalidConfig):
-                    print("refused:", str(found).partition("Settings: ")[2].partition(" - ")[0])
+                    print("refused:", str(found).partition("Settings: ")[2])
                 print(f"port {config.current.port}, {config.current.workers} workers")
 
 
