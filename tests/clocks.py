@@ -7,6 +7,8 @@ import os
 import selectors
 import threading
 import time
+import timeit
+from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
 
@@ -77,6 +79,11 @@ ControlledLoop = IdleClockLoop | VirtualClockLoop
 def now() -> float:
     """Returns the time of the running loop."""
     return asyncio.get_running_loop().time()
+
+
+def cost_s(work: Callable[[], object]) -> float:
+    """Returns the processor time of some work: the least of five runs, so that a garbage collection does not count."""
+    return min(timeit.repeat(work, timer=time.thread_time, repeat=5, number=1))
 
 
 def freeze(seconds: float) -> None:

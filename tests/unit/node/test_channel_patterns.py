@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import time
 from collections.abc import Generator
 from typing import Any
 
@@ -11,6 +10,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from coordinator.node.channels.patterns import Pattern, Patterns, literal_start
+from tests.clocks import cost_s
 
 
 @pytest.mark.parametrize(
@@ -70,9 +70,8 @@ def test_one_attempt_finds_every_match(pattern: bytes, name: bytes) -> None:
 )
 def test_no_pattern_takes_long(pattern: bytes) -> None:
     found = Pattern(pattern)
-    began = time.process_time()
     assert not found.matches(b"a" * 1_000)
-    assert time.process_time() - began < 0.2
+    assert cost_s(lambda: Pattern(pattern).matches(b"a" * 1_000)) < 0.2
 
 
 def result_of(steps: Generator[int, None, Any]) -> Any:

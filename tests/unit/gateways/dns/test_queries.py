@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import struct
-import time
 
 import dns.exception
 import dns.flags
@@ -22,6 +21,7 @@ from coordinator.gateways.dns.queries import (
     InvalidQuery,
     read_query,
 )
+from tests.clocks import cost_s
 from tests.fuzz.target import mutated
 from tests.unit.gateways.dns.stage import query
 
@@ -107,10 +107,8 @@ def test_expensive_compression_is_not_parsed() -> None:
     record = b"\xc0\x0c" + struct.pack(">HHIH", 2, 1, 0, 2) + b"\xc0\x0c"
     count = (QUERY_SIZE_BYTES_MAX - 300) // len(record)
     packet = struct.pack(">6H", 7, 0, 1, 0, 0, count) + name + b"\0\1\0\1" + record * count
-    began = time.process_time()
-    for _ in range(10):
-        assert len(read_query(packet).labels) == 126
-    assert time.process_time() - began < 0.02
+    assert len(read_query(packet).labels) == 126
+    assert cost_s(lambda: read_query(packet)) < 0.002
 
 
 SEEDS = [
