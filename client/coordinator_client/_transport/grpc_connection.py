@@ -81,7 +81,7 @@ def deliver(deliveries: list[Delivery]) -> None:
             receiver.end(what)
 
 
-class Link(Protocol):
+class Wire(Protocol):
     """A connection with its socket, which passes on what happens to its calls."""
 
     def send(self, call: GrpcCall, message: bytes) -> None: ...
@@ -99,7 +99,7 @@ class GrpcCall:
         "finished",
         "head",
         "held",
-        "link",
+        "wire",
         "over",
         "paused",
         "reader",
@@ -111,7 +111,7 @@ class GrpcCall:
 
     def __init__(self, head: bytes, receiver: Receiver, request: bytes | None = None) -> None:
         """`request`: the only message of a unary call; None for a stream of messages."""
-        self.link: Link
+        self.wire: Wire
         """Set by whoever starts the call."""
         self.head = head
         self.receiver = receiver
@@ -130,27 +130,27 @@ class GrpcCall:
 
     def send(self, message: bytes) -> None:
         """See `ByteStream`."""
-        self.link.send(self, message)
+        self.wire.send(self, message)
 
     def request_ready(self) -> None:
         """See `ByteStream`."""
-        self.link.request_ready(self)
+        self.wire.request_ready(self)
 
     def finish(self) -> None:
         """See `ByteStream`."""
-        self.link.finish(self)
+        self.wire.finish(self)
 
     def cancel(self) -> None:
         """See `ByteStream`."""
-        self.link.cancel(self)
+        self.wire.cancel(self)
 
     def pause(self) -> None:
         """See `ByteStream`."""
-        self.link.pause(self)
+        self.wire.pause(self)
 
     def resume(self) -> None:
         """See `ByteStream`."""
-        self.link.resume(self)
+        self.wire.resume(self)
 
 
 class GrpcConnection:

@@ -37,7 +37,7 @@ CLOSE_TIMEOUT_S = 1.0
 """How long a connection may take to close."""
 
 
-class Link(asyncio.Protocol):
+class Wire(asyncio.Protocol):
     """One connection, from the first call that needs it on."""
 
     def __init__(self, destination: Destination, owner: Http2Transport) -> None:
@@ -294,33 +294,33 @@ class Http2Transport:
 
     def __init__(self, endpoint: str, secured: Secured | None) -> None:
         self._destination = Destination(endpoint, secured)
-        self._link: Link | None = None
+        self._wire: Wire | None = None
         """The connection for new calls."""
-        self._links: dict[Link, None] = {}
+        self._wires: dict[Wire, None] = {}
         """All connections; those that a node leaves are closed when their calls have ended."""
         self._closed = False
         forks.register(self)
 
     def restart_in_child(self) -> None:
         """See `forks`."""
-        for link in self._links:
-            link.abandon()
+        for wire in self._wires:
+            wire.abandon()
 
     def start(self, call: GrpcCall) -> None:
         """Starts a call, on a new connection if necessary; raises CallFailed after `close`."""
-        link = self._link
-        if link is None or not link.usable:
+        wire = self._wire
+        if wire is None or not wire.usable:
             if self._closed:
                 raise CallFailed(CANCELED)
-            link = self._link = Link(self._destination, self)
-            self._links[link] = None
-        call.link = link
-        link.grpc.start(call)
-        link.write_soon()
+            wire = self._wire = Wire(self._destination, self)
+            self._wires[wire] = None
+        call.wire = wire
+        wire.grpc.start(call)
+        wire.write_soon()
 
-    def forget(self, link: Link) -> None:
+    def forget(self, wire: Wire) -> None:
         """Called when a connection has ended."""
-        self._links.pop(link, None)
+        self._wires.pop(wire, None)
 
     def open(self, path: str, metadata: Metadata, receiver: Receiver) -> GrpcCall:
         """Opens a stream of messages; raises CallFailed."""
@@ -357,5 +357,5 @@ class Http2Transport:
     async def close(self) -> None:
         """Ends all calls, and closes all connections."""
         self._closed = True
-        for link in list(self._links):
-            await link.close()
+        for wire in list(self._wires):
+            await wire.close()

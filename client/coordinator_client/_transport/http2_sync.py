@@ -47,22 +47,22 @@ class BlockingCall(GrpcCall):
     """A call, which is a `BlockingByteStream`."""
 
     __slots__ = ()
-    link: Link
+    wire: Wire
 
     def take_over(self) -> bool:
         """See `BlockingByteStream`."""
-        return self.link.take_over()
+        return self.wire.take_over()
 
     def receive(self, timeout_s: float) -> None:
         """See `BlockingByteStream`."""
-        self.link.receive(timeout_s)
+        self.wire.receive(timeout_s)
 
     def give_back(self) -> None:
         """See `BlockingByteStream`."""
-        self.link.give_back()
+        self.wire.give_back()
 
 
-class Link:
+class Wire:
     """One connection, from the first call that needs it on."""
 
     def __init__(self, destination: Destination, owner: Http2Transport) -> None:
@@ -101,7 +101,7 @@ class Link:
         with self._lock:
             if self._failure is not None or not self._grpc.http2.usable:
                 return False
-            call.link = self
+            call.wire = self
             self._grpc.start(call)
             if self._thread is None:
                 # Not earlier: if the node refuses the connection, this call has to be told.
@@ -453,39 +453,39 @@ class Http2Transport:
     def __init__(self, endpoint: str, secured: Secured | None) -> None:
         self._destination = Destination(endpoint, secured)
         self._lock = threading.Lock()
-        self._link: Link | None = None
+        self._wire: Wire | None = None
         """The connection for new calls."""
-        self._links: dict[Link, None] = {}
+        self._wires: dict[Wire, None] = {}
         """All connections; those that a node leaves are closed when their calls have ended."""
         self._closed = False
         forks.register(self)
 
     def __del__(self) -> None:
         # The client was not closed. This may run anywhere, so it must not wait for a lock.
-        for link in list(self._links):
-            link.drop()
+        for wire in list(self._wires):
+            wire.drop()
 
     def restart_in_child(self) -> None:
         """See `forks`."""
-        for link in self._links:
-            link.abandon()
+        for wire in self._wires:
+            wire.abandon()
 
     def start(self, call: GrpcCall) -> None:
         """Starts a call, on a new connection if necessary; raises CallFailed after `close`."""
-        link = self._link
-        while link is None or not link.start(call):
+        wire = self._wire
+        while wire is None or not wire.start(call):
             with self._lock:
                 if self._closed:
                     raise CallFailed(CANCELED)
-                if self._link is link:
-                    self._link = Link(self._destination, self)
-                    self._links[self._link] = None
-                link = self._link
+                if self._wire is wire:
+                    self._wire = Wire(self._destination, self)
+                    self._wires[self._wire] = None
+                wire = self._wire
 
-    def forget(self, link: Link) -> None:
+    def forget(self, wire: Wire) -> None:
         """Called when a connection has ended."""
         with self._lock:
-            self._links.pop(link, None)
+            self._wires.pop(wire, None)
 
     def open(self, path: str, metadata: Metadata, receiver: Receiver) -> BlockingCall:
         """Opens a stream of messages; raises CallFailed."""
@@ -520,6 +520,6 @@ class Http2Transport:
         """Ends all calls, and closes all connections."""
         with self._lock:
             self._closed = True
-            links = list(self._links)
-        for link in links:
-            link.close()
+            wires = list(self._wires)
+        for wire in wires:
+            wire.close()
