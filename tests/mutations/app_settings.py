@@ -34,8 +34,8 @@ MUTATIONS = [
     Mutation(
         "emptied-sources-stay-listed",
         f"{GATEWAY}/spring_sources.py",
-        "        for place in group:\n",
-        "        for place in filter(general.get, group):\n",
+        "for place in group]",
+        "for place in filter(general.get, group)]",
         SPRING,
     ),
     Mutation(
