@@ -99,13 +99,13 @@ class GrpcCall:
         "finished",
         "head",
         "held",
-        "wire",
         "over",
         "paused",
         "reader",
         "receiver",
         "request",
         "stream_id",
+        "wire",
         "writable",
     )
 
