@@ -1,8 +1,10 @@
 """Tells the leader about the keep-alive streams of this member's clients, for sessions with a disconnect grace.
 
 A session is attached to the stream that renewed it last. The leader numbers attachments in ascending order, across
-terms. A new leader knows none of them, so each member reports its open streams to it, and again those that broke during
-the election. Otherwise a crash just then would only be noticed after the TTL.
+terms. A new leader knows none of them, so each member reports its open streams to it, and those that broke during the
+election. Otherwise a crash just then would only be noticed after the TTL.
+
+A report is never repeated: the client may since have moved to a member that has failed, and that reports nothing.
 """
 
 from __future__ import annotations
@@ -19,8 +21,8 @@ from coordinator.state.machine import StateMachine
 REPORT_LENGTH_MAX = 10_000
 """Attachments in one message to the leader."""
 
-REPEAT_S = 3.0
-"""A stream that broke at most this long before an election ended is reported to the new leader, too."""
+KEEP_S = 0.5
+"""How long a report waits for a leader. If it is older, this member may have been cut off while the client moved on."""
 
 Attachment = tuple[int, int]
 """A session, and the number of its stream."""
@@ -36,8 +38,8 @@ class Attachments:
         self._loop = asyncio.get_running_loop()
         self._open: dict[int, int] = {}
         """The number of the newest stream, by session."""
-        self._broken: deque[tuple[float, int | None, Attachment]] = deque()
-        """With the time at which they broke and the leader at that time, the oldest first."""
+        self._broken: deque[tuple[float, Attachment]] = deque()
+        """Those that no leader was told of, with the time at which they broke, the oldest first."""
 
     def renewed(self, attachments: Iterable[Attachment]) -> None:
         """Takes the numbers with which the leader answered keep-alives; 0: there is none."""
@@ -53,21 +55,23 @@ class Attachments:
 
     def broke(self, attachments: Sequence[Attachment]) -> None:
         """Reports a broken stream. If no leader gets the report, the TTL applies."""
-        now, leader = self._loop.time(), self._consensus.status.leader
+        now = self._loop.time()
         self._drop_old(now)
-        for session_id, number in attachments:
-            if self._open.get(session_id) == number:
-                del self._open[session_id]
-                self._broken.append((now, leader, (session_id, number)))
         for start in range(0, len(attachments), REPORT_LENGTH_MAX):
-            self._send(ConnectionLost(tuple(attachments[start : start + REPORT_LENGTH_MAX])))
+            part = tuple(attachments[start : start + REPORT_LENGTH_MAX])
+            sent = self._send(ConnectionLost(part))
+            for session_id, number in part:
+                if self._open.get(session_id) == number:
+                    del self._open[session_id]
+                    if not sent:
+                        self._broken.append((now, (session_id, number)))
 
     def term_opened(self) -> None:
-        """Called after applying a LeaderElected: tells the new leader what the previous one knew."""
+        """Called after applying a LeaderElected: reports to the new leader."""
         self._drop_old(self._loop.time())
         self.forget([i for i in self._open if self._state.session(i) is None])
-        alive = tuple(self._open.items())
-        broken = tuple(each for _, leader, each in self._broken if not self._may_hang(leader))
+        alive, broken = tuple(self._open.items()), tuple(each for _, each in self._broken)
+        self._broken.clear()
         for start in range(0, max(len(alive), len(broken)), REPORT_LENGTH_MAX):
             end = start + REPORT_LENGTH_MAX
             self._send(ConnectionLost(broken[start:end], alive[start:end]))
@@ -77,24 +81,16 @@ class Attachments:
         self._expirer.still_attached(message.open)
         self._expirer.connection_lost(message.attachments)
 
-    def _may_hang(self, former: int | None) -> bool:
-        """Returns whether a former leader may hang.
-
-        A client whose stream broke may then have moved to that member. Nobody would report its new stream, and it takes
-        longer than the grace to notice the silence. If the member has ended, its clients move on at once.
-        """
-        consensus = self._consensus
-        return (
-            former is not None and former != consensus.status.leader and consensus.connected(former)
-        )
-
     def _drop_old(self, now: float) -> None:
-        while self._broken and self._broken[0][0] < now - REPEAT_S:
+        while self._broken and self._broken[0][0] < now - KEEP_S:
             self._broken.popleft()
 
-    def _send(self, message: ConnectionLost) -> None:
+    def _send(self, message: ConnectionLost) -> bool:
+        """Returns False if the message certainly reaches no leader."""
         status = self._consensus.status
         if status.role is Role.LEADER:
             self.reported(message)
-        elif status.leader is not None:
-            self._consensus.send(status.leader, encode_message(message))
+            return True
+        return status.leader is not None and self._consensus.send(
+            status.leader, encode_message(message)
+        )

@@ -194,15 +194,15 @@ SESSIONS = [
     of_node(
         "a-crash-during-an-election-is-reported",
         "attachments",
-        "                self._broken.append((now, leader, (session_id, number)))\n",
-        "",
+        "self._broken.append((now, (session_id, number)))",
+        "pass",
         "sessions",
     ),
     of_node(
-        "a-client-that-moved-to-a-hanging-leader-has-not-crashed",
+        "a-broken-stream-is-reported-once",
         "attachments",
-        " if not self._may_hang(leader))",
-        ")",
+        "if not sent:",
+        "if True:",
         "sessions",
     ),
     of_node(

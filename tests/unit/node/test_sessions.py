@@ -288,11 +288,12 @@ async def test_a_crash_around_an_election_starts_the_grace(
 ) -> None:
     number = await graceful(bus)
     await bus.nodes[0].propose(Write(Put(b"/e", b"", session=7)), soon())
+    if moment == "before":
+        bus.cut.add((2, 1))  # The leader has ended, but the member does not know yet.
     for now_it_is, then in (("before", None), ("during", leader), ("after", leader)):
         if now_it_is == moment:
             bus.nodes[1].connection_lost({7: number})
-        if now_it_is == "before" and leader != 1:
-            bus.cut.add((2, 1))  # The leader's process ends.
+        bus.cut.clear()
         if now_it_is != "after":
             bus.elect(then)
         await bus.settle()
@@ -316,7 +317,7 @@ async def test_a_new_leader_ignores_the_end_of_an_older_stream(
     assert bus.nodes[0].state.session(7) is not None
 
 
-async def test_a_client_that_moved_to_a_leader_that_then_hangs_has_not_crashed(bus: Bus) -> None:
+async def test_a_client_that_moved_to_a_leader_that_then_fails_has_not_crashed(bus: Bus) -> None:
     older = await graceful(bus)
     bus.nodes[1].connection_lost({7: older})
     await bus.settle()
