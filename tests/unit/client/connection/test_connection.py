@@ -138,7 +138,8 @@ async def test_a_write_without_a_reply_has_an_unknown_outcome(
     async with to(first, second) as client:
         with pytest.raises(OutcomeUnknown):
             await client.put("/a", timeout_s=0.3)
-    assert not second.calls
+    # The client may have asked the second node which one leads, with an empty transaction.
+    assert set(second.calls) <= {calls.TXN.path}
 
 
 async def test_a_broken_connection_leaves_the_outcome_of_a_write_unknown() -> None:
