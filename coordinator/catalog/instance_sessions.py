@@ -26,17 +26,29 @@ _closings: set[asyncio.Task[None]] = set()
 
 @contextlib.asynccontextmanager
 async def session_for(
-    node: Node, service: str, id: str, ttl_ms: int, deadline: float, grace_ms: int | None = None
+    node: Node,
+    service: str,
+    id: str,
+    ttl_ms: int,
+    deadline: float,
+    grace_ms: int | None = None,
+    *,
+    held: bool = False,
 ) -> AsyncIterator[int]:
-    """Opens a session for an instance, and yields its id. The session is closed if the block raises or is cancelled."""
+    """Opens a session for an instance, and yields its id. The session is closed if the block raises or is cancelled.
+
+    `held`: the program keeps the session alive by its id and closes it, as the client library does. `renew` and
+    `close_if_unused` leave such a session alone: a program that loses it would register again.
+    """
     # Chosen here, so that the session can be closed even if the reply to opening it is lost.
     session = new_session_id()
     if grace_ms is None:
         grace_ms = min(DISCONNECT_GRACE_MS, ttl_ms)
+    metadata = _metadata(service, id, held)
     opened = False
     try:
         await open_session(
-            node, ttl_ms, _metadata(service, id), deadline, id=session, disconnect_grace_ms=grace_ms
+            node, ttl_ms, metadata, deadline, id=session, disconnect_grace_ms=grace_ms
         )
         opened = True
         yield session
@@ -73,8 +85,9 @@ def _own_session(node: Node, service: str, id: str, session: int) -> Session | N
     return found if found is not None and dict(found.metadata) == _metadata(service, id) else None
 
 
-def _metadata(service: str, id: str) -> dict[str, str]:
-    return {"service": service, "instance": id}
+def _metadata(service: str, id: str, held: bool = False) -> dict[str, str]:
+    names = {"service": service, "instance": id}
+    return names if held else {**names, "keep_alive": "by instance"}
 
 
 def _close_soon(node: Node, session: int, ttl_ms: int) -> None:

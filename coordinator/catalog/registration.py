@@ -119,11 +119,12 @@ async def register_with_ttl(
     *,
     disconnect_grace_ms: int | None = None,
     keep_state: bool = False,
+    held: bool = False,
 ) -> Written:
-    """Like `register`, under a new session, which the caller has to keep alive."""
+    """Like `register`, under a new session, which the caller has to keep alive. `held`: see `session_for`."""
     puts = _puts(node, instance)
     opening = session_for(
-        node, instance.service, instance.id, ttl_ms, deadline, disconnect_grace_ms
+        node, instance.service, instance.id, ttl_ms, deadline, disconnect_grace_ms, held=held
     )
     async with opening as session:
         return await _write(node, puts, session, keep_state, None, deadline)

@@ -66,7 +66,8 @@ def test_cluster(page, client, nodes):
 
 
 def test_operator_takes_an_instance_out_of_service(page, client):
-    with client.register("web", "10.0.0.7", 8080, id="web-1", zone="eu-1a", weight=30):
+    with client.register("web", "10.0.0.7", 8080, id="web-1", zone="eu-1a", weight=30) as web:
+        session = web.session
         page.goto("/#/services/web")
         row = page.get_by_role("row").filter(has_text="web-1")
         for text in ("10.0.0.7:8080", "eu-1a", "30", "passing"):
@@ -84,6 +85,8 @@ def test_operator_takes_an_instance_out_of_service(page, client):
         page.get_by_role("dialog").get_by_role("button", name="Remove").click()
         page.get_by_text("removed by an operator").wait_for()
         assert not client.instances("web")
+        # Without its session, the program would register again.
+        assert client.get_session(session.id).id == session.id
 
 
 def test_events_and_their_filters(page, client):

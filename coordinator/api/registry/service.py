@@ -70,6 +70,7 @@ class RegistryService:
                 request.ttl_ms,
                 deadline,
                 disconnect_grace_ms=grace_ms,
+                held=True,
                 keep_state=keep_state,
             )
         return registry_pb2.RegisterResponse(

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from typing import Any
 
+from coordinator.catalog import registration
 from coordinator.catalog.instances import parse_object
 from coordinator_client._services.instances import Instance as ClientInstance
 from tests.unit.gateways.rest.conftest import Rest
@@ -38,6 +39,18 @@ async def test_register_keep_alive_drain_and_deregister(rest: Rest) -> None:
     (removed,) = after["removed"]
     assert (removed["id"], removed["cause"]) == ("1", "deregistered")
     assert (await rest.get("/sessions")).json == {"sessions": []}
+
+
+async def test_the_session_that_a_program_holds_is_neither_closed_nor_taken_over(
+    rest: Rest,
+) -> None:
+    deadline = asyncio.get_running_loop().time() + 10
+    instance = registration.Registration(service="web", id="1", address="10.0.0.1", port=80)
+    held = await registration.register_with_ttl(rest.node, instance, 60_000, deadline, held=True)
+    assert (await rest.ask("DELETE", "/services/web/1")).status == 200
+    assert rest.node.state.session(held.session) is not None
+    await registration.register(rest.node, instance, deadline, session=held.session)
+    assert int((await rest.put("/services/web/1", WEB)).json["session"]) != held.session
 
 
 async def test_a_repeated_registration_changes_nothing(rest: Rest) -> None:
