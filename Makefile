@@ -18,7 +18,7 @@ GEN_INSTALLED := $(GEN_VENV)/installed
 
 # More processes than cores, because many tests wait for other processes. `make check` runs tests/test_tidy.py, and
 # `make test-etcd` runs tests/etcd.
-QUICK_TESTS := -m 'not full' -n 6 --dist loadfile --no-loadscope-reorder --ignore tests/test_tidy.py --ignore tests/etcd
+QUICK_TESTS := -m 'not full' -n 6 --dist loadfile --no-loadscope-reorder --ignore tests/test_tidy.py --ignore tests/etcd --ignore tests/consul
 
 HOSTED_TESTS := tests/unit/api tests/unit/client tests/unit/gateways/etcd tests/unit/net/grpc tests/unit/server/test_server.py \
     tests/unit/test_costs.py tests/cluster
@@ -30,7 +30,7 @@ export PYTHONDONTWRITEBYTECODE :=
 export PATH := $(CURDIR)/$(BIN):$(PATH)
 
 .DEFAULT_GOAL := help
-.PHONY: help install run demo test test-all test-etcd test-compiled etcd browser gen docs check fix wheel compiler try-install bench peers clean python
+.PHONY: help install run demo test test-all test-etcd test-consul test-compiled etcd browser gen docs check fix wheel compiler try-install bench peers clean python
 
 help: ## List the targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-13s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -62,6 +62,9 @@ test-all: $(INSTALLED) $(FUZZ_INSTALLED) ## Run all tests (ARGS: for pytest; SEE
 
 test-etcd: $(INSTALLED) etcd ## Compare etcd's API with a real etcd (PROGRAMS=10000: number of random programs; SEED)
 	@$(BIN)/python -m pytest tests/etcd $(ARGS)
+
+test-consul: $(INSTALLED) ## Compare Consul's API with a real Consul, and run its clients (PROGRAMS, SEED as above)
+	@$(BIN)/python -m pytest tests/consul $(ARGS)
 
 # Installs Debian's packages if there is no etcd. This needs root.
 etcd:

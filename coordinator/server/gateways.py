@@ -4,6 +4,7 @@ from coordinator.checks.settings import CheckSettings
 from coordinator.features.configuration.settings import RefreshSettings
 from coordinator.features.flags.settings import FlagSettings
 from coordinator.features.webhooks.settings import WebhookSettings
+from coordinator.gateways.consul.settings import ConsulSettings
 from coordinator.gateways.dns.settings import DnsSettings
 from coordinator.gateways.interface import Gateway
 from coordinator.gateways.redis.settings import RedisSettings
@@ -14,6 +15,9 @@ GATEWAYS = (
     Gateway("dashboard", "coordinator.gateways.dashboard.pages"),
     Gateway("metrics", "coordinator.gateways.metrics.gateway"),
     Gateway("Redis clients", "coordinator.gateways.redis.gateway", RedisSettings, "redis_address"),
+    Gateway(
+        "Consul clients", "coordinator.gateways.consul.gateway", ConsulSettings, "consul_address"
+    ),
     Gateway("DNS", "coordinator.gateways.dns.gateway", DnsSettings, "dns_address"),
     Gateway("configuration", "coordinator.features.configuration.gateway"),
     Gateway("health checks", "coordinator.checks.runner", CheckSettings),

@@ -19,6 +19,7 @@ import pytest
 from coordinator.tools.localcluster import launch
 from coordinator.tools.localcluster.cluster import LocalCluster
 from coordinator.tools.localcluster.command import cluster
+from coordinator.tools.localcluster.layout import PORTS
 from coordinator_client import Tls, connect
 from scripts.environment import ROOT
 from tests.cluster import nursery
@@ -98,7 +99,7 @@ def test_life_of_a_cluster(run: Run, folder: Path) -> None:
     assert f"COORDINATOR_ENDPOINTS=127.0.0.1:{port},127.0.0.1:{port + 10}" in started.stdout
     nodes = nodes_in(folder)
     assert [node["name"] for node in nodes] == ["n1", "n2", "n3"]
-    assert set(nodes[1]) == {"name", "pid", "client", "peer", "http", "dns", "data_dir", "redis"}
+    assert set(nodes[1]) == {"name", "pid", "data_dir", *PORTS}
     assert [nodes[1][key] for key in ("client", "peer", "http", "dns")] == [
         f"127.0.0.1:{port + 10 + offset}" for offset in range(4)
     ]

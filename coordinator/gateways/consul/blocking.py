@@ -1,0 +1,244 @@
+"""Blocking queries: requests that wait until their answer has another index, or another hash.
+
+Requests of one user for the same thing share a query. It has one watch and one encoded answer, however many wait, and
+takes no processor time until one of its keys changes.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import itertools
+import time
+from collections.abc import Callable, Hashable
+
+import msgspec
+
+from coordinator.errors import RequestError
+from coordinator.gateways.interface import User
+from coordinator.node.watches import Filter, Watcher
+from coordinator.state.commands import Selector
+
+IDLE_QUERIES_MAX = 1_000
+"""Queries that are kept while nobody waits, until their keys change: their clients usually return at once."""
+BODIES_SIZE_BYTES_MAX = 64 * 1024 * 1024
+"""Encoded answers that are kept."""
+TURN_S = 0.005
+"""How long queries are evaluated before other work gets as much time."""
+
+
+class Answer:
+    """What a query finds."""
+
+    __slots__ = ("body", "content_type", "hash", "index", "keys", "status")
+
+    def __init__(
+        self,
+        document: object,
+        *,
+        index: int = 0,
+        keys: tuple[Selector, ...] = (),
+        status: int = 200,
+        hash: str = "",
+        content_type: str = "application/json",
+    ) -> None:
+        """`document`: see `encoded`. `keys`: those whose changes can change the answer.
+
+        `hash`: for endpoints that block by it instead of the index.
+        """
+        self.body = encoded(document)
+        # With an index of 0, clients would ask again without a pause.
+        self.index = max(index, 1)
+        self.keys = keys
+        self.status = status
+        self.hash = hash
+        self.content_type = content_type
+
+
+def encoded(document: object) -> bytes:
+    """Returns the body for a document: JSON. Bytes are the body already, and None is an empty one."""
+    if isinstance(document, bytes):
+        return document
+    return b"" if document is None else msgspec.json.encode(document)
+
+
+Look = Callable[[], Answer]
+"""Evaluates a query on the current state. May raise RequestError."""
+
+
+class Query:
+    """What the requests for the same thing share."""
+
+    __slots__ = ("answer", "identity", "look", "outdated", "version", "waiters", "watchers")
+
+    def __init__(self, identity: Hashable, look: Look) -> None:
+        self.identity = identity
+        self.look = look
+        self.answer: Answer | None = None
+        """None: it was dropped to save memory."""
+        self.version: tuple[int, str] = (0, "")
+        """Index and hash of the last answer."""
+        self.outdated = False
+        self.watchers: list[Watcher] = []
+        self.waiters: dict[asyncio.Future[Answer | None], None] = {}
+
+
+class Queries:
+    """The blocking queries of a node."""
+
+    def __init__(self, system: User) -> None:
+        """`system`: watches the keys. Each answer is found with the rights of its own user."""
+        self._node = system.node
+        self._catalog = system.catalog
+        self._stream = system.node.open_watch_stream()
+        self._numbers = itertools.count(1)
+        self._queries: dict[Hashable, Query] = {}
+        self._by_watch: dict[int, Query] = {}
+        self._idle: dict[Query, None] = {}
+        self._outdated: dict[Query, None] = {}
+        self._bodies: dict[Query, int] = {}
+        """The sizes of the kept answers, the oldest first."""
+        self._size_bytes = 0
+        system.node.on_accounts_change(self._accounts_changed)
+
+    def answer(self, identity: Hashable, look: Look, revision: int) -> Answer:
+        """Returns the current answer, and keeps it. `revision`: `look` sees at least this one."""
+        query = self._queries.get(identity)
+        if query is None:
+            answer = look()
+            query = self._queries[identity] = Query(identity, look)
+            self._take(query, answer, revision)
+            self._rest(query)
+            return answer
+        if query.answer is None or query.outdated or not all(w.idle for w in query.watchers):
+            answer = look()
+            self._take(query, answer, revision)
+            return answer
+        return query.answer
+
+    async def change(self, identity: Hashable, wait_s: float) -> Answer | None:
+        """Returns the next answer that differs; None after this time. Call it right after `answer`.
+
+        Raises RequestError.
+        """
+        query = self._queries[identity]
+        loop = asyncio.get_running_loop()
+        waiter: asyncio.Future[Answer | None] = loop.create_future()
+        timer = loop.call_later(wait_s, _give, waiter, None)
+        query.waiters[waiter] = None
+        self._idle.pop(query, None)
+        try:
+            return await waiter
+        finally:
+            timer.cancel()
+            del query.waiters[waiter]
+            if not query.waiters and self._queries.get(identity) is query:
+                self._rest(query)
+
+    async def run(self) -> None:
+        """Evaluates the queries whose keys have changed, for ever."""
+        while True:
+            if not self._outdated:
+                await self._stream.wait()
+            self._note_changes()
+            revision = self._node.state.revision
+            if self._outdated and self._catalog.seen < revision:
+                timeout_s = self._node.timing.request_timeout_ms_default / 1000
+                try:
+                    await self._catalog.reach(
+                        revision, asyncio.get_running_loop().time() + timeout_s
+                    )
+                except RequestError:
+                    continue
+            began = time.perf_counter()
+            while self._outdated and time.perf_counter() - began < TURN_S:
+                self._evaluate(next(iter(self._outdated)), revision)
+            spent_s = time.perf_counter() - began
+            await asyncio.sleep(spent_s if spent_s >= TURN_S else 0)
+
+    def close(self) -> None:
+        """Ends all watches."""
+        self._stream.close()
+
+    def _note_changes(self) -> None:
+        while (taken := self._stream.take()) is not None:
+            watcher, delivery = taken
+            if delivery and (query := self._by_watch.get(watcher.watch_id)) is not None:
+                self._outdate(query)
+
+    def _accounts_changed(self) -> None:
+        for query in self._queries.values():
+            # That lets `run` continue.
+            for watcher in query.watchers[:1]:
+                self._stream.wake(watcher)
+            query.outdated = True
+            self._outdated[query] = None
+
+    def _outdate(self, query: Query) -> None:
+        if query.waiters:
+            self._unwatch(query)
+            query.outdated = True
+            self._outdated[query] = None
+        else:
+            self._drop(query)
+
+    def _evaluate(self, query: Query, revision: int) -> None:
+        if not query.waiters:
+            self._drop(query)
+            return
+        try:
+            answer = query.look()
+        except Exception as error:
+            self._drop(query)
+            for waiter in query.waiters:
+                if not waiter.done():
+                    waiter.set_exception(error)
+        else:
+            self._take(query, answer, revision)
+
+    def _take(self, query: Query, answer: Answer, revision: int) -> None:
+        """Makes an answer the current one, and gives it to those who wait for another."""
+        self._unwatch(query)
+        for selector in answer.keys:
+            number = next(self._numbers)
+            query.watchers.append(self._stream.create(number, Filter(selector), revision + 1))
+            self._by_watch[number] = query
+        query.outdated = False
+        self._outdated.pop(query, None)
+        self._forget_body(query)
+        query.answer = answer
+        self._bodies[query] = len(answer.body)
+        self._size_bytes += len(answer.body)
+        while self._size_bytes > BODIES_SIZE_BYTES_MAX:
+            self._forget_body(next(iter(self._bodies)))
+        version = (0, answer.hash) if answer.hash else (answer.index, "")
+        if version != query.version:
+            query.version = version
+            for waiter in query.waiters:
+                _give(waiter, answer)
+
+    def _rest(self, query: Query) -> None:
+        self._idle[query] = None
+        if len(self._idle) > IDLE_QUERIES_MAX:
+            self._drop(next(iter(self._idle)))
+
+    def _drop(self, query: Query) -> None:
+        self._unwatch(query)
+        self._forget_body(query)
+        self._idle.pop(query, None)
+        self._outdated.pop(query, None)
+        del self._queries[query.identity]
+
+    def _unwatch(self, query: Query) -> None:
+        while query.watchers:
+            number = query.watchers.pop().watch_id
+            self._stream.cancel(number)
+            del self._by_watch[number]
+
+    def _forget_body(self, query: Query) -> None:
+        query.answer = None
+        self._size_bytes -= self._bodies.pop(query, 0)
+
+
+def _give(waiter: asyncio.Future[Answer | None], answer: Answer | None) -> None:
+    if not waiter.done():
+        waiter.set_result(answer)

@@ -1,0 +1,49 @@
+"""There are no agents, so the caller of a request stands for its node."""
+
+from __future__ import annotations
+
+import ipaddress
+from collections.abc import Iterable
+
+from coordinator.gateways.consul.errors import ConsulError
+
+_Address = ipaddress.IPv4Address | ipaddress.IPv6Address
+
+
+def node_name(address: str) -> str:
+    """Returns the name of the node at an IP address, which is also a label of DNS."""
+    if ":" in address:
+        address = ipaddress.IPv6Address(address).exploded
+    return "ip-" + address.replace(".", "-").replace(":", "-")
+
+
+class Proxies:
+    """The proxies that are trusted to name their clients."""
+
+    def __init__(self, networks: Iterable[str]) -> None:
+        self._networks = [ipaddress.ip_network(network) for network in networks]
+
+    def address_of(self, peer: str, forwarded: Iterable[str]) -> str:
+        """Returns the caller's address. `forwarded`: the headers X-Forwarded-For. Raises ConsulError.
+
+        Each proxy appends its client. What stands before the last address that is no proxy, anybody may have written.
+        """
+        address = _parse(peer)
+        hops = [hop for header in forwarded for hop in header.split(",")]
+        while hops and any(address in network for network in self._networks):
+            address = _parse(hops.pop().strip())
+        return str(address)
+
+
+def _parse(text: str) -> _Address:
+    """Reads an address, to which some proxies add the port."""
+    host = text
+    if text.startswith("["):
+        host = text[1:].partition("]")[0]
+    elif text.count(":") == 1:
+        host = text.partition(":")[0]
+    try:
+        address = ipaddress.ip_address(host.partition("%")[0])
+    except ValueError:
+        raise ConsulError(400, f"X-Forwarded-For: {text[:100]!r} is no IP address") from None
+    return getattr(address, "ipv4_mapped", None) or address

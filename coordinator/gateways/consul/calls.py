@@ -1,0 +1,225 @@
+"""A request as the endpoints get it, and their replies."""
+
+from __future__ import annotations
+
+import asyncio
+import random
+from collections.abc import Awaitable, Callable
+from dataclasses import dataclass
+from typing import NamedTuple
+from urllib.parse import unquote, unquote_to_bytes
+
+from aiohttp import hdrs, web
+
+from coordinator.access.user_catalog import UserCatalog
+from coordinator.gateways.consul.blocking import Answer, Look, Queries, encoded
+from coordinator.gateways.consul.callers import Proxies
+from coordinator.gateways.consul.documents import DocumentT, decode
+from coordinator.gateways.consul.durations import parse_duration
+from coordinator.gateways.consul.errors import ConsulError
+from coordinator.gateways.consul.settings import ConsulSettings
+from coordinator.gateways.interface import Caller, Site
+
+BODY_SIZE_BYTES_MAX = 512 * 1024
+"""Consul's limit for a value, and here for every body."""
+WAIT_S_DEFAULT = 300.0
+WAIT_S_MAX = 600.0
+JITTER = 1 / 16
+"""Waits are longer by up to this share, so that clients that began together don't keep returning together."""
+NUMBER_MAX = (1 << 64) - 1
+
+_HOW_TO_ASK = frozenset(("index", "hash", "wait", "token", "stale", "consistent", "pretty"))
+"""Parameters that don't change what a query finds."""
+_BOOLEANS = dict.fromkeys(("", "1", "t", "T", "true", "TRUE", "True"), True) | dict.fromkeys(
+    ("0", "f", "F", "false", "FALSE", "False"), False
+)
+
+
+@dataclass(frozen=True)
+class Frame:
+    """What all requests to a node share."""
+
+    site: Site
+    settings: ConsulSettings
+    proxies: Proxies
+    queries: Queries
+
+
+class Call:
+    """One request. Its methods raise RequestError."""
+
+    def __init__(self, frame: Frame, request: web.Request, caller: Caller, rest: str) -> None:
+        """`rest`: what the `*` of the route stands for, as it was sent."""
+        self._frame = frame
+        self._rest = rest
+        self._parameters = request.query
+        self.request = request
+        self.caller = caller
+        self.node = caller.node
+        self.settings = frame.settings
+
+    @property
+    def catalog(self) -> UserCatalog:
+        return self.caller.catalog
+
+    @property
+    def name(self) -> str:
+        """What the `*` of the route stands for."""
+        return unquote(self._rest)
+
+    @property
+    def name_bytes(self) -> bytes:
+        """The same for keys, which need not be UTF-8."""
+        return unquote_to_bytes(self._rest.encode(errors="surrogateescape"))
+
+    @property
+    def address(self) -> str:
+        """The caller's IP address."""
+        forwarded = self.request.headers.getall(hdrs.X_FORWARDED_FOR, ())
+        return self._frame.proxies.address_of(self.caller.peer, forwarded)
+
+    @property
+    def deadline(self) -> float:
+        """For a read or write that begins now."""
+        timeout_s = self.node.timing.request_timeout_ms_default / 1000
+        return asyncio.get_running_loop().time() + timeout_s
+
+    # --- parameters and the body ----------------------------------------------------------------------
+
+    def has(self, name: str) -> bool:
+        """Returns whether the request has a parameter, with any value."""
+        return name in self._parameters
+
+    def text(self, name: str) -> str:
+        """Returns the first value of a parameter; empty: there is none."""
+        return self._parameters.get(name, "")
+
+    def texts(self, name: str) -> list[str]:
+        """Returns all values of a parameter."""
+        return self._parameters.getall(name, [])
+
+    def boolean(self, name: str) -> bool:
+        """Returns whether a parameter is there without a value, or with one that means true."""
+        found = _BOOLEANS.get(self._parameters.get(name, "0"))
+        if found is None:
+            raise ConsulError(400, f"Invalid value for ?{name}")
+        return found
+
+    def number(self, name: str) -> int | None:
+        """Returns a parameter that is an unsigned number of 64 bits; None: there is none."""
+        text = self._parameters.get(name)
+        if text is None:
+            return None
+        if not (text.isascii() and text.isdigit() and len(text) <= 20) or int(text) > NUMBER_MAX:
+            raise ConsulError(400, f"Invalid {name}")
+        return int(text)
+
+    async def body(self) -> bytes:
+        """Returns the body. Check the caller's rights first, as far as they don't depend on it."""
+        size = self.request.content_length or 0
+        if size <= BODY_SIZE_BYTES_MAX:
+            content = await self._frame.site.body_of(self.request)
+            if (size := len(content)) <= BODY_SIZE_BYTES_MAX:
+                return content
+        raise ConsulError(
+            413, f"Request body({size} bytes) too large, max size: {BODY_SIZE_BYTES_MAX} bytes"
+        )
+
+    async def document(self, kind: type[DocumentT]) -> DocumentT:
+        """Returns the JSON in the body; see `documents.py`. Strangers are refused before it is read."""
+        self.node.require_user()
+        return decode(kind, await self.body())
+
+    # --- reading --------------------------------------------------------------------------------------
+
+    async def read(self, *, catalog: bool = False, local: bool = False) -> int:
+        """Waits until the state, and if wanted the catalog, can be read; returns the revision that they have reached.
+
+        The read is linearizable, unless it is `local` or the client allows a stale one.
+        """
+        stale = self.has("stale")
+        if stale and self.has("consistent"):
+            raise ConsulError(400, "Cannot specify ?stale with ?consistent, conflicting semantics.")
+        if not (local or stale):
+            await self.node.read(local=False, min_revision=0, deadline=self.deadline)
+        revision = self.node.state.revision
+        if catalog:
+            await self.catalog.reach(revision, self.deadline)
+        return revision
+
+    async def query(
+        self,
+        look: Look,
+        *,
+        catalog: bool = False,
+        cached: bool = False,
+        per_caller: bool = False,
+        local: bool = False,
+    ) -> web.Response:
+        """Answers a read, which blocks if the client has the current index or hash already.
+
+        `catalog`, `local`: see `read`. `cached`: requests that don't block share the answer, too. `per_caller`: it
+        depends on the caller's address.
+        """
+        index, hash = self.number("index") if self.text("index") else 0, self.text("hash")
+        wait_s = self._wait_s()
+        revision = await self.read(catalog=catalog, local=local)
+        if not (index or hash or cached):
+            return self._response(look())
+        queries = self._frame.queries
+        identity = (
+            self.node.user,
+            self.request.rel_url.raw_path,
+            per_caller and self.address,
+            *(pair for pair in self._parameters.items() if pair[0] not in _HOW_TO_ASK),
+        )
+        answer = queries.answer(identity, look, revision)
+        if answer.hash == hash if answer.hash else answer.index <= (index or 0):
+            async with self._frame.site.waiting(self.caller):
+                changed = await queries.change(identity, wait_s)
+            if changed is None:
+                revision = await self.read(catalog=catalog, local=True)
+                changed = queries.answer(identity, look, revision)
+                if changed.status == 404:
+                    # The index of what is absent rises with changes that are not watched.
+                    changed = look()
+            answer = changed
+        return self._response(answer)
+
+    def _wait_s(self) -> float:
+        try:
+            wait_s = parse_duration(self.text("wait") or "0").seconds
+        except ValueError:
+            raise ConsulError(400, "Invalid wait time") from None
+        wait_s = min(wait_s, WAIT_S_MAX) if wait_s > 0 else WAIT_S_DEFAULT
+        return wait_s * (1 + JITTER * random.random())
+
+    def _response(self, answer: Answer) -> web.Response:
+        if answer.hash:
+            headers = {"X-Consul-ContentHash": answer.hash}
+        else:
+            known = self.node.consensus_status.leader is not None
+            headers = {
+                "X-Consul-Index": str(answer.index),
+                "X-Consul-KnownLeader": "true" if known else "false",
+                "X-Consul-LastContact": "0",
+            }
+        if answer.body:
+            headers[hdrs.CONTENT_TYPE] = answer.content_type
+        return web.Response(body=answer.body, status=answer.status, headers=headers)
+
+
+def reply(document: object = None, status: int = 200) -> web.Response:
+    """Returns the response with a document; see `encoded`."""
+    body = encoded(document)
+    return web.Response(body=body, status=status, content_type="application/json" if body else None)
+
+
+class Route(NamedTuple):
+    """An endpoint."""
+
+    method: str
+    """`*`: all."""
+    path: str
+    """Below `/v1/`. A final `*` stands for any text."""
+    handler: Callable[[Call], Awaitable[web.StreamResponse]]

@@ -1,0 +1,94 @@
+"""Reads the JSON of requests as leniently as Consul does, which its clients rely on."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from functools import cache
+from typing import Any, TypeVar
+
+import msgspec
+from msgspec import inspect
+
+from coordinator.gateways.consul.durations import Duration, parse_duration
+from coordinator.gateways.consul.errors import ConsulError
+
+DocumentT = TypeVar("DocumentT")
+_Fold = Callable[[Any], Any]
+
+
+class Document(msgspec.Struct, kw_only=True):
+    """An object in a request. Its names match in any case, with or without underscores; null means the default.
+
+    Unknown names are ignored, unless the class has `forbid_unknown_fields`.
+    """
+
+
+def decode(kind: type[DocumentT], content: bytes) -> DocumentT:
+    """Returns the JSON in a request as a `Document`, or a list of them. Raises ConsulError."""
+    try:
+        if not content.strip():
+            raise ValueError("EOF")
+        folded = _folding(kind)(msgspec.json.decode(content))  # type: ignore[arg-type]  # types are hashable
+        return msgspec.convert(folded, kind, dec_hook=_duration)
+    except (msgspec.MsgspecError, ValueError) as error:
+        raise ConsulError(400, f"Request decode failed: {error}") from None
+    except RecursionError:
+        raise ConsulError(400, "Request decode failed: exceeded max depth") from None
+
+
+def _duration(kind: type, value: object) -> Duration:
+    if isinstance(value, str):
+        return parse_duration(value) if value else Duration(0)
+    if isinstance(value, int | float) and not isinstance(value, bool) and abs(value) < 1 << 63:
+        return Duration(value)
+    raise ValueError('expected a duration such as "10s"')
+
+
+@cache
+def _folding(kind: type) -> _Fold:
+    return _fold_of(inspect.type_info(kind))
+
+
+def _fold_of(kind: inspect.Type) -> _Fold:
+    """Returns a function that gives the objects in a value the names of a type, and leaves other mistakes in."""
+    if isinstance(kind, inspect.StructType):
+        return _fold_of_struct(kind)
+    if isinstance(kind, inspect.UnionType):
+        return _fold_of(kind.types[0])
+    if isinstance(kind, inspect.CollectionType):
+        item = _fold_of(kind.item_type)
+        return lambda value: [*map(item, value)] if isinstance(value, list) else value
+    if isinstance(kind, inspect.DictType):
+        item = _fold_of(kind.value_type)
+        return lambda value: (
+            {name: item(each) for name, each in value.items()} if isinstance(value, dict) else value
+        )
+    if isinstance(kind, inspect.StrType):
+        return lambda value: "" if value is None else value
+    return lambda value: value
+
+
+def _fold_of_struct(kind: inspect.StructType) -> _Fold:
+    fields = {
+        _plain(field.encode_name): (field.encode_name, _fold_of(field.type))
+        for field in kind.fields
+    }
+
+    def fold(value: Any) -> Any:
+        if not isinstance(value, dict):
+            return {} if value is None else value
+        folded = {}
+        for name, each in value.items():
+            field = fields.get(_plain(name))
+            if field is None:
+                if kind.forbid_unknown_fields:
+                    raise ValueError(f'json: unknown field "{name[:100]}"')
+            elif each is not None:
+                folded[field[0]] = field[1](each)
+        return folded
+
+    return fold
+
+
+def _plain(name: str) -> str:
+    return name.replace("_", "").lower()

@@ -1,0 +1,55 @@
+"""Errors as Consul reports them: a status and a line of text, on both of which its clients branch."""
+
+from __future__ import annotations
+
+from aiohttp import web
+
+from coordinator.errors import OutcomeUnknown, RequestError, Status
+
+_STATUSES = {
+    Status.INVALID_ARGUMENT: 400,
+    Status.OUT_OF_RANGE: 400,
+    Status.NOT_FOUND: 404,
+    Status.PERMISSION_DENIED: 403,
+    Status.RESOURCE_EXHAUSTED: 429,
+    Status.UNIMPLEMENTED: 501,
+}
+"""All others are 500, the only status after which Consul's clients try again."""
+_STATUS_OF_REASON = {"LIMIT_EXCEEDED": 413, "TOO_SLOW": 408, "NOT_SET_UP": 403}
+
+
+class ConsulError(RequestError):
+    """An error that is sent exactly as it is."""
+
+    def __init__(self, code: int, text: str, headers: dict[str, str] | None = None) -> None:
+        super().__init__(Status.UNKNOWN, "CONSUL", text)
+        self.code = code
+        self.headers = headers
+
+
+def translated(error: RequestError) -> ConsulError:
+    """Returns an error of the node in Consul's terms."""
+    if isinstance(error, ConsulError):
+        return error
+    if error.reason in ("PERMISSION_DENIED", "LOGIN_REQUIRED"):
+        return ConsulError(403, "Permission denied")
+    if error.status is Status.UNAUTHENTICATED:
+        return ConsulError(403, "ACL not found")
+    if isinstance(error, OutcomeUnknown):
+        return ConsulError(500, f"leadership lost while committing log: {error.message}")
+    if error.status in (Status.UNAVAILABLE, Status.DEADLINE_EXCEEDED):
+        return ConsulError(500, f"No cluster leader: {error.message}")
+    code = _STATUS_OF_REASON.get(error.reason) or _STATUSES.get(error.status, 500)
+    return ConsulError(code, error.message)
+
+
+def failure(error: RequestError, request: web.Request) -> web.Response:
+    """Returns the response for an error."""
+    found = translated(error)
+    return web.Response(
+        body=found.message.encode(errors="replace"),
+        status=found.code,
+        headers=found.headers,
+        content_type="text/plain",
+        charset="utf-8",
+    )

@@ -1,0 +1,80 @@
+"""Consul's HTTP API at an address of its own: finds the endpoint and the user of each request."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+import msgspec
+from aiohttp import web
+
+from coordinator.gateways.consul import status
+from coordinator.gateways.consul.blocking import Queries
+from coordinator.gateways.consul.callers import Proxies
+from coordinator.gateways.consul.calls import Call, Frame, Route
+from coordinator.gateways.consul.errors import ConsulError, failure
+from coordinator.gateways.consul.settings import ConsulSettings
+from coordinator.gateways.interface import Caller, Host
+from coordinator.state.model import SYSTEM
+
+PREFIX = "/v1/"
+
+
+def setup(host: Host) -> None:
+    """Serves Consul's clients."""
+    settings = host.settings.of(ConsulSettings)
+    site = host.http(
+        failure, address="consul_address", limit="consul_connections_max", token_of=_token_of
+    )
+    queries = Queries(host.acting_as(SYSTEM))
+    host.on_stop(queries.close)
+    host.task("Consul: blocking queries", queries.run)
+    routes = [
+        *status.ROUTES,
+    ]
+    router = Router(Frame(site, settings, Proxies(settings.consul_proxies), queries), routes)
+    # Paths are matched here, as aiohttp decodes them first.
+    site.route("*", r"/{path:[\s\S]*}", router.answer)
+
+
+def _token_of(request: web.Request) -> str:
+    return request.query.get("token") or request.headers.get("X-Consul-Token") or ""
+
+
+class Router:
+    """Passes each request to its endpoint."""
+
+    def __init__(self, frame: Frame, routes: Iterable[Route]) -> None:
+        self._frame = frame
+        self._routes: dict[str, dict[str, Route]] = {}
+        for route in routes:
+            self._routes.setdefault(PREFIX + route.path, {})[route.method] = route
+        self._depth = max(path.count("/") for path in self._routes)
+
+    async def answer(self, request: web.Request, caller: Caller) -> web.StreamResponse:
+        """Returns the response to a request. Raises RequestError."""
+        methods, rest = self._find(request.rel_url.raw_path)
+        route = methods.get(request.method) or methods.get("*")
+        if route is None:
+            allowed = {"Allow": ",".join(("OPTIONS", *methods))}
+            if request.method == "OPTIONS":
+                return web.Response(headers=allowed)
+            raise ConsulError(405, f"method {request.method} not allowed", allowed)
+        call = Call(self._frame, request, caller, rest)
+        if call.text("dc") not in ("", call.settings.consul_datacenter):
+            raise ConsulError(500, "No path to datacenter")
+        response = await route.handler(call)
+        if call.has("pretty") and response.content_type == "application/json":
+            assert isinstance(response, web.Response) and isinstance(response.body, bytes)
+            response.body = msgspec.json.format(response.body, indent=4) + b"\n"
+        return response
+
+    def _find(self, path: str) -> tuple[dict[str, Route], str]:
+        """Returns the routes of the longest pattern that fits a path, and what its `*` stands for."""
+        if path in self._routes and not path.endswith("*"):
+            return self._routes[path], ""
+        parts = path.split("/", self._depth)
+        for count in range(len(parts) - 1, 1, -1):
+            stem = "/".join(parts[:count])
+            if (methods := self._routes.get(stem + "/*")) is not None:
+                return methods, path[len(stem) + 1 :]
+        raise ConsulError(404, "Invalid URL path: not a recognized HTTP API endpoint")
