@@ -68,7 +68,8 @@ from coordinator.node.watches import Allows, WatchHub, WatchStream
 from coordinator.settings.core import Limits, Timing
 from coordinator.state import schemas
 from coordinator.state.commands import Command, Write
-from coordinator.state.machine import StateMachine
+from coordinator.state.machine import NEEDS_VERSION_3, StateMachine, too_early
+from coordinator.state.model import VERSION
 from coordinator.state.results import Outcome
 from coordinator.state.snapshot import Prepared
 
@@ -341,8 +342,8 @@ class MemberNode:
         try:
             self._raised_alarms.admit(command)
             self._space.admit(command)
-            if self.state.version < schemas.VERSION:
-                _refuse_schemas(command)
+            if self.state.version < VERSION:
+                _refuse_too_early(command, self.state.version)
             return self._proposals.offer(command, deadline, denied)
         except RequestError as error:
             self.measures.proposals_failed[error.reason] += 1
@@ -561,9 +562,16 @@ class MemberNode:
             self._channels.exchange.peer_lost(member)
 
 
-def _refuse_schemas(command: Command) -> None:
-    """Raises RequestError for a write of a schema, which older members would not enforce."""
-    if isinstance(command, Write) and schemas.writes_schema(command.op):
+def _refuse_too_early(command: Command, version: int) -> None:
+    """Raises RequestError for a command that older members can't decode, or a schema, which they would not enforce."""
+    if too_early(command, version) is NEEDS_VERSION_3:
+        message = NEEDS_VERSION_3.message
+        raise RequestError(Status.FAILED_PRECONDITION, "OLD_VERSION", message, {"applied": "no"})
+    if (
+        version < schemas.VERSION
+        and isinstance(command, Write)
+        and schemas.writes_schema(command.op)
+    ):
         raise RequestError(
             Status.FAILED_PRECONDITION,
             "OLD_VERSION",

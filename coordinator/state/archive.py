@@ -24,7 +24,7 @@ from coordinator.state.copy_on_write import CopyOnWriteMap
 from coordinator.state.digest import RECORD_OVERHEAD_BYTES, hash_of
 from coordinator.state.key_containers import untrack
 from coordinator.state.keyspace import FIRST_REVISION, Keyspace
-from coordinator.state.model import Batch, Cause, KeyValue, Stamp
+from coordinator.state.model import Batch, Cause, KeyValue, Stamp, without_details
 
 DOCUMENTS = b"/config/"
 FLAGS = b"/flags/"
@@ -155,7 +155,9 @@ class Archive:
         for event in batch.events:
             if event.prev is not None and event.key.startswith(ROOTS):
                 cause = event.cause if event.kv is None else None
-                ended.append(OldVersion(event.prev, batch.revision, batch.stamp, cause))
+                ended.append(
+                    OldVersion(without_details(event.prev), batch.revision, batch.stamp, cause)
+                )
         if ended:
             self.add(ended)
 

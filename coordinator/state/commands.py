@@ -14,7 +14,7 @@ from __future__ import annotations
 
 import enum
 from collections.abc import Iterable
-from typing import Never, TypeVar
+from typing import Annotated, Never, TypeVar
 
 import msgspec
 
@@ -128,6 +128,16 @@ class Put(msgspec.Struct, frozen=True, gc=False, array_like=True, tag="p"):
     keep_session: bool = False
 
 
+Unsigned = Annotated[int, msgspec.Meta(ge=0)]
+
+
+class DetailedPut(Put, frozen=True, gc=False, array_like=True, tag="pd"):
+    """A put that also sets details of the key (`model.DetailedKeyValue`). None keeps one, as any other put does."""
+
+    flags: Unsigned | None = None
+    lock_index: Unsigned | None = None
+
+
 class DeleteRange(msgspec.Struct, frozen=True, gc=False, array_like=True, tag="d"):
     """Deletes keys. If none matches, nothing changes and the revision stays."""
 
@@ -145,8 +155,8 @@ class Txn(msgspec.Struct, frozen=True, array_like=True, tag="t"):
     """
 
     compares: tuple[Compare, ...]
-    success: tuple[Range | Put | DeleteRange | Txn, ...] = ()
-    failure: tuple[Range | Put | DeleteRange | Txn, ...] = ()
+    success: tuple[Range | Put | DetailedPut | DeleteRange | Txn, ...] = ()
+    failure: tuple[Range | Put | DetailedPut | DeleteRange | Txn, ...] = ()
     decided_first: bool = False
 
 
@@ -159,7 +169,7 @@ Op = Range | Put | DeleteRange | Txn
 class Write(msgspec.Struct, frozen=True, array_like=True, tag="w"):
     """A client's put, delete or transaction."""
 
-    op: Put | DeleteRange | Txn
+    op: Put | DetailedPut | DeleteRange | Txn
     request: RequestId | None = None
     author: str = ""
     """Who asks for it, see `Stamp.author`. The right to do so is checked when the command is applied."""

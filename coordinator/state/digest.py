@@ -14,7 +14,7 @@ chooses its records for it could make two states with equal sums.
 
 A size is the bytes of keys, values and encoded records, plus RECORD_OVERHEAD_BYTES for each record:
 
-    live key, old version   key + value + overhead
+    live key, old version   key + value + overhead; with details: encoded + overhead
     event of history        key + overhead
     session, result, user,
     role                    encoded + overhead
@@ -86,13 +86,17 @@ def contribution_of(
     keys_hash = keys_size = 0
     history_size = len(key) + RECORD_OVERHEAD_BYTES
     if kv is not None:
-        after = _digest(encode(kv))
+        encoded = encode(kv)
+        after = _digest(encoded)
         keys_hash = _number(after, "big")
-        keys_size = len(key) + len(kv.value) + RECORD_OVERHEAD_BYTES
+        keys_size = len(key) + len(kv.value) if type(kv) is KeyValue else len(encoded)
+        keys_size += RECORD_OVERHEAD_BYTES
     if prev is not None:
-        before = _digest(encode(prev))
+        encoded = encode(prev)
+        before = _digest(encoded)
         keys_hash -= _number(before, "big")
-        old_size = len(key) + len(prev.value) + RECORD_OVERHEAD_BYTES
+        old_size = len(key) + len(prev.value) if type(prev) is KeyValue else len(encoded)
+        old_size += RECORD_OVERHEAD_BYTES
         keys_size -= old_size
         history_size += old_size
     # A version that was written has its stamp in it.
@@ -106,7 +110,8 @@ def hash_of_result(session: int, sequence: int, revision: int, result: bytes) ->
 
 
 def size_of_key(kv: KeyValue) -> int:
-    return len(kv.key) + len(kv.value) + RECORD_OVERHEAD_BYTES
+    size = len(kv.key) + len(kv.value) if type(kv) is KeyValue else len(encode(kv))
+    return size + RECORD_OVERHEAD_BYTES
 
 
 def hash_of_floor(session: int, floor: int) -> int:

@@ -38,6 +38,7 @@ from coordinator.state.frozen_state import FrozenState
 from coordinator.state.keyspace import Keyspace, parent_of
 from coordinator.state.model import (
     ARCHIVE_VERSION,
+    DETAILS_VERSION,
     SYSTEM,
     VERSION,
     Batch,
@@ -72,6 +73,7 @@ from coordinator.state.transaction import (
     put_with_compare,
     run_put_with_compare,
     run_single_put,
+    sets_details,
 )
 from coordinator.state.view import bounds, read_range
 
@@ -79,6 +81,11 @@ OLD_VERSION = Failure(
     Code.OLD_VERSION,
     "users and roles can be used when all members run a release that knows them; some do not, or are not running",
 )
+NEEDS_VERSION_3 = Failure(
+    Code.OLD_VERSION,
+    "this can be used when all members run a release that knows it; some do not, or are not running",
+)
+"""A command with this failure is refused before it enters the log."""
 _SPECIAL = (*ROOTS, schemas.SCHEMAS)
 """What keys begin with that are archived, or may need a proof."""
 
@@ -414,11 +421,11 @@ class StateMachine:
 
     def _execute(self, command: Command) -> tuple[int, Result]:
         """Executes a command, unless it is a numbered one with a stored result; returns its revision and result."""
-        if isinstance(command, Write):
+        if isinstance(command, Write) and self._version >= DETAILS_VERSION:
             request = command.request  # Nearly all commands are writes, so they skip two calls.
         else:
             # The version comes first: members that can't decode a command don't store its result, either.
-            found = _too_early(command, self._version) or _request_of(command)
+            found = too_early(command, self._version) or _request_of(command)
             if isinstance(found, Failure):
                 return self._keyspace.revision, found
             request = found
@@ -647,9 +654,11 @@ class StateMachine:
         return Done()
 
 
-def _too_early(command: Command, version: int) -> Failure | None:
+def too_early(command: Command, version: int) -> Failure | None:
     """Returns the Failure of a command that this version of the state does not have yet."""
-    if isinstance(command, (Write, Compact, SessionOpen, SessionClose)):
+    if isinstance(command, Write):
+        return NEEDS_VERSION_3 if version < DETAILS_VERSION and sets_details(command.op) else None
+    if isinstance(command, (Compact, SessionOpen, SessionClose)):
         return None
     if isinstance(command, (SessionExpire, LeaderElected, DigestCheck, UseVersion)):
         return None

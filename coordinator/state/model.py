@@ -11,13 +11,15 @@ VERSION = 3
 
 1. keys, sessions, results and counters;
 2. users and roles, who changed a key and when, alarms that operators raise, and schemas of documents;
-3. the archive of earlier versions of documents and flags.
+3. the archive of earlier versions of documents and flags, details of keys, and znodes.
 
 A cluster uses a version when all its members know it. From then on, older programs can't take part: they stop when they
 receive an entry that requires the version (`Consensus.propose`), and refuse files with such entries.
 """
 ARCHIVE_VERSION = 3
 """The version of the state from which on there is an archive."""
+DETAILS_VERSION = 3
+"""The version of the state from which on keys can have details; see `DetailedKeyValue`."""
 
 SYSTEM = "\0system"
 """The author of what members write by themselves, such as results of health checks. No user can have this name."""
@@ -53,6 +55,45 @@ def author_and_time(stamp: Stamp | None) -> tuple[str, int]:
     return SYSTEM_NAME if stamp.author == SYSTEM else stamp.author, stamp.time_ms
 
 
+class Identity(msgspec.Struct, frozen=True, gc=False, array_like=True):
+    """What a client of ZooKeeper's protocol has proven to be, in one scheme."""
+
+    scheme: str
+    id: str
+
+
+class Acl(msgspec.Struct, frozen=True, gc=False, array_like=True):
+    """One entry of the access control list of a znode: what an identity may do, as bits of `acls.Permit`."""
+
+    perms: int
+    scheme: str
+    id: str
+
+
+class Znode(msgspec.Struct, frozen=True, gc=False, array_like=True):
+    """What ZooKeeper knows of a key beyond its value and its session.
+
+    Its revisions and versions can differ from those of the key: a new ACL is no change of the data, and one revision
+    can change a znode several times.
+    """
+
+    czxid: int
+    ctime: int
+    mzxid: int
+    mtime: int
+    version: int = 0
+    aversion: int = 0
+    acl: tuple[Acl, ...] = ()
+    """Empty: everybody may do everything."""
+    null: bool = False
+    """Whether the data is null, and not just empty."""
+    ttl_ms: int = 0
+    """Of a TTL node; CONTAINER for a container; else 0."""
+
+
+CONTAINER = -1
+
+
 class KeyValue(msgspec.Struct, frozen=True, gc=False, array_like=True):
     """One version of one key."""
 
@@ -65,6 +106,42 @@ class KeyValue(msgspec.Struct, frozen=True, gc=False, array_like=True):
     """The session that owns the key; 0: none. See `Session.id`."""
     stamp: Stamp | None = None
     """None for versions from before the cluster recorded authors."""
+
+    @property
+    def flags(self) -> int:
+        """A number from 0 to 2^64 - 1 that Consul's clients store beside the value."""
+        return 0
+
+    @property
+    def lock_index(self) -> int:
+        """How often the key was acquired as one of Consul's locks."""
+        return 0
+
+    @property
+    def znode(self) -> Znode | None:
+        """None unless the key was written as a znode."""
+        return None
+
+
+class DetailedKeyValue(KeyValue, frozen=True, gc=False, array_like=True):
+    """A version with at least one detail. Other versions pay nothing for these, in memory or encoded."""
+
+    flags: int = 0
+    lock_index: int = 0
+    znode: Znode | None = None
+
+
+def with_details(kv: KeyValue, flags: int, lock_index: int, znode: Znode | None) -> KeyValue:
+    """Returns a version with these details in place of its own."""
+    fields = kv.key, kv.value, kv.create_revision, kv.mod_revision, kv.version, kv.session, kv.stamp
+    if flags or lock_index or znode is not None:
+        return DetailedKeyValue(*fields, flags, lock_index, znode)
+    return KeyValue(*fields)
+
+
+def without_details(kv: KeyValue) -> KeyValue:
+    """Returns a version as a plain one."""
+    return kv if type(kv) is KeyValue else with_details(kv, 0, 0, None)
 
 
 class Event(msgspec.Struct, frozen=True, gc=False, array_like=True):

@@ -11,7 +11,7 @@ from dataclasses import dataclass
 
 from coordinator.state.commands import Heir, Keep, SessionExpire
 from coordinator.state.keyspace import Keyspace
-from coordinator.state.model import Cause, Event, KeyValue, Stamp
+from coordinator.state.model import Cause, Event, KeyValue, Stamp, with_details
 
 Transfers = Mapping[bytes, tuple[Keep, Heir]]
 """The keys of one session that are kept."""
@@ -113,4 +113,4 @@ def _put_mark(
 
 def _moved(prev: KeyValue, value: bytes, heir: Heir, revision: int, stamp: Stamp | None) -> Event:
     kv = KeyValue(prev.key, value, prev.create_revision, revision, prev.version + 1, heir.id, stamp)
-    return Event(prev.key, kv, prev)
+    return Event(prev.key, with_details(kv, prev.flags, prev.lock_index, None), prev)

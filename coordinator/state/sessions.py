@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
-from typing import Any
+from typing import Any, TypeVar
 
 import msgspec
 from sortedcontainers import SortedList
@@ -17,7 +17,7 @@ from coordinator.state.digest import (
     hash_of_floor,
     hash_of_result,
 )
-from coordinator.state.model import Session
+from coordinator.state.model import Session, without_details
 from coordinator.state.results import (
     Code,
     DeleteResult,
@@ -106,6 +106,8 @@ class RequestResults(msgspec.Struct, gc=False):
 
     def keep(self, session: int, sequence: int, revision: int, result: Result) -> StoredResult:
         """Stores and returns the result of a request that was admitted and then applied."""
+        if type(result) is not PutResult or result.prev is not None:
+            result = _plain(result)
         encoded = encode(result)
         hash = hash_of_result(session, sequence, revision, encoded)
         size = size_of_result(result, encoded)
@@ -131,6 +133,25 @@ class RequestResults(msgspec.Struct, gc=False):
     def copy(self, freeze_count: int) -> RequestResults:
         """Returns a copy that may change."""
         return RequestResults(self.floor, self.by_number.copy(), self.size_bytes, freeze_count)
+
+
+ResultT = TypeVar("ResultT", bound=Result)
+
+
+def _plain(result: ResultT) -> ResultT:
+    """Returns a result without the details of its keys, for which the results in a snapshot have no place."""
+    replace = msgspec.structs.replace
+    if isinstance(result, TxnResult):
+        if all(type(each) is PutResult and each.prev is None for each in result.responses):
+            return result
+        return replace(result, responses=tuple(map(_plain, result.responses)))
+    if isinstance(result, PutResult) and result.prev is not None:
+        return replace(result, prev=without_details(result.prev))
+    if isinstance(result, RangeResult):
+        return replace(result, kvs=tuple(map(without_details, result.kvs)))
+    if isinstance(result, DeleteResult) and result.prevs:
+        return replace(result, prevs=tuple(map(without_details, result.prevs)))
+    return result
 
 
 def size_of_result(result: Result, encoded: bytes) -> int:

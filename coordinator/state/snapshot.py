@@ -34,9 +34,11 @@ from coordinator.state.frozen_state import PAGE_RECORDS_MAX, PAGE_SIZE_BYTES, Fr
 from coordinator.state.keyspace import FIRST_REVISION, Keyspace
 from coordinator.state.model import (
     ARCHIVE_VERSION,
+    DETAILS_VERSION,
     VERSION,
     Batch,
     Cause,
+    DetailedKeyValue,
     Event,
     Head,
     KeyValue,
@@ -44,6 +46,8 @@ from coordinator.state.model import (
     Session,
     Stamp,
     User,
+    Znode,
+    with_details,
 )
 from coordinator.state.results import Result
 from coordinator.state.schemas import Get
@@ -69,6 +73,8 @@ class Section(enum.IntEnum):
     ROLES = 8
     ARCHIVE = 9
     GAPS = 10
+    DETAILED_KEYS = 11
+    """Takes the place of KEYS in frames in which a key has details, so that other frames are decoded quickly."""
     END = 6
 
 
@@ -103,6 +109,14 @@ class Change(msgspec.Struct, frozen=True, array_like=True):
     number: int
     stamp: Stamp | None = None
     """Only in the first change of a revision, for all of them."""
+
+
+class DetailedChange(Change, frozen=True, array_like=True):
+    """A put of a version with details. Every change is decoded as this."""
+
+    flags: int = 0
+    lock_index: int = 0
+    znode: Znode | None = None
 
 
 class End(msgspec.Struct, frozen=True, array_like=True):
@@ -262,9 +276,12 @@ def _changes_of(batch: Batch) -> tuple[Change, ...]:
 
 
 def _change_of(event: Event, stamp: Stamp | None = None) -> Change:
-    if event.kv is None:
+    kv = event.kv
+    if kv is None:
         return Change(event.key, None, event.cause, stamp)
-    return Change(event.key, event.kv.value, event.kv.session, stamp)
+    if type(kv) is KeyValue:
+        return Change(event.key, kv.value, kv.session, stamp)
+    return DetailedChange(event.key, kv.value, kv.session, stamp, kv.flags, kv.lock_index, kv.znode)
 
 
 class _Writer:
@@ -276,6 +293,7 @@ class _Writer:
         self._section = Section.HEAD
         self._frame: list[msgspec.Raw] = []
         self._frame_size = 0
+        self._detailed = False
         self._counts = dict.fromkeys(Section, 0)
         self._counted = COUNTED if version >= ARCHIVE_VERSION else COUNTED[:-2]
 
@@ -292,6 +310,8 @@ class _Writer:
             encoded = self._encode(record)
             self._frame.append(msgspec.Raw(encoded))
             self._frame_size += len(encoded)
+            if type(record) is DetailedKeyValue:
+                self._detailed = True
             if self._frame_size >= FRAME_SIZE_BYTES or len(self._frame) >= FRAME_RECORDS_MAX:
                 self._close()
 
@@ -308,11 +328,12 @@ class _Writer:
 
     def _close(self) -> None:
         if self._frame:
-            body = self._encode((self._section, self._frame))
+            section = Section.DETAILED_KEYS if self._detailed else self._section
+            body = self._encode((section, self._frame))
             self._written += len(body).to_bytes(4, "big")
             self._written += body
             self._counts[self._section] += len(self._frame)
-            self._frame, self._frame_size = [], 0
+            self._frame, self._frame_size, self._detailed = [], 0, False
 
     def _take(self, size: int) -> bytes:
         taken = bytes(self._written[:size])
@@ -329,7 +350,8 @@ _RECORDS: dict[Section, msgspec.msgpack.Decoder[Any]] = {
     Section.RESULTS: msgspec.msgpack.Decoder(list[ResultRecord]),
     Section.COUNTERS: msgspec.msgpack.Decoder(list[CounterRecord]),
     Section.KEYS: msgspec.msgpack.Decoder(list[KeyValue]),
-    Section.CHANGES: msgspec.msgpack.Decoder(list[list[Change]]),
+    Section.DETAILED_KEYS: msgspec.msgpack.Decoder(list[DetailedKeyValue]),
+    Section.CHANGES: msgspec.msgpack.Decoder(list[list[DetailedChange]]),
     Section.END: msgspec.msgpack.Decoder(list[End]),
     Section.USERS: msgspec.msgpack.Decoder(list[User]),
     Section.ROLES: msgspec.msgpack.Decoder(list[Role]),
@@ -376,10 +398,10 @@ class _Records:
         self._frames = _split(slices)
         self._next = next(self._frames, None)
 
-    def of(self, section: Section) -> Iterator[Any]:
+    def of(self, *sections: Section) -> Iterator[Any]:
         """Yields the records of the next frames, up to the first one of another section."""
-        while self._next is not None and self._next[0] is section:
-            yield from _RECORDS[section].decode(self._next[1])
+        while self._next is not None and self._next[0] in sections:
+            yield from _RECORDS[self._next[0]].decode(self._next[1])
             self._next = next(self._frames, None)
 
     @property
@@ -436,7 +458,7 @@ class _Restoration:
             self._take_sessions(records.of(Section.SESSIONS)),
             self._take_results(records.of(Section.RESULTS)),
             self._take_counters(records.of(Section.COUNTERS)),
-            self._take_keys(records.of(Section.KEYS)),
+            self._take_keys(records.of(Section.KEYS, Section.DETAILED_KEYS)),
             self._take_changes(records.of(Section.CHANGES)),
             self._take_accounts(records.of(Section.USERS)),
             self._take_accounts(records.of(Section.ROLES)),
@@ -511,7 +533,7 @@ class _Restoration:
             self._keyspace.load(list(map(self._shared, kvs)))
         return len(self._keyspace)
 
-    def _take_changes(self, records: Iterator[list[Change]]) -> int:
+    def _take_changes(self, records: Iterator[list[DetailedChange]]) -> int:
         count = 0
         for changes in records:
             _require(bool(changes), "a revision has no changes")
@@ -566,7 +588,7 @@ class _Restoration:
             self._archive.add_gap(gap)
         return len(self._archive.gaps)
 
-    def _event(self, change: Change, stamp: Stamp | None) -> Event:
+    def _event(self, change: DetailedChange, stamp: Stamp | None) -> Event:
         key = change.key
         prev = self._keyspace.get(key)
         if change.value is None:
@@ -579,10 +601,18 @@ class _Restoration:
         else:
             created, version = prev.create_revision, prev.version + 1
         kv = KeyValue(key, change.value, created, revision, version, change.number, stamp)
+        if change.flags or change.lock_index or change.znode is not None:
+            kv = with_details(kv, change.flags, change.lock_index, change.znode)
         kv = self._shared(kv)
         return Event(kv.key, kv, prev)
 
     def _shared(self, kv: KeyValue) -> KeyValue:
+        if type(kv) is not KeyValue:
+            kv = with_details(kv, kv.flags, kv.lock_index, kv.znode)
+            _require(
+                self._head.version >= DETAILS_VERSION and min(kv.flags, kv.lock_index) >= 0,
+                "the details of a key are out of bounds",
+            )
         existing = None if self._existing is None else self._existing(kv.key)
         return existing if existing is not None and existing == kv else kv
 

@@ -9,9 +9,18 @@ from operator import attrgetter
 from typing import NamedTuple
 
 from coordinator.state import schemas
-from coordinator.state.commands import DEPTH_MAX, Compare, DeleteRange, Op, Put, Range, Txn
+from coordinator.state.commands import (
+    DEPTH_MAX,
+    Compare,
+    DeleteRange,
+    DetailedPut,
+    Op,
+    Put,
+    Range,
+    Txn,
+)
 from coordinator.state.keyspace import Keyspace, parent_of
-from coordinator.state.model import Batch, Event, KeyValue, Stamp
+from coordinator.state.model import Batch, Event, KeyValue, Stamp, with_details
 from coordinator.state.results import (
     Code,
     DeleteResult,
@@ -49,6 +58,18 @@ def nests_too_deep(txn: Txn, levels: int = DEPTH_MAX) -> bool:
     return any(
         type(op) is Txn and nests_too_deep(op, levels - 1) for op in (*txn.success, *txn.failure)
     )
+
+
+def sets_details(op: Op) -> bool:
+    """Returns whether an operation contains a `DetailedPut`, at any depth."""
+    ops = [op]
+    while ops:
+        inner = ops.pop()
+        if isinstance(inner, DetailedPut):
+            return True
+        if isinstance(inner, Txn):
+            ops += (*inner.success, *inner.failure)
+    return False
 
 
 class Transaction:
@@ -343,16 +364,24 @@ def _written(
     if prev is None:
         if op.keep_value or op.keep_session:
             return None
-        return KeyValue(key, op.value, revision, revision, 1, op.session, stamp)
-    return KeyValue(
-        key,
-        prev.value if op.keep_value else op.value,
-        prev.create_revision,
-        revision,
-        prev.version + 1,
-        prev.session if op.keep_session else op.session,
-        stamp,
-    )
+        kv = KeyValue(key, op.value, revision, revision, 1, op.session, stamp)
+    else:
+        kv = KeyValue(
+            key,
+            prev.value if op.keep_value else op.value,
+            prev.create_revision,
+            revision,
+            prev.version + 1,
+            prev.session if op.keep_session else op.session,
+            stamp,
+        )
+        if type(prev) is not KeyValue:
+            kv = with_details(kv, prev.flags, prev.lock_index, None)
+    if type(op) is DetailedPut:
+        flags = kv.flags if op.flags is None else op.flags
+        lock_index = kv.lock_index if op.lock_index is None else op.lock_index
+        kv = with_details(kv, flags, lock_index, None)
+    return kv
 
 
 class DecidedTxn(NamedTuple):

@@ -13,7 +13,7 @@ from itertools import islice
 from typing import Any, Protocol
 
 from coordinator.state.commands import Compare, Operator, Order, Range, Selector, Target
-from coordinator.state.model import KeyValue
+from coordinator.state.model import KeyValue, with_details
 from coordinator.state.results import Code, Failure, RangeResult
 
 KV_OVERHEAD_BYTES = 48
@@ -339,9 +339,10 @@ class _Page:
 
 def without_value(kv: KeyValue) -> KeyValue:
     """Returns a key with an empty value, for ranges with `keys_only`."""
-    return KeyValue(
+    empty = KeyValue(
         kv.key, b"", kv.create_revision, kv.mod_revision, kv.version, kv.session, kv.stamp
     )
+    return empty if type(kv) is KeyValue else with_details(empty, kv.flags, kv.lock_index, kv.znode)
 
 
 # --- compares ---------------------------------------------------------------------------------

@@ -39,7 +39,7 @@ CHECKS = {
     "coordinator/access/user_node.py": {"_authored"},
     "coordinator/node/raised_alarms.py": {"_allowed_while_corrupt"},
     "coordinator/node/space.py": {"grows"},
-    "coordinator/state/machine.py": {"_too_early", "_request_of", "_allows", "_change"},
+    "coordinator/state/machine.py": {"too_early", "_request_of", "_allows", "_change"},
 }
 OF_THE_LEADER = [
     SessionExpire(1, (7,)),
@@ -108,7 +108,7 @@ def test_applying_refuses_a_command_that_one_function_forgot(monkeypatch, forgot
     state = StateMachine()
     state.accounts.enabled = True
     cases = {
-        "_too_early": (machine, None),
+        "too_early": (machine, None),
         "_request_of": (machine, None),
         "_allows": (state, True),
         "_change": (state, "applied"),

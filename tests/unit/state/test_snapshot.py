@@ -76,6 +76,7 @@ def sections(machine: StateMachine) -> dict[Section, list[Any]]:
     """The records of a snapshot, which tests can change."""
     rest = stream(machine)[len(START) :]
     found: dict[Section, list[Any]] = {section: [] for section in Section}
+    del found[Section.DETAILED_KEYS]
     while rest:
         stop = 4 + int.from_bytes(rest[:4], "big")
         section, records = msgspec.msgpack.decode(rest[4:stop])
