@@ -14,6 +14,7 @@ from tests.fuzz import (
     services,
     states,
     wire,
+    zookeeper_requests,
 )
 from tests.fuzz.target import Target
 
@@ -29,4 +30,5 @@ TARGETS: list[Target] = [
     *calls.TARGETS,
     *http_api.TARGETS,
     *redis_requests.TARGETS,
+    *zookeeper_requests.TARGETS,
 ]

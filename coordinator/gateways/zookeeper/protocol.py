@@ -1,0 +1,85 @@
+"""The numbers of ZooKeeper's client protocol."""
+
+from __future__ import annotations
+
+import enum
+
+COMPATIBLE_VERSION = "3.9.0"
+"""The release of ZooKeeper whose protocol is served; clients choose features by it."""
+
+EVENT_XID = -1
+PING_XID = -2
+"""In place of the number of a request."""
+PASSWORD_SIZE_BYTES = 16
+
+
+class Op(enum.IntEnum):
+    """The kinds of requests."""
+
+    CLOSE_SESSION = -11
+    CREATE = 1
+    DELETE = 2
+    EXISTS = 3
+    GET_DATA = 4
+    SET_DATA = 5
+    GET_ACL = 6
+    SET_ACL = 7
+    GET_CHILDREN = 8
+    SYNC = 9
+    PING = 11
+    GET_CHILDREN2 = 12
+    CHECK = 13
+    MULTI = 14
+    CREATE2 = 15
+    RECONFIG = 16
+    CHECK_WATCHES = 17
+    REMOVE_WATCHES = 18
+    CREATE_CONTAINER = 19
+    CREATE_TTL = 21
+    MULTI_READ = 22
+    AUTH = 100
+    SET_WATCHES = 101
+    SASL = 102
+    GET_EPHEMERALS = 103
+    GET_ALL_CHILDREN_NUMBER = 104
+    SET_WATCHES2 = 105
+    ADD_WATCH = 106
+    WHO_AM_I = 107
+
+
+class Error(enum.IntEnum):
+    """The codes in replies."""
+
+    OK = 0
+    SYSTEM_ERROR = -1
+    RUNTIME_INCONSISTENCY = -2
+    MARSHALLING_ERROR = -5
+    UNIMPLEMENTED = -6
+    BAD_ARGUMENTS = -8
+    NEW_CONFIG_NO_QUORUM = -13
+    RECONFIG_IN_PROGRESS = -14
+    NO_NODE = -101
+    NO_AUTH = -102
+    BAD_VERSION = -103
+    NO_CHILDREN_FOR_EPHEMERALS = -108
+    NODE_EXISTS = -110
+    NOT_EMPTY = -111
+    SESSION_EXPIRED = -112
+    INVALID_ACL = -114
+    AUTH_FAILED = -115
+    SESSION_MOVED = -118
+    NOT_READ_ONLY = -119
+    NO_WATCHER = -121
+    RECONFIG_DISABLED = -123
+    QUOTA_EXCEEDED = -125
+
+
+class ProtocolError(Exception):
+    """The bytes of a client are not valid."""
+
+
+class Refusal(Exception):
+    """A request is answered with an error."""
+
+    def __init__(self, code: int) -> None:
+        self.code = code

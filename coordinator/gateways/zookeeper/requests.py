@@ -1,0 +1,242 @@
+"""Decodes the requests of ZooKeeper's clients. Paths and other texts stay bytes, and are not checked here."""
+
+from __future__ import annotations
+
+import struct
+from collections.abc import Callable
+
+import msgspec
+
+from coordinator.gateways.zookeeper.jute import Reader
+from coordinator.gateways.zookeeper.protocol import Op, ProtocolError
+
+MULTI_OPS_MAX = 10_000
+
+AclEntry = tuple[int, bytes, bytes]
+"""Permissions, scheme and id."""
+
+_HEADER = struct.Struct("!ii")
+
+
+class Connect(msgspec.Struct, gc=False):
+    """The first message of a connection."""
+
+    last_zxid: int
+    timeout_ms: int
+    session: int
+    """0: a new one."""
+    password: bytes
+    read_only: bool | None
+    """Whether the client accepts a server without a majority. None: it does not know this field."""
+
+
+class Request(msgspec.Struct, gc=False):
+    """A request; of this class itself if it has no fields, or its kind is not known."""
+
+    op: int
+
+
+class Read(Request, gc=False):
+    """One of the requests that have only a path, and perhaps ask for a watch."""
+
+    path: bytes
+    watch: bool = False
+
+
+class Create(Request, gc=False):
+    """Any of the requests that create a znode."""
+
+    path: bytes
+    data: bytes | None
+    acl: tuple[AclEntry, ...]
+    flags: int
+    ttl_ms: int | None = None
+
+
+class Versioned(Request, gc=False):
+    """A delete or a check."""
+
+    path: bytes
+    version: int
+
+
+class SetData(Request, gc=False):
+    """Replaces the data of a znode."""
+
+    path: bytes
+    data: bytes | None
+    version: int
+
+
+class SetAcl(Request, gc=False):
+    """Replaces the ACL of a znode."""
+
+    path: bytes
+    acl: tuple[AclEntry, ...]
+    version: int
+
+
+class Multi(Request, gc=False):
+    """Several writes, or several reads."""
+
+    parts: tuple[Request, ...]
+
+
+class WatchChange(Request, gc=False):
+    """Adds, checks or removes a watch; the meaning of `mode` depends on which."""
+
+    path: bytes
+    mode: int
+
+
+class SetWatches(Request, gc=False):
+    """The watches that a client had on its last connection."""
+
+    zxid: int
+    """The newest that it has seen."""
+    data: tuple[bytes, ...]
+    exists: tuple[bytes, ...]
+    children: tuple[bytes, ...]
+    persistent: tuple[bytes, ...] = ()
+    recursive: tuple[bytes, ...] = ()
+
+
+class Auth(Request, gc=False):
+    """Credentials; a step of SASL has no scheme."""
+
+    scheme: bytes
+    secret: bytes
+
+
+class Reconfig(Request, gc=False):
+    """Changes the members. The lists are separated by commas."""
+
+    joining: bytes
+    leaving: bytes
+    members: bytes
+    version: int
+
+
+def decode_connect(frame: bytes) -> Connect:
+    """Decodes the first frame of a connection. Raises ProtocolError."""
+    reader = Reader(frame)
+    reader.int32()  # The version of the protocol, which servers ignore.
+    fields = reader.int64(), reader.int32(), reader.int64(), reader.string()
+    return Connect(*fields, reader.boolean() if reader.left else None)
+
+
+def decode_header(frame: bytes) -> tuple[int, int]:
+    """Returns the number and the kind of the request in a later frame. Raises ProtocolError."""
+    if len(frame) < _HEADER.size:
+        raise ProtocolError("a request has no header")
+    return _HEADER.unpack_from(frame)
+
+
+def decode(op: int, frame: bytes) -> Request:
+    """Decodes the request in a frame. As in ZooKeeper, bytes after it are ignored. Raises ProtocolError."""
+    decoder = _DECODERS.get(op)
+    return Request(op) if decoder is None else decoder(op, Reader(frame, _HEADER.size))
+
+
+def acl_entry(reader: Reader) -> AclEntry:
+    """Reads an entry of an ACL."""
+    return reader.int32(), reader.string(), reader.string()
+
+
+def _path(op: int, reader: Reader) -> Read:
+    return Read(op, reader.string())
+
+
+def _watched_path(op: int, reader: Reader) -> Read:
+    return Read(op, reader.string(), reader.boolean())
+
+
+def _create(op: int, reader: Reader) -> Create:
+    create = Create(op, reader.string(), reader.buffer(), reader.vector(acl_entry), reader.int32())
+    if op == Op.CREATE_TTL:
+        create.ttl_ms = reader.int64()
+    return create
+
+
+def _versioned(op: int, reader: Reader) -> Versioned:
+    return Versioned(op, reader.string(), reader.int32())
+
+
+def _set_data(op: int, reader: Reader) -> SetData:
+    return SetData(op, reader.string(), reader.buffer(), reader.int32())
+
+
+def _set_acl(op: int, reader: Reader) -> SetAcl:
+    return SetAcl(op, reader.string(), reader.vector(acl_entry), reader.int32())
+
+
+def _multi(op: int, reader: Reader) -> Multi:
+    decoders = _WRITE_PARTS if op == Op.MULTI else _READ_PARTS
+    parts: list[Request] = []
+    while True:
+        kind, done, _ = reader.int32(), reader.boolean(), reader.int32()
+        if done:
+            return Multi(op, tuple(parts))
+        if kind not in decoders:
+            raise ProtocolError(f"a multi contains a request of the kind {kind}")
+        if len(parts) == MULTI_OPS_MAX:
+            raise ProtocolError(f"a multi has more than {MULTI_OPS_MAX} operations")
+        parts.append(decoders[kind](kind, reader))
+
+
+def _watch_change(op: int, reader: Reader) -> WatchChange:
+    return WatchChange(op, reader.string(), reader.int32())
+
+
+def _set_watches(op: int, reader: Reader) -> SetWatches:
+    zxid = reader.int64()
+    lists = [reader.vector(Reader.string) for _ in range(3 if op == Op.SET_WATCHES else 5)]
+    return SetWatches(op, zxid, *lists)
+
+
+def _auth(op: int, reader: Reader) -> Auth:
+    reader.int32()  # Not used.
+    return Auth(op, reader.string(), reader.string())
+
+
+def _sasl(op: int, reader: Reader) -> Auth:
+    return Auth(op, b"", reader.string())
+
+
+def _reconfig(op: int, reader: Reader) -> Reconfig:
+    return Reconfig(op, reader.string(), reader.string(), reader.string(), reader.int64())
+
+
+_Decoders = dict[int, Callable[[int, Reader], Request]]
+
+_WRITE_PARTS: _Decoders = {
+    Op.CREATE: _create,
+    Op.CREATE2: _create,
+    Op.CREATE_CONTAINER: _create,
+    Op.CREATE_TTL: _create,
+    Op.DELETE: _versioned,
+    Op.CHECK: _versioned,
+    Op.SET_DATA: _set_data,
+}
+_READ_PARTS: _Decoders = {Op.GET_DATA: _watched_path, Op.GET_CHILDREN: _watched_path}
+_DECODERS: _Decoders = {
+    **_WRITE_PARTS,
+    **_READ_PARTS,
+    Op.EXISTS: _watched_path,
+    Op.GET_CHILDREN2: _watched_path,
+    Op.GET_ACL: _path,
+    Op.SYNC: _path,
+    Op.GET_EPHEMERALS: _path,
+    Op.GET_ALL_CHILDREN_NUMBER: _path,
+    Op.SET_ACL: _set_acl,
+    Op.MULTI: _multi,
+    Op.MULTI_READ: _multi,
+    Op.ADD_WATCH: _watch_change,
+    Op.CHECK_WATCHES: _watch_change,
+    Op.REMOVE_WATCHES: _watch_change,
+    Op.SET_WATCHES: _set_watches,
+    Op.SET_WATCHES2: _set_watches,
+    Op.AUTH: _auth,
+    Op.SASL: _sasl,
+    Op.RECONFIG: _reconfig,
+}
