@@ -102,10 +102,13 @@ class RequestError(CoordinatorError):
         self.details = dict(details or {})
 
 
-def permission_denied() -> RequestError:
-    """Returns the error for a user without the right. Names neither keys nor permissions, which may be secret."""
+def permission_denied(why: str) -> RequestError:
+    """Returns the error for a user without a right. `why` may only name keys that the request has named."""
     return RequestError(
-        Status.PERMISSION_DENIED, "PERMISSION_DENIED", "permission denied", {"applied": "no"}
+        Status.PERMISSION_DENIED,
+        "PERMISSION_DENIED",
+        f"permission denied: {why}",
+        {"applied": "no"},
     )
 
 

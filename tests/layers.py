@@ -32,7 +32,7 @@ NODE = (
 
 GATEWAY = (
     "errors settings.core net.naming net.rpc gateways.interface gateways.kit net.http.statuses "
-    "access.user_node access.user_catalog "
+    "access.opened access.user_node access.user_catalog "
     f"catalog node.messages state.accounts state.past state.view {NODE}"
 )
 """What every gateway may import."""

@@ -8,21 +8,6 @@ from coordinator.state.model import Access, Permission
 from coordinator.state.view import bounds
 
 
-def describe(low: bytes, high: bytes | None) -> str:
-    """Returns a range of keys in words."""
-    if high == low + b"\0":
-        return f"the key {low!r}"
-    return f"the keys from {low!r} " + ("on" if high is None else f"to before {high!r}")
-
-
-def describe_need(user: str, need: Need | None) -> str:
-    """Returns what a refused operation would have needed."""
-    if need is None:
-        return f"the user {user!r} does not have the role {ROOT!r}"
-    kind = "read" if need.access is Access.READ else "write"
-    return f"the user {user!r} may not {kind} {describe(need.low, need.high)}"
-
-
 def explain(accounts: Accounts, name: str, asked: Permission) -> tuple[bool, str]:
     """Returns whether a user has access to all the keys of a permission, and the reason."""
     user = accounts.user(name)
@@ -37,7 +22,7 @@ def explain(accounts: Accounts, name: str, asked: Permission) -> tuple[bool, str
     rights = accounts.rights(name)
     for need in needs:
         if not rights.allow(need):
-            return False, describe_need(name, need)
+            return False, f"the user {name!r} may not {need}"
     for role_name in user.roles:
         role = accounts.role(role_name)
         if role is not None and all(map(Rights(role.permissions).allow, needs)):

@@ -6,6 +6,7 @@ from collections.abc import Callable, Sequence
 
 from coordinator.access.identity import Identifier
 from coordinator.access.logins import Logins
+from coordinator.access.opened import Opened
 from coordinator.access.user_catalog import UserCatalog, UserCatalogs
 from coordinator.access.user_node import UserNode
 from coordinator.access.user_services import UserServices
@@ -33,12 +34,14 @@ class Gate:
         self.audit = audit
         self._catalogs = UserCatalogs(node, catalog)
         self.identify = Identifier(node, audit.record, login_required=login_required)
-        self.streams = UserStreams(node)
+        self.streams = UserStreams(node, self.identify.seconds_left)
         self.logins = Logins(node, node.limits, node.timing, audit.record)
 
-    def node_of(self, user: str) -> UserNode:
+    def node_of(self, user: str, opened: Opened | None = None) -> UserNode:
         """Returns the node as a user may use it. `user`: empty for callers who are not known."""
-        return UserNode(self._node, user, self.audit.record, login_required=self._login_required)
+        return UserNode(
+            self._node, user, self.audit.record, login_required=self._login_required, opened=opened
+        )
 
     def catalog_of(self, node: UserNode) -> UserCatalog:
         """Returns the services that the user of a node may see."""

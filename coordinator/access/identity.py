@@ -78,21 +78,31 @@ class Identifier:
     def __call__(self, call: Call) -> str:
         accounts = self._node.state.accounts
         if accounts.enabled:
-            metadata = call.metadata
-            for key in TOKEN_KEYS:
-                token = metadata.get(key)
-                if token:
-                    user = self._verifier.user_of(accounts, token.removeprefix("Bearer "))
-                    if user is None:
-                        error = invalid_token()
-                        client = host_of(call.peer)
-                        self._record(Event(kind=DENIED, client=client, result=error.reason))
-                        raise error
-                    return user
+            if (token := _token_of(call)) is not None:
+                user = self._verifier.user_of(accounts, token)
+                if user is None:
+                    error = invalid_token()
+                    client = host_of(call.peer)
+                    self._record(Event(kind=DENIED, client=client, result=error.reason))
+                    raise error
+                return user
         elif self._login_required and not is_local(host_of(call.peer)):
             raise not_set_up()
         certificate = call.peer_certificate
         return "" if certificate is None else user_in(certificate)
+
+    def seconds_left(self, call: Call) -> float | None:
+        """Returns when the token of a call that was just identified expires; None: it has none that does."""
+        token = _token_of(call) if self._node.state.accounts.enabled else None
+        return None if token is None else self._verifier.seconds_left(token)
+
+
+def _token_of(call: Call) -> str | None:
+    metadata = call.metadata
+    for key in TOKEN_KEYS:
+        if token := metadata.get(key):
+            return token.removeprefix("Bearer ")
+    return None
 
 
 def user_in(certificate: Mapping[str, Any]) -> str:

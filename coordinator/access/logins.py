@@ -5,25 +5,31 @@ from __future__ import annotations
 import asyncio
 import hashlib
 import hmac
+import math
 import secrets
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
-from typing import NamedTuple, TypeVar
+from contextlib import contextmanager
+from functools import partial
+from typing import Any, NamedTuple, TypeVar
 
 from coordinator.access import tokens
+from coordinator.access.login_queue import LoginQueue, source_of
 from coordinator.audit.entries import LOGIN, OK, Event, host_of, short
 from coordinator.audit.log import Record
 from coordinator.errors import RequestError, Status, too_large
 from coordinator.net.rpc import CLIENT
 from coordinator.node.interface import Node
 from coordinator.settings.core import Limits, Timing
-from coordinator.state.accounts import Accounts
 from coordinator.state.model import User
 
 ResultT = TypeVar("ResultT")
 
 REMEMBERED_MAX = 10_000
 """Passwords that were right, and need not be hashed with argon2 again."""
+SUSPENDED_S = 1.0
+"""How long after a wrong password the log-ins of its name and address have to use the queue."""
+LASTING_MS = 100 * 365 * 86_400_000
 
 
 def login_failed() -> RequestError:
@@ -60,12 +66,19 @@ def _matches(password_hash: str, password: str) -> bool:
 
 
 class _Login(NamedTuple):
-    password_hash: str
+    """A password that was right."""
+
+    epoch: int
     token: str
+    """For clients that keep the password as their credentials; it does not expire."""
 
 
 class Logins:
-    """Hashes and checks passwords, a limited number at a time and per second."""
+    """Hashes and checks passwords; see `LoginQueue` for the limits.
+
+    A client that repeats a right password from the same address does not wait in the queue, as some send it with each
+    request. That would let others at this address try passwords without limit, so a wrong one suspends it.
+    """
 
     def __init__(
         self, node: Node, limits: Limits, timing: Timing, record: Record = lambda event: None
@@ -77,18 +90,19 @@ class Logins:
         self._ttl_ms = timing.token_ttl_ms
         # One thread: hashing takes some 200 ms of a processor and 64 MiB, and must leave room for the event loop.
         self._thread = ThreadPoolExecutor(1, "passwords")
-        self._open = 0
-        self._next_at = 0.0
+        self._queue = LoginQueue(limits)
         # Names and passwords that were right, hashed with a key that only this process has.
         self._key = secrets.token_bytes(32)
         self._remembered: dict[bytes, _Login] = {}
+        self._familiar: dict[tuple[str, str], float] = {}
+        """Names and the sources from which they have logged in, with the time until which they must use the queue."""
         self._verifier = tokens.TokenVerifier()
-        # Takes as long to check as that of a user who exists.
-        self._nobody = User("", "")
+        self._nobody = ""
+        """A hash that takes as long to check as that of a user who exists."""
 
     async def hash(self, password: str) -> str:
         """Returns the hash of a new password. Raises RequestError if too many wait."""
-        return await self._run(_hash, password)
+        return await self._queue.run(_source(), "", partial(self._aside, _hash, password))
 
     def check_size(self, password: str) -> None:
         """Raises RequestError if a password is too long."""
@@ -102,13 +116,57 @@ class Logins:
         await self._node.read(local=False, min_revision=0, deadline=deadline)
         return await self.login(name, password)
 
-    async def login(self, name: str, password: str) -> str:
-        """Returns a token. Raises RequestError."""
+    async def login(self, name: str, password: str, *, lasting: bool = False) -> str:
+        """Returns a token. Raises RequestError.
+
+        `lasting`: the token stands for the password, and does not expire. It must not be given to the client.
+        """
+        with self._recorded(name):
+            login = self._shortcut(name, password)
+            if login is None:
+                verify = partial(self._verify, name, password)
+                recall = partial(self._recall, name, password)
+                checked: _Login = await self._queue.run(_source(), name, verify, recall)
+                login = checked
+            token = self._issue(name, login.epoch, self._ttl_ms)
+            _make_room(self._familiar)
+            self._familiar.setdefault((name, _source()), 0.0)
+            return login.token if lasting else token
+
+    async def login_with(self, name: str, proves: Callable[[User], bool]) -> str:
+        """Returns a lasting token for a client that proves its password in another way. Raises RequestError.
+
+        `proves` is called on the event loop, so it must be quick.
+        """
+
+        def recall() -> User | None:
+            user = self._node.state.accounts.user(name)
+            return user if user is not None and proves(user) else None
+
+        async def refuse() -> User:
+            raise login_failed()
+
+        with self._recorded(name):
+            user = await self._queue.run(_source(), name, refuse, recall)
+            return self._issue(name, user.epoch, LASTING_MS)
+
+    def last_token(self, name: str, password: str) -> str:
+        """Returns the lasting token of this client's last log-in; empty: it must log in."""
+        login = self._shortcut(name, password)
+        return "" if login is None else login.token
+
+    @contextmanager
+    def _recorded(self, name: str) -> Iterator[None]:
+        """Refuses log-ins that need no check, and records the result."""
         result = "CANCELLED"
         try:
-            token = await self._login(name, password)
+            accounts = self._node.state.accounts
+            if not accounts.enabled:
+                raise authentication_off()
+            if len(name) > self._limits.account_name_size_bytes_max and not accounts.user(name):
+                raise login_failed()
+            yield
             result = OK
-            return token
         except RequestError as error:
             result = error.reason
             raise
@@ -116,63 +174,64 @@ class Logins:
             client = host_of(CLIENT.get())
             self._record(Event(kind=LOGIN, user=short(name), client=client, result=result))
 
-    async def _login(self, name: str, password: str) -> str:
-        accounts = self._node.state.accounts
-        if not accounts.enabled:
-            raise authentication_off()
-        user = accounts.user(name)
-        if user is None or not user.password_hash:
-            if not self._nobody.password_hash:
-                self._nobody = User("", await self.hash(secrets.token_hex()))
-            await self._run(_matches, self._nobody.password_hash, password)
-            raise login_failed()
-        proof = self._proof(name, password)
-        last = self._remembered.get(proof)
-        if last is None or last.password_hash != user.password_hash:
-            if not await self._run(_matches, user.password_hash, password):
-                raise login_failed()
-            if len(self._remembered) >= REMEMBERED_MAX:
-                self._remembered.clear()
-        token = self._issue(user)
-        self._remembered[proof] = _Login(user.password_hash, token)
-        return token
+    def _shortcut(self, name: str, password: str) -> _Login | None:
+        """Like `_recall`, for a client that need not wait for its turn."""
+        client, now = (name, _source()), asyncio.get_running_loop().time()
+        if now < self._familiar.get(client, math.inf):
+            return None
+        login = self._recall(name, password)
+        if login is None:
+            self._familiar[client] = now + SUSPENDED_S
+        return login
 
-    def last_token(self, name: str, password: str) -> str:
-        """Returns the token of the last log-in with this password; empty: there is none that is still valid."""
-        last = self._remembered.get(self._proof(name, password))
+    def _recall(self, name: str, password: str) -> _Login | None:
+        """Returns the log-in with this password, if there was one and it is still valid."""
+        login = self._remembered.get(self._proof(name, password))
         accounts = self._node.state.accounts
-        return last.token if last and self._verifier.user_of(accounts, last.token) == name else ""
+        return login if login and self._verifier.user_of(accounts, login.token) == name else None
+
+    async def _verify(self, name: str, password: str) -> _Login:
+        """Checks a password with argon2, and remembers it if it is right. Raises RequestError."""
+        user = self._node.state.accounts.user(name)
+        if user is None or not user.password_hash:
+            if self._nobody:
+                await self._aside(_matches, self._nobody, password)
+            else:
+                self._nobody = await self._aside(_hash, secrets.token_hex())
+            raise login_failed()
+        if not await self._aside(_matches, user.password_hash, password):
+            raise login_failed()
+        login = _Login(user.epoch, self._issue(name, user.epoch, LASTING_MS))
+        _make_room(self._remembered)
+        self._remembered[self._proof(name, password)] = login
+        return login
 
     def _proof(self, name: str, password: str) -> bytes:
-        return hmac.digest(self._key, f"{name}\0{password}".encode(), hashlib.sha256)
+        # With the length, as the name of an attempt may contain any character.
+        return hmac.digest(self._key, f"{len(name)} {name}{password}".encode(), hashlib.sha256)
 
-    def _issue(self, user: User) -> str:
-        """Returns a token, unless the user has changed meanwhile."""
-        accounts: Accounts = self._node.state.accounts
-        now = accounts.user(user.name)
-        if not accounts.enabled or now is None or now.epoch != user.epoch:
+    def _issue(self, name: str, epoch: int, ttl_ms: int) -> str:
+        """Returns a token, unless the user has changed since its password was checked."""
+        accounts = self._node.state.accounts
+        user = accounts.user(name)
+        if not accounts.enabled or user is None or user.epoch != epoch:
             raise login_failed()
-        return tokens.issue(accounts, user.name, self._ttl_ms)
+        return tokens.issue(accounts, name, ttl_ms)
 
-    async def _run(self, work: Callable[..., ResultT], *arguments: str) -> ResultT:
-        """Runs work with a password on the thread, in its turn. Raises RequestError if too many wait."""
-        if self._open >= self._limits.logins_max:
-            raise RequestError(
-                Status.RESOURCE_EXHAUSTED,
-                "TOO_MANY_LOGINS",
-                f"{self._open} log-ins are waiting; try again",
-                {"limit": str(self._limits.logins_max), "applied": "no"},
-            )
-        loop = asyncio.get_running_loop()
-        self._open += 1
-        try:
-            now = loop.time()
-            self._next_at = max(self._next_at, now) + 1 / self._limits.logins_per_s_max
-            await asyncio.sleep(self._next_at - now - 1 / self._limits.logins_per_s_max)
-            return await loop.run_in_executor(self._thread, work, *arguments)
-        finally:
-            self._open -= 1
+    async def _aside(self, work: Callable[..., ResultT], *arguments: str) -> ResultT:
+        return await asyncio.get_running_loop().run_in_executor(self._thread, work, *arguments)
 
     def close(self) -> None:
-        """Ends the thread."""
+        """Ends the checks and the thread."""
+        self._queue.close()
         self._thread.shutdown(wait=False, cancel_futures=True)
+
+
+def _source() -> str:
+    return source_of(host_of(CLIENT.get()))
+
+
+def _make_room(cache: dict[Any, Any]) -> None:
+    """Drops the oldest entry of a full cache."""
+    if len(cache) >= REMEMBERED_MAX:
+        del cache[next(iter(cache))]

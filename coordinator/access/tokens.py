@@ -108,6 +108,11 @@ class TokenVerifier:
         user = accounts.user(claims.user)
         return claims.user if user is not None and user.epoch == claims.epoch else None
 
+    def seconds_left(self, token: str) -> float | None:
+        """Returns when a token that `user_of` has just accepted expires; None for others."""
+        claims = self._verified.get(token)
+        return None if claims is None else (claims.expires_ms - _now_ms()) / 1000
+
     def _verify(self, token: str) -> _Claims | None:
         try:
             signed = base64.urlsafe_b64decode(token + "=" * (-len(token) % 4))

@@ -95,6 +95,8 @@ class UserCatalog:
         self._require(service)
         subscription = self._catalog.subscribe(service)
         self._catalogs.added(subscription, self)
+        if self._user.opened is not None:
+            self._user.opened.add(subscription, Subscription.revoke)
         return subscription
 
     def unsubscribe(self, subscription: Subscription) -> None:

@@ -27,6 +27,7 @@ from coordinator.access.changes import (
     describe_member_change,
 )
 from coordinator.access.channels import need_of, need_of_pattern, visible
+from coordinator.access.opened import Opened, user_changed
 from coordinator.audit.entries import Event, host_of
 from coordinator.audit.log import Record
 from coordinator.certificates.names import members_in
@@ -39,7 +40,7 @@ from coordinator.node.messages import ONLY_LOOK, ChannelQuestion, ChannelReport,
 from coordinator.node.snapshot_downloads import SnapshotDownload, StateExport
 from coordinator.node.watches import Allows, WatchStream
 from coordinator.settings.core import Limits, Timing
-from coordinator.state.accounts import Accounts, Need, Rights, may_use, sessions_of
+from coordinator.state.accounts import Accounts, Need, Rights, lacking, may_use, sessions_of
 from coordinator.state.commands import (
     ChangeAccounts,
     ClientCommand,
@@ -62,6 +63,7 @@ from coordinator.state.commands import (
 from coordinator.state.model import Access, Batch, Cause, KeyValue, Session
 from coordinator.state.past import Change
 from coordinator.state.results import Failure, Outcome, RangeResult, TxnResult
+from coordinator.state.view import bounds
 
 ValueT = TypeVar("ValueT")
 
@@ -72,6 +74,20 @@ def login_required() -> RequestError:
         Status.UNAUTHENTICATED,
         "LOGIN_REQUIRED",
         "authentication is on: log in, or show a client certificate",
+        {"applied": "no"},
+    )
+
+
+def _not_own() -> RequestError:
+    return permission_denied("the session belongs to another user, or has keys of others")
+
+
+def _changed_meanwhile() -> RequestError:
+    # Not INVALID_TOKEN, as the caller may have a certificate.
+    return RequestError(
+        Status.UNAVAILABLE,
+        "CREDENTIALS_CHANGED",
+        "the user's credentials have changed while the request waited: send it again",
         {"applied": "no"},
     )
 
@@ -131,11 +147,13 @@ class UserNode:
         record: Record = lambda event: None,
         *,
         login_required: bool = False,
+        opened: Opened | None = None,
     ) -> None:
         """`user`: empty for a caller who is not known. `record`: writes to the audit log.
 
-        `login_required`: don't let authentication be turned off.
+        `login_required`: don't let authentication be turned off. `opened`: gets its watches and subscriptions.
         """
+        self.opened = opened
         self._login_required = login_required
         self._node = node
         self._user = user
@@ -159,6 +177,13 @@ class UserNode:
         if missing is not None:
             raise self.refusal(missing)
 
+    def require_some(self, access: Access, selector: Selector) -> tuple[Selector, ...]:
+        """Returns the parts of a selection to which the user has this access. Raises RequestError if there are none."""
+        parts = self.rights.within(access, selector)
+        if not parts:
+            raise self.refusal(Need(access, *bounds(selector)))
+        return parts
+
     def require_session(self, id: int, access: Access) -> None:
         """Raises RequestError unless the user has this access to a session; see `may_use`."""
         session, keys = self._node.state.session(id), self._node.state.session_keys(id)
@@ -167,8 +192,9 @@ class UserNode:
             for key in keys:
                 need = Need(access, key, key + b"\0")
                 if not rights.allow(need):
-                    raise self.refusal(need)
-            raise self._refusal(denial_of_sessions(self._user, [id]), CLIENT.get())
+                    # The error must not name the key.
+                    raise self._refusal(denial(self._user, need), _not_own(), CLIENT.get())
+            raise self._refusal(denial_of_sessions(self._user, [id]), _not_own(), CLIENT.get())
 
     def require_root(self) -> None:
         """Raises RequestError unless the user has the role root, or authentication is off."""
@@ -178,14 +204,20 @@ class UserNode:
     def require_user(self) -> None:
         """Raises RequestError if authentication is on and the caller is not one of the users."""
         if not self.rights.root and self._node.state.accounts.user(self._user) is None:
-            raise self.refusal(None)
+            error = permission_denied(f"there is no user {self._user!r}")
+            raise self._refusal(denial(self._user, None), error, CLIENT.get())
 
     def refusal(self, need: Need | None) -> RequestError:
         """Returns the error for a missing right, and records it. None: the role root, or a log-in."""
-        return self._refusal(denial(self._user, need), CLIENT.get())
+        return self._lacking(need, CLIENT.get())
 
-    def _refusal(self, event: Event, client: str) -> RequestError:
-        error = permission_denied() if self._user else login_required()
+    def _lacking(self, need: Need | None, client: str) -> RequestError:
+        error = permission_denied("this needs the role root") if need is None else lacking(need)
+        return self._refusal(denial(self._user, need), error, client)
+
+    def _refusal(self, event: Event, error: RequestError, client: str) -> RequestError:
+        if not self._user:
+            error = login_required()
         event = msgspec.structs.replace(event, result=error.reason)
         if client:
             self._record_denial(event, client)
@@ -204,20 +236,20 @@ class UserNode:
         if isinstance(command, Write):
             missing = self.rights.missing(command.op)
             if missing is not None:
-                return self._refusal(denial(self._user, missing), client)
+                return self._lacking(missing, client)
             sessions = [*sessions_of(command.op)]
         else:
             sessions = [command.id]
         if command.request is not None:
             sessions.append(command.request.session)
-        return self._refusal(denial_of_sessions(self._user, sessions), client)
+        return self._refusal(denial_of_sessions(self._user, sessions), _not_own(), client)
 
     def _authored(self, command: Command) -> ClientCommand:
         """Returns a command with the user as its author. Raises RequestError unless the user may propose it."""
         if isinstance(command, Write):
             self.require(command.op)
-            if command.request is not None:
-                self.require_user()
+            # An empty transaction needs no rights.
+            self.require_user()
             return Write(command.op, command.request, self._user)
         if isinstance(command, (SessionOpen, SessionClose)):
             self.require_user()
@@ -231,7 +263,7 @@ class UserNode:
             self.require_root()
             return command
         if isinstance(command, LeaderCommand):
-            raise permission_denied()
+            raise permission_denied("only the leader may do this")
         raise unhandled(command, unknown_command())
 
     # --- reading and writing ----------------------------------------------------------------------------
@@ -270,7 +302,14 @@ class UserNode:
         return partial(self._late_refusal, command, CLIENT.get())
 
     async def read(self, *, local: bool, min_revision: int, deadline: float) -> None:
+        # The client can make this last as long as it likes, with a revision that is far ahead.
+        waits = min_revision > self._node.state.revision
+        before = self._node.state.accounts.user(self._user) if waits else None
         await self._node.read(local=local, min_revision=min_revision, deadline=deadline)
+        if before is not None:
+            now = self._node.state.accounts.user(self._user)
+            if now is None or now.epoch != before.epoch:
+                raise _changed_meanwhile()
 
     def readable(self, value: ValueT, *, local: bool, deadline: float) -> asyncio.Future[ValueT]:
         return self._node.readable(value, local=local, deadline=deadline)
@@ -305,10 +344,13 @@ class UserNode:
         def may_read(selector: Selector) -> bool:
             missing = self.rights.missing(Range(selector))
             if missing is not None:
-                self._refusal(denial(self._user, missing), client)
+                self._lacking(missing, client)
             return missing is None and (allows is None or allows(selector))
 
-        return self._node.open_watch_stream(may_read)
+        stream = self._node.open_watch_stream(may_read)
+        if self.opened is not None:
+            self.opened.add(stream, WatchStream.revoke)
+        return stream
 
     # --- channels -------------------------------------------------------------------------------------
 
@@ -334,10 +376,13 @@ class UserNode:
             if not rights.root:
                 need = need_of_pattern(name) if pattern else need_of(Access.READ, name)
                 if not rights.allow(need):
-                    return self._refusal(denial(self._user, need), client)
+                    return self._lacking(need, client)
             return None if refuses is None else refuses(name, pattern)
 
-        return self._node.open_subscriber(notify, cost=cost, peer=peer, refuses=refuse)
+        subscriber = self._node.open_subscriber(notify, cost=cost, peer=peer, refuses=refuse)
+        if self.opened is not None:
+            self.opened.add(subscriber, lambda each: each.fail(user_changed()))
+        return subscriber
 
     async def channels(
         self, question: ChannelQuestion, timeout_s: float

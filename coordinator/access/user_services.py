@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Awaitable, Callable, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import Any, Generic, TypeVar
 
 from coordinator.access.user_streams import EndingStream, UserStreams
@@ -23,22 +24,23 @@ MadeT = TypeVar("MadeT")
 USERS_MAX = 1000
 """Users for whom something is kept between calls."""
 
-ADMINISTRATION = frozenset(
-    {
-        "coordinator.v1.Auth",
-        "coordinator.v1.Cluster",
-        "etcdserverpb.Auth",
-        "etcdserverpb.Cluster",
-        "etcdserverpb.Maintenance",
-    }
-)
-"""Services whose calls are recorded with the client's address, and need not be as fast as others."""
-COMPACT = "Compact"
-LOGINS = frozenset({("coordinator.v1.Auth", "Login"), ("etcdserverpb.Auth", "Authenticate")})
-"""Methods for which the token of a call does not count: clients send the old one along when they need another."""
-
 _Name = tuple[str, str]
 """The names of a service and of its method."""
+
+
+def _with_client(method: SplitMethod) -> SplitMethod:
+    """Returns a method whose work knows the client's address, for the audit log."""
+    begin = method.begin
+
+    def begin_with_client(call: Call, request: Any) -> Awaitable[Any]:
+        # A server may call this in a context that all its clients share. The task gets a copy.
+        before = CLIENT.set(call.peer)
+        try:
+            return asyncio.ensure_future(begin(call, request))
+        finally:
+            CLIENT.reset(before)
+
+    return replace(method, begin=begin_with_client)
 
 
 class _Methods:
@@ -53,7 +55,7 @@ class _Methods:
             for method in service.methods:
                 name = (service.name, method.name)
                 if isinstance(method, Unary):
-                    self.unary[name] = split_method(method.call)
+                    self.unary[name] = _with_client(split_method(method.call))
                 else:
                     self.streams[name] = method.call
 
@@ -122,23 +124,21 @@ class UserServices:
 
     def _method(self, name: _Name, method: Unary | Bidi) -> Unary | Bidi:
         if isinstance(method, Unary):
-            if name in LOGINS:
 
-                async def log_in(call: Call, request: Any) -> Any:
-                    CLIENT.set(call.peer)
-                    caller = _WithoutToken(call.peer, call.peer_certificate, call.deadline)
-                    return await self._find(caller).unary[name](call, request)
+            async def log_in(call: Call, request: Any) -> Any:
+                caller = _WithoutToken(call.peer, call.peer_certificate, call.deadline)
+                CLIENT.set(call.peer)
+                return await self._find(caller).unary[name](call, request)
 
-                return Unary(method.name, method.request, method.response, log_in)
-            if name[0] in ADMINISTRATION or method.name == COMPACT:
-
-                async def call_it(call: Call, request: Any) -> Any:
-                    CLIENT.set(call.peer)
+            async def wait(call: Call, request: Any) -> Any:
+                CLIENT.set(call.peer)
+                with self._streams.checked(call, self._identify):
                     return await self._find(call).unary[name](call, request)
 
-                return Unary(method.name, method.request, method.response, call_it)
             select = PerCaller(lambda call: self._find(call).unary[name])
-            return Unary(method.name, method.request, method.response, select)
+            return replace(
+                method, call=log_in if method.logs_in else wait if method.waits else select
+            )
 
         async def run(stream: Any) -> None:
             CLIENT.set(stream.peer)

@@ -1,6 +1,7 @@
-"""Ends the streams of users who were deleted, or whose password was changed.
+"""Ends streams and long waits when their credentials do: with the token, the password or the user.
 
-A call is checked when it begins. But a stream can last for days, so its user is checked again after each change.
+A call is checked when it begins. But a stream can last for days, so it is checked again after each change of the
+accounts, and when its token expires.
 """
 
 from __future__ import annotations
@@ -19,36 +20,37 @@ Identify = Callable[[Call], str]
 End = Callable[[RequestError], None]
 
 
+CHECK_S_MIN = 0.01
+CHECK_S_MAX = 3600.0
+"""Tokens expire by the wall clock, which may be set while a timer runs."""
+
+
 class _OpenStream:
     """A stream, and how to end it."""
 
-    __slots__ = ("call", "end", "ended", "identify")
+    __slots__ = ("call", "end", "exists", "identify", "timer", "user")
 
-    def __init__(self, call: Call, identify: Identify, end: End) -> None:
+    def __init__(self, call: Call, identify: Identify, end: End, user: str, exists: bool) -> None:
         self.call = call
         self.identify = identify
         self.end = end
-        self.ended = False
-
-
-class _User:
-    """The open streams of one user."""
-
-    __slots__ = ("epoch", "streams")
-
-    def __init__(self, epoch: int | None) -> None:
-        self.epoch = epoch
-        """See `model.User`; None: there is no such user."""
-        self.streams: dict[_OpenStream, None] = {}
+        self.user = user
+        self.exists = exists
+        """Whether there was such a user at the last check; a certificate may have any name."""
+        self.timer: asyncio.TimerHandle | None = None
 
 
 class UserStreams:
     """The open streams of all users."""
 
-    def __init__(self, node: Node) -> None:
+    def __init__(
+        self, node: Node, seconds_left: Callable[[Call], float | None] = lambda call: None
+    ) -> None:
+        """`seconds_left`: see `Identifier.seconds_left`."""
         self._node = node
-        self._users: dict[str, _User] = {}
-        node.on_accounts_change(self._check)
+        self._seconds_left = seconds_left
+        self._streams: dict[_OpenStream, None] = {}
+        node.on_accounts_change(self._check_all)
 
     @contextmanager
     def checked(self, call: Call, identify: Identify, end: End | None = None) -> Iterator[None]:
@@ -69,45 +71,51 @@ class UserStreams:
             reason = error
             task.cancel(ENDED_BY_SERVER)
 
-        stream = _OpenStream(call, identify, end or cancel)
-        user = self._users.get(name)
-        if user is None:
-            user = self._users[name] = _User(self._epoch_of(name))
-        user.streams[stream] = None
+        exists = self._node.state.accounts.user(name) is not None
+        stream = _OpenStream(call, identify, end or cancel, name, exists)
+        self._streams[stream] = None
         try:
+            self._await_expiry(stream)
             yield
         except asyncio.CancelledError:
             if reason is None or task.uncancel():
                 raise
             raise reason from None
         finally:
-            del user.streams[stream]
-            if not user.streams:
-                del self._users[name]
+            self._forget(stream)
 
-    def _epoch_of(self, name: str) -> int | None:
-        user = self._node.state.accounts.user(name)
-        return None if user is None else user.epoch
+    def _forget(self, stream: _OpenStream) -> None:
+        self._streams.pop(stream, None)
+        if stream.timer is not None:
+            stream.timer.cancel()
 
-    def _check(self) -> None:
-        """Ends streams after a change of the accounts."""
-        for name, user in self._users.items():
-            epoch = self._epoch_of(name)
-            if epoch != user.epoch:
-                user.epoch = epoch
-                for stream in user.streams:
-                    error = None if stream.ended else self._refusal(stream, deleted=epoch is None)
-                    if error is not None:
-                        stream.ended = True
-                        stream.end(error)
+    def _await_expiry(self, stream: _OpenStream) -> None:
+        if (left_s := self._seconds_left(stream.call)) is not None:
+            wait_s = min(max(left_s, CHECK_S_MIN), CHECK_S_MAX)
+            stream.timer = asyncio.get_running_loop().call_later(wait_s, self._expire, stream)
 
-    def _refusal(self, stream: _OpenStream, *, deleted: bool) -> RequestError | None:
-        """Returns why a stream must end; None: its user has a certificate, and needs no password."""
+    def _expire(self, stream: _OpenStream) -> None:
+        if self._check(stream):
+            self._await_expiry(stream)
+
+    def _check_all(self) -> None:
+        for stream in list(self._streams):
+            self._check(stream)
+
+    def _check(self, stream: _OpenStream) -> bool:
+        """Ends a stream if its credentials have ended; returns whether it goes on."""
+        accounts = self._node.state.accounts
+        existed, stream.exists = stream.exists, accounts.user(stream.user) is not None
         try:
             stream.identify(stream.call)
+            if existed and not stream.exists and accounts.enabled:
+                # It has a certificate.
+                raise permission_denied(f"the user {stream.user!r} was deleted")
         except RequestError as error:
-            return error
-        return permission_denied() if deleted and self._node.state.accounts.enabled else None
+            self._forget(stream)
+            stream.end(error)
+            return False
+        return True
 
 
 class EndingStream:

@@ -54,7 +54,6 @@ class AuthService:
     def service(self) -> Service:
         """Returns the service for a gRPC server."""
         methods: tuple[tuple[str, type[Any], type[Any], Callable[..., Awaitable[Any]]], ...] = (
-            ("Login", pb.LoginRequest, pb.LoginResponse, self.login),
             ("Status", pb.AuthStatusRequest, pb.AuthStatusResponse, self.status),
             ("Enable", pb.AuthEnableRequest, pb.AuthResponse, self.enable),
             ("Disable", pb.AuthDisableRequest, pb.AuthResponse, self.disable),
@@ -84,7 +83,8 @@ class AuthService:
             ("Explain", pb.ExplainRequest, pb.ExplainResponse, self.explain),
             ("Audit", pb.AuditRequest, pb.AuditResponse, AuditSearch(self._node, self._audit)),
         )
-        return Service("coordinator.v1.Auth", tuple(Unary(*method) for method in methods))
+        login = Unary("Login", pb.LoginRequest, pb.LoginResponse, self.login, logs_in=True)
+        return Service("coordinator.v1.Auth", (login, *(Unary(*method) for method in methods)))
 
     # --- log-in -----------------------------------------------------------------------------------------
 

@@ -279,7 +279,8 @@ class _StreamHandler:
         elif isinstance(delivery, Revoked):
             self._forget(watcher.watch_id)
             canceled = watch_pb2.WatchCanceled(
-                reason=watch_pb2.WatchCanceled.REASON_PERMISSION_DENIED, message="permission denied"
+                reason=watch_pb2.WatchCanceled.REASON_PERMISSION_DENIED,
+                message=watcher.filter.refusal().message,
             )
             await self._send(watcher.watch_id, canceled=canceled)
         elif delivery:

@@ -95,7 +95,8 @@ class Subscription:
         May only be called after `wait`. Raises RequestError if the subscription was revoked.
         """
         if self._revoked:
-            raise permission_denied()
+            which = "all services" if self.service == EVERY else f"the service {self.service!r}"
+            raise permission_denied(f"this needs the right to discover {which}")
         if self._lost:
             self._lost = False
             self._wake.clear()

@@ -29,13 +29,17 @@ if TYPE_CHECKING:
     from coordinator.audit.log import AuditLog
     from coordinator.errors import RequestError
     from coordinator.metrics.measures import Measures
-    from coordinator.net.rpc import Service
+    from coordinator.net.rpc import Call, Service
     from coordinator.settings.core import Settings
+    from coordinator.state import model
 
     ErrorFormat = Callable[[RequestError, web.Request], web.StreamResponse]
     """Returns the response for a request that was refused."""
 
 SharedT = TypeVar("SharedT")
+
+STRANGER_SIZE_BYTES_MAX = 16 * 1024
+"""The largest request that is parsed for a caller without a log-in."""
 
 
 @dataclass(frozen=True)
@@ -109,8 +113,13 @@ class Caller(User, Protocol):
         """Makes the client act as a user. Raises RequestError, with the reason LOGIN_FAILED for a wrong password.
 
         While authentication is off, any password is accepted, and the connection ends when it is turned on.
-        Watches and subscriptions keep the user who opened them, so end them here and in `log_out`.
+        If the client was another user before, its watches are revoked, and its subscriptions fail with the reason
+        USER_CHANGED; so do they in `log_out`.
         """
+        ...
+
+    async def log_in_with(self, user: str, proves: Callable[[model.User], bool]) -> None:
+        """Like `log_in`, for protocols that don't send the password. `proves` checks the proof, and must be quick."""
         ...
 
     def log_out(self) -> None:
@@ -144,7 +153,12 @@ class Site(Protocol):
         ...
 
     async def caller_of(
-        self, request: web.Request, *, reads: bool = False, user: Callable[[], str] | None = None
+        self,
+        request: web.Request,
+        *,
+        reads: bool = False,
+        user: Callable[[], str] | None = None,
+        public: bool = False,
     ) -> Caller:
         """Returns the client of a request, by its token, password or certificate.
 
@@ -152,11 +166,17 @@ class Site(Protocol):
         another site may have made a browser send it. `reads`: the request changes nothing, whatever its method is, so
         any page may send it. `user`: for credentials of the gateway's own. It returns their user or raises
         RequestError, and is called again when the accounts change.
+
+        A caller without a log-in is refused if it sends a body, unless the request is `public`.
         """
         ...
 
     async def body_of(self, request: web.Request) -> bytes:
-        """Returns the body of a request. Raises RequestError if it is too large or takes too long."""
+        """Returns the body of a request. Raises RequestError if it is too large or takes too long.
+
+        Unless `caller_of` has found a `known` caller, the limit is STRANGER_SIZE_BYTES_MAX. Check the rights that the
+        path needs before.
+        """
         ...
 
     def waiting(self, caller: Caller) -> AbstractAsyncContextManager[None]:
@@ -274,6 +294,13 @@ class Host(Background, Protocol):
         """Adds services to the client port; `build` makes them for each user, and `errors` translates refusals.
 
         Returns the services as clients reach them, which identify the user of each call.
+        """
+        ...
+
+    def require_user(self, call: Call) -> None:
+        """Raises RequestError unless a call is from one of the users, or authentication is off.
+
+        For gateways that parse large requests for the services of `grpc` themselves.
         """
         ...
 

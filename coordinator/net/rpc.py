@@ -23,7 +23,7 @@ ResponseT = TypeVar("ResponseT", contravariant=True)
 CLIENT: ContextVar[str] = ContextVar("client", default="")
 """The address of the client that the current task serves, as in `Call.peer`; empty: not known.
 
-Unary calls that must be fast don't set it. If one fails, the server passes the address to `RequestError.refused`.
+It may be unset in `SplitMethod.finish`. If that fails, the server passes the address to `RequestError.refused`.
 """
 
 
@@ -189,6 +189,10 @@ class Unary:
     request: type[Any] | NestedRequestType
     response: type[Any]
     call: Callable[[Call, Any], Awaitable[Any]]
+    waits: bool = False
+    """Whether a call may wait for a long time. Like a stream, it then ends when its credentials do."""
+    logs_in: bool = False
+    """Whether the token of a call is ignored: clients send the old one along when they need another."""
 
 
 @dataclass(frozen=True)

@@ -10,7 +10,7 @@ import asyncio
 from contextlib import AbstractContextManager, closing
 from dataclasses import dataclass
 
-from coordinator.errors import RequestError, Status, permission_denied
+from coordinator.errors import RequestError, Status
 from coordinator.node.failures import error_of
 from coordinator.node.interface import Node
 from coordinator.node.watches import Compacted, Filter, MatchedBatch, Revoked, Snapshot
@@ -61,9 +61,9 @@ class Feed:
         taken = self._watches.take()
         if taken is None:
             return []
-        _, delivery = taken
+        watcher, delivery = taken
         if isinstance(delivery, Revoked):
-            raise permission_denied()
+            raise watcher.filter.refusal()
         return delivery
 
     def _set_timer(self) -> None:

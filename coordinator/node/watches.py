@@ -13,14 +13,16 @@ import asyncio
 from collections import deque
 from collections.abc import Callable, Hashable, Iterable, Sequence
 
-from coordinator.errors import permission_denied
+from coordinator.errors import RequestError
 from coordinator.metrics.measures import Measures
 from coordinator.node.selector_index import SelectorIndex
 from coordinator.settings.core import Limits
+from coordinator.state.accounts import Need, lacking
 from coordinator.state.commands import Range, Selector
 from coordinator.state.machine import StateMachine
-from coordinator.state.model import Batch, Event, KeyValue, Stamp
+from coordinator.state.model import Access, Batch, Event, KeyValue, Stamp
 from coordinator.state.results import Failure
+from coordinator.state.view import bounds
 
 REPLAY_BATCHES = 256
 """Batches that one watcher reads from history before it is the turn of others."""
@@ -36,6 +38,10 @@ class Filter:
         self.no_put = no_put
         self.no_delete = no_delete
         self.identity = (selector.key, selector.end, no_put, no_delete)
+
+    def refusal(self) -> RequestError:
+        """Returns the error for a user who may not read the keys."""
+        return lacking(Need(Access.READ, *bounds(self.selector)))
 
     def match(self, batch: Batch) -> tuple[Event, ...]:
         """Returns the events of a batch that pass, in order."""
@@ -295,7 +301,7 @@ class WatchStream:
         keys.
         """
         if not self.allows(filter_.selector):
-            raise permission_denied()
+            raise filter_.refusal()
         watcher = Watcher(watch_id, filter_, start_revision, self, variant)
         if snapshot:
             watcher.snapshot_revision = self._hub.state.revision
@@ -320,6 +326,12 @@ class WatchStream:
         """Ends all watches of the stream."""
         for watch_id in list(self._watchers):
             self.cancel(watch_id)
+
+    def revoke(self) -> None:
+        """Ends all watches of the stream as if its user had lost the right to them."""
+        for watcher in self._watchers.values():
+            watcher.revoked = True
+            self.wake(watcher)
 
     def wake(self, watcher: Watcher) -> None:
         """Queues a watcher that has something to deliver."""

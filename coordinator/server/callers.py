@@ -9,10 +9,12 @@ from dataclasses import dataclass
 from typing import Any
 
 from coordinator.access.gate import Gate
+from coordinator.access.opened import Opened
 from coordinator.access.user_catalog import UserCatalog
 from coordinator.access.user_node import UserNode, login_required
 from coordinator.errors import RequestError
 from coordinator.net.rpc import Call
+from coordinator.state.model import User
 
 CATCH_UP_S = 1.0
 """How long a log-in waits to learn of changed accounts. Then it uses those that this member knows, so that clients can
@@ -57,6 +59,9 @@ class Client:
         self._claimed = False
         """Whether the client has sent a password while none was needed."""
         self.known = False
+        self._opened = Opened()
+        self._opened_as = ""
+        """The last user that the client had."""
 
     @property
     def metadata(self) -> Mapping[str, str]:
@@ -89,26 +94,35 @@ class Client:
     def identify(self) -> UserNode:
         """Finds out who the client is now. Raises RequestError if it is refused, or has lost its user."""
         was_known, self.known, self._node = self.known, False, None
-        node = self._gate.node_of(self.user_of(self))
-        accounts = node.state.accounts
-        known = not accounts.enabled or accounts.user(node.user) is not None
+        node = self._gate.node_of(self.user_of(self), self._opened)
+        known = node.rights.root or node.state.accounts.user(node.user) is not None
         if not known and (self._claimed or (was_known and node.user)):
             # Its password or certificate was never checked against this user; it will be when the client connects.
             raise login_required()
         self.known, self._node = known, node
+        self._opened_as = node.user or self._opened_as
         return node
 
     async def log_in(self, user: str, password: str) -> None:
+        if await self._prepare_login():
+            self._gate.logins.check_size(password)
+            self._use(await self._gate.logins.login(user, password, lasting=True))
+
+    async def log_in_with(self, user: str, proves: Callable[[User], bool]) -> None:
+        if await self._prepare_login():
+            self._use(await self._gate.logins.login_with(user, proves))
+
+    async def _prepare_login(self) -> bool:
+        """Returns whether a log-in is needed, and if so, waits for changes of the accounts."""
         node = self.node
         if not node.state.accounts.enabled:
             self._claimed = True
-            return
-        self._gate.logins.check_size(password)
+            return False
         if node.consensus_status.leader is not None:
             deadline = asyncio.get_running_loop().time() + CATCH_UP_S
             with contextlib.suppress(RequestError):
                 await node.read(local=False, min_revision=0, deadline=deadline)
-        self._use(await self._gate.logins.login(user, password))
+        return True
 
     async def resume(self, user: str, password: str) -> None:
         """Like `log_in`, for clients that send their password with each request: only the first one is a log-in."""
@@ -122,6 +136,9 @@ class Client:
 
     def _use(self, token: str) -> None:
         self._token, self._claimed, self.known = token, False, False
+        before, self._opened_as = self._opened_as, ""
         with contextlib.suppress(RequestError):
             self.identify()
+        if before and before != self._opened_as:
+            self._opened.end()
         self._changed()

@@ -159,6 +159,9 @@ class NodeHost:
         self.services += services
         return services
 
+    def require_user(self, call: Call) -> None:
+        self._gate.node_of(self._gate.identify(call)).require_user()
+
     def metrics(self, collector: Collector) -> None:
         self._collectors.append(collector)
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import AbstractAsyncContextManager, asynccontextmanager
+from contextvars import ContextVar
 from typing import TYPE_CHECKING
 
 from aiohttp import BasicAuth, hdrs, web
@@ -12,7 +13,7 @@ from aiohttp import BasicAuth, hdrs, web
 from coordinator.access.browsers import HEADERS, check_name, check_page
 from coordinator.access.gate import Gate
 from coordinator.errors import RequestError, Status, invalid, too_large
-from coordinator.gateways.interface import Caller
+from coordinator.gateways.interface import STRANGER_SIZE_BYTES_MAX, Caller
 from coordinator.net.http.listener import REFUSAL, HttpListener, Route, Stopping
 from coordinator.net.http.statuses import HTTP_STATUS
 from coordinator.net.rpc import CLIENT, stopping
@@ -25,6 +26,8 @@ if TYPE_CHECKING:
 
 WAITING_SHARE = 0.8
 """The share of all connections that may wait for events."""
+_IDENTIFIED: ContextVar[Client | None] = ContextVar("identified", default=None)
+"""The result of `caller_of` for the request that the current task serves."""
 
 
 class HttpServer:
@@ -92,6 +95,7 @@ class HttpSite:
     def open_route(self, method: str, path: str, handler: Route) -> None:
         async def answer(request: web.Request) -> web.StreamResponse:
             CLIENT.set(request.remote or "")
+            _IDENTIFIED.set(None)
             try:
                 return await handler(request)
             except Stopping:
@@ -102,9 +106,21 @@ class HttpSite:
         self._server.listener.route(method, path, answer)
 
     async def caller_of(
-        self, request: web.Request, *, reads: bool = False, user: Callable[[], str] | None = None
+        self,
+        request: web.Request,
+        *,
+        reads: bool = False,
+        user: Callable[[], str] | None = None,
+        public: bool = False,
     ) -> Caller:
         self._check(request, reads=reads)
+        client = await self._identify(request, user)
+        if request.body_exists and not public:
+            client.node.require_user()
+        _IDENTIFIED.set(client)
+        return client
+
+    async def _identify(self, request: web.Request, user: Callable[[], str] | None) -> Client:
         gate = self._server.gate
         header = "" if user is not None else self._credentials(request)
         scheme, _, credentials = header.partition(" ")
@@ -145,9 +161,12 @@ class HttpSite:
 
     async def body_of(self, request: web.Request) -> bytes:
         timeout_s = self._server.timeout_s
+        client = _IDENTIFIED.get()
         try:
             async with asyncio.timeout(timeout_s):
-                return await request.read()
+                if client is None or not client.known:
+                    return await _small_body(request)
+                content = await request.read()
         except TimeoutError:
             raise RequestError(
                 Status.ABORTED,
@@ -160,6 +179,9 @@ class HttpSite:
             raise too_large(
                 "the size of the body in bytes", size, request.client_max_size
             ) from None
+        # The client chooses how long this takes.
+        client.check()
+        return content
 
     @asynccontextmanager
     async def waiting(self, caller: Caller) -> AsyncIterator[None]:
@@ -182,6 +204,17 @@ class HttpSite:
 
     def until_stopped(self) -> AbstractAsyncContextManager[None]:
         return self._server.listener.until_stopped()
+
+
+async def _small_body(request: web.Request) -> bytes:
+    """Returns the body of a caller without a log-in. Raises RequestError if it is too large."""
+    most = STRANGER_SIZE_BYTES_MAX
+    try:
+        await request.content.readexactly(most + 1)
+    except asyncio.IncompleteReadError as whole:
+        return whole.partial
+    size = max(request.content_length or 0, most + 1)
+    raise too_large("without a log-in, the size of the body in bytes", size, most)
 
 
 def _protected(response: web.StreamResponse) -> web.StreamResponse:

@@ -137,11 +137,13 @@ class Limits(Section):
     )
     logins_per_s_max: int = limit(
         10,
-        "Passwords that this node checks per second; further ones wait. A password that this node has accepted before "
-        "does not count.",
+        "Passwords that this node checks per second; further ones wait, and addresses and names take turns. A password "
+        "that this node has accepted before does not count.",
     )
     logins_max: int = limit(
-        200, "Pending log-ins and requests that set a password; further ones are refused."
+        200,
+        "Waiting log-ins and requests that set a password. Beyond it, those of the address or name with the most are "
+        "refused.",
     )
     account_name_size_bytes_max: int = limit(256, "Size of the name of a user or role.")
     password_size_bytes_max: int = limit(1 * KIB, "Size of a password.")

@@ -16,6 +16,7 @@ from typing import Any, NamedTuple
 import msgspec
 from sortedcontainers import SortedList
 
+from coordinator.errors import RequestError, permission_denied
 from coordinator.state.commands import (
     AccountChange,
     AddRole,
@@ -50,8 +51,11 @@ ROLES_PER_USER_MAX = 1_000
 PERMISSIONS_PER_ROLE_MAX = 10_000
 """Constants and no settings: every member must refuse the same commands."""
 
+SHOWN_KEY_BYTES = 200
+"""Messages have this much of a key."""
+
 DENIED = Failure(Code.PERMISSION_DENIED, "permission denied")
-"""Names neither the key nor the missing permission: a client that may not read must not learn from it."""
+"""The member that proposed the command adds which right is missing."""
 
 
 # --- what an operation needs ------------------------------------------------------------------------
@@ -63,6 +67,30 @@ class Need(NamedTuple):
     access: Access
     low: bytes
     high: bytes | None
+
+    def __str__(self) -> str:
+        """Returns it in words, such as `read the key '/a'`."""
+        verb, low = "write" if self.access is Access.WRITE else "read", _shown(self.low)
+        if self.high == self.low + b"\0":
+            return f"{verb} the key {low}"
+        if self.high is None:
+            return f"{verb} all keys" + (f" from {low} on" if self.low.strip(b"\0") else "")
+        if self.high == prefix_end(self.low):
+            return f"{verb} the keys with the prefix {low}"
+        return f"{verb} the keys from {low} to before {_shown(self.high)}"
+
+
+def _shown(key: bytes) -> str:
+    try:
+        text = repr(key[:SHOWN_KEY_BYTES].decode())
+    except UnicodeDecodeError:
+        text = repr(key[:SHOWN_KEY_BYTES])[1:]
+    return text + "..." * (len(key) > SHOWN_KEY_BYTES)
+
+
+def lacking(need: Need) -> RequestError:
+    """Returns the error for a user who does not have this access."""
+    return permission_denied(f"this needs the right to {need}")
 
 
 def needs_of(op: Op) -> Iterator[Need]:
@@ -139,6 +167,17 @@ class _Ranges:
         end = self._highs[place]
         return end is None or key < end
 
+    def within(self, low: bytes, high: bytes | None) -> Iterator[tuple[bytes, bytes | None]]:
+        """Yields the parts of the ranges that are in [low, high)."""
+        for place in range(max(bisect_right(self._lows, low) - 1, 0), len(self._lows)):
+            start, end = max(self._lows[place], low), self._highs[place]
+            if high is not None and start >= high:
+                return
+            if end is None or (high is not None and high < end):
+                end = high
+            if end is None or start < end:
+                yield start, end
+
     def cover(self, low: bytes, high: bytes | None) -> bool:
         """Returns whether one of the ranges contains [low, high)."""
         place = bisect_right(self._lows, low) - 1
@@ -182,6 +221,14 @@ class Rights:
         if self.root:
             return [(b"", None)]
         return list(self._writable if access is Access.WRITE else self._readable)
+
+    def within(self, access: Access, selector: Selector) -> tuple[Selector, ...]:
+        """Returns the parts of a selection to which the user has READ or WRITE access, ascending."""
+        low, high = bounds(selector)
+        if self.allow(Need(access, low, high)):
+            return (selector,)
+        ranges = self._writable if access is Access.WRITE else self._readable
+        return tuple(Selector(start, end or b"") for start, end in ranges.within(low, high))
 
     def missing(self, op: Op) -> Need | None:
         """Returns the first access that an operation needs and the user does not have; None: it is allowed."""

@@ -12,8 +12,8 @@ MUTATIONS = [
     Mutation(
         "no-user-proposes-a-command-of-the-leader",
         "coordinator/access/user_node.py",
-        "LeaderCommand):\n            raise permission_denied()",
-        "LeaderCommand):\n            return command",
+        "LeaderCommand):\n            raise permission_denied(",
+        "LeaderCommand):\n            return command or (",
         FAIL_CLOSED,
     ),
     Mutation(
@@ -26,15 +26,15 @@ MUTATIONS = [
     Mutation(
         "a-stream-ends-with-its-token",
         "coordinator/access/user_streams.py",
-        "            if epoch != user.epoch:",
-        "            if epoch is None:",
+        "            stream.identify(stream.call)\n",
+        "",
         STREAMS,
     ),
     Mutation(
         "a-deleted-user-with-a-certificate-loses-its-streams",
         "coordinator/access/user_streams.py",
-        "return permission_denied() if deleted and",
-        "return permission_denied() if False and",
+        "if existed and not stream.exists and",
+        "if False and",
         STREAMS,
     ),
     Mutation(

@@ -52,8 +52,8 @@ MUTATIONS = [
     Mutation(
         "an-old-password-is-not-remembered",
         "coordinator/access/logins.py",
-        "last and self._verifier.user_of(accounts, last.token) == name",
-        "last",
+        "login and self._verifier.user_of(accounts, login.token) == name",
+        "login",
         HOST,
     ),
     of_host("a-failed-task-starts-again", "tasks", "if task.cancelling():\n", "if True:\n", TASKS),

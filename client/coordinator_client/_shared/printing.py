@@ -10,7 +10,7 @@ import json
 import re
 from typing import Any
 
-__all__ = ["escape_json", "json_line", "read_key", "spell_key", "visible"]
+__all__ = ["escape_json", "json_line", "json_text", "read_key", "spell_key", "visible"]
 
 # What moves a cursor or ends a line, what turns text around or hides it (the formats of Unicode's bidirectional
 # algorithm, its deprecated ones, tags), and what has no form in UTF-8.
@@ -44,6 +44,12 @@ def _escape(found: re.Match[str]) -> str:
 def json_line(document: Any, *, ascii_only: bool = False) -> str:
     r"""Returns JSON on one line, in which characters that act are written as `\u009b`."""
     return escape_json(json.dumps(document, ensure_ascii=ascii_only))
+
+
+def json_text(document: Any) -> str:
+    """Like `json_line`, but indented, and with a line break at the end."""
+    lines = json.dumps(document, indent=2, ensure_ascii=False).split("\n")
+    return "".join(f"{escape_json(line)}\n" for line in lines)
 
 
 def escape_json(text: str) -> str:

@@ -31,6 +31,7 @@ from coordinator_client._shared.flags.evaluation import Flag, new_definition
 from coordinator_client._shared.flags.faults import Fault
 from coordinator_client._shared.flags.flagd import not_exported, read_flagd, write_flagd
 from coordinator_client._shared.flags.table import FlagTable
+from coordinator_client._shared.printing import json_text
 from coordinator_client.cli import arguments
 from coordinator_client.cli.keys import fail_not_found
 from coordinator_client.cli.options import options, print_error, shared_options
@@ -170,7 +171,7 @@ def show(name: str) -> None:
     if options().printer.as_json:
         options().printer.json(document)
     else:
-        print(json.dumps(document, indent=2, ensure_ascii=False))
+        print(json_text(document), end="")
 
 
 @flag.command("put")
@@ -358,7 +359,7 @@ def export(file: str) -> None:
     with options().connect() as client:
         table = read_flags(client)
     definitions = {name: table.flags[name].definition for name in sorted(table.flags)}
-    content = f"{json.dumps(write_flagd(definitions), indent=2, ensure_ascii=False)}\n".encode()
+    content = json_text(write_flagd(definitions)).encode()
     if file == "-":
         options().printer.raw(content, newline=False)
     else:

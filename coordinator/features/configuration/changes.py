@@ -9,6 +9,7 @@ from typing import Annotated
 import msgspec
 from msgspec import UNSET, Meta, Struct, UnsetType
 
+from coordinator.access.user_node import UserNode
 from coordinator.errors import RequestError, Status, invalid
 from coordinator.features.configuration.endpoints import ApplicationName, ApplicationPath
 from coordinator.features.configuration.reading import aside, size_of
@@ -33,7 +34,7 @@ from coordinator.state.commands import (
     Selector,
     Target,
 )
-from coordinator.state.model import KeyValue
+from coordinator.state.model import Access, KeyValue
 from coordinator.state.past import KEYS_MAX, revision_of
 from coordinator.state.results import Failure
 from coordinator.state.view import with_prefix
@@ -54,6 +55,10 @@ def _selector(application: str, key: str | UnsetType) -> Selector:
     if not key.startswith(prefix_of(application)):
         raise invalid("key", f"does not belong to the application {application}")
     return Selector(key.encode())
+
+
+def _may_change(node: UserNode, query: ApplicationPath) -> None:
+    node.require_some(Access.WRITE, _selector(query.application, UNSET))
 
 
 # --- history ----------------------------------------------------------------------------------------
@@ -238,6 +243,7 @@ class RolloutReply(Struct, kw_only=True):
 async def change_rollout(call: HttpCall, query: ApplicationPath, body: Rollout) -> RolloutReply:
     """Gives the next version of a document to some programs first, then to more, and to all."""
     place = _document_place(query.application, body.key)
+    call.node.require(Put((body.key + NEXT).encode(), b""))
     if not isinstance(body.value, UnsetType):
         content = body.value.encode()
         await aside(size_of([content]), lambda: read_properties(place.format, content))
@@ -332,7 +338,7 @@ def read_faults(node: Node, application: str) -> list[Fault]:
 CHANGES = (
     Endpoint("GET", "/config/{application}/history", read_history),
     Endpoint("GET", "/config/{application}/diff", compare),
-    Endpoint("POST", "/config/{application}/rollback", roll_back),
-    Endpoint("POST", "/config/{application}/rollout", change_rollout),
+    Endpoint("POST", "/config/{application}/rollback", roll_back, authorise=_may_change),
+    Endpoint("POST", "/config/{application}/rollout", change_rollout, authorise=_may_change),
     Endpoint("GET", "/config/{application}/faults", list_faults),
 )

@@ -15,6 +15,7 @@ from typing import Annotated, Any
 import msgspec
 from msgspec import UNSET, Meta, Struct, UnsetType
 
+from coordinator.access.user_node import UserNode
 from coordinator.audit.entries import format_time
 from coordinator.errors import RequestError, Status
 from coordinator.features.flags.changes import change_flag
@@ -40,6 +41,7 @@ from coordinator.gateways.rest.subtrees import Imported
 from coordinator.gateways.rest.values import signature
 from coordinator.node.interface import Node
 from coordinator.state.commands import Put, Range
+from coordinator.state.model import Access
 from coordinator.state.results import RangeResult
 from coordinator_client._shared.flags import definitions
 from coordinator_client._shared.flags.definitions import Definition, Rollout
@@ -156,16 +158,24 @@ class FlagApi:
             Endpoint("GET", "/flags", self.list_flags),
             Endpoint("GET", "/flags/{key}", self.show_flag),
             Endpoint(
-                "PUT", "/flags/{key}", self.write_flag, headers=_CONDITIONS, statuses=(200, 201)
+                "PUT",
+                "/flags/{key}",
+                self.write_flag,
+                authorise=_may_write,
+                headers=_CONDITIONS,
+                statuses=(200, 201),
             ),
-            Endpoint("PATCH", "/flags/{key}", self.change_flag, headers=_CONDITIONS),
+            Endpoint(
+                "PATCH", "/flags/{key}", self.change_flag, authorise=_may_write, headers=_CONDITIONS
+            ),
             Endpoint("DELETE", "/flags/{key}", self.delete_flag, headers=_CONDITIONS),
-            Endpoint("POST", "/flags/{key}/metrics", self.post_metrics),
+            Endpoint("POST", "/flags/{key}/metrics", self.post_metrics, authorise=_may_write),
             Endpoint("GET", "/flagd", self.export_flagd),
             Endpoint(
                 "POST",
                 "/flagd",
                 self.import_flagd,
+                authorise=lambda node, _: node.require_some(Access.WRITE, EVERY),
                 media_types=("application/json", "application/yaml"),
             ),
         )
@@ -204,7 +214,6 @@ class FlagApi:
     ) -> Reply[Written]:
         """Creates a feature flag, or replaces its definition."""
         value, key = definitions.write(_check(query.key, body)), key_of(query.key)
-        call.node.require(Put(key, value))
         self._check_count(call, (key,))
         return await write_key(call, Replace(name=key), value)
 
@@ -237,7 +246,6 @@ class FlagApi:
         self, call: HttpCall, query: FlagPath, body: dict[str, float]
     ) -> MetricsReply:
         """Compares metrics, such as `{"errors": 0.02}`, with the gates of a rollout, and ends it if they cross one."""
-        call.node.require(Put(key_of(query.key), b""))
         await call.read()
         for _ in range(ATTEMPTS_MAX):
             stored = self._find(call, query.key)
@@ -305,7 +313,6 @@ class FlagApi:
 
         Those with the same keys are replaced.
         """
-        call.node.require_user()
         try:
             found = await asyncio.to_thread(read_flagd, body)
             puts = [
@@ -337,6 +344,10 @@ class FlagApi:
                 f"there are {found.count} feature flags already (flags_max)",
                 {"limit": str(most), "applied": "no"},
             )
+
+
+def _may_write(node: UserNode, query: FlagPath) -> None:
+    node.require(Put(key_of(query.key), b""))
 
 
 def _busy() -> RequestError:

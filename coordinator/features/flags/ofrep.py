@@ -203,8 +203,8 @@ class OfrepGateway:
         name = unquote(path.partition("/evaluate/flags/")[2], errors="surrogateescape")
         try:
             call = await self._call_of(request)
-            user, attributes = await self._context(request)
             call.node.require(Range(Selector(key_of(name))))
+            user, attributes = await self._context(request)
             await self._catch_up(call)
             found = self._result(self._reader.find(self._node.state, name), name, user, attributes)
         except RequestError as error:

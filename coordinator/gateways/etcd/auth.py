@@ -75,7 +75,13 @@ class AuthService:
         return Service(
             "etcdserverpb.Auth",
             tuple(
-                Unary(name, _message(name, "Request"), _message(name, "Response"), method)
+                Unary(
+                    name,
+                    _message(name, "Request"),
+                    _message(name, "Response"),
+                    method,
+                    logs_in=name == "Authenticate",
+                )
                 for name, method in methods.items()
             ),
         )

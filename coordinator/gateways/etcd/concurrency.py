@@ -9,6 +9,7 @@ import asyncio
 import contextlib
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
+from dataclasses import replace
 from typing import Any
 
 from coordinator.errors import RequestError, Status
@@ -51,10 +52,7 @@ def without_status_codes(name: str, methods: tuple[Unary | Bidi, ...]) -> Servic
     return Service(
         name,
         tuple(
-            Unary(m.name, m.request, m.response, _without_status(m.call))
-            if isinstance(m, Unary)
-            else m
-            for m in methods
+            replace(m, call=_without_status(m.call)) if isinstance(m, Unary) else m for m in methods
         ),
     )
 

@@ -54,7 +54,9 @@ class ElectionService:
         return without_status_codes(
             "v3electionpb.Election",
             (
-                Unary("Campaign", pb.CampaignRequest, pb.CampaignResponse, self.campaign),
+                Unary(
+                    "Campaign", pb.CampaignRequest, pb.CampaignResponse, self.campaign, waits=True
+                ),
                 Unary("Proclaim", pb.ProclaimRequest, pb.ProclaimResponse, self.proclaim),
                 Unary("Leader", pb.LeaderRequest, pb.LeaderResponse, self.leader),
                 Bidi("Observe", pb.LeaderRequest, pb.LeaderResponse, self.observe),

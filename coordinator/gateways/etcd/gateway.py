@@ -25,7 +25,10 @@ def setup(host: Host) -> None:
     """Serves etcd's API: over gRPC on the client port, and as JSON over HTTP."""
     etcd = EtcdGateway(host.node, host.logins, encrypted=host.encrypted_only)
     services = host.grpc(lambda user: etcd.services(user.node), errors.translate)
-    JsonGateway(host.node, services, encrypted_only=host.encrypted_only).register(host.http())
+    as_json = JsonGateway(
+        host.node, services, host.require_user, encrypted_only=host.encrypted_only
+    )
+    as_json.register(host.http())
     host.metrics(EtcdCollector(host.node, host.measures, etcd.handled))
 
 

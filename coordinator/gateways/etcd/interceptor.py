@@ -6,6 +6,7 @@ import asyncio
 import contextlib
 from collections import Counter
 from collections.abc import Awaitable, Callable, Iterator
+from dataclasses import replace
 from typing import Any
 
 from coordinator.errors import RequestError, Status
@@ -47,7 +48,7 @@ class Interceptor:
     def wrap(self, service: Service) -> Service:
         """Returns a service with wrapped methods."""
         methods = tuple(
-            Unary(m.name, m.request, m.response, self._unary(service.name, m))
+            replace(m, call=self._unary(service.name, m))
             if isinstance(m, Unary)
             else Bidi(m.name, m.request, m.response, self._bidi(service.name, m))
             for m in service.methods

@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 import re
 from collections import deque
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from http import HTTPStatus
 from typing import Any
 
@@ -174,9 +174,15 @@ class JsonStream(JsonCall):
         request: web.Request,
         kinds: tuple[type[Any], type[Any]],
         message_size_bytes_max: int,
+        admit: Callable[[int], None] = lambda size_bytes: None,
     ) -> None:
-        """`kinds`: the message types of requests and responses."""
+        """`kinds`: the message types of requests and responses.
+
+        `admit`: gets the size of the stream so far before more is parsed, and may raise RequestError.
+        """
         super().__init__(request)
+        self._admit = admit
+        self._size_bytes = 0
         self._request_type, self._response_type = kinds
         self._objects = ObjectSplitter(message_size_bytes_max)
         self._waiting: deque[bytes] = deque()
@@ -189,6 +195,8 @@ class JsonStream(JsonCall):
             if self._broken is not None:
                 raise self._broken
             piece = await self._request.content.readany()
+            self._size_bytes += len(piece)
+            self._admit(self._size_bytes)
             try:
                 # Objects before an error are still processed.
                 self._waiting.extend(self._objects.feed(piece))

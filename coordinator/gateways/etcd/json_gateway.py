@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
+from functools import partial
 from http import HTTPStatus
 
 from aiohttp import web
@@ -20,9 +21,9 @@ from coordinator.gateways.etcd.json_calls import (
 )
 from coordinator.gateways.etcd.maintenance import alarm_name
 from coordinator.gateways.etcd.versions import CLUSTER_VERSION, ETCD_VERSION
-from coordinator.gateways.interface import Site
+from coordinator.gateways.interface import STRANGER_SIZE_BYTES_MAX, Site
 from coordinator.net.http.listener import Route, Stopping
-from coordinator.net.rpc import Bidi, Service, Unary
+from coordinator.net.rpc import Bidi, Call, Service, Unary
 from coordinator.node.interface import Node
 from coordinator.settings.core import KIB
 
@@ -109,9 +110,18 @@ class JsonGateway:
     """Serves the methods of etcd's services over HTTP."""
 
     def __init__(
-        self, node: Node, services: Sequence[Service], *, encrypted_only: bool = False
+        self,
+        node: Node,
+        services: Sequence[Service],
+        require_user: Callable[[Call], None],
+        *,
+        encrypted_only: bool = False,
     ) -> None:
-        """`encrypted_only`: refuse calls without TLS, which would bypass the check of client certificates."""
+        """`require_user`: that of the host.
+
+        `encrypted_only`: refuse calls without TLS, which would bypass the check of client certificates.
+        """
+        self._require_user = require_user
         self._node = node
         self._services = services
         self._encrypted_only = encrypted_only
@@ -138,8 +148,9 @@ class JsonGateway:
     def _unary(self, method: Unary) -> Route:
         async def answer(request: web.Request) -> web.StreamResponse:
             try:
-                message = read_message(await self._body_of(request), method.request)
-                response = await method.call(JsonCall(request), message)
+                call, body = JsonCall(request), await self._body_of(request)
+                self._admit(call, len(body))
+                response = await method.call(call, read_message(body, method.request))
             except web.HTTPRequestEntityTooLarge:
                 return failure(errors.request_too_large())
             except RequestError as error:
@@ -153,6 +164,14 @@ class JsonGateway:
 
         return answer
 
+    def _admit(self, call: Call, size_bytes: int) -> None:
+        """Raises RequestError if a message of this size is not parsed for the caller."""
+        if size_bytes > STRANGER_SIZE_BYTES_MAX:
+            try:
+                self._require_user(call)
+            except RequestError as error:
+                raise errors.translate(error) from None
+
     async def _body_of(self, request: web.Request) -> bytes:
         """Returns the body of a request. Raises HTTPRequestTimeout if the client takes too long."""
         try:
@@ -165,7 +184,8 @@ class JsonGateway:
         size_max = self._node.limits.request_size_bytes_max * 2
 
         async def answer(request: web.Request) -> web.StreamResponse:
-            stream = JsonStream(request, (method.request, method.response), size_max)
+            admit = partial(self._admit, JsonCall(request))
+            stream = JsonStream(request, (method.request, method.response), size_max, admit)
             try:
                 async with site.until_stopped():
                     await method.call(stream)

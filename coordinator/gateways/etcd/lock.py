@@ -26,7 +26,7 @@ class LockService:
         return without_status_codes(
             "v3lockpb.Lock",
             (
-                Unary("Lock", pb.LockRequest, pb.LockResponse, self.lock),
+                Unary("Lock", pb.LockRequest, pb.LockResponse, self.lock, waits=True),
                 Unary("Unlock", pb.UnlockRequest, pb.UnlockResponse, self.unlock),
             ),
         )

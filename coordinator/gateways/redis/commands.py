@@ -297,8 +297,6 @@ class Commands:
             if error.reason == "LOGIN_FAILED":
                 return replies.error(_WRONG_PASSWORD)
             return replies.error(f"ERR {error.message}")
-        if client.node.state.accounts.enabled:
-            client.forget_subscriptions()
         return b""
 
     def hello(self, client: Connection, request: Request) -> None:

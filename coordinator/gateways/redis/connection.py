@@ -9,6 +9,7 @@ from typing import Any, Protocol, cast
 
 import structlog
 
+from coordinator.access.opened import USER_CHANGED
 from coordinator.access.user_node import UserNode
 from coordinator.errors import RequestError
 from coordinator.gateways.interface import Caller
@@ -345,6 +346,9 @@ class Connection(asyncio.Protocol):
         """Sends messages, unless the client is slow or gets a reply of several parts."""
         subscriber = self._subscriber
         if subscriber is None or self._closing:
+            return
+        if subscriber.failure is not None and subscriber.failure.reason == USER_CHANGED:
+            self._subscriber = None
             return
         if subscriber.failure is not None:
             # Redis, too, closes the connection of a client that is too slow, or has lost its rights.

@@ -9,6 +9,8 @@ from typing import Annotated
 from aiohttp import web
 from msgspec import UNSET, Meta, Struct, UnsetType
 
+from coordinator.access.channels import need_of
+from coordinator.access.user_node import UserNode
 from coordinator.errors import invalid
 from coordinator.gateways.rest.calls import HttpCall
 from coordinator.gateways.rest.endpoints import Endpoint
@@ -22,6 +24,7 @@ from coordinator.gateways.rest.server_sent_events import (
 from coordinator.gateways.rest.values import Base64Value, TextValue, text_of
 from coordinator.node.channels import listing
 from coordinator.node.channels.subscriber import STREAM_COST, Delivery
+from coordinator.state.model import Access
 
 PIECE_SIZE_BYTES = 64 * 1024
 """About how much is sent at once."""
@@ -107,6 +110,11 @@ class ChannelList(Struct, kw_only=True):
     patterns: list[PatternEntry]
     members: Annotated[list[MemberEntry], Meta(description="Nodes that have replied in time.")]
     more: Annotated[bool, Meta(description="There are more than are listed.")]
+
+
+def _may_publish(node: UserNode, query: Channel) -> None:
+    if not node.rights.allow(need := need_of(Access.WRITE, query.channel)):
+        raise node.refusal(need)
 
 
 async def publish(call: HttpCall, query: Channel, body: bytes) -> Receivers:
@@ -198,6 +206,6 @@ async def list_channels(call: HttpCall, query: Selection) -> ChannelList:
 
 ENDPOINTS = (
     Endpoint("GET", "/channels", list_channels),
-    Endpoint("POST", "/channels/{channel}", publish),
+    Endpoint("POST", "/channels/{channel}", publish, authorise=_may_publish),
     Endpoint("GET", "/subscribe", subscribe, media_types=(EVENT_STREAM,)),
 )

@@ -20,6 +20,7 @@ from urllib.parse import unquote_to_bytes
 import msgspec
 from msgspec import inspect
 
+from coordinator.access.user_node import UserNode
 from coordinator.errors import RequestError, invalid
 from coordinator_client._shared.configuration.text import InvalidDocument, decode
 from coordinator_client._shared.files.json_text import as_utf8
@@ -58,6 +59,8 @@ class Endpoint:
     """Returns a struct for a JSON document, a `Reply` with one, or a response. Its docstring describes the endpoint."""
     public: bool = False
     """Whether it needs no log-in, so that an invalid one does not matter."""
+    authorise: Callable[[UserNode, Any], object] | None = None
+    """Gets the query before the body is read. Raises RequestError if the user lacks a right that the path needs."""
     media_types: tuple[str, ...] = ("application/octet-stream",)
     """Those of a response, or of a body, that is no JSON document."""
     headers: tuple[str, ...] = ()

@@ -95,12 +95,17 @@ class RestGateway:
     async def _respond(self, request: web.Request) -> web.StreamResponse:
         path, _, query = request.raw_path.partition("?")
         endpoint, variables = self._find(request.method, path)
-        caller = await self.site.caller_of(request, user=_nobody if endpoint.public else None)
+        public = endpoint.public
+        caller = await self.site.caller_of(request, user=_nobody if public else None, public=public)
         call = self.call(request, caller)
         arguments: dict[str, Any] = {}
         if endpoint.query is not None:
             arguments["query"] = read_query(endpoint.query, variables, query)
+        if endpoint.authorise is not None:
+            endpoint.authorise(call.node, arguments.get("query"))
         if endpoint.body is not None:
+            if not public:
+                call.node.require_user()
             content = await self.site.body_of(request)
             body = content if endpoint.body is bytes else read_document(endpoint.body, content)
             arguments["body"] = body

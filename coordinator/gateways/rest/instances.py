@@ -9,6 +9,8 @@ from typing import Annotated, Any
 
 from msgspec import Meta, Struct
 
+from coordinator.access.user_catalog import keys_of
+from coordinator.access.user_node import UserNode
 from coordinator.catalog import instance_sessions, registration
 from coordinator.catalog.declared_checks import stored_check
 from coordinator.catalog.encoding import definition_key, field_errors
@@ -17,7 +19,7 @@ from coordinator.gateways.rest.calls import HttpCall
 from coordinator.gateways.rest.endpoints import Endpoint, Reply
 from coordinator.gateways.rest.sessions import Alive, TtlSeconds, milliseconds, renew
 from coordinator.gateways.rest.values import Id, session_of
-from coordinator.state.model import KeyValue, signed_id
+from coordinator.state.model import Access, KeyValue, signed_id
 
 UP = "up"
 """Another word for `passing`."""
@@ -69,6 +71,10 @@ class Registered(Struct, kw_only=True):
     revision: int
     session: Annotated[Id, Meta(description="The session that owns the instance.")]
     ttl_s: float
+
+
+def _may_change(node: UserNode, query: Which) -> None:
+    node.require_some(Access.WRITE, keys_of(query.service))
 
 
 async def register(call: HttpCall, query: Which, body: Registration) -> Reply[Registered]:
@@ -215,8 +221,14 @@ async def deregister(call: HttpCall, query: Deregistration) -> Changed:
 
 
 ENDPOINTS = (
-    Endpoint("PUT", "/services/{service}/{instance}", register, statuses=(200, 201)),
+    Endpoint(
+        "PUT",
+        "/services/{service}/{instance}",
+        register,
+        authorise=_may_change,
+        statuses=(200, 201),
+    ),
     Endpoint("POST", "/services/{service}/{instance}/keepalive", keep_alive),
-    Endpoint("POST", "/services/{service}/{instance}/state", set_state),
+    Endpoint("POST", "/services/{service}/{instance}/state", set_state, authorise=_may_change),
     Endpoint("DELETE", "/services/{service}/{instance}", deregister),
 )

@@ -9,6 +9,7 @@ import msgspec
 from aiohttp import web
 from msgspec import Meta, Struct
 
+from coordinator.access.user_node import UserNode
 from coordinator.errors import RequestError, Status, invalid
 from coordinator.gateways.kit.long_polls import wait_for_change
 from coordinator.gateways.rest.calls import HttpCall
@@ -143,6 +144,10 @@ def _describe(kv: KeyValue) -> dict[str, str]:
     return {name: value for name, value in fields.items() if value}
 
 
+def _may_write(node: UserNode, query: Replace) -> None:
+    node.require(Put(one_key(node.limits, query.name), b""))
+
+
 async def write_key(call: HttpCall, query: Replace, body: bytes) -> Reply[Written]:
     """Writes the value of a key; with If-Match or If-None-Match, only if the key is at such a revision."""
     key = one_key(call.node.limits, query.name)
@@ -224,7 +229,9 @@ ENDPOINTS = tuple(
     for path in ("/keys{/name}", "/key")
     for endpoint in (
         Endpoint("GET", path, read_key, headers=_CONDITIONS, statuses=(200, 304)),
-        Endpoint("PUT", path, write_key, headers=_CONDITIONS, statuses=(200, 201)),
+        Endpoint(
+            "PUT", path, write_key, authorise=_may_write, headers=_CONDITIONS, statuses=(200, 201)
+        ),
         Endpoint("DELETE", path, delete_key, headers=_CONDITIONS),
     )
 )

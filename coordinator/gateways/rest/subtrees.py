@@ -10,6 +10,7 @@ import msgspec
 from aiohttp import web
 from msgspec import UNSET, Meta, Struct, UnsetType
 
+from coordinator.access.user_node import UserNode
 from coordinator.errors import RequestError, Status, invalid
 from coordinator.gateways.rest.calls import HttpCall
 from coordinator.gateways.rest.endpoints import Endpoint
@@ -48,7 +49,7 @@ from coordinator.state.commands import (
     Selector,
     Target,
 )
-from coordinator.state.model import KeyValue
+from coordinator.state.model import Access, KeyValue
 from coordinator.state.results import Failure
 from coordinator.state.view import with_prefix
 
@@ -151,6 +152,7 @@ async def export(call: HttpCall, query: ExportQuery) -> web.StreamResponse:
     """
     selector = with_prefix(query.prefix or b"")
     await call.read()
+    call.node.require(Range(selector))
     kind, encode = (
         (CSV + "; charset=utf-8", encode_csv)
         if query.format == "csv"
@@ -223,6 +225,10 @@ class Imported(Struct, kw_only=True):
     deleted: int
 
 
+def _may_import(node: UserNode, query: ImportQuery) -> None:
+    node.require_some(Access.WRITE, with_prefix(query.prefix or b""))
+
+
 async def import_keys(call: HttpCall, query: ImportQuery, body: bytes) -> Imported:
     """Writes the keys of an export, JSON lines or CSV, in one revision. Any byte-order mark and line ends work."""
     prefix = query.prefix or b""
@@ -279,5 +285,5 @@ async def _parse(node: Node, content: bytes, prefix: bytes, *, complete: bool) -
 ENDPOINTS = (
     Endpoint("POST", "/copy", copy),
     Endpoint("GET", "/export", export, media_types=(JSON_LINES, CSV)),
-    Endpoint("POST", "/import", import_keys, media_types=(JSON_LINES, CSV)),
+    Endpoint("POST", "/import", import_keys, authorise=_may_import, media_types=(JSON_LINES, CSV)),
 )

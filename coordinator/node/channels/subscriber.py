@@ -59,6 +59,7 @@ class Subscriber:
     """One client. Whoever made it must close it."""
 
     __slots__ = (
+        "__weakref__",
         "_hub",
         "_queue",
         "_refuses",

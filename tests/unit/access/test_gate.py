@@ -88,7 +88,8 @@ async def test_native_calls_without_the_right(gated: Gated, name: str) -> None:
         with pytest.raises(grpc.aio.AioRpcError) as error:
             await gated.call(user, f"coordinator.v1.{method}", request)
         assert code_of(error) is code, error.value
-        assert "/b/" not in str(error.value.details()), "it must not name keys"
+        expected = "permission denied: this needs the r" if user else "authentication is on"
+        assert str(error.value.details()).startswith(expected)
 
 
 async def test_calls_within_the_rights(gated: Gated) -> None:

@@ -107,7 +107,7 @@ async def test_a_pipeline_answers_what_it_has_begun(gated: Gated) -> None:
     await call(4)
     assert await answer() == (4, "INVALID_TOKEN")
     await gated.put(b"/b/1")
-    assert await answer() == (2, "")
+    assert await answer() == (2, "CREDENTIALS_CHANGED")
     with pytest.raises(grpc.aio.AioRpcError) as error:
         await stream.read()
     assert error.value.code() is grpc.StatusCode.UNAUTHENTICATED

@@ -24,7 +24,7 @@ from tests.waiting import forever, until
 
 
 def hosting(etcd: Etcd, **options: bool) -> Hosted:
-    gateway = JsonGateway(etcd.node, etcd.services, **options)
+    gateway = JsonGateway(etcd.node, etcd.services, lambda call: None, **options)
     return Hosted(etcd.node, trial(lambda host: gateway.register(host.http())))
 
 

@@ -90,7 +90,7 @@ async def test_users_see_only_what_they_may_read(rest: Rest) -> None:
     ):
         denied = await rest.get(path, Authorization=token)
         assert (denied.status, denied.json["code"]) == (403, "PERMISSION_DENIED"), path
-        assert denied.json["error"] == "permission denied"
+        assert denied.json["error"].startswith("permission denied: this needs the right to read ")
     for headers in ({}, {"If_Match": "1"}, {"If_None_Match": "*"}):
         assert (await rest.put("/keys/b/1", b"", Authorization=token, **headers)).status == 403
     assert (await rest.get("/range?prefix=/a/", Authorization=token)).status == 200

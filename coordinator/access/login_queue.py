@@ -1,0 +1,141 @@
+"""The queue in which passwords wait to be checked: at a limited rate, and in turns between addresses and names.
+
+A turn is only used up by a slow check. So attempts that are abandoned while they wait cost nothing, and neither do
+passwords that are known to be right. But no attempt is looked at before its turn, so that no state of the queue tells
+right passwords from wrong ones faster.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import ipaddress
+from collections import Counter
+from collections.abc import Awaitable, Callable
+from dataclasses import dataclass
+from typing import Any, TypeVar
+
+from coordinator.errors import RequestError, Status
+from coordinator.settings.core import Limits
+
+ResultT = TypeVar("ResultT")
+
+
+def source_of(host: str) -> str:
+    """Returns what counts as one client: an IPv4 address, or the IPv6 network in which a machine picks addresses."""
+    try:
+        address = ipaddress.IPv6Address(host)
+    except ValueError:
+        return host
+    return str(address.ipv4_mapped or ipaddress.IPv6Address(int(address) >> 64 << 64))
+
+
+@dataclass(eq=False, slots=True)
+class _Attempt:
+    source: str
+    name: str
+    quick: Callable[[], Any]
+    slow: Callable[[], Awaitable[Any]]
+    result: asyncio.Future[Any]
+    source_turn: int
+    name_turn: int
+    """The last turns that its source and its name have had; at first, the last turn before it arrived."""
+
+    def place(self) -> list[int]:
+        """Lower ones go first: those whose source and name have both waited longest."""
+        return sorted((self.source_turn, self.name_turn), reverse=True)
+
+
+class LoginQueue:
+    """Runs one slow check at a time, and at most `logins_per_s_max` per second."""
+
+    def __init__(self, limits: Limits) -> None:
+        self._limits = limits
+        self._waiting: dict[_Attempt, None] = {}
+        """In the order of arrival."""
+        self._turn = 0
+        self._next_at = 0.0
+        self._worker: asyncio.Task[None] | None = None
+
+    def __len__(self) -> int:
+        return len(self._waiting)
+
+    async def run(
+        self,
+        source: str,
+        name: str,
+        slow: Callable[[], Awaitable[ResultT]],
+        quick: Callable[[], ResultT | None] = lambda: None,
+    ) -> ResultT:
+        """Waits for a turn. Returns the result of `quick`, or if that is None, of `slow`. Raises RequestError.
+
+        Once `slow` has begun, it runs to its end, even if the caller is cancelled.
+        """
+        loop = asyncio.get_running_loop()
+        attempt = _Attempt(source, name, quick, slow, loop.create_future(), self._turn, self._turn)
+        self._waiting[attempt] = None
+        if len(self._waiting) > self._limits.logins_max:
+            self._refuse_one()
+        if self._worker is None or self._worker.done():
+            self._worker = loop.create_task(self._work())
+        try:
+            result: ResultT = await attempt.result
+            return result
+        finally:
+            self._waiting.pop(attempt, None)
+
+    def _refuse_one(self) -> None:
+        """Refuses the newest attempt of the source or name with the most."""
+        sources = Counter(each.source for each in self._waiting)
+        names = Counter(each.name for each in self._waiting)
+
+        def crowd(attempt: _Attempt) -> list[int]:
+            return sorted((sources[attempt.source], names[attempt.name]), reverse=True)
+
+        refused = max(reversed(self._waiting), key=crowd)
+        del self._waiting[refused]
+        most = self._limits.logins_max
+        error = RequestError(
+            Status.RESOURCE_EXHAUSTED,
+            "TOO_MANY_LOGINS",
+            f"{most} log-ins are waiting; try again",
+            {"limit": str(most), "applied": "no"},
+        )
+        if not refused.result.done():
+            refused.result.set_exception(error)
+
+    async def _work(self) -> None:
+        loop = asyncio.get_running_loop()
+        while self._waiting:
+            await asyncio.sleep(self._next_at - loop.time())
+            for attempt in sorted(self._waiting, key=_Attempt.place):
+                del self._waiting[attempt]
+                if not attempt.result.done() and await self._check(attempt):
+                    self._turn += 1
+                    for other in self._waiting:
+                        if other.source == attempt.source:
+                            other.source_turn = self._turn
+                        if other.name == attempt.name:
+                            other.name_turn = self._turn
+                    break
+
+    async def _check(self, attempt: _Attempt) -> bool:
+        """Gives an attempt its result. Returns whether that has used up the turn; if not, nothing was awaited."""
+        found = None
+        try:
+            found = result = attempt.quick()
+            if found is None:
+                now = asyncio.get_running_loop().time()
+                self._next_at = now + 1 / self._limits.logins_per_s_max
+                result = await attempt.slow()
+        except Exception as error:
+            if not attempt.result.done():
+                attempt.result.set_exception(error)
+        else:
+            if not attempt.result.done():
+                attempt.result.set_result(result)
+        return found is None
+
+    def close(self) -> None:
+        """Ends the checks."""
+        if self._worker is not None:
+            self._worker.cancel()
