@@ -78,6 +78,13 @@ class UserCatalog:
     def at(self, packed: bytes) -> tuple[Instance, ...]:
         return tuple(found for found in self._catalog.at(packed) if self.shows(found.service))
 
+    def nodes(self) -> list[str]:
+        names = self._catalog.nodes()
+        return names if self.shows(EVERY) else list(filter(self.on_node, names))
+
+    def on_node(self, node: str) -> tuple[Instance, ...]:
+        return tuple(found for found in self._catalog.on_node(node) if self.shows(found.service))
+
     def instance(self, name: str, id: str) -> Instance | None:
         return self._catalog.instance(name, id) if self.shows(name) else None
 

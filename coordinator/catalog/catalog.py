@@ -32,7 +32,10 @@ RETRY_S = 0.1
 
 
 class Catalog:
-    """All services with their instances. Readers see each revision of the store completely or not at all."""
+    """All services with their instances. Readers see each revision of the store completely or not at all.
+
+    Names of services and ids are the portable ones.
+    """
 
     def __init__(self, node: Node) -> None:
         self._node = node
@@ -121,6 +124,14 @@ class Catalog:
     def at(self, packed: bytes) -> tuple[Instance, ...]:
         """Returns the instances at an IP address of 4 or 16 bytes."""
         return self._index.at(packed)
+
+    def nodes(self) -> list[str]:
+        """Returns the names of the machines that have an instance, in no particular order."""
+        return self._index.nodes()
+
+    def on_node(self, node: str) -> tuple[Instance, ...]:
+        """Returns the instances on a machine (`Instance.node`), in no particular order."""
+        return self._index.on_node(node)
 
     def snapshot(self, service: str) -> tuple[tuple[Instance, ...], ...]:
         """Returns the instances of a service, or of EVERY, by service and in order of registration."""

@@ -13,6 +13,7 @@ from urllib.parse import urlsplit
 
 import msgspec
 
+from coordinator.catalog.instances import portable_id
 from coordinator.settings.core import Limits
 
 INITIALS = ("starting", "passing", "warning", "critical")
@@ -24,6 +25,8 @@ HEADERS_MAX = 32
 HEADER_SIZE_MAX = 1024
 TEXT_SIZE_MAX = 1024
 URL_SIZE_MAX = 2048
+ALIAS_INTERVAL_S = 30.0
+"""An alias runs when its target changes. This is only for a result that could not be written then."""
 
 _HOST = re.compile(r"[A-Za-z0-9_.:%-]{1,253}")
 _HEADER_NAME = re.compile(r"[A-Za-z0-9!#$%&'*+.^_`|~-]{1,128}")
@@ -51,6 +54,11 @@ class HttpTarget(msgspec.Struct, frozen=True):
     status: str
     body_contains: str
     tls_verify: bool
+    body: str = ""
+    warning_status: int = 0
+    """The status code that means `warning`; 0: none."""
+    redirects: bool = False
+    """Whether redirects to the same host are followed."""
 
     @property
     def authority(self) -> str:
@@ -83,6 +91,14 @@ class GrpcTarget(msgspec.Struct, frozen=True):
     tls: bool
 
 
+class Alias(msgspec.Struct, frozen=True):
+    """An instance whose health a check mirrors."""
+
+    node: str
+    id: str
+    """Portable; empty: the node itself."""
+
+
 Target = HttpTarget | TcpTarget | GrpcTarget
 
 
@@ -90,22 +106,29 @@ class Check(msgspec.Struct, frozen=True):
     """A valid check."""
 
     target: Target | None
-    """None: the service itself reports the result."""
+    """None: the service itself reports the result, or the check is an alias."""
     interval_s: float
     timeout_s: float
     failures_before_critical: int
     successes_before_passing: int
     deregister_s: float | None
     """How long the check may be critical before the instance is removed; None: it is not removed."""
+    loopback: bool = True
+    """Whether it may connect to the loopback of the node that runs it."""
+    alias: Alias | None = None
 
 
 def parse_check(fields: Mapping[str, Any], address: str, port: int, limits: Limits) -> Check:
     """Returns a check. Raises InvalidCheck; unknown fields are ignored. `address`, `port`: those of the instance."""
     kind = fields.get("kind")
-    if not isinstance(kind, str) or kind not in _TARGETS:
+    if kind != "alias" and (not isinstance(kind, str) or kind not in _TARGETS):
         raise InvalidCheck(f"kind is none of {', '.join(_TARGETS)}")
     deregister_ms = _number(fields, "deregister_critical_after_ms", None, 1, 30 * DAY_MS)
     deregister_s = None if deregister_ms is None else deregister_ms / 1000
+    if kind == "alias":
+        node, id = _text(fields, "node", "", TEXT_SIZE_MAX), _text(fields, "id", "", TEXT_SIZE_MAX)
+        alias = Alias(node, id and portable_id(id))
+        return Check(None, ALIAS_INTERVAL_S, 0.0, 1, 1, deregister_s, alias=alias)
     read = _TARGETS[kind]
     if read is None:
         if _number(fields, "ttl_ms", None, 500, DAY_MS) is None:
@@ -122,6 +145,7 @@ def parse_check(fields: Mapping[str, Any], address: str, port: int, limits: Limi
         failures_before_critical=_number(fields, "failures_before_critical", 2, 1, COUNT_MAX) or 0,
         successes_before_passing=_number(fields, "successes_before_passing", 1, 1, COUNT_MAX) or 0,
         deregister_s=deregister_s,
+        loopback=_flag(fields, "loopback", True),
     )
 
 
@@ -147,6 +171,9 @@ def _http(fields: Mapping[str, Any], address: str, port: int) -> Target:
         status=status,
         body_contains=_text(fields, "body_contains", "", TEXT_SIZE_MAX),
         tls_verify=_flag(fields, "tls_verify", True),
+        body=_text(fields, "body", "", URL_SIZE_MAX),
+        warning_status=_number(fields, "warning_status", 0, 100, 599) or 0,
+        redirects=_flag(fields, "redirects", False),
     )
 
 

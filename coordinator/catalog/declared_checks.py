@@ -7,7 +7,7 @@ from typing import Any
 
 from coordinator.catalog.check_definitions import InvalidCheck, parse_check
 from coordinator.catalog.encoding import FieldError
-from coordinator.catalog.health import TTL
+from coordinator.catalog.health import ALIAS, TTL
 from coordinator.settings.core import Limits
 from coordinator_client._shared import service_rules as rules
 
@@ -102,7 +102,8 @@ def validate_checks(
 ) -> None:
     """Raises FieldError if a check is invalid. `address` and `port`: those of the instance."""
     for name, fields in checks.items():
-        kind = kind_of(name, fields.get("kind"))
+        # Only Consul's clients declare aliases, so our own APIs have no form for them.
+        kind = ALIAS if fields.get("kind") == ALIAS else kind_of(name, fields.get("kind"))
         if kind == TTL and (other := min(fields.keys() - _TTL_FIELDS, default="")):
             raise FieldError(_path(name, other), "is not for checks of the kind ttl")
         try:
@@ -111,5 +112,5 @@ def validate_checks(
             # The message begins with the name of the field.
             field, _, message = str(error).partition(" ")
             field = field.rstrip(":")
-            path = f"{kind}.{field}" if field in KINDS[kind] else field
+            path = f"{kind}.{field}" if field in KINDS.get(kind, ()) else field
             raise FieldError(_path(name, path), message) from None

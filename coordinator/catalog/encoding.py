@@ -39,15 +39,12 @@ def state_key(service: str, id: str) -> bytes:
 
 def definitions_prefix(service: str) -> bytes:
     """Returns the prefix of the definitions of a service. Raises FieldError."""
-    check_service(service)
-    return ROOT + f"{service}/{DEFINITIONS}/".encode()
+    return ROOT + f"{check_service(service)}/{DEFINITIONS}/".encode()
 
 
 def checks_prefix(service: str, id: str) -> bytes:
     """Returns the prefix of the keys with the results of an instance's health checks. Raises FieldError."""
-    check_service(service)
-    _check_id(id)
-    return ROOT + f"{service}/{CHECKS}/{id}/".encode()
+    return _key(service, CHECKS, id) + b"/"
 
 
 def encode_definition(service: str, id: str, fields: Mapping[str, object]) -> bytes:
@@ -55,12 +52,12 @@ def encode_definition(service: str, id: str, fields: Mapping[str, object]) -> by
     check_service(service)
     _check_id(id)
     present = {name: value for name, value in fields.items() if value is not None}
-    fault = rules.definition_fault(present)
+    fault = rules.registration_fault(present)
     if fault is None and (unusable := rules.caller_fault(str(present["address"]))) is not None:
         fault = "address", unusable
     if fault is not None:
         raise FieldError(*fault)
-    return _encode({"id": id, "service": service, **present})
+    return _encode(rules.portable_fields(service, id, present))
 
 
 def encode_state(status: str, note: str, *, guarded: bool = False) -> bytes:
@@ -90,21 +87,21 @@ def state_kept(found: bytes, own: bytes) -> bytes:
     )
 
 
-def check_service(service: str) -> None:
-    """Raises FieldError if this is not a valid name of a service."""
+def check_service(service: str) -> str:
+    """Returns the portable name of a service. Raises FieldError if the name is invalid."""
     if (fault := rules.service_fault(service)) is not None:
         raise FieldError("service", fault)
+    return rules.portable_service(service)
 
 
-def _check_id(id: str) -> None:
+def _check_id(id: str) -> str:
     if (fault := rules.id_fault(id)) is not None:
         raise FieldError("id", fault)
+    return rules.portable_id(id)
 
 
 def _key(service: str, kind: str, id: str) -> bytes:
-    check_service(service)
-    _check_id(id)
-    return ROOT + f"{service}/{kind}/{id}".encode()
+    return ROOT + f"{check_service(service)}/{kind}/{_check_id(id)}".encode()
 
 
 def _encode(fields: Mapping[str, object]) -> bytes:
@@ -120,8 +117,7 @@ def field_errors(prefix: str = "") -> Iterator[None]:
         raise invalid(prefix + error.field, error.message) from None
 
 
-def check_service_field(service: str) -> None:
-    """Raises RequestError if the name of a service is invalid; it may be empty."""
-    if service:
-        with field_errors():
-            check_service(service)
+def check_service_field(service: str) -> str:
+    """Returns the portable name of a service, which may be empty. Raises RequestError if the name is invalid."""
+    with field_errors():
+        return check_service(service) if service else ""

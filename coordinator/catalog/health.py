@@ -17,6 +17,9 @@ from coordinator_client._shared import service_rules as rules
 TTL = "ttl"
 """The kind of check whose result the service itself reports."""
 
+ALIAS = "alias"
+"""The kind of check that mirrors the health of another instance, or of a node of Consul."""
+
 NOT_REPORTED = InstanceState("critical", "nothing is reported")
 INVALID_RESULT = InstanceState("critical", "the result makes no sense")
 NO_RESULT = {status: InstanceState(status, "no result yet") for status in rules.RANKS}
@@ -65,12 +68,12 @@ def with_health(
 ) -> Instance:
     """Returns the instance with the state that follows from its state key, `own`, and the results of its checks."""
     if not instance.check_definitions:
-        return msgspec.structs.replace(instance, state=own)
+        return msgspec.structs.replace(instance, state=own, own_state=own)
     checks = {
         name: check_state(definition, instance, results.get(name))
         for name, definition in instance.check_definitions.items()
     }
-    return msgspec.structs.replace(instance, state=worst(own, checks), checks=checks)
+    return msgspec.structs.replace(instance, state=worst(own, checks), own_state=own, checks=checks)
 
 
 def worst(own: InstanceState, checks: Mapping[str, InstanceState]) -> InstanceState:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from bisect import bisect_left, insort
+from typing import AnyStr
 
 from coordinator.catalog.health import CheckResult, parse_result, with_health
 from coordinator.catalog.instances import (
@@ -56,6 +57,7 @@ class Index:
         """Services with an instance or a proxy."""
         self._names_listed: tuple[str, ...] | None = None
         self._addresses: dict[bytes, dict[tuple[str, str], None]] = {}
+        self._nodes: dict[str, dict[tuple[str, str], None]] = {}
         self._checked: dict[tuple[str, str], None] = {}
         """Service and id of the instances that declare health checks."""
 
@@ -98,6 +100,14 @@ class Index:
         """Returns the instances at an IP address, given as 4 or 16 bytes."""
         found = self._addresses.get(packed, {})
         return tuple(self._services[name].instances[id] for name, id in found)
+
+    def nodes(self) -> list[str]:
+        """Returns the names of the machines that have an instance, in no particular order."""
+        return list(self._nodes)
+
+    def on_node(self, node: str) -> tuple[Instance, ...]:
+        """Returns the instances on a machine, in no particular order."""
+        return tuple(self._services[name].instances[id] for name, id in self._nodes.get(node, ()))
 
     def instance(self, name: str, id: str) -> Instance | None:
         """Returns one instance, or None."""
@@ -187,24 +197,18 @@ class Index:
         old = service.instances.pop(id, None)
         if old is not None:
             del service.order[bisect_left(service.order, old.place)]
-            self._forget_address(old)
+            _forget(self._addresses, old.packed, old)
+            _forget(self._nodes, old.node, old)
             self._checked.pop((name, id), None)
         if new is not None:
             service.instances[id] = new
             insort(service.order, new.place)
+            self._nodes.setdefault(new.node, {})[name, id] = None
             if new.packed:
                 self._addresses.setdefault(new.packed, {})[name, id] = None
             if new.check_definitions:
                 self._checked[name, id] = None
         service.listed = None
-
-    def _forget_address(self, old: Instance) -> None:
-        if not old.packed:
-            return
-        found = self._addresses[old.packed]
-        del found[old.service, old.id]
-        if not found:
-            del self._addresses[old.packed]
 
     def _update_names(self, name: str, service: _Service) -> None:
         """Updates the list of names if the service began or ceased to exist, and drops its record if no key is left."""
@@ -217,3 +221,11 @@ class Index:
         needed = service.present or service.states or service.results
         if not needed and service.settings is NO_SETTINGS:
             del self._services[name]
+
+
+def _forget(groups: dict[AnyStr, dict[tuple[str, str], None]], key: AnyStr, old: Instance) -> None:
+    """Removes an instance from its group, if it is in one."""
+    if key:
+        del groups[key][old.service, old.id]
+        if not groups[key]:
+            del groups[key]

@@ -6,6 +6,7 @@ import asyncio
 import contextlib
 from collections.abc import AsyncIterator
 
+from coordinator.catalog.instances import portable_id, portable_service
 from coordinator.errors import OutcomeUnknown, RequestError
 from coordinator.node.client_sessions import close_session, new_session_id, open_session
 from coordinator.node.interface import Node
@@ -86,7 +87,7 @@ def _own_session(node: Node, service: str, id: str, session: int) -> Session | N
 
 
 def _metadata(service: str, id: str, held: bool = False) -> dict[str, str]:
-    names = {"service": service, "instance": id}
+    names = {"service": portable_service(service), "instance": portable_id(id)}
     return names if held else {**names, "keep_alive": "by instance"}
 
 

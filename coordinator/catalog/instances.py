@@ -28,6 +28,8 @@ from coordinator_client._shared.service_rules import PROTOCOL as PROTOCOL
 from coordinator_client._shared.service_rules import SETTINGS as SETTINGS
 from coordinator_client._shared.service_rules import STATES as STATES
 from coordinator_client._shared.service_rules import STATUSES as STATUSES
+from coordinator_client._shared.service_rules import portable_id as portable_id
+from coordinator_client._shared.service_rules import portable_service as portable_service
 from coordinator_client._shared.service_rules import split_check_key as split_check_key
 from coordinator_client._shared.service_rules import split_key as split_key
 from coordinator_client._shared.validation import json_object
@@ -36,20 +38,31 @@ ROOT = rules.ROOT.encode()
 ROOT_END = b"/services0"
 """The end of the range of keys that begin with ROOT."""
 
+NODES = "consul-nodes"
+"""The service whose instances stand for Consul's nodes, with the checks and the metadata of these."""
+
+OWN_SIZE_BYTES_MAX = 128 * 1024
+"""The size of the fields that an interface stores for itself."""
+
 _NONE: Mapping[str, Any] = MappingProxyType({})
 
 CHECK_FIELDS = frozenset(
     {
+        "body",
         "body_contains",
         "deregister_critical_after_ms",
         "failures_before_critical",
         "headers",
         "host",
+        "id",
         "initial",
         "interval_ms",
         "kind",
+        "loopback",
         "method",
+        "node",
         "port",
+        "redirects",
         "service",
         "status",
         "successes_before_passing",
@@ -58,6 +71,7 @@ CHECK_FIELDS = frozenset(
         "tls_verify",
         "ttl_ms",
         "url",
+        "warning_status",
     }
 )
 """The fields of all kinds of checks (docs/reference/keys.md). All others are ignored."""
@@ -88,10 +102,13 @@ class Instance(msgspec.Struct, frozen=True, gc=False):
     """One endpoint of a service (docs/reference/keys.md)."""
 
     service: str
+    """The portable name, as in keys; see `name`."""
     id: str
+    """The portable id, as in keys; see `full_id`."""
     address: str
     """An IP address, IPv6 without brackets, or a host name."""
     port: int
+    """0: it has none."""
     metadata: Mapping[str, str]
     ports: Mapping[str, int]
     """Further ports by name."""
@@ -116,6 +133,25 @@ class Instance(msgspec.Struct, frozen=True, gc=False):
     """The health checks in the definition, by name; `checks.definitions` validates them."""
     checks: Mapping[str, InstanceState] = _NONE
     """The state of each of them."""
+    own_state: InstanceState = PASSING
+    """The state in its state key, without the results of the checks."""
+    name: str = ""
+    """The name of the service, as this instance was registered with it."""
+    full_id: str = ""
+    """The id that it was registered with."""
+    node: str = ""
+    """The name of the machine that it runs on; by default, its address."""
+    interface: str = ""
+    """The interface that registered it, such as `consul`; empty: one of our own."""
+    own: bytes = b""
+    """The JSON that this interface stores for itself. Whoever may write the definition may have written it."""
+
+    def is_called(self, name: str, interface: str) -> bool:
+        """Whether the clients of an interface find it under a name whose portable form is that of its service.
+
+        They tell `a_b` from `a-b` among their own instances, as they did before they moved here.
+        """
+        return self.interface != interface or self.name.lower() == name.lower()
 
     @property
     def healthy(self) -> bool:
@@ -151,15 +187,16 @@ def parse_fields(
     """Returns the instance with these fields, which come from the value of `kv`. None: they are invalid."""
     if rules.definition_fault(fields) is not None:
         return None
-    address = fields["address"]
+    address, node = fields["address"], fields.get("node")
+    full = rules.read_full(service, id, fields)
     return Instance(
         service=service,
         id=id,
         address=address,
         port=fields["port"],
-        metadata=fields.get("metadata") or {},
+        metadata=full.metadata,
         ports=_numbers(fields.get("ports")),
-        tags=tuple(fields.get("tags") or ()),
+        tags=full.tags,
         weight=fields.get("weight"),
         zone=fields.get("zone"),
         version=fields.get("version"),
@@ -171,7 +208,22 @@ def parse_fields(
         protocols=_protocols(fields.get("ports")),
         proxy=proxy,
         check_definitions=_checks(fields.get("checks")),
+        own_state=state,
+        name=full.service,
+        full_id=full.id,
+        node=address if node is None or rules.id_fault(node) else node,
+        interface=rules.interface_of(fields),
+        own=_own(fields.get("own")),
     )
+
+
+def _own(value: object) -> bytes:
+    """Returns the fields of an interface as JSON, which takes less memory than objects; empty if they are too large."""
+    try:
+        encoded = b"" if value is None else msgspec.json.encode(value)
+    except (RecursionError, OverflowError, ValueError):
+        return b""
+    return encoded if len(encoded) <= OWN_SIZE_BYTES_MAX else b""
 
 
 def parse_state(value: bytes) -> InstanceState:

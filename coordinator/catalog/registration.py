@@ -14,6 +14,7 @@ import msgspec
 from coordinator.catalog import writes
 from coordinator.catalog.declared_checks import validate_checks
 from coordinator.catalog.encoding import (
+    FieldError,
     checks_prefix,
     definition_key,
     encode_definition,
@@ -22,7 +23,7 @@ from coordinator.catalog.encoding import (
     state_key,
 )
 from coordinator.catalog.instance_sessions import session_for
-from coordinator.catalog.instances import PROTOCOL
+from coordinator.catalog.instances import OWN_SIZE_BYTES_MAX, PROTOCOL
 from coordinator.errors import RequestError, Status, invalid
 from coordinator.node.interface import Node
 from coordinator.node.requests import check_key, check_request_size, size_of_put
@@ -57,6 +58,11 @@ class Registration(msgspec.Struct, frozen=True, kw_only=True):
     """By name; see `declared_checks.stored_check`."""
     status: str = "passing"
     note: str = ""
+    interface: str = ""
+    """The interface that registers it, unless that is one of our own. Then the port may be 0."""
+    own: object = None
+    """What that interface stores for itself, to give its clients back what they sent; see `Instance.own`."""
+    node: str = ""
 
     def definition(self) -> bytes:
         """Returns the value of the instance's key: the same for equal registrations. Raises FieldError."""
@@ -78,8 +84,19 @@ class Registration(msgspec.Struct, frozen=True, kw_only=True):
             "zone": self.zone or None,
             "version": self.version or None,
             "checks": _sorted(checks) or None,
+            "node": self.node or None,
+            "interface": self.interface or None,
+            "own": self._own(),
         }
         return encode_definition(self.service, self.id, fields)
+
+    def _own(self) -> msgspec.Raw | None:
+        if self.own is None:
+            return None
+        encoded = msgspec.json.encode(self.own)
+        if len(encoded) > OWN_SIZE_BYTES_MAX:
+            raise FieldError("own", f"takes {len(encoded)} bytes, more than {OWN_SIZE_BYTES_MAX}")
+        return msgspec.Raw(encoded)
 
 
 def _sorted(mapping: Mapping[str, Any]) -> dict[str, Any]:
@@ -108,7 +125,7 @@ async def register(
     `session`: the one that will own it; 0: it stays until it is removed. `keep_state`: see `encoding.state_kept`.
     """
     _check_session(session)
-    return await _write(node, _puts(node, instance), session, keep_state, request, deadline)
+    return await _write(node, puts(node, instance), session, keep_state, request, deadline)
 
 
 async def register_with_ttl(
@@ -122,15 +139,15 @@ async def register_with_ttl(
     held: bool = False,
 ) -> Written:
     """Like `register`, under a new session, which the caller has to keep alive. `held`: see `session_for`."""
-    puts = _puts(node, instance)
+    both = puts(node, instance)
     opening = session_for(
         node, instance.service, instance.id, ttl_ms, deadline, disconnect_grace_ms, held=held
     )
     async with opening as session:
-        return await _write(node, puts, session, keep_state, None, deadline)
+        return await _write(node, both, session, keep_state, None, deadline)
 
 
-def _puts(node: Node, instance: Registration) -> tuple[Put, Put]:
+def puts(node: Node, instance: Registration) -> tuple[Put, Put]:
     """Returns the writes of the definition and the state of a valid instance."""
     service, id = instance.service, instance.id
     with field_errors("instance."):
@@ -144,13 +161,13 @@ def _puts(node: Node, instance: Registration) -> tuple[Put, Put]:
 
 async def _write(
     node: Node,
-    puts: tuple[Put, Put],
+    both: tuple[Put, Put],
     session: int,
     keep_state: bool,
     request: RequestId | None,
     deadline: float,
 ) -> Written:
-    definition, state = (Put(put.key, put.value, session) for put in puts)
+    definition, state = (Put(put.key, put.value, session) for put in both)
     if keep_state:
         write = writes.registration_keeping_state(definition, state)
         written = await writes.run_optimistic(node, write, request, deadline)

@@ -43,4 +43,6 @@ def _proxy(service: str, fields: object, kv: KeyValue) -> Instance | None:
     id = fields.get("id")
     if id is None:
         id = proxy_id(fields.get("address"), fields.get("port"))
-    return parse_fields(service, id, fields, kv, PASSING, proxy=True) if is_id(id) else None
+    if not is_id(id) or not fields.get("port"):
+        return None
+    return parse_fields(service, id, fields, kv, PASSING, proxy=True)

@@ -2,13 +2,24 @@
 
 from __future__ import annotations
 
+import dataclasses
+
 import aiohttp
+import msgspec
 from yarl import URL
 
 from coordinator.catalog.check_definitions import HttpTarget
 from coordinator.net.outbound.resolver import Address
 
 USER_AGENT = "coordinator-check"
+REDIRECTS = (301, 302, 303, 307, 308)
+REDIRECTS_MAX = 10
+
+
+class Warned(str):
+    """The note of a check that passed with a warning."""
+
+    __slots__ = ()
 
 
 def explain(error: aiohttp.ClientError | ValueError) -> str:
@@ -25,6 +36,22 @@ def explain(error: aiohttp.ClientError | ValueError) -> str:
             reason = (error.message.splitlines() or [""])[0].rstrip(":")
             return f"no answer in HTTP: {reason}"
     return f"no answer in HTTP: {error or type(error).__name__}"
+
+
+def _redirected(target: HttpTarget, response: aiohttp.ClientResponse) -> HttpTarget | None:
+    """Returns where a response redirects to; None if it doesn't, or to another host. Raises ValueError."""
+    if response.status not in REDIRECTS or "Location" not in response.headers:
+        return None
+    asked = URL(f"{response.url.scheme}://{target.authority}{target.path}", encoded=True)
+    url = asked.join(URL(response.headers["Location"]))
+    if url.scheme not in ("http", "https") or url.host != asked.host or not url.port:
+        return None
+    moved = msgspec.structs.replace(
+        target, tls=url.scheme == "https", port=url.port, path=url.raw_path_qs
+    )
+    if response.status < 307 and target.method != "HEAD":
+        return msgspec.structs.replace(moved, method="GET", body="")
+    return moved
 
 
 class HttpProbe:
@@ -50,22 +77,32 @@ class HttpProbe:
 
     async def probe(self, target: HttpTarget, address: Address) -> str | None:
         """Runs the check once; returns why it failed, or None if it passed. Raises OSError if it can't connect."""
-        scheme = "https" if target.tls else "http"
         try:
-            async with self._open().request(
-                target.method,
-                # The address that was found to be allowed; the name may have another one by now.
-                URL(f"{scheme}://{address}{target.path}", encoded=True),
-                headers={"Host": target.authority, **dict(target.headers)},
-                allow_redirects=False,
-                ssl=target.tls_verify,
-                server_hostname=target.host if target.tls else None,
-            ) as response:
-                return await self._evaluate(target, response)
+            for _ in range(REDIRECTS_MAX + 1):
+                async with await self._request(target, address) as response:
+                    moved = _redirected(target, response) if target.redirects else None
+                    if moved is None:
+                        return await self._evaluate(target, response)
+                target, address = moved, dataclasses.replace(address, port=moved.port)
         except (aiohttp.ClientError, ValueError) as error:
             return f"{address}: {explain(error)}"
+        return f"more than {REDIRECTS_MAX} redirects"
+
+    async def _request(self, target: HttpTarget, address: Address) -> aiohttp.ClientResponse:
+        return await self._open().request(
+            target.method,
+            # The address that was found to be allowed; the name may have another one by now.
+            URL(f"{'https' if target.tls else 'http'}://{address}{target.path}", encoded=True),
+            headers={"Host": target.authority, **dict(target.headers)},
+            data=target.body.encode() or None,
+            allow_redirects=False,
+            ssl=target.tls_verify,
+            server_hostname=target.host if target.tls else None,
+        )
 
     async def _evaluate(self, target: HttpTarget, response: aiohttp.ClientResponse) -> str | None:
+        if response.status == target.warning_status:
+            return Warned(f"status {response.status}")
         if not target.expects(response.status):
             return f"status {response.status}, not {target.status}"
         if not target.body_contains:

@@ -10,7 +10,7 @@ import structlog
 
 from coordinator.catalog.check_definitions import Check, GrpcTarget, HttpTarget, TcpTarget
 from coordinator.checks.grpc_probe import probe_grpc
-from coordinator.checks.http_probe import HttpProbe
+from coordinator.checks.http_probe import HttpProbe, Warned
 from coordinator.net.outbound.resolver import EXHAUSTED, Address, Resolver, Unreachable
 
 NOTE_SIZE_MAX = 512
@@ -54,7 +54,7 @@ class Prober:
         except Exception as error:
             log.exception("a check could not be run", check=check)
             failure = f"the check could not be run: {error!r}"
-        return None if failure is None else one_line(failure)
+        return failure if failure is None or isinstance(failure, Warned) else one_line(failure)
 
     async def _probe(self, check: Check) -> str | None:
         target = check.target
@@ -62,6 +62,9 @@ class Prober:
             return None
         failure: str | None = None
         for address in await self._resolver.resolve(target.host, target.port):
+            if not check.loopback and address.loopback:
+                failure = failure or f"{address}: this check may not connect to a node's loopback"
+                continue
             try:
                 match target:
                     case TcpTarget():

@@ -9,15 +9,19 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import itertools
-from collections.abc import Coroutine
+from collections.abc import Callable, Coroutine
+from functools import partial
 from typing import Any
 
 import structlog
 
+from coordinator.catalog.encoding import definition_key
 from coordinator.catalog.instances import Instance, parse_state
 from coordinator.catalog.interface import CheckedServices
 from coordinator.catalog.subscriptions import EVERY
 from coordinator.checks import transactions
+from coordinator.checks.aliases import Aliases, mirror
+from coordinator.checks.http_probe import Warned
 from coordinator.checks.probes import NotRun, Prober
 from coordinator.checks.scheduled_check import ScheduledCheck, result_to_write
 from coordinator.checks.scheduling import ConcurrencyLimit, Schedule
@@ -62,13 +66,26 @@ log = structlog.get_logger()
 def setup(host: Host) -> None:
     """Runs health checks on this node."""
     system = host.acting_as(SYSTEM)
-    CheckRunner(system.node, system.catalog, host.settings).register(host)
+
+    def shows(user: str, service: str) -> bool:
+        return host.acting_as(user).catalog.shows(service)
+
+    CheckRunner(system.node, system.catalog, host.settings, shows).register(host)
 
 
 class CheckRunner:
     """Runs the health checks of one node."""
 
-    def __init__(self, node: Node, catalog: CheckedServices, settings: Settings) -> None:
+    def __init__(
+        self,
+        node: Node,
+        catalog: CheckedServices,
+        settings: Settings,
+        shows: Callable[[str, str], bool] = lambda user, service: True,
+    ) -> None:
+        """`shows`: whether a user may see a service."""
+        self._shows = shows
+        self._aliases = Aliases()
         self._node = node
         self._catalog = catalog
         self._limits = settings.limits
@@ -136,8 +153,9 @@ class CheckRunner:
                 if step is None:
                     self._all_changed = True
                 else:
-                    instances = (change.instance for change in step.changes)
-                    self._changed.update({(i.service, i.id): None for i in instances})
+                    for change in step.changes:
+                        self._changed[change.instance.service, change.instance.id] = None
+                        self._changed.update(self._aliases.concerned(change.instance))
                 self._wake.set()
         finally:
             self._catalog.unsubscribe(subscription)
@@ -218,6 +236,9 @@ class CheckRunner:
             # An instance in maintenance is not removed, however long its checks fail.
             maintained = instance.state.status == MAINTENANCE
             scheduled.note_status("" if maintained else seen.status, now)
+            if scheduled.alias is not None:
+                self._aliases.add(scheduled)
+                scheduled.hurry(now)
             self._plan(scheduled)
 
     def _new_check(self, instance: Instance, name: str, now: float) -> ScheduledCheck:
@@ -235,6 +256,7 @@ class CheckRunner:
 
     def _forget(self, scheduled: ScheduledCheck) -> None:
         scheduled.dropped = True
+        self._aliases.remove(scheduled)
         self._schedule.remove(scheduled)
 
     # --- when they run ------------------------------------------------------------------------------------
@@ -297,7 +319,9 @@ class CheckRunner:
         began = self._loop.time()
         failure = self._exceeded_limit(scheduled) or scheduled.error or None
         try:
-            if failure is None and scheduled.check is not None:
+            if failure is None and scheduled.alias is not None:
+                failure = mirror(self._catalog, scheduled.alias, partial(self._may_see, scheduled))
+            elif failure is None and scheduled.check is not None:
                 failure = await self._prober.probe(scheduled.check)
         except NotRun as error:
             self._warn(str(error))
@@ -312,6 +336,13 @@ class CheckRunner:
                 await self._write_result(scheduled, failure)
         finally:
             self._plan_next(scheduled, began)
+
+    def _may_see(self, scheduled: ScheduledCheck, service: str) -> bool:
+        """Whether the user who declared a check may see a service."""
+        kv = self._node.state.get(definition_key(*scheduled.pair))
+        user = "" if kv is None or kv.stamp is None else kv.stamp.author
+        # Without an author, it was declared while authentication was off.
+        return not user or self._shows(user, service)
 
     def _warn(self, reason: str) -> None:
         now = self._loop.time()
@@ -340,11 +371,13 @@ class CheckRunner:
         revision = self._assignment.held.get(slot_of(*scheduled.pair))
         if instance is None or revision is None or not scheduled.matches(instance):
             return
-        status = scheduled.counter.observe(failure is None)
+        status = scheduled.counter.observe(failure is None or isinstance(failure, Warned))
         if status is None:
             return
+        if status == "passing" and isinstance(failure, Warned):
+            status = "warning"
         known = self._catalog.result(*scheduled.pair, scheduled.name)
-        state = result_to_write(scheduled, instance, known, status, failure or "")
+        state = result_to_write(scheduled, instance, known, status, str(failure or ""))
         if state is not None:
             slot = slot_of(*scheduled.pair)
             await self._write(

@@ -6,7 +6,7 @@ import random
 from collections.abc import Mapping
 from typing import Any
 
-from coordinator.catalog.check_definitions import Check, InvalidCheck, parse_check
+from coordinator.catalog.check_definitions import Alias, Check, InvalidCheck, parse_check
 from coordinator.catalog.health import TTL, CheckResult, is_current
 from coordinator.catalog.instances import Instance, InstanceState
 from coordinator.settings.core import Limits
@@ -51,6 +51,7 @@ class ScheduledCheck:
     """A check of an instance, by the definition that this node has applied."""
 
     __slots__ = (
+        "again",
         "basis",
         "check",
         "counter",
@@ -85,6 +86,8 @@ class ScheduledCheck:
         """When the next run begins; None: this check is not run."""
         self.running = False
         """Whether a run is under way, or waits for its turn."""
+        self.again = False
+        """Whether the next run begins as soon as this one has ended."""
         self.dropped = False
         """Whether this node no longer runs this check."""
         self.failed = False
@@ -110,7 +113,12 @@ class ScheduledCheck:
     @property
     def periodic(self) -> bool:
         """Whether this node runs the check at intervals. It does not if the service itself reports the result."""
-        return self.check is None or self.check.target is not None
+        return self.check is None or self.check.interval_s > 0
+
+    @property
+    def alias(self) -> Alias | None:
+        """What the check mirrors, if it is an alias."""
+        return None if self.check is None else self.check.alias
 
     def matches(self, instance: Instance) -> bool:
         """Whether the instance still declares exactly this check."""
@@ -146,10 +154,15 @@ class ScheduledCheck:
             spread = now + random.random() * interval_s
             self.due = spread if known else min(spread, paced)
 
+    def hurry(self, now: float) -> None:
+        """Makes the next run begin as soon as possible."""
+        self.again, self.due = self.running, now
+
     def plan_next(self, began: float, now: float) -> None:
         """Sets the next run after one that began at `began`."""
         interval_s = self.check.interval_s if self.check is not None else RECHECK_S
-        self.due = max(now, began + interval_s * random.uniform(1 - JITTER, 1 + JITTER))
+        pause_s = 0.0 if self.again else interval_s * random.uniform(1 - JITTER, 1 + JITTER)
+        self.again, self.due = False, max(now, began + pause_s)
 
 
 def _basis(instance: Instance, name: str) -> tuple[object, ...]:

@@ -192,7 +192,7 @@ def test_missing_keys_are_exit_code_3(shell: Shell) -> None:
         ["get", "/a", "--endpoints", "here"],
         ["session", "open", "--metadata", "novalue"],
         ["session", "open", "--ttl", "0.001"],
-        ["register", "Bad_Name", "--address", "10.0.0.1", "--port", "80"],
+        ["register", "bad/name", "--address", "10.0.0.1", "--port", "80"],
         ["services", "--count", "1"],
         ["put", "/large", "x" * 100_000, "--session", "-1"],
     ],

@@ -13,7 +13,7 @@ from __future__ import annotations
 import json
 from collections.abc import Mapping
 from dataclasses import dataclass, field
-from typing import Any, NoReturn, TypeVar
+from typing import Any, NoReturn
 
 from coordinator_client._model.values import KeyValue
 from coordinator_client._services.checks import CheckResult
@@ -29,8 +29,6 @@ from coordinator_client._shared.service_rules import (
 from coordinator_client.errors import InvalidArgument
 
 __all__ = ["ROOT", "STATUSES", "Instance", "InstanceState"]
-
-T = TypeVar("T")
 
 
 @dataclass(frozen=True)
@@ -82,13 +80,13 @@ class Instance:
     """One instance of a service. Creating one raises InvalidArgument if a field is invalid."""
 
     service: str
-    """1 to 63 of a-z, 0-9 and "-", with no "-" at either end (a DNS label, RFC 1123)."""
+    """1 to 255 printable characters except "/". Case and punctuation don't matter: `A_B` is the service `a-b`."""
     id: str
-    """1 to 128 of A-Z, a-z, 0-9, ".", "_" and "-", the first neither "." nor "-"; unique in its service."""
+    """1 to 512 printable characters; unique in its service."""
     address: str
     """An IP address or host name, without port or brackets."""
     port: int
-    """1 to 65535."""
+    """1 to 65535; 0 if it was registered through another `interface` without a port."""
     metadata: Mapping[str, str] = field(default_factory=dict)
     ports: Mapping[str, int] = field(default_factory=dict)
     """Further ports by name."""
@@ -110,6 +108,8 @@ class Instance:
     """The health checks in the definition, by name, as JSON."""
     checks: Mapping[str, CheckResult] = field(default_factory=dict)
     """The results of the health checks, by name, if the instance was read from a cluster."""
+    interface: str = ""
+    """The interface through which it was registered, such as `consul` or `eureka`; empty: one of Coordinator's own."""
 
     def __post_init__(self) -> None:
         validate_service(self.service)
@@ -121,7 +121,7 @@ class Instance:
             if name not in self.ports:
                 raise InvalidArgument(f"protocols names {name!r}, which is none of the ports")
             _check(f"the protocol of port {name}", rules.label_fault(protocol))
-        fault = rules.definition_fault(self._definition())
+        fault = rules.registration_fault(self._definition())
         if fault is not None:
             raise InvalidArgument(" ".join(fault))
 
@@ -153,7 +153,7 @@ class Instance:
     def to_json(self) -> bytes:
         """Returns the value of the definition key; raises InvalidArgument if UTF-8 can't express the metadata."""
         validation.pairs(self.metadata, "metadata")
-        fields = {"id": self.id, "service": self.service, **self._definition()}
+        fields = rules.portable_fields(self.service, self.id, self._definition())
         return json.dumps(fields, ensure_ascii=False, separators=(",", ":")).encode()
 
     def _definition(self) -> dict[str, Any]:
@@ -171,6 +171,7 @@ class Instance:
             "version": self.version,
             "checks": {name: _plain(check) for name, check in self.check_definitions.items()}
             or None,
+            "interface": self.interface or None,
         }
         return fields | {name: value for name, value in optional.items() if value is not None}
 
@@ -190,28 +191,29 @@ class Instance:
         cls, service: str, id: str, fields: dict[str, Any], kv: KeyValue, state: InstanceState
     ) -> Instance:
         """Like `from_json`, with the decoded fields of the definition."""
-        try:
-            ports, protocols = split_ports(_optional(fields, "ports", dict, {}))
-            return cls(
-                service=service,
-                id=id,
-                address=fields["address"],
-                port=fields["port"],
-                metadata=_optional(fields, "metadata", dict, {}),
-                ports=ports,
-                protocols=protocols,
-                tags=tuple(_optional(fields, "tags", list, [])),
-                weight=fields.get("weight"),
-                zone=fields.get("zone"),
-                version=fields.get("version"),
-                state=state,
-                create_revision=kv.create_revision,
-                mod_revision=kv.mod_revision,
-                session=kv.session,
-                check_definitions=_optional(fields, "checks", dict, {}),
-            )
-        except (KeyError, TypeError, ValueError) as error:
-            raise InvalidArgument(f"{kv.name} does not hold a definition: {error}") from error
+        if (fault := rules.definition_fault(fields)) is not None:
+            raise InvalidArgument(f"{kv.name} does not hold a definition: {' '.join(fault)}")
+        ports, protocols = split_ports(fields.get("ports") or {})
+        full = rules.read_full(service, id, fields)
+        return cls(
+            service=service,
+            id=full.id,
+            address=fields["address"],
+            port=fields["port"],
+            metadata=full.metadata,
+            ports=ports,
+            protocols=protocols,
+            tags=full.tags,
+            weight=fields.get("weight"),
+            zone=fields.get("zone"),
+            version=fields.get("version"),
+            state=state,
+            create_revision=kv.create_revision,
+            mod_revision=kv.mod_revision,
+            session=kv.session,
+            check_definitions=fields.get("checks") or {},
+            interface=rules.interface_of(fields),
+        )
 
 
 def validate_for_callers(instance: Instance) -> Instance:
@@ -227,7 +229,7 @@ def unlisted_because(service: str, kv: KeyValue) -> str | None:
     """Returns why a key below `instances/` is not a valid definition, for messages; None if it is valid."""
     if split_key(service, kv.key) is None:
         id = kv.name.removeprefix(f"{service_prefix(service)}{rules.DEFINITIONS}/")
-        return f"the id {rules.id_fault(id)}"
+        return f"the id {rules.portable_id_fault(id)}"
     fields = validation.json_object(kv.value)
     if fields is None:
         return "its value is not a JSON object"
@@ -256,23 +258,27 @@ def validate_id(id: str) -> str:
 
 def service_prefix(service: str) -> str:
     """Returns the prefix of all keys of a service."""
-    return f"{ROOT}{validate_service(service)}/"
+    return f"{ROOT}{rules.portable_service(validate_service(service))}/"
 
 
 def definition_key(service: str, id: str) -> str:
     """Returns the key of an instance's definition."""
-    return f"{service_prefix(service)}instances/{validate_id(id)}"
+    return f"{service_prefix(service)}instances/{_key_id(id)}"
 
 
 def state_key(service: str, id: str) -> str:
     """Returns the key of an instance's state."""
-    return f"{service_prefix(service)}state/{validate_id(id)}"
+    return f"{service_prefix(service)}state/{_key_id(id)}"
 
 
 def check_key(service: str, id: str, check: str) -> str:
     """Returns the key of a check's result."""
     _check("the name of a check", rules.label_fault(check))
-    return f"{service_prefix(service)}checks/{validate_id(id)}/{check}"
+    return f"{service_prefix(service)}checks/{_key_id(id)}/{check}"
+
+
+def _key_id(id: str) -> str:
+    return rules.portable_id(validate_id(id))
 
 
 def split_check_key(service: str, key: bytes) -> tuple[str, str] | None:
@@ -286,8 +292,8 @@ def split_key(service: str, key: bytes) -> tuple[str, str] | None:
 
 
 def _within(service: str, parts: tuple[str, str, str] | None) -> tuple[str, str] | None:
-    validate_service(service)
-    return parts[1:] if parts is not None and parts[0] == service else None
+    name = rules.portable_service(validate_service(service))
+    return parts[1:] if parts is not None and parts[0] == name else None
 
 
 def split_ports(written: Mapping[str, object]) -> tuple[dict[str, int], dict[str, str]]:
@@ -321,16 +327,6 @@ def join_ports(ports: Mapping[str, int], protocols: Mapping[str, str]) -> dict[s
         else {"port": port, "protocol": protocols[name]}
         for name, port in ports.items()
     }
-
-
-def _optional(fields: dict[str, Any], name: str, kind: type[T], default: T) -> T:
-    """Returns an optional field, which may also be null; raises TypeError if it has another type."""
-    value = fields.get(name)
-    if value is None:
-        return default
-    if not isinstance(value, kind):
-        raise TypeError(f"{name} is {validation.shown(value)}")
-    return value
 
 
 def _plain(check: object) -> object:

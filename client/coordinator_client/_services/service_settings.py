@@ -19,9 +19,10 @@ from coordinator_client._services.instances import (
     InstanceState,
     service_prefix,
     validate_for_callers,
+    validate_service,
 )
 from coordinator_client._shared import validation
-from coordinator_client._shared.service_rules import PROXIES_MAX, proxy_id
+from coordinator_client._shared.service_rules import PROXIES_MAX, is_id, portable_service, proxy_id
 from coordinator_client.errors import InvalidArgument, RequestRefused
 
 PROXIES = "proxies"
@@ -51,6 +52,8 @@ def _read_proxy(service: str, fields: object, kv: KeyValue) -> Instance | None:
     id = fields.get("id")
     if id is None:
         id = proxy_id(fields.get("address"), fields.get("port"))
+    if not is_id(id) or not fields.get("port"):
+        return None
     try:
         proxy = Instance.from_fields(service, id, fields, kv, InstanceState())
     except InvalidArgument:
@@ -72,7 +75,7 @@ def make_proxies(service: str, given: Iterable[str | Instance]) -> tuple[Instanc
             raise InvalidArgument(
                 f"proxies contains {validation.shown(proxy)}, which is not host:port"
             )
-        if proxy.service != service:
+        if portable_service(proxy.service) != portable_service(validate_service(service)):
             raise InvalidArgument(
                 f"proxies contains {proxy.id} of another service, {proxy.service}"
             )

@@ -76,7 +76,7 @@ class ServiceTable:
         """Undoes a change that a fork interrupted; see `forks`."""
         if self._changing:
             self._listed = list(self.instances)
-            self._usable = {instance.id: instance for instance in self.instances}
+            self._usable = {service_rules.portable_id(i.id): i for i in self.instances}
             self._spares = {}
             self._changing = False
 
@@ -155,7 +155,7 @@ class ServiceTable:
         """Applies new settings; returns the ids of all instances and proxies that may be affected."""
         before = self._proxies
         found = read_proxies(self.service, settings) if self._with_proxies else ()
-        self._proxies = {proxy.id: proxy for proxy in found}
+        self._proxies = {service_rules.portable_id(proxy.id): proxy for proxy in found}
         # As long as there are proxies, no instance is listed.
         hidden = self._definitions.keys() if bool(before) != bool(self._proxies) else ()
         return {*before, *self._proxies, *hidden}
@@ -242,9 +242,9 @@ def usable(instances: Iterable[Instance]) -> tuple[Instance, ...]:
     """Returns the instances that should get calls: the healthy ones, or the spare ones if none is healthy.
 
     Spare instances were lost together with most of their service, and the cluster keeps them for a while. They probably
-    work, because it is more likely that the network failed.
+    work, because it is more likely that the network failed. An instance without a port gets no calls.
     """
-    listed = tuple(instances)
+    listed = tuple(instance for instance in instances if instance.port)
     healthy = tuple(instance for instance in listed if instance.healthy)
     return healthy or tuple(instance for instance in listed if instance.spare)
 

@@ -3,14 +3,19 @@
 The client library and the server both import this module, which only needs the standard library. A function named
 `…_fault` returns what is wrong with a value, as the end of a sentence that starts with the name of the field; None if
 the value is valid. `caller_fault` is only for new registrations, the others are also for existing ones.
+
+Names, ids, tags and metadata are stored in a *portable* form, which every release reads and which fits into keys and
+DNS. Whatever differs from it is stored as well, in the field `full` of the definition.
 """
 
 from __future__ import annotations
 
+import hashlib
 import ipaddress
 import re
-from collections.abc import Mapping
-from typing import Protocol
+from collections.abc import Callable, Mapping
+from itertools import islice
+from typing import Any, NamedTuple, Protocol
 
 from coordinator_client._shared.validation import shown
 
@@ -28,7 +33,32 @@ SERVICE_PATTERN = re.compile(r"[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?")
 ID_PATTERN = re.compile(r"[A-Za-z0-9_][A-Za-z0-9._-]{0,127}")
 ID_SIZE_MAX = 128
 LABEL_PATTERN = re.compile(r"[A-Za-z0-9._-]{1,128}")
-"""For tags, zones, versions, protocols, and names of ports and checks."""
+"""For portable tags, zones, versions, protocols, and names of ports and checks."""
+FULL_SERVICE_SIZE_MAX = 255
+FULL_ID_SIZE_MAX = 512
+
+
+def portable_service(name: str) -> str:
+    """Returns the name of a service as it is in keys and in DNS. All spellings with the same result are one service."""
+    if not name or SERVICE_PATTERN.fullmatch(name):
+        return name
+    lower = name.lower()
+    plain = re.sub(r"[^a-z0-9]", "-", lower).strip("-")
+    if name.isascii() and SERVICE_PATTERN.fullmatch(plain):
+        return plain
+    return f"{plain[:50]}-{_hash(lower)}".lstrip("-")
+
+
+def portable_id(id: str) -> str:
+    """Returns the id of an instance as it is in keys. Different ids stay different."""
+    if is_id(id):
+        return id
+    plain = re.sub(r"[^A-Za-z0-9._-]", "-", id).strip(".-")
+    return f"{plain[:100]}-{_hash(id)}".lstrip("-")
+
+
+def _hash(text: str) -> str:
+    return hashlib.sha256(text.encode(errors="replace")).hexdigest()[:12]
 
 
 def split_key(key: bytes) -> tuple[str, str, str] | None:
@@ -59,13 +89,27 @@ def split_check_key(key: bytes) -> tuple[str, str, str] | None:
 
 def service_fault(value: object) -> str | None:
     """Returns what is wrong with the name of a service."""
-    if isinstance(value, str) and SERVICE_PATTERN.fullmatch(value):
-        return None
-    return f"{shown(value)} is not 1 to 63 of a-z, 0-9 and '-', with no '-' at either end"
+    if isinstance(value, str) and "/" in value:
+        return f"{shown(value)} contains '/'"
+    return _name_fault(value, FULL_SERVICE_SIZE_MAX)
 
 
 def id_fault(value: object) -> str | None:
     """Returns what is wrong with the id of an instance."""
+    return _name_fault(value, FULL_ID_SIZE_MAX)
+
+
+def _name_fault(value: object, size_max: int) -> str | None:
+    if not isinstance(value, str) or not 0 < len(value) <= size_max or not value.isprintable():
+        return f"{shown(value)} is not 1 to {size_max} printable characters"
+    if value != value.strip():
+        return f"{shown(value)} begins or ends with a space"
+    # Such a name could not be a part of a URL.
+    return None if value.strip(".") else f"{shown(value)} consists of dots"
+
+
+def portable_id_fault(value: object) -> str | None:
+    """Returns what is wrong with the id in a key."""
     if is_id(value):
         return None
     return (
@@ -75,17 +119,17 @@ def id_fault(value: object) -> str | None:
 
 
 def is_id(value: object) -> bool:
-    """Whether a value may be the id of an instance."""
+    """Whether a value is a portable id."""
     return isinstance(value, str) and ID_PATTERN.fullmatch(value) is not None
 
 
 def is_label(value: object) -> bool:
-    """Whether a value may be a tag, or the name of a port or check."""
+    """Whether a value may be a portable tag, or the name of a port or check."""
     return isinstance(value, str) and LABEL_PATTERN.fullmatch(value) is not None
 
 
 def label_fault(value: object) -> str | None:
-    """Returns what is wrong with a tag, a zone, a version or the name of a port or check."""
+    """Returns what is wrong with a portable tag, a zone, a version or the name of a port or check."""
     if is_label(value):
         return None
     return f"{shown(value)} is not 1 to 128 of A-Z, a-z, 0-9, '.', '_' and '-'"
@@ -102,6 +146,11 @@ CHECKS_MAX = 32
 METADATA_PAIRS_MAX = 64
 METADATA_KEY_SIZE_MAX = 128
 METADATA_VALUE_SIZE_MAX = 512
+FULL_TAGS_MAX = 512
+FULL_TAG_SIZE_MAX = 4096
+FULL_METADATA_PAIRS_MAX = 512
+FULL_METADATA_KEY_SIZE_MAX = 512
+FULL_METADATA_VALUE_SIZE_MAX = 16_384
 PROXIES_MAX = 32
 PROTOCOL = "tcp"
 """The default protocol of a port."""
@@ -109,9 +158,73 @@ PROTOCOL = "tcp"
 
 def definition_fault(fields: Mapping[str, object]) -> tuple[str, str] | None:
     """Returns the name of the first invalid field of a definition (in JSON), and what is wrong with it."""
-    for name, fault_of in _FIELDS.items():
+    return _first_fault(fields, _FIELDS)
+
+
+def registration_fault(fields: Mapping[str, object]) -> tuple[str, str] | None:
+    """Like `definition_fault`, for fields that `portable_fields` is yet to convert."""
+    return _first_fault(fields, _FULL_FIELDS)
+
+
+def portable_fields(service: str, id: str, fields: Mapping[str, Any]) -> dict[str, Any]:
+    """Returns the definition of an instance as it is stored; `registration_fault` has accepted the fields."""
+    given = {"id": id, "service": service, **fields}
+    stored = given | {"id": portable_id(id), "service": portable_service(service)}
+    if fields.get("tags"):
+        stored["tags"] = list(islice(filter(is_label, fields["tags"]), TAGS_MAX))
+    if fields.get("metadata"):
+        fitting = (
+            (key, text)
+            for key, text in fields["metadata"].items()
+            if len(key) <= METADATA_KEY_SIZE_MAX and len(text) <= METADATA_VALUE_SIZE_MAX
+        )
+        stored["metadata"] = dict(islice(fitting, METADATA_PAIRS_MAX))
+    full = {name: value for name, value in given.items() if value != stored[name]}
+    return stored | {"full": full} if full else stored
+
+
+class Full(NamedTuple):
+    """The fields of an instance that have a portable form, as they were registered."""
+
+    service: str
+    id: str
+    tags: tuple[str, ...]
+    metadata: dict[str, str]
+
+
+def read_full(service: str, id: str, fields: Mapping[str, Any]) -> Full:
+    """Returns what a valid definition was registered with; `service` and `id`: those in its key.
+
+    An invalid part of `full` is ignored, so that all releases list the same instances.
+    """
+    tags, metadata = fields.get("tags"), fields.get("metadata")
+    if isinstance(full := fields.get("full"), dict):
+        if not service_fault(full.get("service")) and portable_service(full["service"]) == service:
+            service = full["service"]
+        if not id_fault(full.get("id")) and portable_id(full["id"]) == id:
+            id = full["id"]
+        if not _full_tags_fault(full.get("tags")):
+            tags = full["tags"]
+        if not _full_metadata_fault(full.get("metadata")):
+            metadata = full["metadata"]
+    return Full(service, id, tuple(tags or ()), metadata or {})
+
+
+def interface_of(fields: Mapping[str, object]) -> str:
+    """Returns the interface that registered an instance, such as `consul`; empty: one of Coordinator's own."""
+    interface = fields.get("interface")
+    return interface if isinstance(interface, str) and is_label(interface) else ""
+
+
+def _first_fault(
+    fields: Mapping[str, object], rules: Mapping[str, Callable[[object], str | None]]
+) -> tuple[str, str] | None:
+    for name, fault_of in rules.items():
         value = fields.get(name)
         if value is None and name not in _REQUIRED:
+            continue
+        # In Consul and Eureka, an instance needs no port. In our own interfaces, 0 is a port that was forgotten.
+        if name == "port" and value == 0 and type(value) is int and interface_of(fields):
             continue
         fault = fault_of(value)
         if fault is not None:
@@ -167,27 +280,52 @@ def _weight_fault(value: object) -> str | None:
     return _number_fault(value, 0, WEIGHT_MAX)
 
 
-def _metadata_fault(value: object) -> str | None:
+def _metadata_fault(
+    value: object,
+    pairs_max: int = METADATA_PAIRS_MAX,
+    key_size_max: int = METADATA_KEY_SIZE_MAX,
+    value_size_max: int = METADATA_VALUE_SIZE_MAX,
+) -> str | None:
     if not isinstance(value, Mapping):
         return f"{shown(value)} is not a mapping of text to text"
-    if len(value) > METADATA_PAIRS_MAX:
-        return f"has {len(value)} pairs, more than {METADATA_PAIRS_MAX}"
+    if len(value) > pairs_max:
+        return f"has {len(value)} pairs, more than {pairs_max}"
     for key, text in value.items():
         if not isinstance(key, str) or not isinstance(text, str):
             return f"{shown(key)}: {shown(text)} is not text"
-        if not 0 < len(key) <= METADATA_KEY_SIZE_MAX:
-            return f"has a key, {shown(key)}, that is not 1 to {METADATA_KEY_SIZE_MAX} characters"
-        if len(text) > METADATA_VALUE_SIZE_MAX:
-            return f"{shown(key)} is longer than {METADATA_VALUE_SIZE_MAX} characters"
+        if not 0 < len(key) <= key_size_max:
+            return f"has a key, {shown(key)}, that is not 1 to {key_size_max} characters"
+        if len(text) > value_size_max:
+            return f"{shown(key)} is longer than {value_size_max} characters"
     return None
 
 
-def _tags_fault(value: object) -> str | None:
+def _full_metadata_fault(value: object) -> str | None:
+    return _metadata_fault(
+        value, FULL_METADATA_PAIRS_MAX, FULL_METADATA_KEY_SIZE_MAX, FULL_METADATA_VALUE_SIZE_MAX
+    )
+
+
+def _tags_fault(
+    value: object,
+    count_max: int = TAGS_MAX,
+    fault_of: Callable[[object], str | None] = label_fault,
+) -> str | None:
     if not isinstance(value, list | tuple):
         return f"{shown(value)} is not a sequence of texts"
-    if len(value) > TAGS_MAX:
-        return f"has {len(value)} entries, more than {TAGS_MAX}"
-    return next(filter(None, map(label_fault, value)), None)
+    if len(value) > count_max:
+        return f"has {len(value)} entries, more than {count_max}"
+    return next(filter(None, map(fault_of, value)), None)
+
+
+def _full_tags_fault(value: object) -> str | None:
+    return _tags_fault(value, FULL_TAGS_MAX, _full_tag_fault)
+
+
+def _full_tag_fault(value: object) -> str | None:
+    if isinstance(value, str) and len(value) <= FULL_TAG_SIZE_MAX and value.isprintable():
+        return None
+    return f"{shown(value)} is not text of at most {FULL_TAG_SIZE_MAX} printable characters"
 
 
 def _ports_fault(value: object) -> str | None:
@@ -221,7 +359,7 @@ def _checks_fault(value: object) -> str | None:
     return None
 
 
-_FIELDS = {
+_FIELDS: dict[str, Callable[[object], str | None]] = {
     "address": address_fault,
     "port": port_fault,
     "metadata": _metadata_fault,
@@ -232,6 +370,7 @@ _FIELDS = {
     "version": label_fault,
     "checks": _checks_fault,
 }
+_FULL_FIELDS = _FIELDS | {"metadata": _full_metadata_fault, "tags": _full_tags_fault}
 _REQUIRED = ("address", "port")
 
 

@@ -24,13 +24,12 @@ from coordinator_client import (
 from coordinator_client._services.instances import ROOT, service_prefix, unlisted_because
 from coordinator_client._services.service_table import ServiceTable
 from coordinator_client._shared import validation
-from coordinator_client._shared.service_rules import DEFINITIONS
+from coordinator_client._shared.service_rules import DEFINITIONS, SERVICE_PATTERN
 from coordinator_client.cli import arguments, output
 from coordinator_client.cli.child import Child
 from coordinator_client.cli.keys import fail_not_found
 from coordinator_client.cli.options import name_address, options, print_error, shared_options
 from coordinator_client.cli.signals import closing_on_interrupt, wait_for_signal
-from coordinator_client.errors import InvalidArgument
 
 INSTANCE_COLUMNS = ("id", "endpoint", "state", "zone", "version", "metadata")
 START_WAIT_S = 1.0
@@ -310,11 +309,10 @@ def follow(client: Client, name: str | None) -> Iterator[Change]:
         for batch in batches:
             for service in services_in(batch) | (tables.keys() if batch.snapshot else set()):
                 if service not in tables:
-                    try:
-                        tables[service] = ServiceTable(service, proxies=False)
-                    except InvalidArgument:
+                    if not SERVICE_PATTERN.fullmatch(service):
                         # The key is not a registration.
                         continue
+                    tables[service] = ServiceTable(service, proxies=False)
                 yield from tables[service].apply(batch)
 
 

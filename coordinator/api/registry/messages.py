@@ -73,7 +73,7 @@ def instance_message(instance: Instance) -> registry_pb2.Instance:
     protocols = instance.protocols
     return registry_pb2.Instance(
         service=instance.service,
-        id=instance.id,
+        id=instance.full_id,
         address=instance.address,
         port=instance.port,
         ports={

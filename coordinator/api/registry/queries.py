@@ -48,7 +48,7 @@ class RegistryQueries:
 
     async def list(self, call: Call, request: ListRequest) -> ListResponse:
         """Lists all services, or the instances of one, a page at a time."""
-        check_service_field(request.service)
+        request.service = check_service_field(request.service)
         if request.limit < 0:
             raise invalid("limit", "is negative")
         response = await (self._instances if request.service else self._services)(call, request)
@@ -90,7 +90,7 @@ class RegistryQueries:
         request = await stream.receive()
         if request is None:
             return
-        check_service_field(request.service)
+        request.service = check_service_field(request.service)
         await self._catch_up(stream, local=request.local, min_revision=request.min_revision)
         subscription = self._catalog.subscribe(request.service)
         try:

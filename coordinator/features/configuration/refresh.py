@@ -13,7 +13,7 @@ from collections.abc import Iterator
 import structlog
 
 from coordinator.catalog.check_definitions import InvalidCheck
-from coordinator.catalog.instances import Instance
+from coordinator.catalog.instances import Instance, portable_service
 from coordinator.catalog.interface import Services
 from coordinator.features.configuration.settings import RefreshSettings
 from coordinator.features.webhooks.definitions import parse_url
@@ -113,7 +113,7 @@ class Refresher:
 
     def _concerned(self, applications: dict[str, float]) -> Iterator[Instance]:
         names = self._services.services() if SHARED in applications else applications
-        for name in names:
+        for name in dict.fromkeys(map(portable_service, names)):
             yield from (each for each in self._services.service(name) if PATH in each.metadata)
 
     async def _tell(self, instance: Instance) -> None:

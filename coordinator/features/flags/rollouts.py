@@ -14,6 +14,7 @@ import time
 
 import structlog
 
+from coordinator.catalog.instances import portable_service
 from coordinator.catalog.interface import Services
 from coordinator.catalog.subscriptions import EVERY as EVERY_SERVICE
 from coordinator.errors import RequestError
@@ -126,7 +127,7 @@ class RolloutRunner:
             return None
         for gate in rollout.gates:
             if gate.service is not None:
-                instances = self._services.service(gate.service)
+                instances = self._services.service(portable_service(gate.service))
                 healthy = sum(instance.healthy for instance in instances)
                 if (fault := service_fault(gate, healthy, len(instances))) is not None:
                     return fault

@@ -17,6 +17,8 @@ from __future__ import annotations
 import enum
 from dataclasses import dataclass
 
+from coordinator.catalog.instances import portable_service
+
 Labels = tuple[bytes, ...]
 
 _NIBBLES = frozenset(b"0123456789abcdef")
@@ -99,8 +101,8 @@ def _read_service(labels: Labels) -> ParsedName:
         if len(before) > 1 or not before[0].startswith(b"_") or last == b"_":
             return MISSING
         tag = "" if last in _ANY_TRANSPORT else _text(last[1:])
-        return ParsedName(Kind.SERVICE_SRV, service=_text(before[0][1:]), tag=tag)
-    service = _text(last)
+        return ParsedName(Kind.SERVICE_SRV, service=_service(before[0][1:]), tag=tag)
+    service = _service(last)
     if len(before) > 1 and before[0].startswith(b"_") and before[-1].startswith(b"_"):
         # The name of a port may contain dots.
         port = ".".join(map(_text, before[:-1]))[1:]
@@ -109,9 +111,12 @@ def _read_service(labels: Labels) -> ParsedName:
     return ParsedName(Kind.SERVICE, service=service, tag=".".join(map(_text, before)))
 
 
+def _service(label: bytes) -> str:
+    return portable_service(_text(label))
+
+
 def _text(label: bytes) -> str:
-    # Existing names are ASCII. Latin-1 keeps all others distinct from them.
-    return label.decode("latin-1")
+    return label.decode(errors="replace")
 
 
 def _read_address(labels: Labels) -> ParsedName:

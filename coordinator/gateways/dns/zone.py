@@ -44,6 +44,7 @@ HOSTS_MAX = 8
 """Host names that are looked up for one answer."""
 INSTANCES_MAX = 1_000
 """Instances of a service for which records are made at a time."""
+NAME_LENGTH_MAX = 253
 CACHED_INSTANCES_MAX = 100_000
 CACHED_RECORDS_MAX = 50_000
 
@@ -64,6 +65,8 @@ class InstanceGroups:
         """Names that only exist because there are names below them: a tag `v1.2` makes `2` such a name."""
         for instance in instances:
             for tag in dict.fromkeys(map(str.lower, instance.tags)):
+                if len(tag) > NAME_LENGTH_MAX:
+                    continue
                 self.tags.setdefault(tag, []).append(instance)
             for port in dict.fromkeys(_ports_of(instance)):
                 self.ports.setdefault(port, []).append(instance)

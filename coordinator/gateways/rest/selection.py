@@ -50,6 +50,5 @@ def select(
     if key is not None:
         return Selector(one_key(limits, key))
     if service is not None:
-        check_service_field(service)
-        return keys_of(service)
+        return keys_of(check_service_field(service))
     return with_prefix(prefix or b"")

@@ -161,7 +161,7 @@ async def read_service(call: HttpCall, query: ServiceQuery) -> Reply[Service] | 
     The ETag changes with each change of the service. With `wait` and the last ETag in If-None-Match, the reply comes
     when there is a change.
     """
-    check_service_field(query.service)
+    query.service = check_service_field(query.service)
     conditions = Conditions.of(call.request)
     catalog, after = call.caller.catalog, listing.place_of(_page_token(query.next))
     await listing.catch_up(call.node, catalog, call.deadline_s(), local=query.local)
@@ -208,7 +208,7 @@ def _instance(call: HttpCall, found: instances.Instance) -> Instance:
     definition = state.get(definition_key(found.service, found.id))
     author, time = _signature(state.get(state_key(found.service, found.id)))
     return Instance(
-        id=found.id,
+        id=found.full_id,
         address=found.address,
         port=found.port,
         state=found.state.status,

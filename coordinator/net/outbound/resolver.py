@@ -50,6 +50,13 @@ class Address:
             return self.host, self.port, 0, self.scope
         return self.host, self.port
 
+    @property
+    def loopback(self) -> bool:
+        """Whether a connection to it ends at this machine's loopback, as also one to 0.0.0.0 does."""
+        ip = ipaddress.ip_address(self.host.partition("%")[0])
+        plain = getattr(ip, "ipv4_mapped", None) or ip
+        return plain.is_loopback or plain.is_unspecified
+
     def __str__(self) -> str:
         host = f"[{self.host}]" if self.family == socket.AF_INET6 else self.host
         return f"{host}:{self.port}"

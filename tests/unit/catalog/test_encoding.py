@@ -40,7 +40,7 @@ def test_fields_without_a_value_are_left_out() -> None:
         ({"address": "h"}, "port"),
         ({"address": "", "port": 1}, "address"),
         ({"address": "h", "port": 0, "zone": "/"}, "port"),
-        ({"address": "h", "port": 1, "tags": ["/"], "weight": 1}, "tags"),
+        ({"address": "h", "port": 1, "tags": ["\n"], "weight": 1}, "tags"),
         ({"address": "h", "port": 1, "ports": {"a": "b"}}, "ports"),
     ],
 )

@@ -69,6 +69,10 @@ def test_all_documented_fields_are_parsed() -> None:
         mod_revision=7,
         session=99,
         packed=bytes([10, 0, 0, 7]),
+        own_state=InstanceState("warning", "slow"),
+        name="pay",
+        full_id="i-1",
+        node="10.0.0.7",
     )
     assert found.healthy and found.place == (5, "i-1")
 

@@ -115,7 +115,7 @@ def test_a_command_starts_while_the_cluster_is_unreachable(
     for options, code, out, expected in (
         ((), 7, "runs\n", "can't register web/"),
         (("--register-first",), 4, "", "Connection refused"),
-        (("--id", "a/b"), 2, "", "instance id 'a/b'"),
+        (("--id", ".."), 2, "", "instance id '..'"),
         (("--drain", "nan"), 2, "", "drain is nan"),
     ):
         command = (*place, *options, "--", "sh", "-c", "echo runs; exit 7")

@@ -167,7 +167,8 @@ def test_messages_have_all_fields_of_definitions() -> None:
     message = pb.Check()
     parts = [message, *(getattr(message, kind) for kind in KINDS)]
     names = {field.name for part in parts for field in part.DESCRIPTOR.fields}
-    assert names - set(KINDS) == CHECK_FIELDS - {"kind"}
+    for_consul = {"body", "id", "loopback", "node", "redirects", "warning_status"}
+    assert names - set(KINDS) == CHECK_FIELDS - {"kind"} - for_consul
     for kind, fields in declared_checks.KINDS.items():
         assert list(fields) == [field.name for field in getattr(message, kind).DESCRIPTOR.fields]
     assert [*KINDS, *declared_checks.COMMON] == [field.name for field in message.DESCRIPTOR.fields]

@@ -187,7 +187,7 @@ async def test_a_local_read_sees_writes_through_the_same_member(api: Api) -> Non
 @pytest.mark.parametrize(
     ("fields", "field"),
     [
-        ({"service": "Pay"}, "service"),
+        ({"service": "p/y"}, "service"),
         ({"limit": -1}, "limit"),
         ({"min_revision": -1}, "min_revision"),
         ({"service": "pay", "page_token": "x"}, "page_token"),
@@ -355,7 +355,7 @@ async def test_a_slow_watch_gets_a_new_snapshot() -> None:
 
 async def test_bad_watches_name_the_field(api: Api) -> None:
     for stream, field in (
-        (watch(api, "Pay"), "service"),
+        (watch(api, "p/y"), "service"),
         (watch(api, min_revision=-1), "min_revision"),
     ):
         code, _, details = await refused(stream.read())

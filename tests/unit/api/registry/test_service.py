@@ -210,12 +210,12 @@ async def test_the_session_must_exist(api: Api) -> None:
 @pytest.mark.parametrize(
     ("fields", "field"),
     [
-        ({"service": "Pay"}, "instance.service"),
+        ({"service": "pay "}, "instance.service"),
         ({"service": "pay/x"}, "instance.service"),
         ({"service": ""}, "instance.service"),
         ({"id": ""}, "instance.id"),
-        ({"id": "../x"}, "instance.id"),
-        ({"id": "x/y"}, "instance.id"),
+        ({"id": ".."}, "instance.id"),
+        ({"id": "x\ny"}, "instance.id"),
         ({"address": ""}, "instance.address"),
         ({"address": "a b"}, "instance.address"),
         ({"port": 0}, "instance.port"),
@@ -223,9 +223,9 @@ async def test_the_session_must_exist(api: Api) -> None:
         ({"ports": {"admin": pb.Port()}}, "instance.ports"),
         ({"ports": {"ad min": pb.Port(port=1)}}, "instance.ports"),
         ({"metadata": {"": "x"}}, "instance.metadata"),
-        ({"metadata": {"k": "x" * 513}}, "instance.metadata"),
-        ({"metadata": {str(n): "" for n in range(65)}}, "instance.metadata"),
-        ({"tags": ["a/b"]}, "instance.tags"),
+        ({"metadata": {"k": "x" * 16_385}}, "instance.metadata"),
+        ({"metadata": {str(n): "" for n in range(513)}}, "instance.metadata"),
+        ({"tags": ["a\nb"]}, "instance.tags"),
         ({"weight": 65_536}, "instance.weight"),
         ({"zone": "é"}, "instance.zone"),
         ({"version": "1 2"}, "instance.version"),
@@ -264,7 +264,7 @@ async def test_bad_registrations_name_the_field(
 @pytest.mark.parametrize(
     ("call", "field"),
     [
-        (lambda api: deregister(api, "a/b"), "id"),
+        (lambda api: deregister(api, "a\nb"), "id"),
         (lambda api: deregister(api, session=-1), "session"),
         (lambda api: set_state(api, 0), "state"),
         (lambda api: set_state(api, 8), "state"),

@@ -120,7 +120,7 @@ async def test_an_operator_deregisters_an_instance_and_the_cause_is_reported(
             await client.deregister("pay", "i-1")
         assert caught.value.reason == "INSTANCE_NOT_FOUND"
         with pytest.raises(InvalidArgument):
-            await client.deregister("pay", "a/b")
+            await client.deregister("pay", "a\nb")
         # It only registers again after it has lost its session.
         await client.close_session(mine.session.id)
         change = await changes.next(20)

@@ -78,7 +78,7 @@ def test_valid_names_of_services(name: str) -> None:
     assert layout.service_prefix(name) == f"/services/{name}/"
 
 
-@pytest.mark.parametrize("name", ["", "-a", "a-", "A", "a_b", "a.b", "a/b", "ä", "a" * 64, "a\n"])
+@pytest.mark.parametrize("name", ["", " a", "a ", "..", "a/b", "a" * 256, "a\n"])
 def test_invalid_names_of_services(name: str) -> None:
     with pytest.raises(InvalidArgument, match="service"):
         layout.service_prefix(name)
@@ -91,7 +91,7 @@ def test_valid_ids(id: str) -> None:
     assert layout.split_key("pay", layout.state_key("pay", id).encode()) == ("state", id)
 
 
-@pytest.mark.parametrize("id", ["", ".", "..", "-a", "a/b", "a b", "ä", "a" * 129, "a\n"])
+@pytest.mark.parametrize("id", ["", ".", "..", " a", "a" * 513, "a\n"])
 def test_invalid_ids(id: str) -> None:
     with pytest.raises(InvalidArgument, match="id"):
         layout.definition_key("pay", id)
@@ -116,11 +116,11 @@ def test_other_keys_belong_to_no_instance(key: bytes) -> None:
     [
         {"port": 0}, {"port": 65536}, {"port": "80"}, {"port": True}, {"address": ""},
         {"address": "[::1]"}, {"address": "a" * 254}, {"weight": -1}, {"weight": 70_000},
-        {"zone": ""}, {"version": "a b"}, {"tags": ("",)}, {"tags": ("a",) * 65},
+        {"zone": ""}, {"version": "a b"}, {"tags": ("\n",)}, {"tags": ("a",) * 513},
         {"ports": {"": 1}}, {"ports": {f"p{n}": 1 for n in range(33)}}, {"protocols": {"log": "udp"}},
         {"ports": {"a": 1}, "protocols": {"a": ""}}, {"ports": {"a": 1}, "protocols": "udp"},
         {"metadata": {"": "x"}},
-        {"metadata": {"k": "x" * 513}}, {"metadata": {f"k{n}": "" for n in range(65)}},
+        {"metadata": {"k": "x" * 16_385}}, {"metadata": {f"k{n}": "" for n in range(513)}},
         {"metadata": {"k": 3}},
     ],
 )  # fmt: skip

@@ -69,7 +69,9 @@ def named(name: str) -> ParsedName:
         ("a.7f000001.addr.", Kind.MISSING, {}),
         ("other.", Kind.MISSING, {}),
         ("a.ns.", Kind.MISSING, {}),
-        ("\\233.service.", Kind.SERVICE, {"service": "é"}),
+        ("order_service.service.", Kind.SERVICE, {"service": "order-service"}),
+        ("_order_service._tcp.service.", Kind.SERVICE_SRV, {"service": "order-service"}),
+        ("\\195\\169.service.", Kind.SERVICE, {"service": "4a99557e4033"}),
     ],
 )
 def test_names_in_the_domain(name: str, kind: Kind, more: dict[str, object]) -> None:

@@ -1,0 +1,59 @@
+"""Checks that mirror the health of another instance, or of a node of Consul."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+from coordinator.catalog.check_definitions import Alias
+from coordinator.catalog.health import ALIAS, worst
+from coordinator.catalog.instances import NODES, Instance
+from coordinator.catalog.interface import CheckedServices
+from coordinator.checks.http_probe import Warned
+from coordinator.checks.scheduled_check import ScheduledCheck
+
+
+class Aliases:
+    """The aliases that this node runs, by the node that they look at."""
+
+    def __init__(self) -> None:
+        self._checks: dict[str, dict[ScheduledCheck, Alias]] = {}
+
+    def add(self, check: ScheduledCheck) -> None:
+        """Adds a check, if it is an alias."""
+        if (alias := check.alias) is not None:
+            self._checks.setdefault(alias.node, {})[check] = alias
+
+    def remove(self, check: ScheduledCheck) -> None:
+        """Removes a check, if it is there."""
+        if (alias := check.alias) is not None and alias.node in self._checks:
+            self._checks[alias.node].pop(check, None)
+            if not self._checks[alias.node]:
+                del self._checks[alias.node]
+
+    def concerned(self, changed: Instance) -> dict[tuple[str, str], None]:
+        """Returns service and id of the instances whose aliases may depend on an instance."""
+        checks = self._checks.get(changed.node, {})
+        return {check.pair: None for check, alias in checks.items() if _is_target(alias, changed)}
+
+
+def _is_target(alias: Alias, instance: Instance) -> bool:
+    return instance.id == alias.id if alias.id else instance.service == NODES
+
+
+def mirror(catalog: CheckedServices, alias: Alias, may_see: Callable[[str], bool]) -> str | None:
+    """Runs an alias, with a result like that of a probe. `may_see`: whether its owner may see a service."""
+    present = catalog.on_node(alias.node)
+    # Whoever sees an instance also sees the health of its node.
+    found = (i for i in present if _is_target(alias, i) and (not alias.id or may_see(i.service)))
+    target = min(found, key=lambda instance: instance.place, default=None)
+    what = "the aliased instance" if alias.id else "the node"
+    if target is None:
+        return None if present and not alias.id else f"{what} is not registered"
+    # Without the target's own aliases: two that mirror each other could change for ever.
+    definitions = target.check_definitions
+    checks = {n: s for n, s in target.checks.items() if definitions[n].get("kind") != ALIAS}
+    status = worst(target.own_state, checks).status
+    if status == "passing":
+        return None
+    note = f"the state of {what} is {status}"
+    return Warned(note) if status == "warning" else note
