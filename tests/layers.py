@@ -26,7 +26,7 @@ def allow(own: str, third_party: str, banned_stdlib: str = "") -> Allowed:
 NODE = (
     "node.interface node.slots node.snapshot_downloads node.watches node.channels consensus.interface "
     "node.client_sessions node.key_history node.progress node.requests node.failures node.feed node.numbered_writes "
-    "state.commands state.model state.results"
+    "shares.fairness state.commands state.model state.results"
 )
 """The interface of a node, and the modules whose types it uses."""
 
@@ -54,9 +54,10 @@ PACKAGES = {
         "msgspec zstandard structlog xxhash",
     ),
     "node": allow(
-        "errors settings.core metrics.measures net.naming state consensus.interface",
+        "errors settings.core metrics.measures net.naming shares state consensus.interface",
         "intervaltree msgspec structlog",
     ),
+    "shares": allow("errors settings.core state", "msgspec structlog"),
     "schemas": allow(
         "errors state.commands state.schemas",
         "msgspec coordinator_client._shared.configuration",
@@ -85,7 +86,8 @@ PACKAGES = {
         "coordinator_client.pb coordinator_client._shared.service_rules google.protobuf structlog",
     ),
     "net.grpc.front": allow(
-        "errors settings.core net.listening net.protobuf net.rpc net.grpc net.encryption net.tls_listener",
+        "errors settings.core net.listening net.protobuf net.rpc net.grpc net.encryption net.tls_listener "
+        "shares.connections shares.fairness",
         "coordinator_client._shared.http2 google grpc_health prometheus_client structlog",
     ),
     "net.grpc": allow(
@@ -123,9 +125,11 @@ PACKAGES = {
     "gateways": allow(GATEWAY, "aiohttp msgspec prometheus_client structlog"),
     "features": allow(f"gateways.rest {GATEWAY}", "aiohttp msgspec prometheus_client structlog"),
     "gateways.dashboard": allow("gateways.interface", "aiohttp"),
-    "net.http": allow("errors settings.core", "aiohttp structlog"),
+    "net.http": allow(
+        "errors settings.core shares.connections shares.fairness", "aiohttp structlog"
+    ),
     "server": allow(
-        "errors settings.core settings.fields metrics.measures net access gateways.interface "
+        "errors settings.core settings.fields metrics.measures net access gateways.interface shares.connections "
         f"{NODE}",
         "aiohttp prometheus_client structlog",
     ),

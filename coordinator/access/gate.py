@@ -32,6 +32,7 @@ class Gate:
         self._node = node
         self._login_required = login_required
         self.audit = audit
+        self.shares = node.shares
         self._catalogs = UserCatalogs(node, catalog)
         self.identify = Identifier(node, audit.record, login_required=login_required)
         self.streams = UserStreams(node, self.identify.seconds_left)

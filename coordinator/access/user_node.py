@@ -40,6 +40,7 @@ from coordinator.node.messages import ONLY_LOOK, ChannelQuestion, ChannelReport,
 from coordinator.node.snapshot_downloads import SnapshotDownload, StateExport
 from coordinator.node.watches import Allows, WatchStream
 from coordinator.settings.core import Limits, Timing
+from coordinator.shares.fairness import Pool
 from coordinator.state.accounts import Accounts, Need, Rights, lacking, may_use, sessions_of
 from coordinator.state.commands import (
     ChangeAccounts,
@@ -49,7 +50,6 @@ from coordinator.state.commands import (
     DisableAuth,
     LeaderCommand,
     Op,
-    Put,
     Range,
     RequestId,
     Selector,
@@ -347,10 +347,23 @@ class UserNode:
                 self._lacking(missing, client)
             return missing is None and (allows is None or allows(selector))
 
-        stream = self._node.open_watch_stream(may_read)
+        stream = self._node.open_watch_stream(may_read, self._user)
         if self.opened is not None:
             self.opened.add(stream, WatchStream.revoke)
         return stream
+
+    # --- shares -----------------------------------------------------------------------------------------
+
+    @property
+    def watch_pool(self) -> Pool:
+        """For gateways that serve the watches of many clients from one stream, and count them themselves."""
+        return self._node.watch_pool
+
+    def require_share(
+        self, resource: str, limit: int, total: int, held: Callable[[], int], more: int = 1
+    ) -> None:
+        """Raises RequestError unless the user may take more of a limit; see `Shares.require`."""
+        self._node.shares.require(resource, limit, total, self._user, held, more)
 
     # --- channels -------------------------------------------------------------------------------------
 
@@ -379,7 +392,9 @@ class UserNode:
                     return self._lacking(need, client)
             return None if refuses is None else refuses(name, pattern)
 
-        subscriber = self._node.open_subscriber(notify, cost=cost, peer=peer, refuses=refuse)
+        subscriber = self._node.open_subscriber(
+            notify, cost=cost, peer=peer, refuses=refuse, user=self._user
+        )
         if self.opened is not None:
             self.opened.add(subscriber, lambda each: each.fail(user_changed()))
         return subscriber
@@ -628,11 +643,3 @@ class UserState:
     @property
     def session_count(self) -> int:
         return self._node.state.session_count
-
-    @property
-    def sequence_parent_count(self) -> int:
-        return self._node.state.sequence_parent_count
-
-    def has_sequence_parent(self, key: bytes) -> bool:
-        self._user.require(Put(key, b"", sequence=True))
-        return self._node.state.has_sequence_parent(key)

@@ -3,14 +3,14 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Iterator
+from collections.abc import Awaitable, Callable
 from functools import partial
 from typing import Any, Generic, NamedTuple, TypeVar
 
 from coordinator.api import render
 from coordinator.api.convert import Converter
 from coordinator.api.encoded_keys import EncodedKeyCache
-from coordinator.errors import invalid, too_large
+from coordinator.errors import invalid
 from coordinator.net.protobuf import PartlyEncoded
 from coordinator.net.rpc import (
     Call,
@@ -28,7 +28,7 @@ from coordinator.node.interface import Node
 from coordinator.node.key_history import list_versions
 from coordinator.node.numbered_writes import check_window
 from coordinator.node.requests import check_reply, writes
-from coordinator.state.commands import Compact, Put, Range, Txn, Write
+from coordinator.state.commands import Compact, Range, Txn, Write
 from coordinator.state.model import KeyValue
 from coordinator.state.past import is_archived
 from coordinator.state.results import (
@@ -151,7 +151,6 @@ class KVService:
         """Writes a key."""
         self._convert.check_size(request)
         op = self._convert.put(request)
-        self._check_sequences(op)
         return self._offer(call, Write(op, self._convert.request_id(request, request.request)))
 
     def _finish_put(self, outcome: Outcome) -> Message:
@@ -180,7 +179,6 @@ class KVService:
             raise self._convert.too_deep()
         self._convert.check_size(request)
         txn = self._convert.txn(request)
-        self._check_sequences(txn)
         request_id = self._convert.request_id(request, request.request)
         if not writes(txn) and request_id is None:
             return self._wait(call, _Read(txn, request))
@@ -235,19 +233,6 @@ class KVService:
         check_window(self._node, command.request)
         return self._node.offer(command, self._deadline(call))
 
-    def _check_sequences(self, op: Put | Txn) -> None:
-        """Refuses sequence numbers for too many parents.
-
-        Checked here and not in apply, as limits may differ between nodes.
-        """
-        if isinstance(op, Put) and not op.sequence:
-            return
-        limit, state = self._node.limits.sequence_parents_max, self._node.state
-        if state.sequence_parent_count >= limit and not all(
-            state.has_sequence_parent(key) for key in _sequence_keys(op)
-        ):
-            raise too_large("the number of parents with sequence numbers", limit + 1, limit)
-
 
 async def _encode_large(
     result: RangeResult,
@@ -274,12 +259,3 @@ def _result_of(outcome: Outcome) -> Result:
     if isinstance(outcome.result, Failure):
         raise error_of(outcome.result)
     return outcome.result
-
-
-def _sequence_keys(op: object) -> Iterator[bytes]:
-    """Yields the keys that get a sequence number."""
-    if isinstance(op, Txn):
-        for inner in (*op.success, *op.failure):
-            yield from _sequence_keys(inner)
-    elif isinstance(op, Put) and op.sequence:
-        yield op.key

@@ -79,8 +79,6 @@ def _check_open(
     size = sum(len(k.encode()) + len(v.encode()) for k, v in metadata.items())
     if size > limits.session_metadata_size_bytes_max:
         raise too_large("metadata in bytes", size, limits.session_metadata_size_bytes_max)
-    if node.state.session_count >= limits.sessions_max:
-        raise too_large("the number of sessions", limits.sessions_max + 1, limits.sessions_max)
 
 
 async def close_session(

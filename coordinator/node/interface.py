@@ -16,9 +16,10 @@ from coordinator.node.messages import ChannelQuestion, ChannelReport, Figures, R
 from coordinator.node.snapshot_downloads import SnapshotDownload, StateExport
 from coordinator.node.watches import Allows, WatchStream
 from coordinator.settings.core import Limits, Timing
+from coordinator.shares.fairness import Pool, Shares
 from coordinator.state.accounts import Accounts
 from coordinator.state.commands import ClientCommand, Range, RequestId, Selector, Txn
-from coordinator.state.model import Batch, Cause, KeyValue, Session
+from coordinator.state.model import SYSTEM, Batch, Cause, KeyValue, Session
 from coordinator.state.past import Change
 from coordinator.state.results import Failure, Outcome, RangeResult, TxnResult
 
@@ -95,11 +96,6 @@ class State(Protocol):
 
     @property
     def session_count(self) -> int: ...
-
-    @property
-    def sequence_parent_count(self) -> int: ...
-
-    def has_sequence_parent(self, key: bytes) -> bool: ...
 
     def get(self, key: bytes) -> KeyValue | None: ...
 
@@ -337,6 +333,32 @@ class Node(Protocol):
 
 class UncheckedNode(Node, Protocol):
     """The node itself, for the part that checks what each user may do."""
+
+    @property
+    def shares(self) -> Shares:
+        """How the users share the limits of this member."""
+        ...
+
+    @property
+    def watch_pool(self) -> Pool:
+        """The watches of this member, by user."""
+        ...
+
+    def open_watch_stream(self, allows: Allows | None = None, user: str = SYSTEM) -> WatchStream:
+        """See `Node`. The watches count for `user`."""
+        ...
+
+    def open_subscriber(
+        self,
+        notify: Callable[[], None],
+        *,
+        cost: int = 1,
+        peer: str = "",
+        refuses: Refuses | None = None,
+        user: str = SYSTEM,
+    ) -> Subscriber:
+        """See `Node`. The subscriptions count for `user`."""
+        ...
 
     def offer(
         self,

@@ -26,7 +26,7 @@ from coordinator.node.attachments import Attachments
 from coordinator.node.barriers import Barriers
 from coordinator.node.channels.hub import ChannelHub
 from coordinator.node.channels.subscriber import Refuses, Subscriber
-from coordinator.node.compaction import Compaction
+from coordinator.node.compaction import LEAST_SHARE, Compaction
 from coordinator.node.expiry import ExpiryPolicy, KeepNothing
 from coordinator.node.freed_memory import return_freed_memory
 from coordinator.node.integrity import Integrity
@@ -64,12 +64,15 @@ from coordinator.node.sessions import SessionExpirer
 from coordinator.node.snapshot_downloads import SnapshotDownload, SnapshotDownloads, StateExport
 from coordinator.node.space import Space
 from coordinator.node.state_version import StateVersion
+from coordinator.node.unused_counters import UnusedCounters
 from coordinator.node.watches import Allows, WatchHub, WatchStream
 from coordinator.settings.core import Limits, Timing
+from coordinator.shares.admission import Admission
+from coordinator.shares.fairness import Pool, Shares
 from coordinator.state import schemas
 from coordinator.state.commands import Command, Write
 from coordinator.state.machine import NEEDS_VERSION_3, StateMachine, too_early
-from coordinator.state.model import VERSION
+from coordinator.state.model import SYSTEM, VERSION
 from coordinator.state.results import Outcome
 from coordinator.state.snapshot import Prepared
 
@@ -121,7 +124,9 @@ class MemberNode:
         self._client_address = client_address
         self._loop = asyncio.get_running_loop()
         self._started_at = self._loop.time()
-        self._hub = WatchHub(self.state, limits, self.measures)
+        self.shares = Shares(self.state)
+        self._admission = Admission(self.state, limits, self.shares, LEAST_SHARE)
+        self._hub = WatchHub(self.state, limits, self.measures, self.shares)
         self._revisions = RevisionWaiters(self.state)
         self._tidying = False
         self._turns_freeing = 0
@@ -149,6 +154,7 @@ class MemberNode:
         self._snapshot_downloads: SnapshotDownloads
         self._compaction: Compaction
         self._retention: Retention
+        self._unused_counters: UnusedCounters
         self._integrity: Integrity
         self._space: Space
         self._channels: ChannelHub
@@ -173,6 +179,7 @@ class MemberNode:
         )
         self._compaction = Compaction(consensus, state, limits, timing, self._offer_own)
         self._retention = Retention(consensus, state, limits, timing, self._offer_own)
+        self._unused_counters = UnusedCounters(consensus, state, limits, self._offer_own)
         self._integrity = Integrity(consensus, state, me, timing, self._offer_own, self._fail)
         self._keep_alives = KeepAlives(consensus, self._expirer)
         self._attachments = Attachments(consensus, state, self._expirer)
@@ -182,7 +189,7 @@ class MemberNode:
         self._snapshot_downloads = SnapshotDownloads(
             consensus, state, limits, self._data_dir, lambda: self.disk_free_bytes
         )
-        self._channels = channels = ChannelHub(consensus, me, limits, self.measures)
+        self._channels = channels = ChannelHub(consensus, me, limits, self.measures, self.shares)
         self._receivers: dict[type, Callable[[int, Any], None]] = {
             Forward: self._proposals.receive,
             Refused: lambda _, message: self._proposals.refused(message),
@@ -278,6 +285,8 @@ class MemberNode:
         self._expirer.check()
         self._compaction.check(now)
         self._retention.check(now)
+        self._unused_counters.check(now)
+        self.shares.quotas.measure()
         self._integrity.check(now)
         self._state_version.check(now)
         if self.state.untidy:
@@ -312,7 +321,11 @@ class MemberNode:
 
     @property
     def watch_count(self) -> int:
-        return self._hub.count
+        return self._hub.pool.total
+
+    @property
+    def watch_pool(self) -> Pool:
+        return self._hub.pool
 
     @property
     def disk_free_bytes(self) -> int | None:
@@ -344,7 +357,11 @@ class MemberNode:
             self._space.admit(command)
             if self.state.version < VERSION:
                 _refuse_too_early(command, self.state.version)
-            return self._proposals.offer(command, deadline, denied)
+            reservation = self._admission.admit(command)
+            outcome = self._proposals.offer(command, deadline, denied)
+            if reservation:
+                self._admission.reserve(reservation, outcome)
+            return outcome
         except RequestError as error:
             self.measures.proposals_failed[error.reason] += 1
             raise
@@ -426,12 +443,12 @@ class MemberNode:
         for callback in self._accounts_callbacks:
             callback()
 
-    def open_watch_stream(self, allows: Allows | None = None) -> WatchStream:
-        return WatchStream(self._hub, self.limits, allows)
+    def open_watch_stream(self, allows: Allows | None = None, user: str = SYSTEM) -> WatchStream:
+        return WatchStream(self._hub, self.limits, allows, user)
 
     @property
     def watches_full(self) -> bool:
-        return self._hub.full
+        return self._hub.pool.full
 
     def publish(
         self, channel: bytes, payload: bytes, *, sharded: bool = False
@@ -449,8 +466,11 @@ class MemberNode:
         cost: int = 1,
         peer: str = "",
         refuses: Refuses | None = None,
+        user: str = SYSTEM,
     ) -> Subscriber:
-        return self._channels.open_subscriber(notify, cost=cost, peer=peer, refuses=refuses)
+        return self._channels.open_subscriber(
+            notify, cost=cost, peer=peer, refuses=refuses, user=user
+        )
 
     async def channels(
         self, question: ChannelQuestion, timeout_s: float
@@ -475,8 +495,10 @@ class MemberNode:
             self._attachments.forget(applied.ended)
         if applied.check is not None:
             self._integrity.checked(index, applied.check)
+        self._admission.applied()
         self._proposals.applied(term, applied.outcomes)
         if applied.batches:
+            self.shares.quotas.applied(applied.batches)
             self._hub.publish(applied.batches)
             self._revisions.wake()
         if self.state.compacted_revision != compacted:
@@ -518,6 +540,8 @@ class MemberNode:
         self._expirer.state_replaced()
         self._proposals.state_replaced()
         self._hub.state_replaced()
+        self.shares.quotas.state_replaced()
+        self._admission.applied()
         self._accounts_changed()
         self._integrity.state_replaced()
         self._scrubbing.state_replaced()

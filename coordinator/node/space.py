@@ -16,6 +16,7 @@ from coordinator.consensus.interface import Consensus
 from coordinator.errors import RequestError, Status
 from coordinator.node.interface import Alarm, AlarmKind
 from coordinator.node.messages import DiskReport, encode_message
+from coordinator.node.requests import writes
 from coordinator.settings.core import Limits
 from coordinator.state.commands import (
     ChangeAccounts,
@@ -49,7 +50,11 @@ log = structlog.get_logger()
 def grows(command: Command) -> bool:
     """Returns whether a command may add to the state. Small sessions do not count, see SMALL_METADATA_BYTES_MAX."""
     if isinstance(command, Write):
-        return _has_put(command.op)
+        op = command.op
+        # The result of a numbered transaction is stored, so one that only reads does nothing but add.
+        return _has_put(op) or (
+            command.request is not None and isinstance(op, Txn) and not writes(op)
+        )
     if isinstance(command, SessionOpen):
         size = sum(len(name.encode()) + len(value.encode()) for name, value in command.metadata)
         return size > SMALL_METADATA_BYTES_MAX

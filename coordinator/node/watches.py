@@ -17,10 +17,11 @@ from coordinator.errors import RequestError
 from coordinator.metrics.measures import Measures
 from coordinator.node.selector_index import SelectorIndex
 from coordinator.settings.core import Limits
+from coordinator.shares.fairness import WATCHES, Shares
 from coordinator.state.accounts import Need, lacking
 from coordinator.state.commands import Range, Selector
 from coordinator.state.machine import StateMachine
-from coordinator.state.model import Access, Batch, Event, KeyValue, Stamp
+from coordinator.state.model import SYSTEM, Access, Batch, Event, KeyValue, Stamp
 from coordinator.state.results import Failure
 from coordinator.state.view import bounds
 
@@ -163,7 +164,11 @@ class WatchHub:
     """All watches of this member."""
 
     def __init__(
-        self, state: StateMachine, limits: Limits, measures: Measures | None = None
+        self,
+        state: StateMachine,
+        limits: Limits,
+        measures: Measures | None = None,
+        shares: Shares | None = None,
     ) -> None:
         self._state = state
         self._limits = limits
@@ -171,17 +176,12 @@ class WatchHub:
         self._groups: dict[tuple[object, ...], _Group] = {}
         self._index = SelectorIndex[_Group]()
         self._revision = state.revision
-        self.count = 0
+        self.pool = (shares or Shares()).pool(WATCHES, limits.watches_max)
 
     @property
     def state(self) -> StateMachine:
         """The state whose changes are watched."""
         return self._state
-
-    @property
-    def full(self) -> bool:
-        """Whether this member has reached its limit of watches."""
-        return self.count >= self._limits.watches_max
 
     def publish(self, batches: Iterable[Batch]) -> None:
         """Delivers new batches, which the state already contains, to the watchers that they match."""
@@ -237,14 +237,14 @@ class WatchHub:
                 watcher.stream.wake(watcher)
 
     def add(self, watcher: Watcher) -> None:
-        """Adds a watcher; new batches are matched for it from now on."""
+        """Adds a watcher; new batches are matched for it from now on. Raises RequestError beyond its user's share."""
+        self.pool.take(watcher.stream.user)
         filter_ = watcher.filter
         group = self._groups.get(filter_.identity)
         if group is None:
             group = self._groups[filter_.identity] = _Group(filter_)
             self._index.add(filter_.selector, group)
         group.watchers[watcher] = None
-        self.count += 1
         self.measures.watches_behind += not watcher.synced
 
     def remove(self, watcher: Watcher) -> None:
@@ -255,15 +255,18 @@ class WatchHub:
         if not group.watchers:
             del self._groups[filter_.identity]
             self._index.remove(filter_.selector, group)
-        self.count -= 1
+        self.pool.give_back(watcher.stream.user)
         self.measures.watches_behind -= not watcher.synced
 
 
 class WatchStream:
     """The watches of one client stream. Those with something to deliver take turns."""
 
-    def __init__(self, hub: WatchHub, limits: Limits, allows: Allows | None = None) -> None:
-        """`allows`: None for a stream of the node itself, which may read everything."""
+    def __init__(
+        self, hub: WatchHub, limits: Limits, allows: Allows | None = None, user: str = SYSTEM
+    ) -> None:
+        """`allows`: None for a stream of the node itself, which may read everything. The watches count for `user`."""
+        self.user = user
         self._hub = hub
         self._allows = allows
         self._limits = limits
@@ -298,7 +301,7 @@ class WatchStream:
 
         Watches with the same `variant` can get the same encoded responses; see `take_alike`. Must be called in the same
         turn of the event loop in which the caller chose the revision. Raises RequestError if the user may not read the
-        keys.
+        keys, or holds its share or quota of watches.
         """
         if not self.allows(filter_.selector):
             raise filter_.refusal()
@@ -307,8 +310,8 @@ class WatchStream:
             watcher.snapshot_revision = self._hub.state.revision
             watcher.next_revision = watcher.snapshot_revision + 1
         watcher.synced = watcher.next_revision > self._hub.state.revision
-        self._watchers[watch_id] = watcher
         self._hub.add(watcher)
+        self._watchers[watch_id] = watcher
         if snapshot or not watcher.synced:
             self.wake(watcher)
         return watcher

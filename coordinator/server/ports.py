@@ -19,6 +19,7 @@ from coordinator.net.naming import split_address
 from coordinator.net.rpc import CLIENT
 from coordinator.net.tls_listener import TlsListener
 from coordinator.server.callers import Client
+from coordinator.shares.connections import Connections
 
 BACKLOG = 1024
 """How many connections the system queues until they are accepted."""
@@ -78,6 +79,8 @@ class TcpEndpoint:
     refusal: bytes
     log_in: bool
     drain: Callable[[float], Awaitable[None]] | None
+    make_room: Callable[[], bool] = bool
+    """Without `log_in`: closes a connection for a new one, if it can; see `Connections.make_room`."""
 
 
 class TcpPort:
@@ -93,6 +96,8 @@ class TcpPort:
         self.greeting_s = greeting_s
         self.connections: dict[_Connection, None] = {}
         """The open ones, including those in their handshake."""
+        self.users = Connections(gate.shares, endpoint.connections_max)
+        """The established ones by their users, if clients log in with their connection."""
         self.stopped = False
         self._sockets: list[socket.socket] = []
         self._servers: list[asyncio.Server | TlsListener] = []
@@ -171,7 +176,9 @@ class _Connection(asyncio.Protocol):
         """Counts the connection; returns False if there are too many. With TLS, this happens before the handshake."""
         port = self._port
         if self not in port.connections and len(port.connections) >= port.endpoint.connections_max:
-            return False
+            make_room = port.users.make_room if port.endpoint.log_in else port.endpoint.make_room
+            if not make_room():
+                return False
         port.connections[self] = None
         return True
 
@@ -183,23 +190,38 @@ class _Connection(asyncio.Protocol):
             transport.abort()
             return
         if not self.register():
-            transport.write(port.endpoint.refusal)
-            transport.close()
+            self._refuse(transport)
             return
         client = Client(port.gate, transport.get_extra_info, changed=self._await_login)
         self._client, self._peer = client, client.peer
         CLIENT.set(self._peer)
         if port.endpoint.log_in:
+            port.users.opened(transport)
             # A client that is refused learns why in the reply to its first request.
             with contextlib.suppress(RequestError):
                 client.identify()
             self._await_login()
+            if transport.is_closing():
+                return
         try:
             self._protocol = port.endpoint.accept(client)
             self._protocol.connection_made(transport)
         except Exception:
             transport.abort()
             raise
+
+    def _refuse(self, transport: asyncio.Transport) -> None:
+        transport.write(self._port.endpoint.refusal)
+        transport.close()
+
+    def _count_for_user(self) -> None:
+        """Refuses the connection of a user who holds its share, like one beyond the limit."""
+        client, transport = self._client, self.transport
+        if client is not None and client.known and transport and not transport.is_closing():
+            try:
+                self._port.users.claim(transport, client.node.user)
+            except RequestError:
+                self._refuse(transport)
 
     def identify_again(self) -> None:
         """Closes the connection if the credentials of its client are not valid any more."""
@@ -216,6 +238,7 @@ class _Connection(asyncio.Protocol):
 
     def _await_login(self) -> None:
         """Limits the time for which a client may be unknown: strangers must not use up the connections."""
+        self._count_for_user()
         if self._client is None or self._client.known or not self._port.endpoint.log_in:
             if self._login_timer is not None:
                 self._login_timer.cancel()
@@ -241,6 +264,8 @@ class _Connection(asyncio.Protocol):
 
     def connection_lost(self, exc: Exception | None) -> None:
         self._port.connections.pop(self, None)
+        if self.transport is not None:
+            self._port.users.closed(self.transport)
         self._client = None
         self._await_login()
         protocol, self._protocol = self._protocol, _UNSERVED

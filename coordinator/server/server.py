@@ -16,6 +16,7 @@ import structlog
 
 from coordinator import __version__
 from coordinator.access.gate import Gate
+from coordinator.access.identity import Identifier
 from coordinator.api.services import native_services_for_users
 from coordinator.audit.files import check_file
 from coordinator.audit.log import AuditLog
@@ -30,6 +31,7 @@ from coordinator.metrics.measures import Measures
 from coordinator.net.encryption import Encryption
 from coordinator.net.grpc.front.metrics import FrontCollector
 from coordinator.net.grpc.front.server import FrontServer
+from coordinator.net.grpc.front.users import Users
 from coordinator.net.grpc.grpc_aio import GrpcAioServer
 from coordinator.net.http.health import register_health
 from coordinator.node.freed_memory import return_freed_memory
@@ -169,6 +171,8 @@ class Server:
             settings.timing,
             encryption=self._encryption,
             http1=self._host.listener.accept,
+            # It records no denials, as each call is identified again when it is served.
+            users=Users(settings.limits, self.node.shares, Identifier(self.node)),
         )
         self._host.metrics(FrontCollector(front.statistics))
         return front

@@ -20,6 +20,7 @@ from coordinator.net.rpc import CLIENT, stopping
 from coordinator.server.callers import Client
 from coordinator.server.ports import TcpEndpoint
 from coordinator.settings.core import Settings
+from coordinator.shares.fairness import STREAMS
 
 if TYPE_CHECKING:
     from coordinator.gateways.interface import ErrorFormat
@@ -43,10 +44,9 @@ class HttpServer:
         self.encrypted_only = encrypted_only
         self.timeout_s = settings.timing.http_request_ms / 1000
         self.listener = HttpListener(
-            2 * settings.limits.request_size_bytes_max, connections_max, self.timeout_s
+            2 * settings.limits.request_size_bytes_max, connections_max, self.timeout_s, gate.shares
         )
-        self.waiting_max = max(int(connections_max * WAITING_SHARE), 1)
-        self.waiting = 0
+        self.waiting = gate.shares.pool(STREAMS, max(int(connections_max * WAITING_SHARE), 1))
         """Responses that wait for events."""
         self._connections_max = connections_max
 
@@ -60,6 +60,7 @@ class HttpServer:
             REFUSAL,
             log_in=False,
             drain=self.listener.stop,
+            make_room=self.listener.connections.make_room,
         )
 
 
@@ -132,12 +133,18 @@ class HttpSite:
                 except ValueError:
                     raise invalid("Authorization", "has no user and password in base64") from None
                 await client.resume(given.login, given.password)
-                return client
+                return self._counted(request, client)
         else:
             # The token alone is accepted, too, as by etcd's API.
             token = credentials.strip() if scheme.lower() == "bearer" else header
             client = Client(gate, request.get_extra_info, token=token, user=user)
         client.identify()
+        return self._counted(request, client)
+
+    def _counted(self, request: web.Request, client: Client) -> Client:
+        """Counts the connection for the client's user. Raises RequestError beyond its share."""
+        if request.transport is not None:
+            self._server.listener.connections.claim(request.transport, client.node.user)
         return client
 
     def _credentials(self, request: web.Request) -> str:
@@ -187,20 +194,21 @@ class HttpSite:
     async def waiting(self, caller: Caller) -> AsyncIterator[None]:
         assert isinstance(caller, Client)
         server = self._server
-        if server.waiting >= server.waiting_max:
+        if server.waiting.full:
             raise RequestError(
                 Status.RESOURCE_EXHAUSTED,
                 "TOO_MANY_STREAMS",
-                f"{server.waiting} clients of this node are waiting for events; try another node",
-                {"limit": str(server.waiting_max), "applied": "no"},
+                f"{server.waiting.total} clients of this node are waiting for events; try another node",
+                {"limit": str(server.waiting.limit), "applied": "no"},
             )
-        server.waiting += 1
+        user = caller.node.user if caller.known else ""
+        server.waiting.take(user)
         try:
             async with self.until_stopped():
                 with server.gate.streams.checked(caller, caller.user_of):
                     yield
         finally:
-            server.waiting -= 1
+            server.waiting.give_back(user)
 
     def until_stopped(self) -> AbstractAsyncContextManager[None]:
         return self._server.listener.until_stopped()

@@ -78,7 +78,8 @@ class Limits(Section):
         "Total size of these calls' requests and unsent replies; at this limit, too, the node stops reading calls.",
     )
     sequence_parents_max: int = limit(
-        100_000, "Parent keys for which sequence numbers were ever assigned."
+        100_000,
+        "Parent keys with a sequence counter; above half of this, the counters of those without keys are freed.",
     )
     bundle_size_bytes_max: int = limit(
         64 * KIB,

@@ -327,6 +327,11 @@ class Accounts:
         self._rights: dict[str, Rights] = {}
         self._rights_of_roles: dict[str, Rights] = {}
 
+    @property
+    def shared(self) -> bool:
+        """Whether authentication is on, and there are at least two users besides root."""
+        return self.enabled and len(self._users) > 2
+
     def user(self, name: str) -> User | None:
         return self._users.get(name)
 

@@ -275,6 +275,12 @@ class TrimArchive(msgspec.Struct, frozen=True, array_like=True, tag="ta"):
     """Groups whose gaps then merge into the gap of all keys."""
 
 
+class FreeCounters(msgspec.Struct, frozen=True, array_like=True, tag="fc"):
+    """Frees the sequence counters of parents (`counters.py`). Those that have keys are ignored."""
+
+    parents: tuple[bytes, ...]
+
+
 class SetAlarm(msgspec.Struct, frozen=True, array_like=True, tag="al"):
     """Raises an alarm, or clears it."""
 
@@ -380,7 +386,9 @@ class ChangeAccounts(msgspec.Struct, frozen=True, array_like=True, tag="ac"):
 
 ClientCommand = Write | Compact | SessionOpen | SessionClose | SetAlarm | ChangeAccounts
 """What may be proposed for a client, if it has the rights."""
-LeaderCommand = SessionExpire | LeaderElected | DigestCheck | UseVersion | TrimArchive
+LeaderCommand = (
+    SessionExpire | LeaderElected | DigestCheck | UseVersion | TrimArchive | FreeCounters
+)
 """What only the leader proposes, of its own accord. No user may, not even root."""
 Command = ClientCommand | LeaderCommand
 

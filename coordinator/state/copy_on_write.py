@@ -92,6 +92,11 @@ class CopyOnWriteMap(Generic[Key, Value]):
         """Yields the values of the keys within [low, high), like `above`."""
         return map(self._values.__getitem__, self._keys.irange(low, high, (True, False)))
 
+    def count(self, low: Key, high: Key | None) -> int:
+        """Returns how many keys are within [low, high). `high` None: no upper bound."""
+        stop = len(self._keys) if high is None else self._keys.bisect_left(high)
+        return max(int(stop) - int(self._keys.bisect_left(low)), 0)
+
     def keys_after(self, key: Key | None, limit: int) -> list[Key]:
         """Returns at most `limit` keys, ascending, that are greater than `key`; None: from the first key on."""
         return list(islice(self._keys.irange(key, None, (False, False)), limit))

@@ -28,6 +28,7 @@ from sortedcontainers import SortedList
 from coordinator.state.copy_on_write import CopyOnWriteMap
 from coordinator.state.digest import RECORD_OVERHEAD_BYTES, contribution_of, hash_of, size_of_key
 from coordinator.state.history import History
+from coordinator.state.holdings import Holdings
 from coordinator.state.key_containers import PARTS, KeyIndex, KeyMap, untrack
 from coordinator.state.model import Batch, Event, KeyValue, Stamp
 from coordinator.state.results import Code, Failure
@@ -51,7 +52,9 @@ class Keyspace:
         self.revision = base_revision
         self.compacted_revision = compacted_revision
         self.counters: CopyOnWriteMap[bytes, int] = CopyOnWriteMap()
-        """The next sequence number of each parent that ever had one; none is removed. Changed by `set_counter`."""
+        """The next sequence number of each parent; see `counters.py`. Changed by `set_counter` and `remove_counter`."""
+        self.holdings = Holdings()
+        """The live keys by their authors."""
         self.hash_of_keys = self.hash_of_counters = 0
         self._size = 0  # of live keys and counters
         self._live: KeyMap[KeyValue] = KeyMap()
@@ -184,6 +187,7 @@ class Keyspace:
         """
         self.revision += 1
         hash = size = 0
+        author = "" if stamp is None else stamp.author
         for place, event in enumerate(events):
             if event.kv is None:
                 self._delete(event, stamp)
@@ -194,6 +198,8 @@ class Keyspace:
             )
             self.hash_of_keys += keys_hash
             self._size += keys_size
+            if author or self.holdings.by_author:
+                self.holdings.change_key(event, author, keys_size)
             hash += history_hash
             size += history_size
         batch = Batch(self.revision, events, stamp)
@@ -209,6 +215,14 @@ class Keyspace:
             self.hash_of_counters -= hash_of((parent, old))
         self.hash_of_counters += hash_of((parent, number))
         self.counters.set(parent, number)
+
+    def remove_counter(self, parent: bytes) -> int:
+        """Removes the counter of a parent that has one; returns its number."""
+        number = self.counters.remove(parent)
+        assert number is not None
+        self._size -= len(parent) + RECORD_OVERHEAD_BYTES
+        self.hash_of_counters -= hash_of((parent, number))
+        return number
 
     @property
     def hash_of_history(self) -> int:
@@ -402,6 +416,7 @@ class Keyspace:
             self._live[kv.key] = kv
             self.hash_of_keys += hash_of(kv)
             self._size += size_of_key(kv)
+            self.holdings.add_key(kv)
             if kv.session:
                 self._owned.setdefault(kv.session, set()).add(kv.key)
 

@@ -9,7 +9,7 @@ from collections.abc import Iterable, Iterator, Sequence
 
 import msgspec
 
-from coordinator.state import commands, schemas, snapshot
+from coordinator.state import commands, counters, schemas, snapshot
 from coordinator.state.accounts import DENIED, Accounts, may_use, sessions_of
 from coordinator.state.archive import ROOTS, Archive
 from coordinator.state.commands import (
@@ -17,6 +17,7 @@ from coordinator.state.commands import (
     Command,
     Compact,
     DigestCheck,
+    FreeCounters,
     LeaderCommand,
     LeaderElected,
     Put,
@@ -35,10 +36,12 @@ from coordinator.state.commands import (
 )
 from coordinator.state.digest import DigestParts
 from coordinator.state.frozen_state import FrozenState
+from coordinator.state.holdings import Holdings
 from coordinator.state.keyspace import Keyspace, parent_of
 from coordinator.state.model import (
     ARCHIVE_VERSION,
     DETAILS_VERSION,
+    FREE_COUNTERS_VERSION,
     SYSTEM,
     VERSION,
     Batch,
@@ -64,7 +67,7 @@ from coordinator.state.results import (
 )
 from coordinator.state.scrub import Scrub
 from coordinator.state.session_end import Transfers, plan_session_end, transfers_by_session
-from coordinator.state.sessions import Sessions
+from coordinator.state.sessions import USER_RESULTS_VERSION, Sessions
 from coordinator.state.snapshot import Capture, Prepared
 from coordinator.state.transaction import (
     UNDECODABLE,
@@ -154,12 +157,34 @@ class StateMachine:
 
     @property
     def sequence_parent_count(self) -> int:
-        """The number of parents below which a sequence number was ever given."""
-        return len(self._keyspace.counters)
+        """The number of parents that have a sequence counter."""
+        return counters.count_parents(self._keyspace)
+
+    def count_sequence_parents(self, low: bytes, high: bytes | None) -> int:
+        """Returns how many of these parents are within [low, high)."""
+        return counters.count_parents(self._keyspace, low, high)
+
+    def unused_sequence_parents(
+        self, after: bytes | None, limit: int
+    ) -> tuple[tuple[bytes, ...], bytes | None]:
+        """Returns those of the next `limit` parents that have no keys, and `after` of the next page; None: the end."""
+        page = self._keyspace.counters.keys_after(after, limit)
+        unused = tuple(parent for parent in page if counters.is_unused(self._keyspace, parent))
+        return unused, page[-1] if len(page) == limit else None
 
     def has_sequence_parent(self, key: bytes) -> bool:
-        """Returns whether a sequence number was ever given below the parent of a key."""
+        """Returns whether the parent of a key has a sequence counter."""
         return parent_of(key) in self._keyspace.counters
+
+    @property
+    def key_holdings(self) -> Holdings:
+        """The live keys, by the authors who wrote them last."""
+        return self._keyspace.holdings
+
+    @property
+    def session_holdings(self) -> Holdings:
+        """Sessions and their results, by the authors who opened them."""
+        return self._sessions.holdings
 
     @property
     def history_size(self) -> int:
@@ -294,6 +319,11 @@ class StateMachine:
 
     def session_key_count(self, id: int) -> int:
         return self._keyspace.key_count_of(id)
+
+    def has_result(self, request: RequestId) -> bool:
+        """Returns whether the result of a numbered write is stored."""
+        results = self._sessions.results_of(request.session)
+        return results is not None and request.sequence in results.by_number
 
     def foresee(self, request: RequestId) -> Failure | None:
         """Returns the Failure of a numbered write if its session already keeps too many results on this member.
@@ -446,12 +476,25 @@ class StateMachine:
             return self._keyspace.revision, stored
         if stored is not None:
             return stored
+        if self.accounts.enabled and (refused := self._refuse_large_result(command)) is not None:
+            return self._keyspace.revision, refused
         result = self._change(command)
         if result is schemas.UNPROVEN:
             # The member that proposed it will do so again, with a proof.
             return self._keyspace.revision, result
         self._sessions.keep(request.session, request.sequence, self._keyspace.revision, result)
         return self._keyspace.revision, result
+
+    def _refuse_large_result(self, command: Command) -> Failure | None:
+        if not isinstance(command, Write) or self._version < USER_RESULTS_VERSION:
+            return None
+        op = command.op
+        if (isinstance(op, Put) and not op.prev_kv) or (isinstance(op, Txn) and nests_too_deep(op)):
+            return None
+        refused = self._sessions.refuse_large_result(command.author, op)
+        if refused is None or not self.accounts.shared or self.accounts.rights(command.author).root:
+            return None
+        return refused
 
     def _allows(self, command: Command, request: RequestId | None) -> bool:
         """Returns whether the author of a command has the rights that it needs, also to number it."""
@@ -526,6 +569,9 @@ class StateMachine:
             return self._use_version(command)
         if isinstance(command, TrimArchive):
             return self._trim(command)
+        if isinstance(command, FreeCounters):
+            counters.free(self._keyspace, command.parents)
+            return Done()
         if isinstance(command, SetAlarm):
             return self._set_alarm(command)
         if isinstance(command, LeaderElected):
@@ -668,6 +714,8 @@ def too_early(command: Command, version: int) -> Failure | None:
         return UNDECODABLE if version < 2 else None
     if isinstance(command, TrimArchive):
         return UNDECODABLE if version < ARCHIVE_VERSION else None
+    if isinstance(command, FreeCounters):
+        return UNDECODABLE if version < FREE_COUNTERS_VERSION else None
     return unhandled(command, UNDECODABLE)
 
 

@@ -18,6 +18,8 @@ receive an entry that requires the version (`Consensus.propose`), and refuse fil
 """
 ARCHIVE_VERSION = 3
 """The version of the state from which on there is an archive."""
+FREE_COUNTERS_VERSION = 3
+"""The version from which on sequence counters can be freed."""
 DETAILS_VERSION = 3
 """The version of the state from which on keys can have details; see `DetailedKeyValue`."""
 

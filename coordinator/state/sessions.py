@@ -8,7 +8,7 @@ from typing import Any, TypeVar
 import msgspec
 from sortedcontainers import SortedList
 
-from coordinator.state.commands import RequestId
+from coordinator.state.commands import DeleteRange, Op, Put, RequestId, Txn
 from coordinator.state.copy_on_write import CopyOnWriteMap
 from coordinator.state.digest import (
     RECORD_OVERHEAD_BYTES,
@@ -17,6 +17,7 @@ from coordinator.state.digest import (
     hash_of_floor,
     hash_of_result,
 )
+from coordinator.state.holdings import Holding, Holdings
 from coordinator.state.model import Session, without_details
 from coordinator.state.results import (
     Code,
@@ -36,6 +37,20 @@ RESULTS_SIZE_BYTES_MAX = 4 * 1024 * 1024
 
 A constant and no setting, as RESULTS_MAX is: every node must refuse the same requests.
 """
+USER_RESULTS_SIZE_BYTES_MAX = 128 * 1024 * 1024
+"""Of the results of all sessions of one user in a shared cluster: from this size on, none with keys is added.
+
+The size of a result is not known before its command is applied, so no check before that can limit it.
+"""
+USER_RESULTS_VERSION = 3
+"""The version of the state from which on that limit holds."""
+
+
+def returns_keys(op: Op) -> bool:
+    """Returns whether the result of an operation may contain keys with their values."""
+    if isinstance(op, Txn):
+        return any(map(returns_keys, (*op.success, *op.failure)))
+    return op.prev_kv if isinstance(op, (Put, DeleteRange)) else not op.count_only
 
 
 class StoredResult(msgspec.Struct, frozen=True, gc=False):
@@ -63,6 +78,8 @@ class RequestResults(msgspec.Struct, gc=False):
     """The sum of the sizes of the results."""
     freeze_count: int = 0
     """That of the map when this object was made. If it is higher now, a frozen map may share this object: copy it."""
+    holding: Holding | None = None
+    """That of the session's author."""
 
     def admit(self, request: RequestId) -> tuple[int, Result] | Failure | None:
         """Returns the stored result of a request, the Failure that refuses it, or None if it is to be applied."""
@@ -132,7 +149,9 @@ class RequestResults(msgspec.Struct, gc=False):
 
     def copy(self, freeze_count: int) -> RequestResults:
         """Returns a copy that may change."""
-        return RequestResults(self.floor, self.by_number.copy(), self.size_bytes, freeze_count)
+        return RequestResults(
+            self.floor, self.by_number.copy(), self.size_bytes, freeze_count, self.holding
+        )
 
 
 ResultT = TypeVar("ResultT", bound=Result)
@@ -224,6 +243,8 @@ class Sessions:
         self.hash_of_sessions = self.hash_of_results = 0
         self.size_bytes = 0
         """Of sessions and results."""
+        self.holdings = Holdings()
+        """Sessions and results by the authors of the sessions."""
 
     def __len__(self) -> int:
         return len(self._sessions)
@@ -242,16 +263,20 @@ class Sessions:
         assert session.id not in self._sessions
         self._sessions.set(session.id, session)
         self.hash_of_sessions += hash_of(session)
-        self.size_bytes += size_of_session(session)
+        size = size_of_session(session)
+        self.size_bytes += size
+        self.holdings.add(session.author, 1, size)
 
     def end(self, id: int) -> Session:
         """Removes an open session, and with it the results of its requests."""
         results, session = self._results.remove(id), self._sessions.remove(id)
         assert session is not None
         self.hash_of_sessions -= hash_of(session)
-        self.size_bytes -= size_of_session(session)
+        size = size_of_session(session)
+        self.size_bytes -= size
+        self.holdings.add(session.author, -1, -size)
         if results is not None:
-            self._subtract(results.by_number.values())
+            self._subtract(results.by_number.values(), results.holding)
             self.hash_of_results -= hash_of_floor(id, results.floor)
         return session
 
@@ -275,19 +300,37 @@ class Sessions:
         results = self._results.get(id)
         floor = 0 if results is None else results.floor
         if below > floor:
-            self._subtract(self._changeable(id).acknowledge(below))
+            results = self._changeable(id)
+            self._subtract(results.acknowledge(below), results.holding)
             self.hash_of_results += hash_of_floor(id, below - floor)
 
-    def _subtract(self, removed: Iterable[StoredResult]) -> None:
+    def _subtract(self, removed: Iterable[StoredResult], holding: Holding | None) -> None:
         for stored in removed:
             self.hash_of_results -= stored.hash
-            self.size_bytes -= stored.size_bytes + RECORD_OVERHEAD_BYTES
+            size = stored.size_bytes + RECORD_OVERHEAD_BYTES
+            self.size_bytes -= size
+            if holding is not None:
+                holding.results_size_bytes -= size
 
     def keep(self, id: int, sequence: int, revision: int, result: Result) -> None:
         """Stores the result of a request of an open session that was admitted and then applied."""
-        stored = self._changeable(id).keep(id, sequence, revision, result)
+        results = self._changeable(id)
+        stored = results.keep(id, sequence, revision, result)
         self.hash_of_results += stored.hash
-        self.size_bytes += stored.size_bytes + RECORD_OVERHEAD_BYTES
+        size = stored.size_bytes + RECORD_OVERHEAD_BYTES
+        self.size_bytes += size
+        if results.holding is not None:
+            results.holding.results_size_bytes += size
+
+    def refuse_large_result(self, author: str, op: Op) -> Failure | None:
+        """Returns the Failure of a numbered write whose author keeps too many results already."""
+        size = self.holdings.of(author).results_size_bytes
+        if size < USER_RESULTS_SIZE_BYTES_MAX or not returns_keys(op):
+            return None
+        return Failure(
+            Code.REQUEST_WINDOW,
+            f"{USER_RESULTS_SIZE_BYTES_MAX} bytes of results of the user are not acknowledged",
+        )
 
     def _changeable(self, id: int) -> RequestResults:
         """Returns the results of an open session as an object that no frozen map shares."""
@@ -295,8 +338,10 @@ class Sessions:
         freeze_count = self._results.freeze_count
         if results is not None and results.freeze_count == freeze_count:
             return results
-        assert id in self._sessions
+        session = self._sessions.get(id)
+        assert session is not None
         results = (results or _NO_RESULTS).copy(freeze_count)
+        results.holding = self.holdings.by_author.get(session.author)
         self._results.set(id, results)
         return results
 

@@ -19,6 +19,7 @@ from coordinator.state.commands import (
     Range,
     Txn,
 )
+from coordinator.state.counters import next_number
 from coordinator.state.keyspace import Keyspace, parent_of
 from coordinator.state.model import Batch, Event, KeyValue, Stamp, with_details
 from coordinator.state.results import (
@@ -167,7 +168,7 @@ class Transaction:
         parent = parent_of(stem)
         number = self._counters.get(parent)
         if number is None:
-            number = self._keyspace.counters.get(parent) or 0
+            number = next_number(self._keyspace, parent)
         while number <= SEQUENCE_MAX:
             key = b"%s%010d" % (stem, number)
             number += 1

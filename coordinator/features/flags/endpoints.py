@@ -40,7 +40,7 @@ from coordinator.gateways.rest.selection import Local
 from coordinator.gateways.rest.subtrees import Imported
 from coordinator.gateways.rest.values import signature
 from coordinator.node.interface import Node
-from coordinator.state.commands import Put, Range
+from coordinator.state.commands import Put, Range, Selector
 from coordinator.state.model import Access
 from coordinator.state.results import RangeResult
 from coordinator_client._shared.flags import definitions
@@ -331,19 +331,34 @@ class FlagApi:
 
     def _check_count(self, call: HttpCall, keys: Iterable[bytes]) -> None:
         """Raises RequestError if there would be too many flags with these."""
-        node, most = call.node, self._settings.flags_max
-        if node.rights.missing(Range(EVERY)) is not None:
+        state, most = self._node.state, self._settings.flags_max
+
+        def count(low: bytes, high: bytes | None) -> int:
+            assert EVERY.end is not None
+            within = Selector(max(low, EVERY.key), min(high or EVERY.end, EVERY.end))
+            found = state.range(Range(within, count_only=True))
+            assert isinstance(found, RangeResult)
+            return found.count
+
+        def held() -> int:
+            # Not by author, as rollouts write flags, too: a user holds those that it may write.
+            return sum(count(low, high) for low, high in call.node.rights.ranges(Access.WRITE))
+
+        new = 0
+        for key in keys:
+            call.node.require(Put(key, b""))
+            new += state.get(key) is None
+        if not new:
             return
-        found = node.state.range(Range(EVERY, count_only=True))
-        assert isinstance(found, RangeResult)
-        new = sum(node.state.get(key) is None for key in keys)
-        if new and found.count + new > most:
+        total = count(b"", None)
+        if total + new > most:
             raise RequestError(
                 Status.RESOURCE_EXHAUSTED,
                 "TOO_MANY_FLAGS",
-                f"there are {found.count} feature flags already (flags_max)",
+                f"there are {total} feature flags already (flags_max)",
                 {"limit": str(most), "applied": "no"},
             )
+        call.node.require_share("feature flags", most, total, held, new)
 
 
 def _may_write(node: UserNode, query: FlagPath) -> None:

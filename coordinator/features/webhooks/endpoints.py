@@ -313,6 +313,11 @@ class WebhookApi:
                 f"there are {found.count} webhooks already (webhooks_max)",
                 {"limit": str(self._settings.webhooks_max), "applied": "no"},
             )
+        most = self._settings.webhooks_max
+        owners = (each.owner for each in read_webhooks(state, self._limits, most))
+        call.node.require_share(
+            "webhooks", most, found.count, lambda: sum(name == call.node.user for name in owners)
+        )
         none_since = Compare(
             ALL_DEFINITIONS, Operator.LESS, Target.CREATE_REVISION, state.revision + 1
         )

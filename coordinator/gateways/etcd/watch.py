@@ -7,6 +7,7 @@ import contextlib
 from collections.abc import Iterator
 from dataclasses import dataclass
 
+from coordinator.errors import RequestError
 from coordinator.gateways.etcd import errors, render
 from coordinator.gateways.etcd.convert import FROM_KEY
 from coordinator.gateways.etcd.pb import watch_pb2 as pb
@@ -144,11 +145,14 @@ class _StreamHandler:
             no_put=pb.WatchCreateRequest.NOPUT in request.filters,
             no_delete=pb.WatchCreateRequest.NODELETE in request.filters,
         )
+        try:
+            self._watches.create(watch_id, matching, request.start_revision or revision + 1)
+        except RequestError as error:
+            await self._refuse(revision, error.message)
+            return
         self._options[watch_id] = _WatchOptions(
             request.prev_kv, request.fragment, request.progress_notify
         )
-        start = request.start_revision or revision + 1
-        self._watches.create(watch_id, matching, start)
         # `created` must be the first message of the watch, and has the present revision.
         await self._send(watch_id, revision, created=True)
 

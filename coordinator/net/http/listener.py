@@ -14,6 +14,8 @@ from aiohttp import web
 from aiohttp.http_exceptions import HttpProcessingError
 
 from coordinator.errors import CoordinatorError
+from coordinator.shares.connections import Connections
+from coordinator.shares.fairness import Shares
 
 KEEP_ALIVE_S = 15.0
 """How long an idle connection stays open."""
@@ -50,7 +52,11 @@ class HttpListener:
     """Serves HTTP/1.1 on the connections that the host or the gRPC server passes on."""
 
     def __init__(
-        self, body_size_bytes_max: int, connections_max: int, request_timeout_s: float
+        self,
+        body_size_bytes_max: int,
+        connections_max: int,
+        request_timeout_s: float,
+        shares: Shares | None = None,
     ) -> None:
         """`request_timeout_s`: how long a client may take from connecting to its first request."""
         self._app = web.Application(
@@ -58,6 +64,8 @@ class HttpListener:
             middlewares=[self._note_request, _without_traceback],
         )
         self._connections_max = connections_max
+        self.connections = Connections(shares or Shares(), connections_max)
+        """By their transports."""
         self._request_timeout_s = request_timeout_s
         self._silent: dict[web.RequestHandler, asyncio.TimerHandle] = {}
         """Connections without a request so far, and the timers that close them."""
@@ -100,14 +108,16 @@ class HttpListener:
     def accept(self) -> asyncio.Protocol:
         """Returns the protocol for a new connection; with too many connections, one that refuses it."""
         server = None if self._runner is None else self._runner.server
-        if server is None or self.connection_count >= self._connections_max:
+        if server is None:
+            return _Refusal()
+        if self.connection_count >= self._connections_max and not self.connections.make_room():
             return _Refusal()
         protocol = server()
         loop = asyncio.get_running_loop()
         self._silent[protocol] = loop.call_later(
             self._request_timeout_s, self._close_silent, protocol
         )
-        return protocol
+        return _Counted(protocol, self.connections)
 
     def _close_silent(self, protocol: web.RequestHandler) -> None:
         del self._silent[protocol]
@@ -163,6 +173,36 @@ class HttpListener:
             runner.server.pre_shutdown()
             await runner.server.shutdown(max(grace_s, 0.0))
             await runner.cleanup()
+
+
+class _Counted(asyncio.Protocol):
+    """Stands between a transport and aiohttp's protocol, which does not report when its connection ends."""
+
+    def __init__(self, protocol: asyncio.Protocol, connections: Connections) -> None:
+        self._protocol = protocol
+        self._connections = connections
+        self._transport: asyncio.Transport
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        self._transport = cast("asyncio.Transport", transport)
+        self._connections.opened(self._transport)
+        self._protocol.connection_made(transport)
+
+    def data_received(self, data: bytes) -> None:
+        self._protocol.data_received(data)
+
+    def eof_received(self) -> bool | None:
+        return self._protocol.eof_received()
+
+    def pause_writing(self) -> None:
+        self._protocol.pause_writing()
+
+    def resume_writing(self) -> None:
+        self._protocol.resume_writing()
+
+    def connection_lost(self, exc: Exception | None) -> None:
+        self._connections.closed(self._transport)
+        self._protocol.connection_lost(exc)
 
 
 class _Refusal(asyncio.Protocol):

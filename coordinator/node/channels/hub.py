@@ -28,6 +28,7 @@ from coordinator.node.channels.patterns import Pattern, Patterns
 from coordinator.node.channels.subscriber import Refuses, Run, Subscriber, too_slow
 from coordinator.node.messages import ChannelFigures, ChannelQuestion, ChannelReport, Published
 from coordinator.settings.core import Limits
+from coordinator.shares.fairness import SUBSCRIPTIONS, Shares
 
 STEPS_PER_TURN = 100
 """How much work is done in one turn of the event loop: some 2 milliseconds. A message to one connection is a step."""
@@ -86,8 +87,14 @@ class ChannelHub:
     """The channels, as far as this member takes part in them."""
 
     def __init__(
-        self, consensus: Consensus, member_id: int, limits: Limits, measures: Measures
+        self,
+        consensus: Consensus,
+        member_id: int,
+        limits: Limits,
+        measures: Measures,
+        shares: Shares,
     ) -> None:
+        self._pool = shares.pool(SUBSCRIPTIONS, limits.subscriptions_max)
         self._member_id = member_id
         self._limits = limits
         self._measures = measures
@@ -172,9 +179,10 @@ class ChannelHub:
         cost: int = 1,
         peer: str = "",
         refuses: Refuses | None = None,
+        user: str,
     ) -> Subscriber:
         """Returns a subscriber without subscriptions; see there for the arguments."""
-        subscriber = Subscriber(self, notify, cost, peer, refuses)
+        subscriber = Subscriber(self, notify, cost, peer, refuses, user)
         self._subscribers[subscriber] = None
         return subscriber
 
@@ -202,6 +210,7 @@ class ChannelHub:
             raise subscriber.failure or RequestError(
                 Status.CANCELLED, "CLOSED", "the subscriber is closed"
             )
+        self._pool.take(subscriber.user)
         self._measures.subscriptions += 1
         if pattern:
             if name not in self._by_pattern:
@@ -216,6 +225,7 @@ class ChannelHub:
 
     def leave(self, subscriber: Subscriber, name: bytes, *, pattern: bool, sharded: bool) -> None:
         """Removes a subscription."""
+        self._pool.give_back(subscriber.user)
         self._measures.subscriptions -= 1
         if pattern:
             subscribers = self._by_pattern[name]

@@ -73,11 +73,20 @@ class Subscriber:
         "queued_bytes",
         "ready",
         "shards",
+        "user",
     )
 
     def __init__(
-        self, hub: _Hub, notify: Callable[[], None], cost: int, peer: str, refuses: Refuses | None
+        self,
+        hub: _Hub,
+        notify: Callable[[], None],
+        cost: int,
+        peer: str,
+        refuses: Refuses | None,
+        user: str,
     ) -> None:
+        self.user = user
+        """For whom the subscriptions count."""
         self._hub = hub
         self._refuses = refuses
         self.notify = notify

@@ -23,6 +23,7 @@ from coordinator.state.commands import (
     ChangeAccounts,
     DecodedProposal,
     DigestCheck,
+    FreeCounters,
     LeaderCommand,
     LeaderElected,
     SessionExpire,
@@ -39,6 +40,7 @@ CHECKS = {
     "coordinator/access/user_node.py": {"_authored"},
     "coordinator/node/raised_alarms.py": {"_allowed_while_corrupt"},
     "coordinator/node/space.py": {"grows"},
+    "coordinator/shares/demand.py": {"changes_of"},
     "coordinator/state/machine.py": {"too_early", "_request_of", "_allows", "_change"},
 }
 OF_THE_LEADER = [
@@ -47,6 +49,7 @@ OF_THE_LEADER = [
     DigestCheck(1),
     UseVersion(2),
     TrimArchive(()),
+    FreeCounters(()),
 ]
 
 interpreted = pytest.mark.skipif(

@@ -6,7 +6,6 @@ import grpc
 import pytest
 
 from coordinator.access import tokens
-from coordinator.errors import RequestError
 from coordinator.gateways.etcd.pb import auth_pb2 as etcd_auth
 from coordinator.gateways.etcd.pb import kv_pb2 as etcd_kv
 from coordinator.gateways.etcd.pb import lease_pb2, maintenance_pb2
@@ -299,12 +298,3 @@ async def test_services_that_a_user_may_not_see(gated: Gated) -> None:
         with pytest.raises(grpc.aio.AioRpcError) as error:
             await stream.read()
         assert code_of(error) is DENIED
-
-
-async def test_sequence_numbers_need_the_right_to_write(gated: Gated) -> None:
-    """The limit of parents is checked before the write is proposed, and must not reveal which parents exist."""
-    await gated.apply(Write(Put(b"/b/", b"", sequence=True), author=SYSTEM))
-    for parent in (b"/b/", b"/c/"):
-        with pytest.raises(RequestError, match="permission denied"):
-            gated.gate.node_of("ann").state.has_sequence_parent(parent)
-    assert gated.gate.node_of("bob").state.has_sequence_parent(b"/b/")

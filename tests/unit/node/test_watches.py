@@ -154,7 +154,7 @@ async def test_a_compacted_start_ends_the_watch_with_the_compacted_revision() ->
     taken = stream.take()
     assert taken is not None and isinstance(taken[1], Compacted)
     assert taken[1].revision == 6
-    assert not stream.watchers and world.hub.count == 0
+    assert not stream.watchers and world.hub.pool.total == 0
     stream.create(1, Filter(ALL), 7)
     assert [r for r, _ in drain(stream)[1]] == [7, 8, 9, 10, 11]
 
@@ -259,7 +259,7 @@ async def test_canceled_watches_are_removed() -> None:
     assert not stream.cancel(1)
     assert list(drain(stream)) == [2]
     stream.close()
-    assert world.hub.count == 0
+    assert world.hub.pool.total == 0
     world.put("/a")
     assert stream.take() is None
 

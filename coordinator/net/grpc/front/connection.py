@@ -106,6 +106,8 @@ class FrontConnection(asyncio.Protocol):
         self.http2 = ServerConnection(server.http2_limits, server.statistics.abuse)
         self._transport = transport
         self._peer = ""
+        self._user: str | None = None
+        """For whom the connection and its calls count; None: not known yet, empty: it needs no user."""
         self.calls: dict[int, FrontCall] = {}
         self.exchanges: dict[int, Exchange] = {}
         """Requests that are not gRPC."""
@@ -250,7 +252,7 @@ class FrontConnection(asyncio.Protocol):
         if refused is None and headers.route is not None and not headers.route.unary:
             refused = server.stopping_refusal
         if refused is None and server.statistics.calls_open >= server.calls_max:
-            refused = TOO_MANY
+            refused = None if server.users.make_room_for_call(self) else TOO_MANY
         route = headers.route
         if refused is not None or route is None:
             if headers.not_grpc and server.http1 is not None:
@@ -267,6 +269,8 @@ class FrontConnection(asyncio.Protocol):
             call = StreamCall(self, stream_id, headers, route)
         self.calls[stream_id] = call
         server.statistics.calls_open += 1
+        if self._user != "" and not self._count_call(call):
+            return
         if headers.timeout_s is not None:
             call.deadline = now + headers.timeout_s
             if headers.timeout_s <= 0:
@@ -277,6 +281,21 @@ class FrontConnection(asyncio.Protocol):
             call.begin()
         if event.ended:
             call.receive_end()
+
+    def _count_call(self, call: FrontCall) -> bool:
+        """Counts a call for the user of this connection; returns False if that exceeded its share and ended it."""
+        users = self.server.users
+        try:
+            if self._user is None:
+                self._user = users.identify(self, call)
+            # Unary calls of strangers are not limited, as all users log in with one.
+            if self._user or (self._user is None and not call.route.unary):
+                users.calls.take(self._user or "")
+                call.holder = self._user or ""
+        except RequestError as error:
+            self.abort_call(call, status_of_error(error))
+            return False
+        return True
 
     def refuse(self, stream_id: int, refused: Refusal) -> None:
         """Sends a response that is only headers to a request that reaches no method."""
@@ -415,6 +434,8 @@ class FrontConnection(asyncio.Protocol):
         server = self.server
         del self.calls[call.stream_id]
         server.statistics.calls_open -= 1
+        if call.holder is not None:
+            server.users.calls.give_back(call.holder)
         server.statistics.ended[code] += 1
         if call.deadline is not None:
             server.deadlines.remove(call)
@@ -681,6 +702,7 @@ class FrontCall:
         "connection",
         "deadline",
         "headers",
+        "holder",
         "over",
         "request_ended",
         "route",
@@ -701,6 +723,8 @@ class FrontCall:
         self.deadline: float | None = None
         """When the client stops waiting, in event loop time."""
         self.slot = 0
+        self.holder: str | None = None
+        """The user for whom it counts; None: it does not count."""
         self.task: asyncio.Future[Any] | None = None
         """The running method, or the future that it waits for; it is cancelled if the call ends early."""
         self.request_ended = False

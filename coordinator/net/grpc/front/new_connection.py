@@ -76,12 +76,10 @@ class NewConnection(asyncio.Protocol):
 
         With TLS this happens before the handshake, otherwise when the connection is established.
         """
-        statistics = self._server.statistics
+        server, statistics = self._server, self._server.statistics
         statistics.connections_accepted += 1
-        if (
-            self._server.closed
-            or len(self._server.connections) >= self._server.limits.connections_max
-        ):
+        full = len(server.connections) >= server.limits.connections_max
+        if server.closed or (full and not server.users.connections.make_room()):
             statistics.connections_refused += 1
             return False
         self._registered = True
@@ -97,6 +95,7 @@ class NewConnection(asyncio.Protocol):
         if self._server.refuses(transport):
             transport.abort()
             return
+        self._server.users.connections.opened(self)
         if chosen_protocol(transport) == ALPN_HTTP1:
             self._switch_to_http1(b"")
 
@@ -110,6 +109,7 @@ class NewConnection(asyncio.Protocol):
             connection = FrontConnection(self._server, self._transport)
             self._server.remove_connection(self)
             self._server.add_connection(connection)
+            self._server.users.connections.opened(connection)
             self._transport.set_protocol(connection)
             connection.begin(self._received)
         elif kind is ClientProtocol.HTTP1:

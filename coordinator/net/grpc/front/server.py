@@ -16,6 +16,7 @@ from coordinator.net.grpc.common import STOP_EXCESS_S
 from coordinator.net.grpc.front.metrics import Statistics
 from coordinator.net.grpc.front.new_connection import NewConnection
 from coordinator.net.grpc.front.server_state import Http1Factory, ServerState
+from coordinator.net.grpc.front.users import Users
 from coordinator.net.listening import listen
 from coordinator.net.rpc import Service
 from coordinator.net.tls_listener import TlsListener
@@ -42,11 +43,12 @@ class FrontServer:
         *,
         encryption: Encryption | None = None,
         http1: Http1Factory | None = None,
+        users: Users | None = None,
     ) -> None:
         """`encryption`: TLS for all connections; None: without TLS.
 
         `http1`: creates a protocol for each HTTP/1 connection, and for each HTTP/2 request that is not gRPC; None:
-        these are refused.
+        these are refused. `users`: shares connections and calls between users; None: there are no users.
         """
         self.statistics = Statistics()
         self._services = services
@@ -54,6 +56,7 @@ class FrontServer:
         self._timing = timing or Timing()
         self._encryption = encryption
         self._http1 = http1
+        self._users = users
         self._renewals = 0 if encryption is None else encryption.renewals
         self._health = health.Health()
         names = [*(s.name for s in services if s.described), health.NAME]
@@ -93,6 +96,7 @@ class FrontServer:
             self.statistics,
             self._http1,
             self._encryption,
+            self._users,
         )
         handshake_timeout_s = self._timing.client_greeting_ms / 1000
 

@@ -20,6 +20,7 @@ from coordinator.net.grpc.front.deadlines import Deadlines
 from coordinator.net.grpc.front.metrics import Statistics
 from coordinator.net.grpc.front.request_headers import routes_of
 from coordinator.net.grpc.front.responses import Refusal, status_of_error
+from coordinator.net.grpc.front.users import Users
 from coordinator.net.rpc import Service, stopping
 from coordinator.settings.core import MIB, Limits, Timing
 from coordinator_client._shared.http2.limits import Http2Limits, Rate
@@ -136,9 +137,11 @@ class ServerState:
         statistics: Statistics,
         http1: Http1Factory | None = None,
         encryption: Encryption | None = None,
+        users: Users | None = None,
     ) -> None:
         """`http1`: serves requests that are not gRPC; None: they are refused."""
         self.encryption = encryption
+        self.users = users or Users(limits)
         self.loop = loop
         self.http1 = http1
         self.routes = routes_of(services)
@@ -179,6 +182,7 @@ class ServerState:
     def remove_connection(self, connection: OpenConnection) -> None:
         """Removes a closed connection."""
         self.connections.pop(connection, None)
+        self.users.closed(connection)
         self.statistics.connections_open = len(self.connections)
 
     def cancel(self, task: asyncio.Future[Any]) -> None:

@@ -1,0 +1,75 @@
+"""Shares the connections and calls of a server between users. A connection counts for its first user."""
+
+from __future__ import annotations
+
+from collections import OrderedDict
+from collections.abc import Callable, Sized
+from typing import Protocol
+
+from coordinator.errors import RequestError
+from coordinator.net.rpc import Call
+from coordinator.settings.core import Limits
+from coordinator.shares.connections import Connection, Connections
+from coordinator.shares.fairness import STREAMS, Shares
+
+
+class Calling(Connection, Protocol):
+    """A connection on which calls are made."""
+
+    @property
+    def calls(self) -> Sized:
+        """Those in progress."""
+        ...
+
+
+class Users:
+    """The connections and calls of each user."""
+
+    def __init__(
+        self,
+        limits: Limits,
+        shares: Shares | None = None,
+        user_of: Callable[[Call], str] = lambda call: "",
+    ) -> None:
+        """`user_of` may raise RequestError."""
+        shares = shares or Shares()
+        self._user_of = user_of
+        self.connections = Connections(shares, limits.connections_max)
+        self.calls = shares.pool(STREAMS, limits.streams_max)
+        self._strangers: OrderedDict[Connection, Calling] = OrderedDict()
+        """Connections without a log-in that may have calls."""
+
+    def identify(self, connection: Calling, call: Call) -> str | None:
+        """Returns the user of a new call on a connection without one: empty if it needs none, None for a stranger.
+
+        Raises RequestError if the user holds its share of the connections.
+        """
+        self._strangers[connection] = connection
+        try:
+            user = self._user_of(call)
+        except RequestError:
+            user = ""
+        if not self.connections.claim(connection, user):
+            return None
+        del self._strangers[connection]
+        return user
+
+    def closed(self, connection: Connection) -> None:
+        """Removes a connection."""
+        self.connections.closed(connection)
+        self._strangers.pop(connection, None)
+
+    def make_room_for_call(self, caller: Calling) -> bool:
+        """Closes the oldest connection without a log-in that has calls; returns whether there was one.
+
+        `caller` is not closed, and gets no room if it is that connection.
+        """
+        while self._strangers:
+            oldest = next(iter(self._strangers.values()))
+            if oldest is caller and len(oldest.calls):
+                return False
+            del self._strangers[oldest]
+            if len(oldest.calls):
+                oldest.abort()
+                return True
+        return False

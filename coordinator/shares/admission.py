@@ -1,0 +1,213 @@
+"""Refuses commands beyond the share or the quota of their author, before they enter the log.
+
+The member that receives a command decides, by its applied state and its own commands in progress. So commands that are
+in progress on other members can exceed a quota. In return, applying a command costs nothing more, and limits can be
+settings.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections import Counter
+from collections.abc import Hashable
+from functools import partial
+
+from coordinator.errors import RequestError, too_large
+from coordinator.settings.core import Limits
+from coordinator.shares import quotas
+from coordinator.shares.demand import changes_of, puts_in
+from coordinator.shares.fairness import UNCONTESTED_SHARE, Shares
+from coordinator.shares.quota_table import LimitedPrefix
+from coordinator.state.commands import Command, DeleteRange, Put, SessionClose, SessionOpen, Write
+from coordinator.state.keyspace import parent_of
+from coordinator.state.machine import StateMachine
+from coordinator.state.model import SYSTEM, Access
+from coordinator.state.results import Outcome
+from coordinator.state.sessions import RESULTS_SIZE_BYTES_MAX, returns_keys
+
+SESSIONS = "sessions"
+
+Reservation = dict[Hashable, int]
+"""What a command in progress may take: by the name of a user and a resource, or by a prefix and a resource."""
+
+
+class Admission:
+    """Checks the commands that are proposed through one member."""
+
+    def __init__(
+        self, state: StateMachine, limits: Limits, shares: Shares, kept_share: float
+    ) -> None:
+        """`kept_share`: how much of the state's quota history, and the archive, keep when space is short."""
+        self._state = state
+        self._limits = limits
+        self._shares = shares
+        self._quotas = shares.quotas
+        self._kept_bytes = int(kept_share * limits.state_size_bytes_max)
+        self._loop = asyncio.get_running_loop()
+        self._reserved: Counter[Hashable] = Counter()
+        self._allowances: dict[str, tuple[float, float]] = {}
+        """By user: how many writes it had left, and when."""
+        self._contested = False
+        """Whether the state is so large that a user may have reached its share."""
+
+    def applied(self) -> None:
+        """To be called after the state has changed."""
+        self._contested = (
+            self._state.accounts.shared
+            and self._state.size_bytes >= UNCONTESTED_SHARE * self._limits.state_size_bytes_max
+        )
+
+    def admit(self, command: Command) -> Reservation | None:
+        """Raises RequestError for a command that is refused. Otherwise, pass the result to `reserve`."""
+        if isinstance(command, Write):
+            author, op = command.author, command.op
+            limited = self._contested or self._quotas.prefixes or self._quotas.users
+            if not limited and isinstance(op, Put) and not op.sequence:
+                if author:
+                    self._shares.writes[author] += 1
+                return None
+        else:
+            author = getattr(command, "author", SYSTEM)
+        if author == SYSTEM or isinstance(command, SessionClose):
+            return None
+        try:
+            reservation = self._check(command, author)
+        except RequestError:
+            # A client that repeats a write must learn that it was applied.
+            request = command.request if isinstance(command, Write) else None
+            if request is not None and self._state.has_result(request):
+                return None
+            raise
+        if author:
+            self._shares.writes[author] += 1
+        return reservation
+
+    def reserve(self, reservation: Reservation, outcome: asyncio.Future[Outcome]) -> None:
+        """Counts what a command may take until it has an outcome."""
+        self._reserved.update(reservation)
+        outcome.add_done_callback(partial(self._release, reservation))
+
+    def _release(self, reservation: Reservation, _: object) -> None:
+        for name, amount in reservation.items():
+            self._reserved[name] -= amount
+            if not self._reserved[name]:
+                del self._reserved[name]
+
+    def _check(self, command: Command, author: str) -> Reservation:
+        reservation: Reservation = {}
+        if isinstance(command, SessionOpen):
+            self._check_sessions(author)
+            if author:
+                reservation = {(author, SESSIONS): 1, SESSIONS: 1}
+        elif isinstance(command, Write):
+            self._check_counters(command)
+        if self._contested and self._shares.competes(author):
+            self._check_space(command, author)
+        if self._quotas.prefixes:
+            reservation.update(self._check_prefixes(command))
+        quota = self._quotas.users.get(author)
+        if quota is not None and quota.writes_per_s is not None and not _changes_quotas(command):
+            self._check_rate(author, quota.writes_per_s)
+        return reservation
+
+    def _check_sessions(self, author: str) -> None:
+        state, limit = self._state, self._limits.sessions_max
+        if state.session_count >= limit:
+            raise too_large("the number of sessions", limit + 1, limit)
+        if not author:
+            return
+        held = state.session_holdings.of(author).count + self._reserved[author, SESSIONS]
+        quota = self._quotas.users.get(author)
+        if quota is not None and quota.sessions is not None and held >= quota.sessions:
+            raise self._quotas.refusal("user", author, SESSIONS, quota.sessions)
+        total = state.session_count + self._reserved[SESSIONS]
+        self._shares.require(SESSIONS, limit, total, author, lambda: held)
+
+    def _check_counters(self, command: Write) -> None:
+        state, limit = self._state, self._limits.sequence_parents_max
+        new = {
+            parent_of(put.key)
+            for put in puts_in(command.op)
+            if put.sequence and not state.has_sequence_parent(put.key)
+        }
+        if not new:
+            return
+        total = state.sequence_parent_count
+        if total >= limit:
+            raise too_large("the number of parents with sequence numbers", limit + 1, limit)
+
+        def held() -> int:
+            # Counters have no author: a user holds those of the keys that it may write.
+            writable = state.accounts.rights(command.author).ranges(Access.WRITE)
+            return sum(state.count_sequence_parents(low, high) for low, high in writable)
+
+        self._shares.require("sequence counters", limit, total, command.author, held, len(new))
+
+    def _check_space(self, command: Command, author: str) -> None:
+        state = self._state
+        sessions = state.session_holdings.of(author)
+        if isinstance(command, SessionOpen):
+            # Clients need one session to number their deletes.
+            grows = bool(sessions.count)
+        else:
+            branches = changes_of(command, state)
+            grows = any(sum(size for _, _, size in changes) > 0 for changes in branches)
+        if not grows and isinstance(command, Write) and command.request is not None:
+            # A client that acknowledges its results may go on deleting, with conditions and reads.
+            grows = returns_keys(command.op) and (
+                sessions.results_size_bytes >= RESULTS_SIZE_BYTES_MAX
+            )
+        if grows:
+            held = state.key_holdings.of(author).size_bytes
+            held += sessions.size_bytes + sessions.results_size_bytes
+            # History and the archive give way to keys.
+            total = state.size_bytes
+            for size in (state.history_size_bytes, state.archive_size_bytes):
+                total -= max(size - self._kept_bytes, 0)
+            limit = self._limits.state_size_bytes_max
+            self._shares.require("bytes of the state", limit, total, author, lambda: held)
+
+    def _check_prefixes(self, command: Command) -> Reservation:
+        table = self._quotas
+        reservation: Reservation = {}
+        for changes in changes_of(command, self._state):
+            growth: dict[LimitedPrefix, tuple[int, int]] = {}
+            for key, count, size in changes:
+                if not key.startswith(quotas.ROOT):
+                    for limited in table.covering(key):
+                        before = growth.get(limited, (0, 0))
+                        growth[limited] = before[0] + count, before[1] + size
+            for limited, (count, size) in growth.items():
+                quota = limited.quota
+                for resource, more, limit in (
+                    ("keys", count, quota.keys),
+                    ("size_bytes", size, quota.size_bytes),
+                ):
+                    if more <= 0 or limit is None:
+                        continue
+                    name = limited.prefix, resource
+                    used = table.key_count(limited) if resource == "keys" else limited.size_bytes
+                    if used + self._reserved[name] + more > limit:
+                        prefix = quotas.text_of(limited.prefix)
+                        raise table.refusal("prefix", prefix, resource, limit)
+                    reservation[name] = max(reservation.get(name, 0), more)
+        return reservation
+
+    def _check_rate(self, author: str, per_s: int) -> None:
+        """A token bucket that holds the writes of one second."""
+        now = self._loop.time()
+        left, then = self._allowances.get(author, (per_s, now))
+        left = min(left + (now - then) * per_s, per_s)
+        if left < 1:
+            raise self._quotas.refusal("user", author, "writes_per_s", per_s)
+        self._allowances[author] = left - 1, now
+
+
+def _changes_quotas(command: Command) -> bool:
+    """Returns whether a command writes or deletes one quota, and does nothing else."""
+    if not isinstance(command, Write):
+        return False
+    op = command.op
+    if isinstance(op, DeleteRange):
+        return op.selector.end is None and op.selector.key.startswith(quotas.ROOT)
+    return isinstance(op, Put) and op.key.startswith(quotas.ROOT)

@@ -1,0 +1,62 @@
+"""Shares the connections of a server between users.
+
+Every connection begins without a log-in, so refusing strangers would lock out all users. Instead, strangers may use
+whatever is free, and when the server is full, the oldest one beyond their share makes room for a new connection.
+"""
+
+from __future__ import annotations
+
+from collections import OrderedDict
+from typing import Protocol
+
+from coordinator.shares.fairness import CONNECTIONS, Shares, strangers_max
+
+
+class Connection(Protocol):
+    """A connection, such as a transport."""
+
+    def abort(self) -> None:
+        """Closes it at once."""
+        ...
+
+
+class Connections:
+    """The established connections of one server, and their users. The server enforces the limit itself."""
+
+    def __init__(self, shares: Shares, limit: int) -> None:
+        self._shares = shares
+        self._strangers_max = strangers_max(limit)
+        self._pool = shares.pool(CONNECTIONS, limit)
+        self._strangers: OrderedDict[Connection, None] = OrderedDict()
+        self._users: dict[Connection, str] = {}
+
+    def opened(self, connection: Connection) -> None:
+        """Adds a connection, whose user is not known yet."""
+        self._strangers[connection] = None
+
+    def closed(self, connection: Connection) -> None:
+        """Removes a connection, if it is there."""
+        self._strangers.pop(connection, None)
+        if (user := self._users.pop(connection, None)) is not None:
+            self._pool.give_back(user)
+
+    def claim(self, connection: Connection, user: str) -> bool:
+        """Counts a connection for the first user who uses it; returns False for a caller without a log-in.
+
+        Raises RequestError if the user holds its share.
+        """
+        if connection not in self._strangers:
+            return True
+        if self._shares.is_stranger(user):
+            return False
+        self._pool.take(user)
+        del self._strangers[connection]
+        self._users[connection] = user
+        return True
+
+    def make_room(self) -> bool:
+        """Closes the oldest connection of a stranger, if they hold more than their share; returns whether it did."""
+        if not self._shares.has_users or len(self._strangers) <= self._strangers_max:
+            return False
+        self._strangers.popitem(last=False)[0].abort()
+        return True

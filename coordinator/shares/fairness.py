@@ -1,0 +1,136 @@
+"""The one rule by which users share every limit: a user may hold at most four times as much as is still free.
+
+So the first user can take 80 % of a limit, the next one 80 % of the rest, and so on: whoever holds little still gets
+some. Users who hold equal amounts can use nearly all of it together. No share has to be configured, and users who take
+nothing cost nothing. Switches share their buffers like this (Choudhury and Hahne 1998, "dynamic thresholds").
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Callable
+
+from coordinator.errors import RequestError, Status
+from coordinator.shares.quota_table import QuotaTable
+from coordinator.state.machine import StateMachine
+
+FACTOR = 4
+UNCONTESTED_SHARE = FACTOR / (FACTOR + 1)
+"""While less of a limit is used, the rule refuses no user."""
+STRANGERS_SHARE = 0.05
+"""What all callers without a log-in may hold together."""
+
+WATCHES = "watches"
+SUBSCRIPTIONS = "subscriptions"
+CONNECTIONS = "connections"
+STREAMS = "streams"
+
+
+def strangers_max(limit: int) -> int:
+    """Returns how much of a limit callers without a log-in may hold."""
+    return max(int(limit * STRANGERS_SHARE), 1)
+
+
+class Shares:
+    """Applies the rule to the users of one member. Without a state, there are no users, and nothing is refused."""
+
+    def __init__(self, state: StateMachine | None = None) -> None:
+        self._state = state = state or StateMachine()
+        self.quotas = QuotaTable(state)
+        self.pools: list[Pool] = []
+        self.refusals: Counter[str] = Counter()
+        """By resource."""
+        self.writes: Counter[str] = Counter()
+        """Commands that each user has proposed through this member."""
+
+    @property
+    def has_users(self) -> bool:
+        """Whether authentication is on."""
+        return self._state.accounts.enabled
+
+    def is_stranger(self, user: str) -> bool:
+        """Returns whether a caller lacks a log-in that it needs."""
+        accounts = self._state.accounts
+        return not accounts.rights(user).root and accounts.user(user) is None
+
+    def competes(self, user: str) -> bool:
+        """Returns whether the rule applies to a user: it lacks the role root, and there is another one besides root."""
+        accounts = self._state.accounts
+        return accounts.shared and not accounts.rights(user).root
+
+    def require(
+        self,
+        resource: str,
+        limit: int,
+        total: int,
+        user: str,
+        held: Callable[[], int],
+        more: int = 1,
+    ) -> None:
+        """Raises RequestError unless a user may take `more` of a limit. The caller enforces the limit itself.
+
+        `total`: what all hold together. `held`: returns what the user holds; only called if that matters.
+        """
+        if self.is_stranger(user):
+            if held() + more > strangers_max(limit):
+                raise self._refusal(
+                    resource,
+                    limit,
+                    f"callers without a log-in hold their share of the {resource}: log in",
+                )
+        elif total + more > UNCONTESTED_SHARE * limit and self.competes(user):
+            before_last = more - 1
+            if held() + before_last >= FACTOR * (limit - total - before_last):
+                raise self._refusal(
+                    resource,
+                    limit,
+                    f"the user {user!r} holds its fair share of the {resource}, of which all users together may have "
+                    f"{limit}: use less, or ask an operator to raise the limit",
+                )
+
+    def _refusal(self, resource: str, limit: int, message: str) -> RequestError:
+        self.refusals[resource] += 1
+        details = {"resource": resource, "limit": str(limit), "applied": "no"}
+        return RequestError(Status.RESOURCE_EXHAUSTED, "SHARE_EXCEEDED", message, details)
+
+    def pool(self, resource: str, limit: int) -> Pool:
+        """Returns a new pool for a limit of this member."""
+        pool = Pool(self, resource, limit)
+        self.pools.append(pool)
+        return pool
+
+
+class Pool:
+    """A limit of one member, and how much of it each user holds."""
+
+    def __init__(self, shares: Shares, resource: str, limit: int) -> None:
+        self._shares = shares
+        self.resource = resource
+        self.limit = limit
+        self._uncontested = int(UNCONTESTED_SHARE * limit)
+        self.total = 0
+        self.held: dict[str, int] = {}
+
+    @property
+    def full(self) -> bool:
+        """Whether the limit is reached."""
+        return self.total >= self.limit
+
+    def take(self, user: str) -> None:
+        """Counts one more for a user. Raises RequestError beyond its share or its quota, but not just if `full`."""
+        shares, held = self._shares, self.held.get(user, 0)
+        quota = shares.quotas.users.get(user) if self.resource == WATCHES else None
+        if quota is not None and quota.watches is not None and held >= quota.watches:
+            raise shares.quotas.refusal("user", user, WATCHES, quota.watches)
+        if not user or self.total >= self._uncontested:
+            shares.require(self.resource, self.limit, self.total, user, lambda: held)
+        self.held[user] = held + 1
+        self.total += 1
+
+    def give_back(self, user: str) -> None:
+        """Undoes one `take`."""
+        self.total -= 1
+        if self.held[user] == 1:
+            del self.held[user]
+        else:
+            self.held[user] -= 1

@@ -1,0 +1,146 @@
+"""The quotas as one member knows them, with the size of the keys below each prefix that has one."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterable, Iterator
+
+import structlog
+
+from coordinator.errors import RequestError
+from coordinator.shares import quotas
+from coordinator.shares.quotas import PrefixQuota, QuotaT, UserQuota
+from coordinator.state.commands import Range
+from coordinator.state.machine import StateMachine
+from coordinator.state.model import Batch, KeyValue
+from coordinator.state.results import RangeResult
+from coordinator.state.view import with_prefix
+
+PAGE_KEYS = 5_000
+"""Keys that are measured at once, in about two milliseconds."""
+
+log = structlog.get_logger()
+
+
+def size_of(kv: KeyValue | None) -> int:
+    """Returns what a key counts in a quota."""
+    return 0 if kv is None else len(kv.key) + len(kv.value)
+
+
+class LimitedPrefix:
+    """A prefix with a quota."""
+
+    __slots__ = ("measured_to", "prefix", "quota", "size_bytes")
+
+    def __init__(self, prefix: bytes, quota: PrefixQuota) -> None:
+        self.prefix = prefix
+        self.quota = quota
+        self.size_bytes = 0
+        """Of the keys that were measured."""
+        self.measured_to: bytes | None = b""
+        """The last key that was measured; None: all were."""
+
+
+class QuotaTable:
+    """Follows the applied state."""
+
+    def __init__(self, state: StateMachine) -> None:
+        self._state = state
+        self.users: dict[str, UserQuota] = {}
+        self.prefixes: dict[bytes, LimitedPrefix] = {}
+        self.refusals: Counter[tuple[str, str]] = Counter()
+        """By the kind of the quota and the resource."""
+        self._lengths: Counter[int] = Counter()
+        self._unmeasured: dict[bytes, LimitedPrefix] = {}
+
+    def covering(self, key: bytes) -> Iterator[LimitedPrefix]:
+        """Yields the prefixes of a key that have a quota."""
+        for length in self._lengths:
+            if length <= len(key) and (found := self.prefixes.get(key[:length])) is not None:
+                yield found
+
+    def key_count(self, limited: LimitedPrefix) -> int:
+        """Returns the number of keys below a prefix."""
+        return self._read(Range(with_prefix(limited.prefix), count_only=True)).count
+
+    def refusal(self, kind: str, name: str, resource: str, limit: int) -> RequestError:
+        """Returns the refusal by a quota, and counts it; see `quotas.exceeded`."""
+        self.refusals[kind, resource] += 1
+        return quotas.exceeded(kind, name, resource, limit)
+
+    def applied(self, batches: Iterable[Batch]) -> None:
+        """Takes the changes of an entry, which the state already contains."""
+        changed = False
+        for batch in batches:
+            for event in batch.events:
+                key = event.key
+                if self.prefixes:
+                    for limited in self.covering(key):
+                        if limited.measured_to is None or key <= limited.measured_to:
+                            limited.size_bytes += size_of(event.kv) - size_of(event.prev)
+                if key.startswith(quotas.ROOT):
+                    self._define(key, event.kv)
+                    changed = True
+        if changed:
+            self.measure()
+
+    def state_replaced(self) -> None:
+        """Reads all quotas again."""
+        self.users.clear()
+        self.prefixes.clear()
+        self._lengths.clear()
+        self._unmeasured.clear()
+        for root in (quotas.PREFIXES, quotas.USERS):
+            for kv in self._read(Range(with_prefix(root), limit=quotas.QUOTAS_MAX)).kvs:
+                self._define(kv.key, kv)
+        self.measure()
+
+    def measure(self) -> None:
+        """Measures a page of the keys that existed before their quota. To be called regularly."""
+        left = PAGE_KEYS
+        while self._unmeasured and left > 0:
+            limited = next(iter(self._unmeasured.values()))
+            after = limited.measured_to or b""
+            page = self._read(Range(with_prefix(limited.prefix), limit=left, start_after=after))
+            limited.size_bytes += sum(map(size_of, page.kvs))
+            limited.measured_to = page.kvs[-1].key if page.more else None
+            if not page.more:
+                del self._unmeasured[limited.prefix]
+            # A read costs as much as some dozen keys.
+            left -= max(len(page.kvs), 50)
+
+    def _read(self, query: Range) -> RangeResult:
+        found = self._state.range(query, counted=query.count_only)
+        assert isinstance(found, RangeResult)
+        return found
+
+    def _define(self, key: bytes, kv: KeyValue | None) -> None:
+        if key.startswith(quotas.PREFIXES):
+            self._limit_prefix(key.removeprefix(quotas.PREFIXES), _quota_in(kv, PrefixQuota))
+        elif key.startswith(quotas.USERS):
+            user = key.removeprefix(quotas.USERS).decode(errors="replace")
+            self.users.pop(user, None)
+            quota = _quota_in(kv, UserQuota)
+            if user and quota is not None and len(self.users) < quotas.QUOTAS_MAX:
+                self.users[user] = quota
+
+    def _limit_prefix(self, prefix: bytes, quota: PrefixQuota | None) -> None:
+        limited = self.prefixes.get(prefix)
+        if limited is not None and quota is not None:
+            limited.quota = quota
+        elif limited is not None:
+            del self.prefixes[prefix]
+            self._unmeasured.pop(prefix, None)
+            self._lengths -= Counter((len(prefix),))
+        elif prefix and quota is not None and len(self.prefixes) < quotas.QUOTAS_MAX:
+            self.prefixes[prefix] = self._unmeasured[prefix] = LimitedPrefix(prefix, quota)
+            self._lengths[len(prefix)] += 1
+
+
+def _quota_in(kv: KeyValue | None, kind: type[QuotaT]) -> QuotaT | None:
+    if kv is None:
+        return None
+    quota = quotas.read_quota(kv.value, kind)
+    if quota is None:
+        log.warning("a quota is not valid, and is ignored", key=quotas.text_of(kv.key[:200]))
+    return quota

@@ -1,0 +1,41 @@
+"""The next sequence number of each parent.
+
+The counter of a parent without keys can be freed. All counters that begin later begin at the floor, which is at least
+as high as every freed one. So no parent ever gets a number twice, or a lower one than before.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from coordinator.state.keyspace import Keyspace
+from coordinator.state.view import prefix_end
+
+FLOOR = b"floor"
+"""The floor is stored as the counter with this name. No parent has it, as it does not end with a slash."""
+
+
+def next_number(keyspace: Keyspace, parent: bytes) -> int:
+    """Returns the lowest sequence number that a parent may get."""
+    return keyspace.counters.get(parent) or keyspace.counters.get(FLOOR) or 0
+
+
+def count_parents(keyspace: Keyspace, low: bytes = b"", high: bytes | None = None) -> int:
+    """Returns how many parents within [low, high) have a counter."""
+    floor = low <= FLOOR and (high is None or high > FLOOR) and FLOOR in keyspace.counters
+    return keyspace.counters.count(low, high) - floor
+
+
+def is_unused(keyspace: Keyspace, parent: bytes) -> bool:
+    """Returns whether a parent has a counter, but no keys below it."""
+    if parent == FLOOR or parent not in keyspace.counters:
+        return False
+    return next(keyspace.scan(parent, prefix_end(parent)), None) is None
+
+
+def free(keyspace: Keyspace, parents: Iterable[bytes]) -> None:
+    """Frees the counters of those parents that have no keys."""
+    for parent in parents:
+        if is_unused(keyspace, parent):
+            number = keyspace.remove_counter(parent)
+            keyspace.set_counter(FLOOR, max(number, keyspace.counters.get(FLOOR) or 0))

@@ -1,0 +1,66 @@
+"""How much of the state each user holds. It follows from the authors of keys and sessions, so it is in no snapshot."""
+
+from __future__ import annotations
+
+import msgspec
+
+from coordinator.state.digest import size_of_key
+from coordinator.state.model import SYSTEM, Event, KeyValue
+
+
+class Holding(msgspec.Struct, gc=False):
+    """The keys, or the sessions, of one author."""
+
+    count: int = 0
+    size_bytes: int = 0
+    """As it counts in the size of the state; see `digest.py`."""
+    results_size_bytes: int = 0
+    """Of the results that the sessions keep; not part of `size_bytes`."""
+
+
+_NOTHING = Holding()
+
+
+class Holdings:
+    """Holdings by author. What has no author, or was written by a member, belongs to nobody."""
+
+    __slots__ = ("by_author",)
+
+    def __init__(self) -> None:
+        self.by_author: dict[str, Holding] = {}
+
+    def of(self, author: str) -> Holding:
+        """Returns what an author holds, not to be changed."""
+        return self.by_author.get(author, _NOTHING)
+
+    def add(self, author: str, count: int, size_bytes: int) -> None:
+        """Adds records, or subtracts them with negative numbers."""
+        if author and author != SYSTEM:
+            holding = self.by_author.get(author)
+            if holding is None:
+                holding = self.by_author[author] = Holding()
+            holding.count += count
+            holding.size_bytes += size_bytes
+            if not holding.count:
+                del self.by_author[author]
+
+    def add_key(self, kv: KeyValue | None, sign: int = 1) -> None:
+        """Counts a key for the author of its version."""
+        if kv is not None and kv.stamp is not None:
+            self.add(kv.stamp.author, sign, sign * size_of_key(kv))
+
+    def change_key(self, event: Event, author: str, grown_bytes: int) -> None:
+        """Counts a change of a key by an author, after which the live keys take `grown_bytes` more."""
+        prev = event.prev
+        holding = self.by_author.get(author)
+        if holding is not None and event.kv is not None:
+            # Nearly all writes: an author adds a key, or overwrites its own.
+            if prev is None:
+                holding.count += 1
+                holding.size_bytes += grown_bytes
+                return
+            if prev.stamp is not None and prev.stamp.author == author:
+                holding.size_bytes += grown_bytes
+                return
+        self.add_key(event.kv)
+        self.add_key(prev, -1)
