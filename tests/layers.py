@@ -26,7 +26,7 @@ def allow(own: str, third_party: str, banned_stdlib: str = "") -> Allowed:
 NODE = (
     "node.interface node.slots node.snapshot_downloads node.watches node.channels consensus.interface "
     "node.client_sessions node.key_history node.progress node.requests node.failures node.feed node.numbered_writes "
-    "shares.fairness state.commands state.model state.results"
+    "node.znode_writes shares.fairness state.commands state.model state.results state.znodes"
 )
 """The interface of a node, and the modules whose types it uses."""
 

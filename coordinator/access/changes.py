@@ -21,12 +21,15 @@ from coordinator.state.commands import (
     EnableAuth,
     GrantPermission,
     GrantRole,
+    MountZnodes,
+    ResumeZnodes,
     RevokePermission,
     RevokeRole,
     SessionClose,
     SessionOpen,
     SetAlarm,
     Write,
+    WriteZnodes,
     unhandled,
 )
 from coordinator.state.model import Access, signed_id
@@ -66,7 +69,9 @@ def describe_command(command: ClientCommand) -> Event | None:
             return change(action, alarm=kind, member=str(alarm.member))
         case ChangeAccounts():
             return _describe_accounts(command)
-        case Write() | SessionOpen() | SessionClose():
+        case MountZnodes():
+            return change("mount znodes", prefix=short(command.prefix.decode(errors="replace")))
+        case Write() | WriteZnodes() | ResumeZnodes() | SessionOpen() | SessionClose():
             return None
         case _:
             raise unhandled(command, unknown_command())

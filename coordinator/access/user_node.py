@@ -12,6 +12,7 @@ import hmac
 from collections.abc import AsyncIterator, Callable, Iterator, Mapping, Sequence
 from contextlib import asynccontextmanager
 from functools import partial
+from itertools import filterfalse
 from types import TracebackType
 from typing import Any, TypeVar
 
@@ -49,21 +50,26 @@ from coordinator.state.commands import (
     Compact,
     DisableAuth,
     LeaderCommand,
+    MountZnodes,
     Op,
     Range,
     RequestId,
+    ResumeZnodes,
     Selector,
     SessionClose,
     SessionOpen,
     SetAlarm,
     Txn,
     Write,
+    WriteZnodes,
     unhandled,
 )
 from coordinator.state.model import Access, Batch, Cause, KeyValue, Session
 from coordinator.state.past import Change
 from coordinator.state.results import Failure, Outcome, RangeResult, TxnResult
 from coordinator.state.view import bounds
+from coordinator.state.znodes import operations
+from coordinator.state.znodes.reads import Znodes
 
 ValueT = TypeVar("ValueT")
 
@@ -228,11 +234,18 @@ class UserNode:
     def _record_denial(self, event: Event, peer: str) -> None:
         self._record(msgspec.structs.replace(event, client=host_of(peer)))
 
-    def _late_refusal(self, command: Write | SessionClose, client: str) -> RequestError:
+    def _late_refusal(
+        self, command: Write | WriteZnodes | SessionClose, client: str
+    ) -> RequestError:
         """Returns the error for a command that was refused when it was applied, and records it.
 
         Either the rights have changed since it was proposed, or it uses the session of another user.
         """
+        if isinstance(command, WriteZnodes):
+            if (need := self._missing_for_znodes(command)) is not None:
+                return self._lacking(need, client)
+            event = denial_of_sessions(self._user, [command.session])
+            return self._refusal(event, _not_own(), client)
         if isinstance(command, Write):
             missing = self.rights.missing(command.op)
             if missing is not None:
@@ -244,6 +257,11 @@ class UserNode:
             sessions.append(command.request.session)
         return self._refusal(denial_of_sessions(self._user, sessions), _not_own(), client)
 
+    def _missing_for_znodes(self, command: WriteZnodes) -> Need | None:
+        rights = self.rights
+        needs = operations.needs_of(self._node.state.znodes.prefix, command.ops)
+        return None if rights.root else next(filterfalse(rights.allow, needs), None)
+
     def _authored(self, command: Command) -> ClientCommand:
         """Returns a command with the user as its author. Raises RequestError unless the user may propose it."""
         if isinstance(command, Write):
@@ -251,7 +269,11 @@ class UserNode:
             # An empty transaction needs no rights.
             self.require_user()
             return Write(command.op, command.request, self._user)
-        if isinstance(command, (SessionOpen, SessionClose)):
+        if isinstance(command, WriteZnodes):
+            if (need := self._missing_for_znodes(command)) is not None:
+                raise self.refusal(need)
+            return msgspec.structs.replace(command, author=self._user)
+        if isinstance(command, (SessionOpen, SessionClose, ResumeZnodes)):
             self.require_user()
             return msgspec.structs.replace(command, author=self._user)
         if isinstance(command, ChangeAccounts):
@@ -259,7 +281,7 @@ class UserNode:
             if self._login_required and isinstance(command.change, DisableAuth):
                 raise _always_on()
             return msgspec.structs.replace(command, author=self._user)
-        if isinstance(command, (Compact, SetAlarm)):
+        if isinstance(command, (Compact, SetAlarm, MountZnodes)):
             self.require_root()
             return command
         if isinstance(command, LeaderCommand):
@@ -275,7 +297,7 @@ class UserNode:
         return state if not accounts.enabled or accounts.rights(self._user).root else self._state
 
     async def propose(self, command: ClientCommand, deadline: float) -> Outcome:
-        if isinstance(command, Write):
+        if isinstance(command, (Write, WriteZnodes)):
             return await self.offer(command, deadline)
         authored = self._authored(command)
         if isinstance(authored, SessionClose):
@@ -290,6 +312,8 @@ class UserNode:
         return outcome
 
     def offer(self, command: ClientCommand, deadline: float) -> asyncio.Future[Outcome]:
+        if isinstance(command, WriteZnodes):
+            return self._node.offer(self._authored(command), deadline, self._denied(command))
         if not isinstance(command, Write):
             return asyncio.ensure_future(self.propose(command, deadline))
         if self.rights.root:
@@ -297,9 +321,14 @@ class UserNode:
             return self._node.offer(authored, deadline)
         return self._node.offer(self._authored(command), deadline, self._denied(command))
 
-    def _denied(self, command: Write | SessionClose) -> Callable[[], RequestError]:
+    def _denied(self, command: Write | WriteZnodes | SessionClose) -> Callable[[], RequestError]:
         """See `UncheckedNode.offer`."""
         return partial(self._late_refusal, command, CLIENT.get())
+
+    def before_znode_write(
+        self, session: int, sequence: int, read: Callable[[], None] | None
+    ) -> None:
+        self._node.before_znode_write(session, sequence, read)
 
     async def read(self, *, local: bool, min_revision: int, deadline: float) -> None:
         # The client can make this last as long as it likes, with a revision that is far ahead.
@@ -546,6 +575,10 @@ class UserState:
     ) -> RangeResult | Failure:
         self._user.require(query)
         return self._node.state.range(query, size_bytes_max, counted=counted, archived=archived)
+
+    @property
+    def znodes(self) -> Znodes:
+        return self._node.state.znodes.limited_by(self._user.require)
 
     def evaluate(self, txn: Txn) -> TxnResult | Failure:
         self._user.require(txn)

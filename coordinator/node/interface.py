@@ -22,6 +22,7 @@ from coordinator.state.commands import ClientCommand, Range, RequestId, Selector
 from coordinator.state.model import SYSTEM, Batch, Cause, KeyValue, Session
 from coordinator.state.past import Change
 from coordinator.state.results import Failure, Outcome, RangeResult, TxnResult
+from coordinator.state.znodes.reads import Znodes
 
 ValueT = TypeVar("ValueT")
 
@@ -96,6 +97,9 @@ class State(Protocol):
 
     @property
     def session_count(self) -> int: ...
+
+    @property
+    def znodes(self) -> Znodes: ...
 
     def get(self, key: bytes) -> KeyValue | None: ...
 
@@ -209,6 +213,16 @@ class Node(Protocol):
         """Like `propose`, but returns a future. Raises RequestError if the proposal is refused at once.
 
         A caller that stops waiting should cancel the future, so that a proposal that was not sent yet is dropped.
+        """
+        ...
+
+    def before_znode_write(
+        self, session: int, sequence: int, read: Callable[[], None] | None
+    ) -> None:
+        """Calls a function just before this write of znodes is applied here, if it is; None: not any more.
+
+        The function sees all earlier writes of the session and no later one. It may only read the state. Watches don't
+        have the changes of the same entry of the log yet, and its proposals don't have their outcomes.
         """
         ...
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager
+from functools import partial
 from pathlib import Path
 from typing import Any, TypeVar
 
@@ -66,6 +67,7 @@ from coordinator.node.space import Space
 from coordinator.node.state_version import StateVersion
 from coordinator.node.unused_counters import UnusedCounters
 from coordinator.node.watches import Allows, WatchHub, WatchStream
+from coordinator.node.znode_sweeps import ZnodeSweeps
 from coordinator.settings.core import Limits, Timing
 from coordinator.shares.admission import Admission
 from coordinator.shares.fairness import Pool, Shares
@@ -155,6 +157,7 @@ class MemberNode:
         self._compaction: Compaction
         self._retention: Retention
         self._unused_counters: UnusedCounters
+        self._znode_sweeps: ZnodeSweeps
         self._integrity: Integrity
         self._space: Space
         self._channels: ChannelHub
@@ -180,6 +183,7 @@ class MemberNode:
         self._compaction = Compaction(consensus, state, limits, timing, self._offer_own)
         self._retention = Retention(consensus, state, limits, timing, self._offer_own)
         self._unused_counters = UnusedCounters(consensus, state, limits, self._offer_own)
+        self._znode_sweeps = ZnodeSweeps(consensus, state, timing, self._offer_own)
         self._integrity = Integrity(consensus, state, me, timing, self._offer_own, self._fail)
         self._keep_alives = KeepAlives(consensus, self._expirer)
         self._attachments = Attachments(consensus, state, self._expirer)
@@ -287,6 +291,7 @@ class MemberNode:
         self._retention.check(now)
         self._unused_counters.check(now)
         self.shares.quotas.measure()
+        self._znode_sweeps.check(now)
         self._integrity.check(now)
         self._state_version.check(now)
         if self.state.untidy:
@@ -365,6 +370,14 @@ class MemberNode:
         except RequestError as error:
             self.measures.proposals_failed[error.reason] += 1
             raise
+
+    def before_znode_write(
+        self, session: int, sequence: int, read: Callable[[], None] | None
+    ) -> None:
+        if read is None:
+            self.state.before_znode_write.pop((session, sequence), None)
+        else:
+            self.state.before_znode_write[session, sequence] = partial(_read_safely, read)
 
     async def read(self, *, local: bool, min_revision: int, deadline: float) -> None:
         await self.readable(None, local=local, deadline=deadline)
@@ -584,6 +597,14 @@ class MemberNode:
         else:
             self._administration.peer_lost(member)
             self._channels.exchange.peer_lost(member)
+
+
+def _read_safely(read: Callable[[], None]) -> None:
+    """Calls a function in the middle of an entry, which must be applied to its end in any case."""
+    try:
+        read()
+    except Exception:
+        log.exception("a read between two writes of znodes failed")
 
 
 def _refuse_too_early(command: Command, version: int) -> None:

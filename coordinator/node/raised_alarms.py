@@ -14,6 +14,7 @@ from coordinator.state.commands import (
     SessionOpen,
     SetAlarm,
     Write,
+    ZnodeCommand,
     unhandled,
 )
 from coordinator.state.machine import StateMachine
@@ -59,7 +60,7 @@ class RaisedAlarms:
 
 
 def _allowed_while_corrupt(command: Command) -> bool:
-    if isinstance(command, (Write, Compact, SessionOpen, SessionClose)):
+    if isinstance(command, (Write, Compact, SessionOpen, SessionClose, ZnodeCommand)):
         return False
     if isinstance(command, (SetAlarm, ChangeAccounts, LeaderCommand)):
         return True

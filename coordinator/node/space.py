@@ -20,16 +20,21 @@ from coordinator.node.requests import writes
 from coordinator.settings.core import Limits
 from coordinator.state.commands import (
     ChangeAccounts,
+    CheckZnode,
     Command,
     Compact,
     DeleteRange,
+    DeleteZnode,
     LeaderCommand,
+    MountZnodes,
     Range,
+    ResumeZnodes,
     SessionClose,
     SessionOpen,
     SetAlarm,
     Txn,
     Write,
+    WriteZnodes,
     decode_command,
     unhandled,
 )
@@ -55,6 +60,10 @@ def grows(command: Command) -> bool:
         return _has_put(op) or (
             command.request is not None and isinstance(op, Txn) and not writes(op)
         )
+    if isinstance(command, WriteZnodes):
+        return not all(isinstance(op, (DeleteZnode, CheckZnode)) for op in command.ops)
+    if isinstance(command, (ResumeZnodes, MountZnodes)):
+        return False  # Clients need them to delete.
     if isinstance(command, SessionOpen):
         size = sum(len(name.encode()) + len(value.encode()) for name, value in command.metadata)
         return size > SMALL_METADATA_BYTES_MAX

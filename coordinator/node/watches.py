@@ -21,7 +21,7 @@ from coordinator.shares.fairness import WATCHES, Shares
 from coordinator.state.accounts import Need, lacking
 from coordinator.state.commands import Range, Selector
 from coordinator.state.machine import StateMachine
-from coordinator.state.model import SYSTEM, Access, Batch, Event, KeyValue, Stamp
+from coordinator.state.model import SYSTEM, Access, Batch, Event, KeyValue, Stamp, ZnodeStep
 from coordinator.state.results import Failure
 from coordinator.state.view import bounds
 
@@ -62,16 +62,25 @@ class Filter:
 class MatchedBatch:
     """The events of one revision that pass a filter; shared by all watchers with that filter."""
 
-    __slots__ = ("events", "rendered", "revision", "stamp")
+    __slots__ = ("events", "rendered", "revision", "stamp", "znode_steps")
 
     def __init__(
-        self, revision: int, events: tuple[Event, ...], stamp: Stamp | None = None
+        self,
+        revision: int,
+        events: tuple[Event, ...],
+        stamp: Stamp | None = None,
+        znode_steps: tuple[ZnodeStep, ...] | None = None,
     ) -> None:
+        self.znode_steps = znode_steps
         self.revision = revision
         self.stamp = stamp
         self.events = events
         self.rendered: dict[Hashable, object] = {}
         """A cache for the APIs: encoded responses, for all watchers that get the same bytes."""
+
+
+def _matched(batch: Batch, events: tuple[Event, ...]) -> MatchedBatch:
+    return MatchedBatch(batch.revision, events, batch.stamp, batch.znode_steps)
 
 
 class Snapshot:
@@ -190,7 +199,7 @@ class WatchHub:
             for group in self._concerned(batch):
                 events = group.filter.match(batch)
                 if events:
-                    self._deliver(group, MatchedBatch(batch.revision, events, batch.stamp))
+                    self._deliver(group, _matched(batch, events))
 
     def _concerned(self, batch: Batch) -> Iterable[_Group]:
         if len(batch.events) == 1:
@@ -437,7 +446,7 @@ class WatchStream:
         for batch in batches:
             events = watcher.filter.match(batch)
             if events:
-                found.append(MatchedBatch(batch.revision, events, batch.stamp))
+                found.append(_matched(batch, events))
             watcher.next_revision = batch.revision + 1
         # `not batches`: the store is empty, so there is no history to read.
         watcher.synced = not batches or watcher.next_revision > self._hub.state.revision

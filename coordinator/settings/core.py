@@ -251,6 +251,9 @@ class Timing(Section):
         least=0,
     )
     session_check_ms: int = timing(50, "How often the leader looks for expired sessions.")
+    znode_sweep_ms: int = timing(
+        60_000, "How often the leader removes ZooKeeper's empty containers and expired TTL nodes."
+    )
     guard_window_ms: int = timing(
         30_000,
         "Period over which a service's losses are counted for `guard_share_percent`, and for which its instances are "

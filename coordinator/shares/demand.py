@@ -8,20 +8,30 @@ from coordinator.state.commands import (
     ChangeAccounts,
     Command,
     Compact,
+    CreateZnode,
     DeleteRange,
+    DeleteZnode,
     LeaderCommand,
+    MountZnodes,
     Op,
     Put,
     Range,
+    RestoreZnode,
+    ResumeZnodes,
+    Selector,
     SessionClose,
     SessionOpen,
     SetAlarm,
+    SetZnodeData,
     Txn,
     Write,
+    WriteZnodes,
+    ZnodeOp,
     unhandled,
 )
 from coordinator.state.machine import StateMachine
 from coordinator.state.results import RangeResult
+from coordinator.state.znodes.operations import SEQUENTIAL_MODES
 
 SEQUENCE_DIGITS = 10
 DELETED_KEYS_MAX = 1_000
@@ -40,6 +50,10 @@ def changes_of(command: Command, state: StateMachine) -> list[list[Change]]:
         if isinstance(op, Txn):
             return [_branch(op.success, state), _branch(op.failure, state)]
         return []
+    if isinstance(command, WriteZnodes):
+        return [_branch(tuple(_as_keys(command.ops, state.znodes.prefix)), state)]
+    if isinstance(command, (MountZnodes, ResumeZnodes)):
+        return []
     if isinstance(
         command, (SessionOpen, SessionClose, Compact, SetAlarm, ChangeAccounts, LeaderCommand)
     ):
@@ -54,6 +68,16 @@ def puts_in(op: Op) -> Iterator[Put]:
     elif isinstance(op, Txn):
         for inner in (*op.success, *op.failure):
             yield from puts_in(inner)
+
+
+def _as_keys(ops: tuple[ZnodeOp, ...], prefix: bytes) -> Iterator[Op]:
+    """Yields the puts and deletes that writes of znodes amount to."""
+    for op in ops:
+        if isinstance(op, (CreateZnode, SetZnodeData, RestoreZnode)):
+            numbered = isinstance(op, CreateZnode) and op.mode in SEQUENTIAL_MODES
+            yield Put(prefix + op.path, op.data or b"", sequence=numbered)
+        elif isinstance(op, DeleteZnode):
+            yield DeleteRange(Selector(prefix + op.path))
 
 
 def _written(put: Put, state: StateMachine) -> Change:

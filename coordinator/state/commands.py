@@ -18,7 +18,7 @@ from typing import Annotated, Never, TypeVar
 
 import msgspec
 
-from coordinator.state.model import Cause, Permission, RaisedAlarm
+from coordinator.state.model import Acl, Cause, Identity, Permission, RaisedAlarm
 
 FORMAT_VERSION = 1
 TIMED_FORMAT_VERSION = 2
@@ -384,10 +384,118 @@ class ChangeAccounts(msgspec.Struct, frozen=True, array_like=True, tag="ac"):
     author: str = ""
 
 
-ClientCommand = Write | Compact | SessionOpen | SessionClose | SetAlarm | ChangeAccounts
+# --- ZooKeeper's writes; see `znodes/operations.py` -------------------------------------------------
+
+
+class CreateZnode(msgspec.Struct, frozen=True, gc=False, array_like=True, tag="zc"):
+    """Creates a znode. `mode`: the flags of ZooKeeper's protocol. `ttl_ms`: of a TTL node."""
+
+    path: bytes
+    data: bytes | None
+    acl: tuple[Acl, ...]
+    mode: int = 0
+    ttl_ms: int = 0
+
+
+class DeleteZnode(msgspec.Struct, frozen=True, gc=False, array_like=True, tag="zd"):
+    """Deletes a znode without children, if it has this version; -1: any."""
+
+    path: bytes
+    version: int = -1
+
+
+class SetZnodeData(msgspec.Struct, frozen=True, gc=False, array_like=True, tag="zs"):
+    """Replaces the data of a znode, if it has this version; -1: any."""
+
+    path: bytes
+    data: bytes | None
+    version: int = -1
+
+
+class SetZnodeAcl(msgspec.Struct, frozen=True, gc=False, array_like=True, tag="za"):
+    """Replaces the ACL of a znode, if that has this version; -1: any."""
+
+    path: bytes
+    acl: tuple[Acl, ...]
+    version: int = -1
+
+
+class CheckZnode(msgspec.Struct, frozen=True, gc=False, array_like=True, tag="zk"):
+    """Fails unless a znode exists and has this version; -1: any."""
+
+    path: bytes
+    version: int = -1
+
+
+_Int32 = Annotated[int, msgspec.Meta(ge=0, lt=1 << 31)]
+_Time = Annotated[int, msgspec.Meta(ge=0, lt=1 << 62)]
+
+
+class RestoreZnode(msgspec.Struct, frozen=True, gc=False, array_like=True, tag="zr"):
+    """Creates or replaces a znode with the numbers that it has in another ensemble (`model.Znode`), whatever the ACLs.
+
+    `created`: the next sequence number of its children. Its parent must exist, and keeps its own.
+    """
+
+    path: bytes
+    data: bytes | None
+    acl: tuple[Acl, ...]
+    version: _Int32 = 0
+    aversion: _Int32 = 0
+    ctime: _Time = 0
+    mtime: _Time = 0
+    created: _Int32 = 0
+    ttl_ms: Annotated[int, msgspec.Meta(ge=-1)] = 0
+    session: Unsigned = 0
+
+
+ZnodeOp = CreateZnode | DeleteZnode | SetZnodeData | SetZnodeAcl | CheckZnode | RestoreZnode
+
+
+class WriteZnodes(msgspec.Struct, frozen=True, array_like=True, tag="zw"):
+    """A multi of a client with these identities: write number `sequence` of a session; 0: of none, in any order."""
+
+    ops: tuple[ZnodeOp, ...]
+    identities: tuple[Identity, ...] = ()
+    session: int = 0
+    sequence: int = 0
+    author: str = ""
+    """As in `Write`."""
+
+
+class ResumeZnodes(msgspec.Struct, frozen=True, array_like=True, tag="zn"):
+    """Moves a session to a new connection: writes of earlier ones are not applied any more."""
+
+    session: int
+    author: str = ""
+
+
+class MountZnodes(msgspec.Struct, frozen=True, array_like=True, tag="zm"):
+    """Makes znodes of the keys below a prefix. Ignored while there are keys below the previous prefix."""
+
+    prefix: bytes
+
+
+class RemoveZnodes(msgspec.Struct, frozen=True, array_like=True, tag="zx"):
+    """Deletes those of some znodes that are emptied containers, or TTL nodes whose time is up."""
+
+    paths: tuple[bytes, ...]
+
+
+ZnodeCommand = WriteZnodes | ResumeZnodes | MountZnodes
+
+ClientCommand = (
+    Write | Compact | SessionOpen | SessionClose | SetAlarm | ChangeAccounts | ZnodeCommand
+)
 """What may be proposed for a client, if it has the rights."""
 LeaderCommand = (
-    SessionExpire | LeaderElected | DigestCheck | UseVersion | TrimArchive | FreeCounters
+    SessionExpire
+    | LeaderElected
+    | DigestCheck
+    | UseVersion
+    | TrimArchive
+    | FreeCounters
+    | RemoveZnodes
 )
 """What only the leader proposes, of its own accord. No user may, not even root."""
 Command = ClientCommand | LeaderCommand

@@ -8,7 +8,7 @@ chooses its records for it could make two states with equal sums.
     history     every revision since compaction, with its events, the previous versions of their keys, and causes
     sessions    every open session
     results     every result of a numbered write, and the number up to which each session acknowledged results
-    counters    the next sequence number of every parent
+    counters    the next sequence number of every parent, and the folders of znodes
     accounts    every user and role
     archive     every archived version and every gap; since version 3 of the state
 
@@ -16,8 +16,9 @@ A size is the bytes of keys, values and encoded records, plus RECORD_OVERHEAD_BY
 
     live key, old version   key + value + overhead; with details: encoded + overhead
     event of history        key + overhead
+    steps of znodes         encoded
     session, result, user,
-    role                    encoded + overhead
+    role, folder of znodes  encoded + overhead
     counter                 parent + overhead
     archived version        key + value + twice the overhead
     gap of the archive      name + overhead
@@ -33,7 +34,7 @@ from typing import NamedTuple
 import msgspec
 import xxhash
 
-from coordinator.state.model import ARCHIVE_VERSION, Event, Head, KeyValue, Stamp
+from coordinator.state.model import ARCHIVE_VERSION, Event, Head, KeyValue, Stamp, ZnodeStep
 
 RECORD_OVERHEAD_BYTES = 256
 """About the memory that a record of any kind takes beyond its bytes. Part of the state: must never change."""
@@ -71,6 +72,17 @@ class DigestParts(NamedTuple):
 def hash_of(record: object) -> int:
     """Returns the hash of a record."""
     return _hash(encode(record))
+
+
+def hash_of_encoded(encoded: bytes) -> int:
+    """Like `hash_of`, for a record that is encoded already."""
+    return _hash(encoded)
+
+
+def contribution_of_steps(revision: int, steps: tuple[ZnodeStep, ...]) -> tuple[int, int]:
+    """Returns the hash and the size that the steps of a `ZnodeBatch` add to history."""
+    encoded = encode((revision, steps))
+    return _hash(encoded), len(encoded)
 
 
 def contribution_of(

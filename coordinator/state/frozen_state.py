@@ -14,6 +14,7 @@ from coordinator.state.archive import Archive, FrozenArchive
 from coordinator.state.keyspace import Keyspace
 from coordinator.state.model import Batch, Head, KeyValue
 from coordinator.state.sessions import Sessions
+from coordinator.state.znodes.tree import Folder
 
 PAGE_RECORDS_MAX = 1500
 PAGE_SIZE_BYTES = 256 * 1024
@@ -36,6 +37,7 @@ class FrozenState:
         self.accounts = accounts.freeze(PAGE_RECORDS_MAX)
         self.archive = FrozenArchive(archive, PAGE_RECORDS_MAX, PAGE_SIZE_BYTES)
         self._counters = keyspace.counters.freeze()
+        self._folders = keyspace.tree.folders.freeze()
         self._keyspace: Keyspace | None = keyspace
         self._base = keyspace.pin()
 
@@ -44,6 +46,7 @@ class FrozenState:
         if self._keyspace is not None:
             self._keyspace.unpin(self._base)
             self._keyspace.counters.release(self._counters)
+            self._keyspace.tree.folders.release(self._folders)
             self.sessions.release()
             self.accounts.release()
             self.archive.release()
@@ -52,6 +55,11 @@ class FrozenState:
     def counters(self) -> Iterator[list[tuple[bytes, int]]]:
         """Yields pages of the next sequence numbers by parent, ascending."""
         return self._counters.pages(PAGE_RECORDS_MAX)
+
+    def folders(self) -> Iterator[list[Folder]]:
+        """Yields pages of the folders of znodes, ascending."""
+        for page in self._folders.pages(PAGE_RECORDS_MAX):
+            yield [folder for _, folder in page]
 
     def keys_at_base(self) -> Iterator[list[KeyValue]]:
         """Yields pages of the keys, ascending, as they were at the last compaction before the state was frozen."""

@@ -26,13 +26,21 @@ from typing import Any
 from sortedcontainers import SortedList
 
 from coordinator.state.copy_on_write import CopyOnWriteMap
-from coordinator.state.digest import RECORD_OVERHEAD_BYTES, contribution_of, hash_of, size_of_key
+from coordinator.state.digest import (
+    RECORD_OVERHEAD_BYTES,
+    contribution_of,
+    contribution_of_steps,
+    hash_of,
+    size_of_key,
+)
 from coordinator.state.history import History
 from coordinator.state.holdings import Holdings
 from coordinator.state.key_containers import PARTS, KeyIndex, KeyMap, untrack
-from coordinator.state.model import Batch, Event, KeyValue, Stamp
+from coordinator.state.model import Batch, Event, KeyValue, Stamp, ZnodeBatch
 from coordinator.state.results import Code, Failure
 from coordinator.state.view import View
+from coordinator.state.znodes.change import Steps, TreeChange, adopt
+from coordinator.state.znodes.tree import Tree
 
 FIRST_REVISION = 1
 """The revision of the empty store."""
@@ -55,6 +63,7 @@ class Keyspace:
         """The next sequence number of each parent; see `counters.py`. Changed by `set_counter` and `remove_counter`."""
         self.holdings = Holdings()
         """The live keys by their authors."""
+        self.tree = Tree()
         self.hash_of_keys = self.hash_of_counters = 0
         self._size = 0  # of live keys and counters
         self._live: KeyMap[KeyValue] = KeyMap()
@@ -180,11 +189,27 @@ class Keyspace:
             )
         return self._history.slice(max(first_revision, self._history.first_revision), limit)
 
-    def commit(self, events: tuple[Event, ...], stamp: Stamp | None = None) -> Batch:
+    def commit(
+        self,
+        events: tuple[Event, ...],
+        stamp: Stamp | None = None,
+        steps: Steps = None,
+        *,
+        adopted: bool = False,
+    ) -> Batch:
         """Applies changes, at least one and no key twice, as the next revision.
 
         Each event's `prev` is the live version of its key, and its `kv` already has the new revision and the stamp.
+        The tree of znodes follows, unless it has the changes already (`adopted`).
         """
+        root = self.tree.root
+        if root and not adopted:
+            for event in events:
+                if event.key.startswith(root):
+                    events, steps = adopt(
+                        TreeChange(self.tree, self, self.revision + 1, stamp), events
+                    )
+                    break
         self.revision += 1
         hash = size = 0
         author = "" if stamp is None else stamp.author
@@ -202,7 +227,13 @@ class Keyspace:
                 self.holdings.change_key(event, author, keys_size)
             hash += history_hash
             size += history_size
-        batch = Batch(self.revision, events, stamp)
+        if steps is None:
+            batch = Batch(self.revision, events, stamp)
+        else:
+            batch = ZnodeBatch(self.revision, events, stamp, steps)
+            history_hash, history_size = contribution_of_steps(self.revision, steps)
+            hash += history_hash
+            size += history_size
         self._history.add(batch, hash, size)
         return batch
 
@@ -246,8 +277,8 @@ class Keyspace:
 
     @property
     def size_bytes(self) -> int:
-        """The size of keys, history and counters."""
-        return self._size + self.history_size_bytes
+        """The size of keys, history, counters and folders."""
+        return self._size + self.history_size_bytes + self.tree.size_bytes
 
     def revision_to_compact(self, revisions_max: int, size_bytes_max: int) -> int | None:
         """Returns the lowest revision to compact to, to bring history within these limits; None if it is."""
@@ -426,6 +457,7 @@ class Keyspace:
         yield from (self._index, self._versions, self._deleted, self._owned)
         yield from self._history.containers()
         yield from self.counters.containers()
+        yield from self.tree.containers()
 
     def owners(self) -> Iterator[int]:
         """Yields the sessions that own keys, in no particular order."""

@@ -5,7 +5,7 @@ It uses no clock, no randomness and no I/O. `apply` never raises, whatever the b
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 
 import msgspec
 
@@ -20,9 +20,12 @@ from coordinator.state.commands import (
     FreeCounters,
     LeaderCommand,
     LeaderElected,
+    MountZnodes,
     Put,
     Range,
+    RemoveZnodes,
     RequestId,
+    ResumeZnodes,
     Selector,
     SessionClose,
     SessionExpire,
@@ -32,6 +35,8 @@ from coordinator.state.commands import (
     Txn,
     UseVersion,
     Write,
+    WriteZnodes,
+    ZnodeCommand,
     unhandled,
 )
 from coordinator.state.digest import DigestParts
@@ -78,7 +83,10 @@ from coordinator.state.transaction import (
     run_single_put,
     sets_details,
 )
-from coordinator.state.view import bounds, read_range
+from coordinator.state.view import bounds, prefix_end, read_range
+from coordinator.state.znodes import operations, order
+from coordinator.state.znodes.paths import check_prefix
+from coordinator.state.znodes.reads import Znodes
 
 OLD_VERSION = Failure(
     Code.OLD_VERSION,
@@ -114,6 +122,9 @@ class StateMachine:
         """Earlier versions of documents and flags. To be changed by commands only."""
         # By session: the author who may write all its keys, and the revision of the accounts at which that was checked.
         self._writable_sessions: dict[int, tuple[str, int]] = {}
+        self.znodes = Znodes(self._keyspace)
+        self.before_znode_write: dict[tuple[int, int], Callable[[], None]] = {}
+        """By session and sequence: what reads the state just before that write. It must not raise."""
 
     # --- numbers and sizes ------------------------------------------------------------------------
 
@@ -380,6 +391,7 @@ class StateMachine:
         self.alarms = head.alarms
         self._stamp = None
         self._writable_sessions.clear()
+        self.znodes = Znodes(self._keyspace)
 
     def digest(self) -> str:
         """Returns a hash of the state, equal for equal states: 128 bits, in hexadecimal. Takes some microseconds."""
@@ -396,7 +408,7 @@ class StateMachine:
             keyspace.hash_of_history,
             sessions.hash_of_sessions,
             sessions.hash_of_results,
-            keyspace.hash_of_counters,
+            keyspace.hash_of_counters + keyspace.tree.hash,
             self.accounts.hash,
             self.archive.hash,
             self.size_bytes,
@@ -505,7 +517,11 @@ class StateMachine:
             return self._owns(author, command.id) and self._may_number(author, request)
         if isinstance(command, ChangeAccounts):
             return self.accounts.rights(command.author).root
-        if isinstance(command, (SessionOpen, Compact, SetAlarm)):
+        if isinstance(command, WriteZnodes):
+            return self._may_write_znodes(command)
+        if isinstance(command, ResumeZnodes):
+            return self._may_number(command.author, RequestId(command.session, 0))
+        if isinstance(command, (SessionOpen, Compact, SetAlarm, MountZnodes)):
             return True  # Only the member that proposes them checks the rights.
         if isinstance(command, LeaderCommand):
             return True
@@ -520,6 +536,16 @@ class StateMachine:
         if isinstance(op, Put) and not op.session:
             return True
         return all(self._owns(command.author, session) for session in sessions_of(op))
+
+    def _may_write_znodes(self, command: WriteZnodes) -> bool:
+        author, rights = command.author, self.accounts.rights(command.author)
+        return (
+            all(map(rights.allow, operations.needs_of(self._keyspace.tree.prefix, command.ops)))
+            and self._may_number(author, RequestId(command.session, 0))
+            and all(
+                self._owns(author, session) for session in sorted(operations.owners_of(command))
+            )
+        )
 
     def _may_number(self, author: str, request: RequestId | None) -> bool:
         """Returns whether an author may number a command in this session.
@@ -553,6 +579,8 @@ class StateMachine:
     def _change(self, command: Command) -> Result:
         if isinstance(command, Write):
             return self._write(command)
+        if isinstance(command, WriteZnodes):
+            return self._write_znodes(command)
         if isinstance(command, SessionOpen):
             return self._open(command)
         if isinstance(command, SessionClose):
@@ -576,6 +604,15 @@ class StateMachine:
             return self._set_alarm(command)
         if isinstance(command, LeaderElected):
             return self._elect(command)
+        if isinstance(command, ResumeZnodes):
+            return order.resume(self._sessions, command.session)
+        if isinstance(command, MountZnodes):
+            return self._mount(command.prefix)
+        if isinstance(command, RemoveZnodes):
+            batch = operations.remove_due(self._keyspace, command.paths, self._stamp_of(SYSTEM))
+            if batch is not None:
+                self._applied.batches.append(batch)
+            return Done()
         return unhandled(command, UNDECODABLE)
 
     def _use_version(self, command: UseVersion) -> Result:
@@ -636,6 +673,35 @@ class StateMachine:
             if not ordinary:
                 self._record(batch)
         return result
+
+    def _write_znodes(self, command: WriteZnodes) -> Result:
+        if not self._keyspace.tree.prefix:
+            return UNDECODABLE
+        if command.session:
+            refusal = order.take_turn(self._sessions, command.session, command.sequence)
+            if refusal is not None:
+                return refusal
+            read = self.before_znode_write.pop((command.session, command.sequence), None)
+            if read is not None:
+                read()
+        rights, stamp = self.accounts.rights(command.author), self._stamp_of(command.author)
+        result, batch = operations.Multi(
+            self._keyspace, self._sessions, command, rights, stamp
+        ).run()
+        if batch is not None:
+            self._applied.batches.append(batch)
+        return result
+
+    def _mount(self, prefix: bytes) -> Result:
+        try:
+            check_prefix(prefix)
+        except ValueError:
+            return UNDECODABLE
+        keyspace, tree = self._keyspace, self._keyspace.tree
+        in_use = tree.root and keyspace.count(tree.root, prefix_end(tree.root))
+        if prefix != tree.prefix and not in_use:
+            tree.mount(keyspace, prefix)
+        return Done()
 
     def _record(self, batch: Batch) -> None:
         if self._version >= ARCHIVE_VERSION:
@@ -712,6 +778,8 @@ def too_early(command: Command, version: int) -> Failure | None:
         return OLD_VERSION if version < 2 else None
     if isinstance(command, SetAlarm):
         return UNDECODABLE if version < 2 else None
+    if isinstance(command, (ZnodeCommand, RemoveZnodes)):
+        return NEEDS_VERSION_3 if version < DETAILS_VERSION else None
     if isinstance(command, TrimArchive):
         return UNDECODABLE if version < ARCHIVE_VERSION else None
     if isinstance(command, FreeCounters):
@@ -729,4 +797,6 @@ def _request_of(command: Command) -> RequestId | Failure | None:
         return None if request is not None and request.session == command.id else request
     if isinstance(command, (SessionOpen, SetAlarm, ChangeAccounts, LeaderCommand)):
         return None
+    if isinstance(command, ZnodeCommand):
+        return None  # They are numbered without stored results; see `znodes/order.py`.
     return unhandled(command, UNDECODABLE)

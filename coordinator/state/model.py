@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import enum
+from typing import Annotated
 
 import msgspec
 
@@ -163,6 +164,25 @@ class Batch(msgspec.Struct, frozen=True, gc=False, array_like=True):
     events: tuple[Event, ...]
     stamp: Stamp | None = None
     """That of every version in the batch; the only one for deletes."""
+
+    @property
+    def znode_steps(self) -> tuple[ZnodeStep, ...] | None:
+        """What happened to znodes, in order; None: one step for each event of a znode's key."""
+        return None
+
+
+class ZnodeStep(msgspec.Struct, frozen=True, gc=False, array_like=True):
+    """A znode with this ACL was created (1), was deleted (2) or got new data (3)."""
+
+    type: Annotated[int, msgspec.Meta(ge=1, le=3)]
+    key: bytes
+    acl: tuple[Acl, ...] = ()
+
+
+class ZnodeBatch(Batch, frozen=True, gc=False, array_like=True):
+    """A revision whose changes of znodes don't follow from its changes of keys."""
+
+    znode_steps: tuple[ZnodeStep, ...] = ()
 
 
 class Access(enum.IntFlag):

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import enum
+from typing import NamedTuple
 
 import msgspec
 
@@ -48,6 +49,8 @@ class Code(enum.IntEnum):
     """Not all members know the command."""
     UNPROVEN = 25
     """A document lacks a proof that it fits its schema."""
+    OUT_OF_ORDER = 30
+    """A write of znodes has overtaken another one of its session."""
 
 
 class Failure(msgspec.Struct, frozen=True, gc=False, array_like=True, tag="f"):
@@ -100,7 +103,69 @@ class Done(msgspec.Struct, frozen=True, gc=False, array_like=True, tag="o"):
     """The command succeeded, and has nothing to return."""
 
 
-Result = RangeResult | PutResult | DeleteResult | TxnResult | SessionResult | Done | Failure
+class ZnodeError(enum.IntEnum):
+    """The numbers are those of ZooKeeper's protocol."""
+
+    OK = 0
+    BAD_ARGUMENTS = -8
+    NO_NODE = -101
+    NO_AUTH = -102
+    BAD_VERSION = -103
+    NO_CHILDREN_FOR_EPHEMERALS = -108
+    NODE_EXISTS = -110
+    NOT_EMPTY = -111
+    SESSION_EXPIRED = -112
+    INVALID_ACL = -114
+    SESSION_MOVED = -118
+
+
+class Stat(NamedTuple):
+    """The numbers of a znode, in the order and within the ranges of ZooKeeper's protocol."""
+
+    czxid: int
+    mzxid: int
+    ctime: int
+    mtime: int
+    version: int
+    cversion: int
+    aversion: int
+    ephemeral_owner: int
+    data_length: int
+    num_children: int
+    pzxid: int
+
+
+class ZnodeDone(msgspec.Struct, frozen=True, gc=False, array_like=True):
+    """The path of an operation, with its sequence number, and the stat after it; None after a delete or a check."""
+
+    path: bytes
+    stat: Stat | None = None
+
+
+class ZnodeResult(msgspec.Struct, frozen=True, gc=False, array_like=True, tag="z"):
+    """The results of the operations of a multi. With an error, nothing changed, and the next operation has failed."""
+
+    error: ZnodeError
+    done: tuple[ZnodeDone, ...] = ()
+
+
+class Resumed(msgspec.Struct, frozen=True, gc=False, array_like=True, tag="zn"):
+    """The number of the first write of a new connection."""
+
+    sequence: int
+
+
+Result = (
+    ZnodeResult
+    | Resumed
+    | RangeResult
+    | PutResult
+    | DeleteResult
+    | TxnResult
+    | SessionResult
+    | Done
+    | Failure
+)
 
 
 class Outcome(msgspec.Struct, frozen=True, gc=False, array_like=True):

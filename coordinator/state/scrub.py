@@ -16,6 +16,7 @@ from coordinator.state.digest import (
     RECORD_OVERHEAD_BYTES,
     DigestParts,
     contribution_of,
+    contribution_of_steps,
     encode,
     hash_of,
     hash_of_floor,
@@ -25,6 +26,7 @@ from coordinator.state.digest import (
 from coordinator.state.frozen_state import PAGE_RECORDS_MAX, PAGE_SIZE_BYTES, FrozenState
 from coordinator.state.model import Batch
 from coordinator.state.sessions import RequestResults, size_of_result, size_of_session
+from coordinator.state.znodes.tree import contribution_of_folder
 
 
 class ScrubResult(msgspec.Struct, frozen=True):
@@ -116,6 +118,9 @@ class Scrub:
 
     def _batch(self, batch: Batch) -> Step:
         sum = 0
+        if batch.znode_steps is not None:
+            sum, size = contribution_of_steps(batch.revision, batch.znode_steps)
+            self._size += size
         for place, event in enumerate(batch.events):
             _, _, hash, size = contribution_of(batch.revision, place, event, batch.stamp)
             sum += hash
@@ -158,6 +163,11 @@ class Scrub:
                 sum += hash_of((parent, number))
                 self._size += len(parent) + RECORD_OVERHEAD_BYTES
             yield PAGE_RECORDS_MAX
+        for folders in self._state.folders():
+            for hash, size in map(contribution_of_folder, folders):
+                sum += hash
+                self._size += size
+            yield PAGE_RECORDS_MAX if sum else 0
         return sum
 
     def _accounts(self) -> Step:

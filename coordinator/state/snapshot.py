@@ -47,12 +47,14 @@ from coordinator.state.model import (
     Stamp,
     User,
     Znode,
+    ZnodeStep,
     with_details,
 )
 from coordinator.state.results import Result
 from coordinator.state.schemas import Get
 from coordinator.state.sessions import RESULTS_MAX, RequestResults, Sessions
 from coordinator.state.transaction import SEQUENCE_MAX
+from coordinator.state.znodes.tree import Folder
 
 MAGIC = b"CSTATE"
 FRAME_RECORDS_MAX = 1000
@@ -73,6 +75,7 @@ class Section(enum.IntEnum):
     ROLES = 8
     ARCHIVE = 9
     GAPS = 10
+    FOLDERS = 12
     DETAILED_KEYS = 11
     """Takes the place of KEYS in frames in which a key has details, so that other frames are decoded quickly."""
     END = 6
@@ -112,11 +115,12 @@ class Change(msgspec.Struct, frozen=True, array_like=True):
 
 
 class DetailedChange(Change, frozen=True, array_like=True):
-    """A put of a version with details. Every change is decoded as this."""
+    """A put of a version with details, or the first change of a `ZnodeBatch`. Every change is decoded as this."""
 
     flags: int = 0
     lock_index: int = 0
     znode: Znode | None = None
+    znode_steps: tuple[ZnodeStep, ...] | None = None
 
 
 class End(msgspec.Struct, frozen=True, array_like=True):
@@ -131,6 +135,7 @@ class End(msgspec.Struct, frozen=True, array_like=True):
     roles: int = 0
     archive: int = 0
     gaps: int = 0
+    folders: int = 0
 
 
 # --- writing ------------------------------------------------------------------------------------
@@ -150,6 +155,7 @@ COUNTED = (
     Section.ROLES,
     Section.ARCHIVE,
     Section.GAPS,
+    Section.FOLDERS,
 )
 """In the order of the fields of `End`."""
 
@@ -213,6 +219,8 @@ def _parts(state: FrozenState) -> Iterator[Part]:
         yield partial(writer.add, Section.ARCHIVE, versions)
     for gaps in state.archive.gaps():
         yield partial(writer.add, Section.GAPS, gaps)
+    for folders in state.folders():
+        yield partial(writer.add, Section.FOLDERS, folders)
     yield writer.end
 
 
@@ -272,7 +280,11 @@ def _drains(writer: _Writer, size: int) -> Iterator[Part]:
 
 def _changes_of(batch: Batch) -> tuple[Change, ...]:
     first, *others = batch.events
-    return (_change_of(first, batch.stamp), *map(_change_of, others))
+    change = _change_of(first, batch.stamp)
+    if batch.znode_steps is not None:
+        detailed = DetailedChange(*msgspec.structs.astuple(change))
+        change = msgspec.structs.replace(detailed, znode_steps=batch.znode_steps)
+    return (change, *map(_change_of, others))
 
 
 def _change_of(event: Event, stamp: Stamp | None = None) -> Change:
@@ -295,7 +307,9 @@ class _Writer:
         self._frame_size = 0
         self._detailed = False
         self._counts = dict.fromkeys(Section, 0)
-        self._counted = COUNTED if version >= ARCHIVE_VERSION else COUNTED[:-2]
+        self._counted = (
+            COUNTED if version >= ARCHIVE_VERSION else COUNTED[: COUNTED.index(Section.ARCHIVE)]
+        )
 
     def add(self, section: Section, records: Iterable[object]) -> bytes:
         """Encodes more records of a section; returns the next finished frames (see `drain`)."""
@@ -357,6 +371,7 @@ _RECORDS: dict[Section, msgspec.msgpack.Decoder[Any]] = {
     Section.ROLES: msgspec.msgpack.Decoder(list[Role]),
     Section.ARCHIVE: msgspec.msgpack.Decoder(list[OldVersion]),
     Section.GAPS: msgspec.msgpack.Decoder(list[Gap]),
+    Section.FOLDERS: msgspec.msgpack.Decoder(list[Folder]),
 }
 
 
@@ -464,6 +479,7 @@ class _Restoration:
             self._take_accounts(records.of(Section.ROLES)),
             self._take_archive(records.of(Section.ARCHIVE)),
             self._take_gaps(records.of(Section.GAPS)),
+            self._take_folders(records.of(Section.FOLDERS)),
         )
         _require(list(records.of(Section.END)) == [End(*counts)], "its sections are not complete")
         _require(records.exhausted, "there is more data after its end")
@@ -541,7 +557,7 @@ class _Restoration:
             events = tuple(self._event(change, stamp) for change in changes)
             if len(events) > 1:
                 _require(len({event.key for event in events}) == len(events), "a key changed twice")
-            self._keyspace.commit(events, stamp)
+            self._keyspace.commit(events, stamp, changes[0].znode_steps)
             count += 1
         return count
 
@@ -587,6 +603,25 @@ class _Restoration:
             last = gap.place
             self._archive.add_gap(gap)
         return len(self._archive.gaps)
+
+    def _take_folders(self, records: Iterator[Folder]) -> int:
+        folders: dict[bytes, Folder] = {}
+        last = b""
+        for folder in records:
+            _require(folder.key > last, "its folders are out of order")
+            _require(
+                self._head.version >= DETAILS_VERSION
+                and folder.created >= 0
+                and 0 <= folder.pzxid <= self._head.revision,
+                "a folder is out of bounds",
+            )
+            last = folder.key
+            folders[last] = folder
+        keyspace = self._keyspace
+        _require(
+            not folders or keyspace.tree.load(keyspace, folders), "its folders don't fit its keys"
+        )
+        return len(folders)
 
     def _event(self, change: DetailedChange, stamp: Stamp | None) -> Event:
         key = change.key

@@ -26,6 +26,7 @@ from coordinator.state.commands import (
     FreeCounters,
     LeaderCommand,
     LeaderElected,
+    RemoveZnodes,
     SessionExpire,
     TrimArchive,
     UseVersion,
@@ -50,6 +51,7 @@ OF_THE_LEADER = [
     UseVersion(2),
     TrimArchive(()),
     FreeCounters(()),
+    RemoveZnodes(()),
 ]
 
 interpreted = pytest.mark.skipif(

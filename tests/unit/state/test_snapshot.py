@@ -18,6 +18,7 @@ from coordinator.state.commands import (
     GrantPermission,
     GrantRole,
     LeaderElected,
+    MountZnodes,
     Put,
     Range,
     RequestId,
@@ -260,7 +261,13 @@ def falsify(found: dict[Section, list[Any]]) -> Iterator[tuple[str, dict[Section
     yield "complete", changed(Section.ARCHIVE, newer)
     yield "gaps of its archive are out of order", changed(Section.GAPS, gaps[::-1])
     yield "gap of its archive is out of bounds", changed(Section.GAPS, [[0, b"a", 5, 5]])
-    yield "has no archive", changed(Section.HEAD, [[*head[:4], 2, *head[5:]]])
+    folders = found[Section.FOLDERS]
+    yield "folders are out of order", changed(Section.FOLDERS, folders[::-1])
+    yield "folders don't fit", changed(Section.FOLDERS, folders[:-1])
+    yield "folders don't fit", changed(Section.FOLDERS, [[*folders[0][:2], 5, 0], *folders[1:]])
+    yield "folder is out of bounds", changed(Section.FOLDERS, [[b"/zk/", -1, 1, 0]])
+    without_folders = {Section.FOLDERS: [], Section.END: [found[Section.END][0][:9]]}
+    yield "has no archive", changed(Section.HEAD, [[*head[:4], 2, *head[5:]]]) | without_folders
     yield "complete", changed(Section.END, [[0, 0, 0, 0, 0]])
     yield "complete", changed(Section.END, [])
     yield "complete", changed(Section.END, found[Section.END] * 2)
@@ -270,7 +277,9 @@ def falsify(found: dict[Section, list[Any]]) -> Iterator[tuple[str, dict[Section
 
 def test_impossible_snapshots_are_refused(machine: StateMachine) -> None:
     puts = [Write(Put(key, b"")) for key in (b"/flags/a", b"/flags/b") for _ in range(3)]
-    machine.apply(bundle([UseVersion(3), *puts, TrimArchive(((b"/flags/a", 8),))]))
+    machine.apply(
+        bundle([UseVersion(3), MountZnodes(b"/zk"), *puts, TrimArchive(((b"/flags/a", 8),))])
+    )
     found = sections(machine)
     StateMachine.prepare([join(found)])
     assert all(found.values()), "a section has no case"

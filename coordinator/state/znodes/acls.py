@@ -1,0 +1,117 @@
+"""ZooKeeper's access control lists: which are valid, and what they allow."""
+
+from __future__ import annotations
+
+import enum
+import ipaddress
+import re
+from collections.abc import Sequence
+from functools import lru_cache
+
+from coordinator.state.model import Acl, Identity
+
+
+class Permit(enum.IntEnum):
+    """The bits of `Acl.perms`."""
+
+    READ = 1
+    WRITE = 2
+    CREATE = 4
+    DELETE = 8
+    ADMIN = 16
+
+
+OPEN = (Acl(31, "world", "anyone"),)
+"""Nearly all znodes have this ACL, so it is stored as an empty one."""
+READ_ONLY = (Acl(1, "world", "anyone"),)
+
+SUPER = "super"
+"""The scheme of an identity that every ACL allows everything."""
+_AUTHENTICATED = ("digest", "sasl", "x509")
+"""The schemes of the identities for which `auth` stands."""
+
+ACL_SIZE_MAX = 32 * 1024
+"""Of one ACL; see `size_of`."""
+ENTRY_OVERHEAD = 32
+
+_DIGEST = re.compile(r"[^:]*:[^:]+:*")
+_NETWORK = re.compile(r"[0-9A-Fa-f.:]{2,45}(/[0-9]{1,3})?")
+
+
+def size_of(acl: Sequence[Acl]) -> int:
+    """Returns the characters of the ids of an ACL, and ENTRY_OVERHEAD for each."""
+    return sum(len(entry.id) + ENTRY_OVERHEAD for entry in acl)
+
+
+def allows(acl: Sequence[Acl], permit: int, identities: Sequence[Identity]) -> bool:
+    """Returns whether a stored ACL grants one of the bits of `permit` to a client with these identities."""
+    if not acl:
+        return True
+    for entry in acl:
+        if entry.perms & permit:
+            if entry.scheme == "world":
+                return True
+            for identity in identities:
+                if identity.scheme == entry.scheme and (
+                    identity.id == entry.id
+                    or (entry.scheme == "ip" and _contains(entry.id, identity.id))
+                ):
+                    return True
+    return any(identity.scheme == SUPER for identity in identities)
+
+
+def to_store(acl: tuple[Acl, ...], identities: Sequence[Identity]) -> tuple[Acl, ...] | None:
+    """Returns the ACL that is stored for the one that a client sent; None if that is not valid."""
+    if acl == OPEN:
+        return ()
+    if not acl or size_of(acl) > ACL_SIZE_MAX:
+        return None
+    stored: list[Acl] = []
+    for entry in dict.fromkeys(acl):
+        if entry.scheme == "auth":
+            own = [each for each in identities if each.scheme in _AUTHENTICATED]
+            if not own:
+                return None
+            stored += (Acl(entry.perms, each.scheme, each.id) for each in own)
+        elif _is_valid(entry):
+            stored.append(entry)
+        else:
+            return None
+    if size_of(stored) > ACL_SIZE_MAX:
+        return None
+    return () if tuple(stored) == OPEN else tuple(stored)
+
+
+def to_show(acl: tuple[Acl, ...], identities: Sequence[Identity]) -> tuple[Acl, ...]:
+    """Returns a stored ACL as a client sees it. Only those who may change it see the hashes of passwords."""
+    if allows(acl, Permit.ADMIN, identities):
+        return acl or OPEN
+    return tuple(
+        Acl(entry.perms, "digest", entry.id.partition(":")[0] + ":x")
+        if entry.scheme == "digest"
+        else entry
+        for entry in acl
+    )
+
+
+def _is_valid(entry: Acl) -> bool:
+    if entry.scheme == "world":
+        return entry.id == "anyone"
+    if entry.scheme == "digest":
+        return _DIGEST.fullmatch(entry.id) is not None
+    if entry.scheme == "ip":
+        return _NETWORK.fullmatch(entry.id) is not None and _network(entry.id) is not None
+    return entry.scheme in _AUTHENTICATED and bool(entry.id)
+
+
+@lru_cache(maxsize=4096)
+def _network(text: str) -> ipaddress.IPv4Network | ipaddress.IPv6Network | None:
+    try:
+        return ipaddress.ip_network(text, strict=False)
+    except ValueError:
+        return None
+
+
+def _contains(network: str, address: str) -> bool:
+    outer, inner = _network(network), _network(address)
+    return outer is not None and inner is not None and inner.network_address in outer

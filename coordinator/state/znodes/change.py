@@ -1,0 +1,135 @@
+"""Collects what one revision does to the tree, without touching it.
+
+Writes of ZooKeeper's clients begin with znodes, and the changes of keys follow (`operations.py`). All other writes
+begin with keys, and the changes of znodes follow (`adopt`).
+"""
+
+from __future__ import annotations
+
+from operator import attrgetter
+
+from msgspec.structs import replace
+
+from coordinator.state.model import Event, Stamp, Znode, ZnodeStep, with_details
+from coordinator.state.view import View
+from coordinator.state.znodes.events import EventType, usual_steps
+from coordinator.state.znodes.tree import INT_MAX, Entry, Folder, Tree
+
+Steps = tuple[ZnodeStep, ...] | None
+"""See `Batch.znode_steps`."""
+
+
+class TreeChange:
+    """The tree with the changes so far."""
+
+    def __init__(self, tree: Tree, keys: View, revision: int, stamp: Stamp | None) -> None:
+        self.tree = tree
+        self._keys = keys
+        self.revision = revision
+        self.time_ms = 0 if stamp is None else stamp.time_ms
+        self.entries: dict[bytes, Entry | None] = {}
+        """The znodes that were changed; None: deleted."""
+        self._folders: dict[bytes, Folder | None] = {}
+        self.steps: list[ZnodeStep] = []
+
+    def entry(self, key: bytes) -> Entry | None:
+        return self.entries[key] if key in self.entries else self.tree.entry(self._keys, key)
+
+    def folder(self, key: bytes) -> Folder | None:
+        return self._folders[key] if key in self._folders else self.tree.folders.get(key)
+
+    def set_folder(self, folder: Folder) -> None:
+        self._folders[folder.key] = folder
+
+    def store(self, key: bytes, entry: Entry) -> None:
+        """Replaces an existing znode, without an event."""
+        self.entries[key] = entry
+        folder, implied = self.folder(key), entry.znode if entry.implied else None
+        if folder is not None and folder.implied is not implied:
+            self.set_folder(replace(folder, implied=implied))
+
+    def create(self, key: bytes, entry: Entry, *, counted: bool = True) -> None:
+        """Adds a znode below an existing one. `counted`: it takes a sequence number."""
+        self.entries[key] = entry
+        if entry.implied:
+            self.set_folder(Folder(key, 0, 0, self.revision, entry.znode))
+        self._count_child(self.tree.parent_of(key), int(counted), 1)
+        self.steps.append(ZnodeStep(EventType.CREATED, key, entry.znode.acl))
+
+    def set_data(
+        self, key: bytes, old: Entry, data: bytes | None, session: int, *, implied: bool = False
+    ) -> Entry:
+        """Gives a znode new data, and returns it."""
+        znode = replace(
+            old.znode,
+            mzxid=self.revision,
+            mtime=self.time_ms,
+            version=(old.znode.version + 1) & INT_MAX,
+            null=data is None,
+            ttl_ms=0 if implied else old.znode.ttl_ms,
+        )
+        entry = Entry(data or b"", session, znode, implied)
+        self.store(key, entry)
+        self.steps.append(ZnodeStep(EventType.DATA_CHANGED, key, znode.acl))
+        return entry
+
+    def delete(self, key: bytes, entry: Entry) -> None:
+        """Removes a znode without children, and the parents that only it implied."""
+        while True:
+            self.entries[key] = self._folders[key] = None
+            self.steps.append(ZnodeStep(EventType.DELETED, key, entry.znode.acl))
+            key = self.tree.parent_of(key)
+            parent = self._count_child(key, 0, -1)
+            if parent.count or parent.implied is None or key in self.tree.built_in:
+                return
+            entry = Entry(b"", 0, parent.implied)
+
+    def _count_child(self, key: bytes, created: int, count: int) -> Folder:
+        old = self.folder(key) or Folder(key, 0, 0, 0)
+        folder = Folder(key, old.created + created, old.count + count, self.revision, old.implied)
+        self._folders[key] = folder
+        return folder
+
+    def finish(self, events: list[Event]) -> Steps:
+        """Changes the tree. The caller must commit these changes of the keys of znodes, with the returned steps."""
+        self.tree.update(self._folders, events)
+        return None if self.steps == usual_steps(events) else tuple(self.steps)
+
+
+def adopt(change: TreeChange, events: tuple[Event, ...]) -> tuple[tuple[Event, ...], Steps]:
+    """Changes the tree as another interface changes keys; returns the events and the steps to commit."""
+    own = sorted((event for event in events if change.tree.holds(event.key)), key=attrgetter("key"))
+    adopted = {event.key: event for event in own}
+    for event in own:
+        if (kv := event.kv) is not None:
+            znode = _put(change, kv.key, kv.value, kv.session).znode
+            kv = with_details(kv, kv.flags, kv.lock_index, znode)
+            adopted[kv.key] = Event(kv.key, kv, event.prev)
+    for event in reversed(own):  # children before their parents
+        if event.kv is None:
+            _delete(change, event.key)
+    steps = change.finish([adopted[event.key] for event in events if event.key in adopted])
+    return tuple([adopted.get(event.key, event) for event in events]), steps
+
+
+def _put(change: TreeChange, key: bytes, value: bytes, session: int) -> Entry:
+    if (old := change.entry(key)) is not None:
+        return change.set_data(key, old, value, session)
+    missing = [key]
+    while change.entry(parent := change.tree.parent_of(missing[-1])) is None:
+        missing.append(parent)
+    znode = Znode(change.revision, change.time_ms, change.revision, change.time_ms)
+    for parent in reversed(missing[1:]):
+        change.create(parent, Entry(b"", 0, replace(znode, null=True), implied=True))
+    entry = Entry(value, session, znode)
+    change.create(key, entry)
+    return entry
+
+
+def _delete(change: TreeChange, key: bytes) -> None:
+    entry, folder = change.entry(key), change.folder(key)
+    assert entry is not None
+    if (folder is not None and folder.count) or key in change.tree.built_in:
+        change.set_data(key, entry, None, 0, implied=True)
+    else:
+        change.delete(key, entry)

@@ -1,0 +1,35 @@
+"""Which paths name a znode, and which prefixes can hold znodes."""
+
+from __future__ import annotations
+
+import re
+
+DEPTH_MAX = 128
+"""The most levels of a path. It limits the parents that one key implies."""
+
+ROOT = b"/"
+CONFIG = b"/zookeeper/config"
+BUILT_IN = (ROOT, b"/zookeeper", CONFIG, b"/zookeeper/quota")
+"""The znodes that always exist, each after its parent."""
+
+RESERVED = (b"/config/", b"/flags/", b"/services/", b"/system/")
+"""Keys with rules of their own, which writes of znodes would bypass."""
+
+_NAME = r"(?!\.\.?(?:/|\Z))[^/\x00-\x1f\x7f-\x9f\ud800-\uf8ff\ufff0-\U0010ffff]+"
+_PATH = re.compile(rf"/|(?:/{_NAME}){{1,{DEPTH_MAX}}}")
+
+
+def is_path(path: bytes) -> bool:
+    """Returns whether a znode can have this path."""
+    try:
+        return _PATH.fullmatch(path.decode()) is not None
+    except UnicodeDecodeError:
+        return False
+
+
+def check_prefix(prefix: bytes) -> None:
+    """Raises ValueError unless the keys of znodes can begin with this prefix."""
+    if not prefix or prefix.endswith(b"/"):
+        raise ValueError("must not be empty or end with a slash")
+    if (prefix + b"/").startswith(RESERVED):
+        raise ValueError(f"must not be in {', '.join(map(bytes.decode, RESERVED))}")

@@ -1,0 +1,167 @@
+"""Answers ZooKeeper's reads from the applied state."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Sequence
+from itertools import islice
+
+from coordinator.state.commands import Range, Selector
+from coordinator.state.keyspace import Keyspace
+from coordinator.state.model import Acl, Identity
+from coordinator.state.results import Stat, ZnodeError
+from coordinator.state.view import with_prefix
+from coordinator.state.znodes import acls
+from coordinator.state.znodes.acls import Permit
+from coordinator.state.znodes.events import Changes, EventType, ZnodeEvent, usual_steps
+from coordinator.state.znodes.tree import Entry
+
+Identities = Sequence[Identity]
+
+
+class Znodes:
+    """The znodes as they are now. Must not be kept across an await."""
+
+    def __init__(self, keyspace: Keyspace, require: Callable[[Range], None] | None = None) -> None:
+        """`require` raises if the caller may not read these keys."""
+        self._keyspace = keyspace
+        self._tree = keyspace.tree
+        self._require = require
+
+    def limited_by(self, require: Callable[[Range], None]) -> Znodes:
+        """Returns the znodes for a caller who may not read all keys."""
+        return Znodes(self._keyspace, require)
+
+    @property
+    def prefix(self) -> bytes:
+        """The key of a znode is this, followed by its path. Empty until the tree is mounted."""
+        return self._tree.prefix
+
+    @property
+    def total(self) -> int:
+        """The number of znodes."""
+        return self._tree.child_count + 1 if self._tree.prefix else 0
+
+    def stat(self, path: bytes) -> Stat | None:
+        """Returns the stat of a znode, whatever its ACL; None if it does not exist."""
+        entry = self._entry(path)
+        return None if entry is None else self._stat(path, entry)
+
+    def exists(self, path: bytes, identities: Identities) -> Stat | ZnodeError:
+        entry = self._permitted(path, Permit.READ, identities)
+        return self._stat(path, entry) if isinstance(entry, Entry) else entry
+
+    def data(self, path: bytes, identities: Identities) -> tuple[bytes | None, Stat] | ZnodeError:
+        entry = self._permitted(path, Permit.READ, identities)
+        if not isinstance(entry, Entry):
+            return entry
+        return None if entry.znode.null else entry.value, self._stat(path, entry)
+
+    def acl(self, path: bytes, identities: Identities) -> tuple[tuple[Acl, ...], Stat] | ZnodeError:
+        entry = self._permitted(path, Permit.READ | Permit.ADMIN, identities)
+        if not isinstance(entry, Entry):
+            return entry
+        return acls.to_show(entry.znode.acl, identities), self._stat(path, entry)
+
+    def children(
+        self, path: bytes, identities: Identities
+    ) -> tuple[list[bytes], Stat] | ZnodeError:
+        """Returns the names of the children, in time proportional to their number."""
+        below = self._below(path)
+        entry = self._permitted(path, Permit.READ, identities)
+        if not isinstance(entry, Entry):
+            return entry
+        stat = self._stat(path, entry)
+        names = dict.fromkeys(self._names(below.key)) if stat.num_children else ()
+        return list(names), stat
+
+    def count(self, path: bytes, identities: Identities) -> int | ZnodeError:
+        """Returns the number of all znodes below one, in time proportional to those that have had children."""
+        below = self._below(path)
+        entry = self._permitted(path, Permit.READ, identities)
+        if not isinstance(entry, Entry):
+            return entry
+        if below.key == self._tree.root:
+            return self._tree.child_count
+        deeper = self._tree.folders.between(below.key, below.key[:-1] + b"0")
+        return self._stat(path, entry).num_children + sum(folder.count for folder in deeper)
+
+    def ephemerals(self, session: int, start: bytes) -> list[bytes]:
+        """Returns the paths of the znodes of a session that begin with `start`."""
+        tree = self._tree
+        wanted = tree.prefix + start
+        keys = self._keyspace.keys_of(session)
+        found = [key for key in keys if key.startswith(wanted) and tree.holds(key)]
+        if self._require is not None:
+            for key in found:
+                self._require(Range(Selector(key)))
+        return [key[len(tree.prefix) :] for key in found]
+
+    def events(self, batch: Changes) -> list[ZnodeEvent]:
+        """Returns the events of a revision, in order. Those for the children of a znode have its current ACL."""
+        tree, start = self._tree, len(self._tree.prefix)
+        steps = batch.znode_steps
+        found = []
+        for step in (
+            usual_steps(event for event in batch.events if tree.holds(event.key))
+            if steps is None
+            else steps
+        ):
+            if not step.key.startswith(tree.root):
+                continue  # It is from the time of another prefix.
+            found.append(ZnodeEvent(EventType(step.type), step.key[start:], step.acl))
+            if step.type != EventType.DATA_CHANGED and step.key != tree.root:
+                key = tree.parent_of(step.key)
+                parent = tree.entry(self._keyspace, key)
+                acl = () if parent is None else parent.znode.acl
+                found.append(ZnodeEvent(EventType.CHILDREN_CHANGED, key[start:], acl))
+        return found
+
+    def expiring(self, after: bytes, limit: int, time_ms: int) -> list[tuple[bytes, bool]]:
+        """Returns the next paths of containers and TTL nodes, and for each whether it is to be removed at this time."""
+        tree, found = self._tree, []
+        for key in islice(tree.expiring.irange(tree.prefix + after, None, (False, False)), limit):
+            path = key[len(tree.prefix) :]
+            entry = self._entry(path)
+            found.append((path, entry is not None and entry.is_due(tree.folders.get(key), time_ms)))
+        return found
+
+    def _entry(self, path: bytes) -> Entry | None:
+        key = self._tree.prefix + path
+        if self._require is not None:
+            self._require(Range(Selector(key)))
+        return self._tree.entry(self._keyspace, key)
+
+    def _permitted(self, path: bytes, permit: int, identities: Identities) -> Entry | ZnodeError:
+        entry = self._entry(path)
+        if entry is None:
+            return ZnodeError.NO_NODE
+        return entry if acls.allows(entry.znode.acl, permit, identities) else ZnodeError.NO_AUTH
+
+    def _stat(self, path: bytes, entry: Entry) -> Stat:
+        return entry.stat(self._tree.folders.get(self._tree.prefix + path))
+
+    def _below(self, path: bytes) -> Selector:
+        below = with_prefix(self._tree.prefix + path.removesuffix(b"/") + b"/")
+        if self._require is not None:
+            self._require(Range(below))
+        return below
+
+    def _names(self, start: bytes) -> Iterator[bytes]:
+        """Yields the names of the children, whose keys begin with `start`; some of them twice."""
+        tree, size = self._tree, len(start)
+        for key in tree.built_in[1:]:
+            if key.startswith(start) and b"/" not in key[size:]:
+                yield key[size:]
+        low, high = start + b"\0", start[:-1] + b"0"
+        while True:
+            for kv in self._keyspace.scan(low, high):
+                name, slash, _ = kv.key[size:].partition(b"/")
+                if slash:
+                    if name and start + name in tree.folders:
+                        yield name
+                    low = start + name + b"0"  # after all that is below this name
+                    break
+                if kv.znode is not None or tree.holds(kv.key):
+                    yield name
+            else:
+                return

@@ -1,0 +1,203 @@
+"""What makes a tree of the keys below a prefix: a record for each znode that has had children, its folder.
+
+A folder is no key, so a new child changes no key but its own. A znode without a key is *implied*: it exists because
+it has children, or is built in.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Mapping
+from typing import Any
+
+import msgspec
+from sortedcontainers import SortedList
+
+from coordinator.state.copy_on_write import CopyOnWriteMap
+from coordinator.state.digest import RECORD_OVERHEAD_BYTES, encode, hash_of_encoded
+from coordinator.state.model import CONTAINER, Event, KeyValue, Znode, signed_id
+from coordinator.state.results import Stat
+from coordinator.state.view import View, prefix_end
+from coordinator.state.znodes.acls import READ_ONLY
+from coordinator.state.znodes.paths import BUILT_IN, CONFIG, is_path
+
+INT_MAX = (1 << 31) - 1
+"""Versions wrap around to 0 after this."""
+
+
+class Folder(msgspec.Struct, frozen=True, gc=False, array_like=True):
+    """What is known of the children of a znode."""
+
+    key: bytes
+    created: int
+    """How many were ever created, which is the next sequence number."""
+    count: int
+    pzxid: int
+    """The revision at which the last one was created or deleted."""
+    implied: Znode | None = None
+    """The znode itself, while it has no key."""
+
+
+class Entry(msgspec.Struct, frozen=True, gc=False):
+    """A znode with its data."""
+
+    value: bytes
+    session: int
+    znode: Znode
+    implied: bool = False
+
+    def stat(self, folder: Folder | None) -> Stat:
+        znode = self.znode
+        cversion, count, pzxid = 0, 0, znode.czxid
+        if folder is not None:
+            # Each creation and each deletion counts.
+            cversion, count, pzxid = 2 * folder.created - folder.count, folder.count, folder.pzxid
+        return Stat(
+            znode.czxid,
+            znode.mzxid,
+            znode.ctime,
+            znode.mtime,
+            znode.version,
+            cversion if cversion <= INT_MAX else cversion & INT_MAX,
+            znode.aversion,
+            signed_id(self.session),
+            len(self.value),
+            count,
+            pzxid,
+        )
+
+    def is_due(self, folder: Folder | None, time_ms: int) -> bool:
+        """Returns whether this is a container or a TTL node that is to be removed."""
+        ttl_ms = self.znode.ttl_ms
+        if not ttl_ms or (folder is not None and folder.count):
+            return False
+        if ttl_ms == CONTAINER:
+            return folder is not None and folder.created > 0
+        return time_ms - self.znode.mtime > ttl_ms
+
+
+def znode_of(kv: KeyValue) -> Znode:
+    """Returns what ZooKeeper knows of a key, which may be from before its prefix held znodes."""
+    if kv.znode is not None:
+        return kv.znode
+    time_ms = 0 if kv.stamp is None else kv.stamp.time_ms
+    return Znode(kv.create_revision, time_ms, kv.mod_revision, time_ms, (kv.version - 1) & INT_MAX)
+
+
+def contribution_of_folder(folder: Folder) -> tuple[int, int]:
+    """Returns the hash and the size of a folder."""
+    encoded = encode(folder)
+    return hash_of_encoded(encoded), len(encoded) + RECORD_OVERHEAD_BYTES
+
+
+class Tree:
+    """The folders, and the prefix of the keys. Empty until it is mounted."""
+
+    def __init__(self) -> None:
+        self.prefix = b""
+        self.root = b""
+        """The key of the root, with which all keys of znodes begin."""
+        self.built_in: tuple[bytes, ...] = ()
+        self.folders: CopyOnWriteMap[bytes, Folder] = CopyOnWriteMap()
+        self.hash = self.size_bytes = 0
+        self.child_count = 0
+        """The number of all znodes but the root."""
+        self.expiring: SortedList = SortedList()
+        """The keys of containers and TTL nodes."""
+
+    def holds(self, key: bytes) -> bool:
+        """Returns whether a key would be a znode."""
+        return key.startswith(self.root) and is_path(key[len(self.prefix) :])
+
+    def parent_of(self, key: bytes) -> bytes:
+        """Returns the key of the parent; that of the root is the root."""
+        return key[: max(key.rfind(b"/"), len(self.root))]
+
+    def entry(self, keys: View, key: bytes) -> Entry | None:
+        """Returns the znode of a key; None if there is none."""
+        kv = keys.get(key)
+        if kv is None:
+            folder = self.folders.get(key)
+            if folder is None or folder.implied is None:
+                return None
+            return Entry(b"", 0, folder.implied, implied=True)
+        if kv.znode is None and not (self.root and self.holds(key)):
+            return None
+        return Entry(kv.value, kv.session, znode_of(kv))
+
+    def update(self, folders: Mapping[bytes, Folder | None], events: Iterable[Event] = ()) -> None:
+        """Sets or removes folders, and takes note of the changes of keys that go with that."""
+        for key, folder in folders.items():
+            if (old := self.folders.get(key)) is not None:
+                self._count(old, -1)
+            if folder is None:
+                self.folders.remove(key)
+            else:
+                self._count(folder, 1)
+                self.folders.set(key, folder)
+        for event in events:
+            if _expires(event.prev):
+                self.expiring.remove(event.key)
+            if _expires(event.kv):
+                self.expiring.add(event.key)
+
+    def _count(self, folder: Folder, sign: int) -> None:
+        hash, size = contribution_of_folder(folder)
+        self.hash += sign * hash
+        self.size_bytes += sign * size
+        self.child_count += sign * folder.count
+
+    def mount(self, keys: View, prefix: bytes) -> None:
+        """Makes znodes of the keys below a prefix, in time proportional to their number.
+
+        No key may be below the previous prefix.
+        """
+        self.update(dict.fromkeys(self.folders.keys_after(None, len(self.folders))))
+        self.prefix, self.root = prefix, prefix + b"/"
+        self.built_in = tuple(prefix + path for path in BUILT_IN)
+        folders: dict[bytes, Folder] = {}
+        for path, key in zip(BUILT_IN, self.built_in, strict=True):
+            znode = Znode(0, 0, 0, 0, acl=READ_ONLY if path == CONFIG else ())
+            folders[key] = Folder(key, 0, 0, 0, znode if keys.get(key) is None else None)
+            if key != self.root:
+                parent = folders[self.parent_of(key)]
+                folders[parent.key] = msgspec.structs.replace(parent, count=parent.count + 1)
+        for kv in keys.scan(self.root, prefix_end(self.root)):
+            if kv.key not in self.built_in and (kv.znode is not None or self.holds(kv.key)):
+                self._link(keys, folders, kv.key, znode_of(kv))
+            if _expires(kv):
+                self.expiring.add(kv.key)
+        self.update(folders)
+
+    def _link(self, keys: View, folders: dict[bytes, Folder], key: bytes, child: Znode) -> None:
+        """Counts a child in the folder of its parent, and so on for each parent that it implies."""
+        key = self.parent_of(key)
+        while key not in folders and keys.get(key) is None:
+            implied = Znode(child.czxid, child.ctime, child.czxid, child.ctime, null=True)
+            folders[key] = Folder(key, 1, 1, child.czxid, implied)
+            key = self.parent_of(key)
+        old = folders.get(key) or Folder(key, 0, 0, 0)
+        pzxid = max(old.pzxid, child.czxid)
+        folders[key] = Folder(key, old.created + 1, old.count + 1, pzxid, old.implied)
+
+    def load(self, keys: View, folders: Mapping[bytes, Folder]) -> bool:
+        """Takes the folders of a snapshot, the root first; returns False if they don't fit its keys."""
+        self.mount(keys, next(iter(folders))[:-1])
+        for key in {*folders, *self.folders.keys_after(None, len(self.folders))}:
+            found, wanted = folders.get(key), self.folders.get(key)
+            if wanted is None and keys.get(key) is not None and self.holds(key):
+                wanted = Folder(key, 0, 0, 0)
+            if found is None or wanted is None or found.count != wanted.count:
+                return False
+            if (found.implied is None) != (wanted.implied is None):
+                return False
+        self.update(folders)
+        return True
+
+    def containers(self) -> Iterator[dict[Any, Any] | SortedList]:
+        """Yields the containers that grow with the content, so that `ReplacedStates` can empty them in steps."""
+        yield from self.folders.containers()
+        yield self.expiring
+
+
+def _expires(kv: KeyValue | None) -> bool:
+    return kv is not None and kv.znode is not None and kv.znode.ttl_ms != 0
