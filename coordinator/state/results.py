@@ -49,7 +49,7 @@ class Code(enum.IntEnum):
     """Not all members know the command."""
     UNPROVEN = 25
     """A document lacks a proof that it fits its schema."""
-    OUT_OF_ORDER = 30
+    OUT_OF_ORDER = 26
     """A write of znodes has overtaken another one of its session."""
 
 
