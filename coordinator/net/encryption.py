@@ -5,6 +5,8 @@ from __future__ import annotations
 import asyncio
 import codecs
 import ssl
+from collections.abc import Callable
+from functools import lru_cache
 from pathlib import Path
 from typing import NamedTuple
 
@@ -16,8 +18,11 @@ from coordinator.certificates.revocation import Revocations, read_revocations
 
 ALPN_HTTP1 = "http/1.1"
 ALPN = ("h2", ALPN_HTTP1)
+REVOCATION_CHECK_S = 1.0
+"""How often the certificate files are checked for changes."""
 REFUSED_HOSTS_MAX = 1_000
 """Hosts with a revoked certificate that are remembered, to log each only once."""
+CERTIFICATES_CACHED_MAX = 4_096
 
 log = structlog.get_logger()
 
@@ -26,6 +31,8 @@ class _Files(NamedTuple):
     http2: ssl.SSLContext
     other: ssl.SSLContext
     revocations: Revocations
+    is_revoked: Callable[[bytes], bool]
+    """Takes a certificate in PEM, and remembers the answers."""
 
 
 class Encryption:
@@ -70,14 +77,28 @@ class Encryption:
         encrypted = transport.get_extra_info("ssl_object") if revocations else None
         if encrypted is None or not revocations.include(encrypted.getpeercert(True)):
             return False
-        host = str((transport.get_extra_info("peername") or "?")[0])
+        self._log_refusal(str((transport.get_extra_info("peername") or "?")[0]))
+        return True
+
+    def refuses_certificate(self, pem: bytes, client: str) -> bool:
+        """The same for grpcio's server, which shows certificates with each call. `client`: for the log."""
+        revoked = self._current.current.is_revoked(pem)
+        if revoked:
+            self._log_refusal(client)
+        return revoked
+
+    @property
+    def has_revocations(self) -> bool:
+        """Whether any certificate can be revoked."""
+        return bool(self._current.current.revocations)
+
+    def _log_refusal(self, host: str) -> None:
         if host not in self._refused_hosts:
             # Most clients try again and again.
             if len(self._refused_hosts) >= REFUSED_HOSTS_MAX:
                 self._refused_hosts.clear()
             self._refused_hosts.add(host)
             log.warning("refused a client whose certificate is revoked", client=host)
-        return True
 
     def renew(self) -> bool:
         """Takes changed files into use; returns whether it did. The old ones stay if the new ones can't be used."""
@@ -88,11 +109,14 @@ class Encryption:
 
     def _read_files(self) -> _Files:
         authorities = self._client_authorities
-        return _Files(
-            self._context(*ALPN),
-            self._context(ALPN_HTTP1),
-            Revocations() if authorities is None else read_revocations(authorities),
-        )
+        contexts = self._context(*ALPN), self._context(ALPN_HTTP1)
+        revocations = Revocations() if authorities is None else read_revocations(authorities)
+
+        @lru_cache(CERTIFICATES_CACHED_MAX)
+        def is_revoked(pem: bytes) -> bool:
+            return revocations.include(ssl.PEM_cert_to_DER_cert(pem.decode()))
+
+        return _Files(*contexts, revocations, is_revoked)
 
     def _context(self, *protocols: str) -> ssl.SSLContext:
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
@@ -124,10 +148,6 @@ class Encryption:
 
     def _configuration(self) -> grpc.ServerCertificateConfiguration:
         authorities = self._client_authorities
-        if self._current.current.revocations:
-            log.warning(
-                "the gRPC server of grpcio accepts revoked certificates; use grpc_host front"
-            )
         return grpc.ssl_server_certificate_configuration(
             [(_read_pem(self._key), _read_pem(self._certificate))],
             None if authorities is None else _read_pem(authorities),

@@ -15,7 +15,7 @@ from coordinator.access.user_node import UserNode
 from coordinator.errors import RequestError
 from coordinator.gateways.interface import Caller, Gateway, Host, SharedT, Site, User
 from coordinator.metrics.measures import Measures
-from coordinator.net.encryption import Encryption
+from coordinator.net.encryption import REVOCATION_CHECK_S, Encryption
 from coordinator.net.http.listener import HttpListener
 from coordinator.net.rpc import Call, Service
 from coordinator.server.callers import NamedUser
@@ -29,8 +29,6 @@ if TYPE_CHECKING:
     from coordinator.gateways.interface import ErrorFormat
 
 HTTP_ADDRESS = "http_address"
-REVOCATION_CHECK_S = 1.0
-"""How often the certificate files are checked for changes."""
 
 
 class NodeHost:

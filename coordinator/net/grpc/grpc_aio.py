@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import contextmanager
 from typing import Any
 
 import grpc
@@ -11,8 +12,8 @@ import structlog
 from grpc_health.v1 import health, health_pb2, health_pb2_grpc
 from grpc_reflection.v1alpha import reflection
 
-from coordinator.errors import ConfigError, RequestError
-from coordinator.net.encryption import Encryption
+from coordinator.errors import ConfigError, RequestError, Status
+from coordinator.net.encryption import REVOCATION_CHECK_S, Encryption
 from coordinator.net.grpc.common import (
     INTERNAL_MESSAGE,
     KEEP_ALIVE_S,
@@ -107,17 +108,79 @@ async def _abort_unexpected(context: grpc.aio.ServicerContext[Any, Any], method:
     await context.abort(grpc.StatusCode.INTERNAL, INTERNAL_MESSAGE)
 
 
+def _revoked() -> RequestError:
+    return RequestError(
+        Status.UNAUTHENTICATED, "CERTIFICATE_REVOKED", "the client's certificate is revoked"
+    )
+
+
+class _RevocationCheck:
+    """Refuses and ends the calls of revoked certificates: grpcio can neither check them nor close a connection."""
+
+    def __init__(self, encryption: Encryption | None) -> None:
+        self._encryption = encryption
+        self._calls: dict[asyncio.Task[Any], grpc.aio.ServicerContext[Any, Any]] = {}
+        """The calls in progress that were not ended here."""
+        self._timer: asyncio.TimerHandle | None = None
+
+    @contextmanager
+    def of(self, context: grpc.aio.ServicerContext[Any, Any]) -> Iterator[None]:
+        """Raises RequestError before the block or in it, if the certificate of a call is revoked."""
+        if self._refuses(context):
+            raise _revoked()
+        task = asyncio.current_task()
+        assert task is not None
+        self._calls[task] = context
+        try:
+            yield
+        except asyncio.CancelledError:
+            if task in self._calls or task.uncancel():
+                raise
+            raise _revoked() from None
+        finally:
+            self._calls.pop(task, None)
+
+    def _refuses(self, context: grpc.aio.ServicerContext[Any, Any]) -> bool:
+        encryption = self._encryption
+        if encryption is None or not encryption.has_revocations:
+            return False
+        client = context.peer().rpartition(":")[0]
+        shown = context.auth_context().get("x509_pem_cert", ())
+        return any(encryption.refuses_certificate(pem, client) for pem in shown)
+
+    def watch(self, seen: int = -1) -> None:
+        """Ends calls after the files have changed; repeats itself. `seen`: see `Encryption.renewals`."""
+        if self._encryption is None:
+            return
+        self._encryption.renew()
+        renewals = self._encryption.renewals
+        self._timer = asyncio.get_running_loop().call_later(
+            REVOCATION_CHECK_S, self.watch, renewals
+        )
+        if renewals != seen:
+            for task, context in list(self._calls.items()):
+                if not context.done() and self._refuses(context):
+                    del self._calls[task]
+                    task.cancel()
+
+    def close(self) -> None:
+        if self._timer is not None:
+            self._timer.cancel()
+
+
 class _Handlers:
     """Creates the handlers for `grpc.aio`, and keeps track of open streams."""
 
-    def __init__(self) -> None:
+    def __init__(self, revocations: _RevocationCheck) -> None:
+        self._revocations = revocations
         self._streams: set[asyncio.Task[Any]] = set()
         self._stop = asyncio.Event()
 
     def unary(self, method: Unary) -> Any:
         async def run(request: Any, context: grpc.aio.ServicerContext[Any, Any]) -> Any:
             try:
-                return await method.call(_AioCall(context), request)
+                with self._revocations.of(context):
+                    return await method.call(_AioCall(context), request)
             except RequestError as error:
                 await _abort(context, error)
             except Exception:
@@ -135,7 +198,8 @@ class _Handlers:
             try:
                 if self._stop.is_set():
                     raise stopping()
-                await method.call(call)
+                with self._revocations.of(context):
+                    await method.call(call)
             except RequestError as error:
                 await call.settle()
                 await _abort(context, error)
@@ -204,7 +268,8 @@ class GrpcAioServer:
             ),
             maximum_concurrent_rpcs=limits.streams_max,
         )
-        self._handlers = _Handlers()
+        self._revocations = _RevocationCheck(encryption)
+        self._handlers = _Handlers(self._revocations)
         for service in services:
             methods = {m.name: self._handlers.method_handler(m) for m in service.methods}
             self._server.add_generic_rpc_handlers(
@@ -237,6 +302,7 @@ class GrpcAioServer:
     async def start(self) -> None:
         """Starts to serve."""
         await self._server.start()
+        self._revocations.watch()
 
     async def set_serving(self, serving: bool) -> None:
         """Sets the state of all services in the health service.
@@ -270,5 +336,6 @@ class GrpcAioServer:
         loop = asyncio.get_running_loop()
         ends_at = loop.time() + grace_s
         await self._health.enter_graceful_shutdown()
+        self._revocations.close()
         self._handlers.refuse()
         await self._server.stop(max(0.0, ends_at - loop.time()))

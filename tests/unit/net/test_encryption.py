@@ -15,6 +15,7 @@ import structlog.testing
 
 from coordinator.errors import ConfigError
 from coordinator.net.encryption import Encryption
+from coordinator.net.grpc import grpc_aio
 from coordinator.settings.core import Timing
 from coordinator_client.pb import kv_pb2 as pb
 from tests.certificates import Authority, needs_openssl
@@ -253,3 +254,30 @@ def test_unusable_files_are_configuration_errors(authority: Authority, tmp_path:
     ):
         with pytest.raises(ConfigError, match=words):
             Encryption(*files)
+
+
+async def test_grpcio_refuses_and_ends_the_calls_of_a_revoked_certificate(
+    tmp_path: Path, monkeypatch
+) -> None:
+    monkeypatch.setattr(grpc_aio, "REVOCATION_CHECK_S", 0.02)
+    authority = Authority(tmp_path)
+    stolen, other = authority.issue("stolen"), authority.issue("other")
+    encryption = Encryption(*authority.issue("localhost"), authority.file)
+    trusted = authority.file.read_bytes()
+    credentials = grpc.ssl_channel_credentials(
+        trusted, stolen[1].read_bytes(), stolen[0].read_bytes()
+    )
+    options = [("grpc.ssl_target_name_override", "localhost")]
+    async with (
+        serving(host="grpcio", encryption=encryption) as (_, echoing, port),
+        grpc.aio.secure_channel(f"127.0.0.1:{port}", credentials, options) as channel,
+    ):
+        slow = channel.unary_unary("/test.Service/Slow")(put(b"x"))
+        stream = channel.stream_stream("/test.Service/Linger")()
+        assert await stream.read()
+        await until(lambda: echoing.begun == 2)
+        authority.revoke(stolen[0])
+        for ended in (lambda: slow, stream.read, lambda: call(port, authority, stolen)):
+            with pytest.raises(grpc.aio.AioRpcError, match="certificate is revoked"):
+                await ended()
+        assert await call(port, authority, other)
