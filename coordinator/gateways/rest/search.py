@@ -65,6 +65,7 @@ class Search:
         """
         selector = with_prefix(query.prefix or b"")
         await call.read(local=True)
+        call.node.require(Range(selector))
         return await send_events(call, self._search(call.node, selector, query))
 
     async def _search(

@@ -35,7 +35,7 @@ from coordinator.node.failures import error_of
 from coordinator.node.feed import compacted, follow
 from coordinator.node.interface import Node
 from coordinator.node.watches import MatchedBatch
-from coordinator.state.commands import Selector
+from coordinator.state.commands import Range, Selector
 from coordinator.state.model import Event
 from coordinator.state.results import Code, Failure
 
@@ -111,6 +111,7 @@ async def watch(call: HttpCall, query: Watch) -> Poll | web.StreamResponse:
     """
     selector = select(call.node.limits, query.prefix, query.key, query.service)
     start = await _start(call, query.start)
+    call.node.require(Range(selector))
     if query.wait is not None:
         return await _poll(call, selector, start, query.wait, query.value_limit)
     return await send_events(call, _events(call.node, selector, start, query.value_limit))

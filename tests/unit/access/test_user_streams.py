@@ -8,19 +8,25 @@ from typing import Any, cast
 import grpc
 import pytest
 
+from coordinator.access import tokens
 from coordinator.access.user_streams import UserStreams
 from coordinator.errors import RequestError
-from coordinator.gateways.etcd.pb import lease_pb2
+from coordinator.gateways.etcd.pb import concurrency_pb2, lease_pb2
 from coordinator.gateways.etcd.pb import watch_pb2 as etcd_watch
 from coordinator.net.rpc import Call
+from coordinator.node.feed import follow
+from coordinator.server.callers import Client
 from coordinator.state.commands import (
     AccountChange,
     AddUser,
     ChangePassword,
     DeleteUser,
+    GrantPermission,
     RevokeRole,
+    Selector,
     SessionOpen,
 )
+from coordinator.state.model import Access, Permission
 from coordinator_client.pb import (
     common_pb2,
     kv_pb2,
@@ -30,6 +36,7 @@ from coordinator_client.pb import (
     watch_pb2,
 )
 from tests.unit.access.conftest import Gated
+from tests.waiting import until
 
 SESSION = 7
 SELECTOR = common_pb2.Selector(key=b"/a/1")
@@ -148,3 +155,57 @@ async def test_a_stream_that_the_client_ends_is_cancelled(gated: Gated) -> None:
     with pytest.raises(asyncio.CancelledError):
         await serving
     await gated.change(DeleteUser("ann"))
+
+
+@pytest.mark.parametrize("method", ["coordinator.v1.Pipeline/Run", "etcdserverpb.Watch/Watch"])
+async def test_a_stream_ends_when_its_token_expires(gated: Gated, method: str, monkeypatch) -> None:
+    now_ms = tokens._now_ms()
+    monkeypatch.setattr(tokens, "_now_ms", lambda: now_ms)
+    token = tokens.issue(gated.node.state.accounts, "ann", 20)
+    monkeypatch.setattr(gated, "metadata", lambda user: [("token", token)])
+    stream = await open_stream(gated, "ann", method)
+    now_ms += 20
+    with pytest.raises(grpc.aio.AioRpcError) as error:
+        await stream.read()
+    assert error.value.code() is grpc.StatusCode.UNAUTHENTICATED
+
+
+@pytest.mark.parametrize(
+    ("method", "kind"),
+    [
+        ("v3lockpb.Lock/Lock", concurrency_pb2.LockRequest),
+        ("v3electionpb.Election/Campaign", concurrency_pb2.CampaignRequest),
+    ],
+)
+async def test_waiting_for_a_lock_ends_with_the_password(gated: Gated, method: str, kind) -> None:
+    await gated.call("ann", method, kind(name=b"/a/lock"))
+    keys, watches = gated.node.state.key_count, gated.node.watch_count
+    waiting = asyncio.create_task(gated.call("ann", method, kind(name=b"/a/lock")))
+    await until(lambda: gated.node.watch_count > watches)
+    await gated.change(ChangePassword("ann", "new"))
+    with pytest.raises(grpc.aio.AioRpcError, match="invalid auth token"):
+        await waiting
+    await until(lambda: gated.node.state.key_count == keys)
+
+
+@pytest.mark.parametrize("then", ["bob", ""])
+async def test_what_a_connection_opened_ends_when_its_user_changes(gated: Gated, then: str) -> None:
+    await gated.change(GrantPermission("ann", Permission(b"/channels/a", None, Access.READ)))
+    caller = Client(gated.gate, lambda name: None)
+    await caller.log_in_with("ann", lambda user: True)
+    subscriber = caller.node.open_subscriber(lambda: None)
+    subscriber.subscribe(b"a")
+    subscription = caller.catalog.subscribe("web")
+    with follow(caller.node, Selector(b"/a/1"), gated.node.state.revision + 1) as feed:
+        await caller.log_in_with("ann", lambda user: True)
+        await gated.put(b"/a/1")
+        assert await feed.take(10) and subscriber.failure is None
+        if then:
+            await caller.log_in_with(then, lambda user: True)
+        else:
+            caller.log_out()
+        with pytest.raises(RequestError, match="permission denied"):
+            await feed.take(10)
+    assert subscriber.failure.reason == "USER_CHANGED"
+    with pytest.raises(RequestError, match="permission denied"):
+        subscription.take()
