@@ -346,6 +346,11 @@ class Accounts:
         """Yields the roles with a greater name, ascending. None may change meanwhile."""
         return self._roles.above(start_after)
 
+    def owns(self, name: str, store_revision: int) -> bool:
+        """Returns whether what was written under a name at a revision belongs to the user who has that name now."""
+        user = self._users.get(name)
+        return user is not None and user.created_revision < store_revision
+
     def rights(self, author: str) -> Rights:
         """Returns what an author may do now. Unknown ones may do nothing."""
         if not self.enabled or author == SYSTEM:
@@ -373,8 +378,10 @@ class Accounts:
 
     # --- changes ------------------------------------------------------------------------------------
 
-    def change(self, change: AccountChange) -> Done | Failure:
-        """Makes a change, unless it can't be made."""
+    def change(self, change: AccountChange, store_revision: int = 0) -> Done | Failure:
+        """Makes a change, unless it can't be made. `store_revision`: see `User.created_revision`."""
+        if isinstance(change, AddUser):
+            return self._add_user(change, store_revision) or Done()
         return _CHANGES[type(change)](self, change) or Done()
 
     def load(self, record: User | Role) -> None:
@@ -394,7 +401,7 @@ class Accounts:
 
     def _count(self, record: User | Role | None, sign: int) -> None:
         if record is not None:
-            self.hash += sign * hash_of(record)
+            self.hash += sign * hash_of_account(record)
             self.size_bytes += sign * size_of_account(record)
 
     def _changed(self, user: str | None = None, role: str | None = None) -> None:
@@ -414,7 +421,7 @@ class Accounts:
         user = self._users.get(name)
         return () if user is None else user.roles
 
-    def _add_user(self, change: AddUser) -> Failure | None:
+    def _add_user(self, change: AddUser, store_revision: int) -> Failure | None:
         if not _is_name(change.name):
             return _INVALID_NAME
         if change.name in self._users:
@@ -423,7 +430,9 @@ class Accounts:
             return _full("users", USERS_MAX)
         self._changed()
         self._set(
-            self._users, change.name, User(change.name, change.password_hash, (), self.revision)
+            self._users,
+            change.name,
+            User(change.name, change.password_hash, (), self.revision, store_revision),
         )
         return None
 
@@ -442,7 +451,8 @@ class Accounts:
             return _NO_USER
         self._changed()
         password_hash = change.password_hash if user.password_hash else ""
-        self._set(self._users, user.name, User(user.name, password_hash, user.roles, self.revision))
+        user = msgspec.structs.replace(user, password_hash=password_hash, epoch=self.revision)
+        self._set(self._users, user.name, user)
         return None
 
     def _grant_role(self, change: GrantRole) -> Failure | None:
@@ -551,7 +561,6 @@ class Accounts:
 
 
 _CHANGES: dict[type, Callable[[Accounts, Any], Failure | None]] = {
-    AddUser: Accounts._add_user,
     DeleteUser: Accounts._delete_user,
     ChangePassword: Accounts._change_password,
     GrantRole: Accounts._grant_role,
@@ -585,5 +594,21 @@ def _place(permission: Permission) -> tuple[bytes, bool, bytes]:
     return permission.key, permission.end is not None, permission.end or b""
 
 
+_USER_FIELDS_OF_VERSION_2 = 4
+_LATER_DEFAULTS = msgspec.structs.astuple(User(""))[_USER_FIELDS_OF_VERSION_2:]
+
+
+def stored_account(record: User | Role) -> object:
+    """Returns a record as it is saved and counted: like members of version 2, while it has no later fields."""
+    fields = msgspec.structs.astuple(record)
+    if fields[_USER_FIELDS_OF_VERSION_2:] == _LATER_DEFAULTS:
+        return fields[:_USER_FIELDS_OF_VERSION_2]
+    return record
+
+
+def hash_of_account(record: User | Role) -> int:
+    return hash_of(stored_account(record))
+
+
 def size_of_account(record: User | Role) -> int:
-    return len(encode(record)) + RECORD_OVERHEAD_BYTES
+    return len(encode(stored_account(record))) + RECORD_OVERHEAD_BYTES

@@ -16,6 +16,7 @@ from coordinator.state.commands import (
     ChangeAccounts,
     Command,
     Compact,
+    DeleteUser,
     DigestCheck,
     FreeCounters,
     LeaderCommand,
@@ -47,6 +48,7 @@ from coordinator.state.model import (
     ARCHIVE_VERSION,
     DETAILS_VERSION,
     FREE_COUNTERS_VERSION,
+    IDENTITY_VERSION,
     SYSTEM,
     VERSION,
     Batch,
@@ -521,7 +523,12 @@ class StateMachine:
             return self._may_write_znodes(command)
         if isinstance(command, ResumeZnodes):
             return self._may_number(command.author, RequestId(command.session, 0))
-        if isinstance(command, (SessionOpen, Compact, SetAlarm, MountZnodes)):
+        if isinstance(command, SessionOpen):
+            # Its user may have been deleted since it was proposed.
+            author = command.author
+            known = author in ("", SYSTEM) or self.accounts.user(author) is not None
+            return known or self._version < IDENTITY_VERSION
+        if isinstance(command, (Compact, SetAlarm, MountZnodes)):
             return True  # Only the member that proposes them checks the rights.
         if isinstance(command, LeaderCommand):
             return True
@@ -592,7 +599,7 @@ class StateMachine:
         if isinstance(command, DigestCheck):
             return Done()
         if isinstance(command, ChangeAccounts):
-            return self.accounts.change(command.change)
+            return self._change_accounts(command)
         if isinstance(command, UseVersion):
             return self._use_version(command)
         if isinstance(command, TrimArchive):
@@ -614,6 +621,15 @@ class StateMachine:
                 self._applied.batches.append(batch)
             return Done()
         return unhandled(command, UNDECODABLE)
+
+    def _change_accounts(self, command: ChangeAccounts) -> Result:
+        change = command.change
+        if self._version < IDENTITY_VERSION:
+            return self.accounts.change(change)
+        result = self.accounts.change(change, self._keyspace.revision)
+        if isinstance(change, DeleteUser) and not isinstance(result, Failure):
+            self._sessions.disown(change.name)
+        return result
 
     def _use_version(self, command: UseVersion) -> Result:
         version = max(self._version, min(command.version, VERSION))

@@ -21,11 +21,15 @@ ARCHIVE_VERSION = 3
 """The version of the state from which on there is an archive."""
 FREE_COUNTERS_VERSION = 3
 """The version from which on sequence counters can be freed."""
+IDENTITY_VERSION = 3
+"""The version of the state from which on a user is told from earlier ones with the same name."""
 DETAILS_VERSION = 3
 """The version of the state from which on keys can have details; see `DetailedKeyValue`."""
 
 SYSTEM = "\0system"
 """The author of what members write by themselves, such as results of health checks. No user can have this name."""
+DELETED = "\0deleted"
+"""The author of the sessions of deleted users, so that they don't pass to a new user with the same name."""
 SYSTEM_NAME = "system"
 """The author of what members write by themselves, as clients see it."""
 
@@ -211,6 +215,8 @@ class User(msgspec.Struct, frozen=True, gc=False, array_like=True):
     """In ascending order."""
     epoch: int = 0
     """The revision of the accounts at which the password was set: older tokens are void."""
+    created_revision: int = 0
+    """The revision of the store when the user was added; 0: that was before IDENTITY_VERSION."""
 
 
 class Role(msgspec.Struct, frozen=True, gc=False, array_like=True):

@@ -10,7 +10,7 @@ from collections.abc import Generator, Iterator, Sequence
 
 import msgspec
 
-from coordinator.state.accounts import size_of_account
+from coordinator.state.accounts import hash_of_account, size_of_account
 from coordinator.state.archive import Gap, OldVersion
 from coordinator.state.digest import (
     RECORD_OVERHEAD_BYTES,
@@ -174,7 +174,7 @@ class Scrub:
         sum = 0
         for page in self._state.accounts.records():
             for record in page:
-                sum += hash_of(record)
+                sum += hash_of_account(record)
                 self._size += size_of_account(record)
             yield PAGE_RECORDS_MAX
         return sum

@@ -18,7 +18,7 @@ from coordinator.state.digest import (
     hash_of_result,
 )
 from coordinator.state.holdings import Holding, Holdings
-from coordinator.state.model import Session, without_details
+from coordinator.state.model import DELETED, Session, without_details
 from coordinator.state.results import (
     Code,
     DeleteResult,
@@ -279,6 +279,12 @@ class Sessions:
             self._subtract(results.by_number.values(), results.holding)
             self.hash_of_results -= hash_of_floor(id, results.floor)
         return session
+
+    def disown(self, author: str) -> None:
+        """Takes the sessions of a deleted user from it, and drops their results. They last until they expire."""
+        for session in [each for each in self.above(0) if each.author == author]:
+            self.end(session.id)
+            self.open(msgspec.structs.replace(session, author=DELETED))
 
     def results_of(self, id: int) -> RequestResults | None:
         """Returns the results of an open session, not to be changed; None if it never numbered a request."""

@@ -28,7 +28,7 @@ from typing import Any
 import msgspec
 
 from coordinator.errors import DamageError
-from coordinator.state.accounts import Accounts
+from coordinator.state.accounts import Accounts, stored_account
 from coordinator.state.archive import ROOTS, Archive, Gap, OldVersion
 from coordinator.state.frozen_state import PAGE_RECORDS_MAX, PAGE_SIZE_BYTES, FrozenState
 from coordinator.state.keyspace import FIRST_REVISION, Keyspace
@@ -212,7 +212,7 @@ def _parts(state: FrozenState) -> Iterator[Part]:
         yield partial(writer.add, Section.KEYS, kvs)
     yield from _history_parts(writer, state.batches())
     for users in state.accounts.users():
-        yield partial(writer.add, Section.USERS, users)
+        yield partial(writer.add, Section.USERS, map(stored_account, users))
     for roles in state.accounts.roles():
         yield partial(writer.add, Section.ROLES, roles)
     for versions in state.archive.versions():

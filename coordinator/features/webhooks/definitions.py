@@ -67,6 +67,8 @@ class Webhook(msgspec.Struct, frozen=True):
     id: str
     definition: Definition
     owner: str
+    owned_at: int
+    """The revision at which the owner wrote it; see `Accounts.owns`."""
     created: int
     """The revision that created it."""
     changed: int
@@ -146,7 +148,17 @@ def _read(kv: KeyValue, limits: Limits) -> Webhook | None:
     if len(signing_key) != SECRET_BYTES:
         return None
     author = "" if kv.stamp is None else kv.stamp.author
-    owner = definition.owner if author == SYSTEM else author
+    owner, owned_at = author, kv.mod_revision
+    if author == SYSTEM:
+        owner, owned_at = definition.owner, kv.create_revision
     return Webhook(
-        id, definition, owner, kv.create_revision, kv.mod_revision, selector, target, signing_key
+        id,
+        definition,
+        owner,
+        owned_at,
+        kv.create_revision,
+        kv.mod_revision,
+        selector,
+        target,
+        signing_key,
     )

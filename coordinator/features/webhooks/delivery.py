@@ -16,7 +16,7 @@ import msgspec
 import structlog
 
 from coordinator.access.user_node import UserNode
-from coordinator.errors import RequestError
+from coordinator.errors import RequestError, permission_denied
 from coordinator.features.webhooks.definitions import Progress, Webhook
 from coordinator.features.webhooks.metrics import WebhookMetrics
 from coordinator.features.webhooks.requests import Request, changes_requests, compacted_request
@@ -138,8 +138,7 @@ class Delivery:
             return False
         began = perf_counter()
         try:
-            # The rights of the owner may have changed since the last attempt.
-            self._owner.require(Range(self.webhook.selector))
+            self._check_owner()
             await self._sender.send(request.id, request.body)
         except RequestError as error:
             await self._note_failure(error.message)
@@ -150,6 +149,13 @@ class Delivery:
             return False
         self._metrics.accepted.observe(perf_counter() - began)
         return True
+
+    def _check_owner(self) -> None:
+        """Raises RequestError if the owner has lost its rights since the last attempt, or was replaced."""
+        webhook, accounts = self.webhook, self._owner.state.accounts
+        self._owner.require(Range(webhook.selector))
+        if accounts.enabled and not accounts.owns(webhook.owner, webhook.owned_at):
+            raise permission_denied("the user who created the webhook was deleted")
 
     def _pause_s(self, failures: int) -> float:
         longest_s = self._settings.webhook_retry_ms_max / 1000

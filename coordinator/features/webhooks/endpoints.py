@@ -204,6 +204,8 @@ class WebhookApi:
         )
         id = secrets.token_hex(8)
         for _ in range(ATTEMPTS_MAX):
+            # The member writes it, so nothing else notices if the user was deleted meanwhile.
+            call.caller.check()
             if await self._create(call, id, definition):
                 self._record(call, "create webhook", id, definition)
                 reply = msgspec.structs.asdict(self._reply(self._find(call, id)))
@@ -339,7 +341,8 @@ class WebhookApi:
 
 
 def _may_see(node: UserNode, webhook: Webhook) -> bool:
-    return node.rights.root or (bool(node.user) and node.user == webhook.owner)
+    owned = node.state.accounts.owns(webhook.owner, webhook.owned_at)
+    return node.rights.root or (owned and node.user == webhook.owner)
 
 
 def _optional(field: str, text: str | UnsetType, encoded: str | UnsetType) -> bytes | None:

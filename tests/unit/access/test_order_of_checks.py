@@ -91,7 +91,6 @@ async def test_a_stranger_can_not_propose_even_an_empty_transaction(
         "/subscribe?channel=b",
         "/history?key=/b/1",
         "/search?text=a&prefix=/b/",
-        "/flagd",
     ],
 )
 async def test_a_refusal_has_its_status(ask, path: str) -> None:

@@ -11,18 +11,21 @@ from aiohttp import web
 from coordinator.features.webhooks import delivery
 from coordinator.features.webhooks.definitions import ROOT, progress_key
 from coordinator.state.commands import (
+    AddUser,
     Compact,
     DeleteRange,
+    DeleteUser,
     GrantPermission,
     GrantRole,
     Put,
     RevokeRole,
     Selector,
+    UseVersion,
     Write,
 )
-from coordinator.state.model import Access, Permission
+from coordinator.state.model import IDENTITY_VERSION, Access, Permission
 from tests.unit.features.webhooks.conftest import Stage, Target, open_stage, open_target
-from tests.waiting import idle, until
+from tests.waiting import idle, soon, until
 
 
 async def test_changes_arrive_in_order_and_only_those_selected(
@@ -163,6 +166,23 @@ async def test_a_webhook_delivers_only_what_its_owner_may_read(
     assert target.values() == ["1"]
     await stage.change_accounts(GrantRole("ann", "ann"))
     await target.wait_values("1", "secret")
+
+
+async def test_a_new_user_does_not_inherit_a_webhook(stage: Stage, target: Target) -> None:
+    await stage.use_accounts()
+    await stage.bus.nodes[0].propose(UseVersion(IDENTITY_VERSION), soon())
+    body = {"url": target.url(), "prefix": "/a/"}
+    id = (await stage.ask("POST", "", body, Authorization=stage.login("ann")))["id"]
+    await stage.change_accounts(DeleteUser("ann"), AddUser("ann"), GrantRole("ann", "ann"))
+    await stage.put("/a/1", "secret")
+
+    async def refused() -> bool:
+        shown = await stage.ask("GET", f"/{id}", Authorization=stage.login("root"))
+        return "was deleted" in shown.get("error", "")
+
+    await until(refused)
+    assert not target.bodies
+    assert await stage.ask("GET", "", Authorization=stage.login("ann")) == {"webhooks": []}
 
 
 async def test_rights_are_checked_again_before_a_request_is_repeated(

@@ -1,0 +1,87 @@
+"""What a deleted user owned does not pass to a new user with its name."""
+
+from __future__ import annotations
+
+import msgspec
+import pytest
+
+from coordinator.state.accounts import stored_account
+from coordinator.state.commands import (
+    AddUser,
+    ChangeAccounts,
+    ChangePassword,
+    DeleteUser,
+    EnableAuth,
+    GrantRole,
+    Put,
+    RequestId,
+    SessionClose,
+    SessionOpen,
+    Txn,
+    UseVersion,
+    Write,
+)
+from coordinator.state.digest import encode
+from coordinator.state.machine import StateMachine
+from coordinator.state.model import IDENTITY_VERSION, SYSTEM, User
+from coordinator.state.results import Code, Failure
+from tests.unit.state.workload import bundle
+
+
+def run(machine: StateMachine, *commands):
+    return machine.apply(bundle(commands)).outcomes[-1].result
+
+
+def change(machine: StateMachine, *changes) -> None:
+    run(machine, *(ChangeAccounts(each, SYSTEM) for each in changes))
+
+
+def with_ann(version: int) -> StateMachine:
+    machine = StateMachine()
+    run(machine, UseVersion(version))
+    change(machine, AddUser("root"), GrantRole("root", "root"), AddUser("ann"), EnableAuth(b"key"))
+    run(machine, SessionOpen(1, 1000, None, (), "ann"), SessionOpen(2, 1000, None, (), "root"))
+    run(
+        machine, Write(Txn((), ()), RequestId(1, 1, 0), "ann"), Write(Put(b"k", b""), author="root")
+    )
+    return machine
+
+
+@pytest.mark.parametrize(
+    "use", [SessionClose(1, None, "ann"), Write(Txn((), ()), RequestId(1, 1, 0), "ann")]
+)
+def test_sessions_stay_but_not_for_the_new_user(use) -> None:
+    machine = with_ann(IDENTITY_VERSION)
+    change(machine, DeleteUser("ann"), AddUser("ann"))
+    assert run(machine, use).code is Code.PERMISSION_DENIED
+    assert machine.session(1) is not None and machine.session(2).author == "root"
+    copy = StateMachine()
+    copy.restore(StateMachine.prepare(machine.capture().encode()))
+    assert copy.digest() == machine.digest()
+    assert not isinstance(run(machine, SessionClose(1, None, "root")), Failure)
+
+
+def test_a_session_that_was_proposed_before_the_deletion_is_refused() -> None:
+    machine = with_ann(IDENTITY_VERSION)
+    change(machine, DeleteUser("ann"))
+    assert run(machine, SessionOpen(3, 1000, None, (), "ann")).code is Code.PERMISSION_DENIED
+
+
+def test_a_user_owns_what_was_written_after_it_was_added() -> None:
+    machine = with_ann(IDENTITY_VERSION)
+    written = machine.revision
+    change(machine, ChangePassword("ann", "new"), GrantRole("ann", "root"))
+    assert machine.accounts.owns("ann", written)
+    change(machine, DeleteUser("ann"))
+    assert not machine.accounts.owns("ann", written)
+    change(machine, AddUser("ann"))
+    assert not machine.accounts.owns("ann", written) and machine.accounts.owns("ann", written + 1)
+
+
+def test_members_of_version_2_get_the_same_state() -> None:
+    machine = with_ann(2)
+    change(machine, DeleteUser("ann"), AddUser("ann", "hash"))
+    assert machine.session(1).author == "ann"
+    ann = machine.accounts.user("ann")
+    assert encode(stored_account(ann)) == msgspec.msgpack.encode(["ann", "hash", [], ann.epoch])
+    assert stored_account(User("ann", created_revision=1)) != stored_account(User("ann"))
