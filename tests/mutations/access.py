@@ -7,8 +7,95 @@ from tests.mutations.mutation import Mutation
 STREAMS = "tests/unit/access/test_user_streams.py"
 FAIL_CLOSED = "tests/unit/access/test_commands_fail_closed.py"
 JOINING = "tests/unit/access/test_joining.py"
+LOGINS = "tests/unit/access/test_logins.py"
+ORDER = "tests/unit/access/test_order_of_checks.py"
+DELETED = "tests/unit/state/test_deleted_users.py"
 
 MUTATIONS = [
+    Mutation(
+        "a-wrong-password-suspends-the-shortcut",
+        "coordinator/access/logins.py",
+        "now + SUSPENDED_S",
+        "now",
+        LOGINS,
+    ),
+    Mutation(
+        "wrong-passwords-are-limited",
+        "coordinator/access/login_queue.py",
+        "now + 1 / self._limits.logins_per_s_max",
+        "now",
+        LOGINS,
+    ),
+    Mutation(
+        "log-ins-take-turns",
+        "coordinator/access/login_queue.py",
+        "sorted(self._waiting, key=_Attempt.place)",
+        "list(self._waiting)",
+        LOGINS,
+    ),
+    Mutation(
+        "a-full-queue-refuses-the-crowd",
+        "coordinator/access/login_queue.py",
+        "max(reversed(self._waiting), key=crowd)",
+        "next(reversed(self._waiting))",
+        LOGINS,
+    ),
+    Mutation(
+        "rights-are-checked-before-the-body",
+        "coordinator/gateways/rest/gateway.py",
+        "if endpoint.authorise is not None:",
+        "if False:",
+        ORDER,
+    ),
+    Mutation(
+        "the-host-refuses-bodies-of-strangers",
+        "coordinator/server/sites.py",
+        "if request.body_exists and not public:",
+        "if False:",
+        ORDER,
+    ),
+    Mutation(
+        "a-stranger-proposes-nothing",
+        "coordinator/access/user_node.py",
+        "needs no rights.\n            self.require_user()\n",
+        "needs no rights.\n",
+        ORDER,
+    ),
+    Mutation(
+        "a-stream-ends-when-its-token-expires",
+        "coordinator/access/user_streams.py",
+        "            self._await_expiry(stream)\n            yield",
+        "            yield",
+        STREAMS,
+    ),
+    Mutation(
+        "a-connection-keeps-nothing-of-its-last-user",
+        "coordinator/server/callers.py",
+        "self._opened.end()",
+        "pass",
+        STREAMS,
+    ),
+    Mutation(
+        "sessions-do-not-pass-to-a-new-user",
+        "coordinator/state/machine.py",
+        "self._sessions.disown(change.name)",
+        "pass",
+        DELETED,
+    ),
+    Mutation(
+        "a-new-user-owns-nothing-older",
+        "coordinator/state/accounts.py",
+        "user.created_revision < store_revision",
+        "user.created_revision <= store_revision",
+        DELETED,
+    ),
+    Mutation(
+        "grpcio-refuses-revoked-certificates",
+        "coordinator/net/grpc/grpc_aio.py",
+        "        if self._refuses(context):\n            raise",
+        "        if False:\n            raise",
+        "tests/unit/net/test_encryption.py",
+    ),
     Mutation(
         "no-user-proposes-a-command-of-the-leader",
         "coordinator/access/user_node.py",

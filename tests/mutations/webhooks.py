@@ -40,14 +40,14 @@ MUTATIONS = [
     of_webhooks(
         "a-webhook-has-the-rights-of-its-author",
         "definitions",
-        "owner = definition.owner if author == SYSTEM else author",
-        "owner = definition.owner",
+        "if author == SYSTEM:",
+        "if definition.owner or author == SYSTEM:",
         "delivery",
     ),
     of_webhooks(
         "rights-are-checked-before-each-request",
         "delivery",
-        "            self._owner.require(Range(self.webhook.selector))\n",
+        "            self._check_owner()\n",
         "",
         "delivery",
     ),
