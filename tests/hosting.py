@@ -21,6 +21,7 @@ from coordinator.server.gateways import GATEWAYS
 from coordinator.server.host import NodeHost
 from coordinator.settings.core import Settings
 from coordinator.settings.fields import Section
+from coordinator.work.workers import Workers
 from tests.ports import find_free_ports
 
 
@@ -61,7 +62,9 @@ class Hosted:
         (self.port,) = find_free_ports(1)
         config = replace(config or Settings(), http_address=f"127.0.0.1:{self.port}")
         config = config.having(node.limits, node.timing)
-        self.host = NodeHost(gate, config, gateways, node.measures, encryption)
+        workers = Workers()
+        self._cleanup.callback(workers.close)
+        self.host = NodeHost(gate, config, gateways, node.measures, workers, encryption)
 
     async def __aenter__(self) -> Self:
         if self._runs_catalog:

@@ -32,7 +32,7 @@ NODE = (
 
 GATEWAY = (
     "errors settings.core net.naming net.rpc gateways.interface gateways.kit net.http.statuses "
-    "access.opened access.user_node access.user_catalog "
+    "access.opened access.user_node access.user_catalog work "
     f"catalog node.messages state.accounts state.past state.view {NODE}"
 )
 """What every gateway may import."""
@@ -58,8 +58,9 @@ PACKAGES = {
         "intervaltree msgspec structlog",
     ),
     "shares": allow("errors settings.core state", "msgspec structlog"),
+    "work": allow("errors", "msgspec structlog"),
     "schemas": allow(
-        "errors state.commands state.schemas",
+        "errors state.accounts state.commands state.schemas work",
         "msgspec coordinator_client._shared.configuration",
     ),
     "audit": allow(
@@ -129,13 +130,13 @@ PACKAGES = {
         "errors settings.core shares.connections shares.fairness", "aiohttp structlog"
     ),
     "server": allow(
-        "errors settings.core settings.fields metrics.measures net access gateways.interface shares.connections "
+        "errors settings.core settings.fields metrics.measures net access gateways.interface shares.connections work "
         f"{NODE}",
         "aiohttp prometheus_client structlog",
     ),
     "server.server": allow(
         "errors settings.core metrics.measures access api audit catalog consensus "
-        "gateways.interface net node schemas server state",
+        "gateways.interface net node schemas server state work",
         "structlog",
     ),
     "server.gateways": allow("gateways features checks.settings", ""),
@@ -187,13 +188,16 @@ COMPOSITION = ("cli", "__main__", "")
 SHARED = "coordinator_client._shared coordinator_client.errors coordinator_client.pb"
 """All that the server may import of the client library, and all that this code may import in turn."""
 
+BUDGET = "coordinator_client._shared.budget"
+"""Every package may count its work with this module."""
+
 CLIENT_PACKAGES = {
     "cli": allow("coordinator_client", "click msgspec rich"),
     "_shared": allow(SHARED, "grpc"),
     "_shared.configuration": allow(SHARED, "dotenv javaproperties jsonschema_rs msgspec yaml"),
     "_shared.flags": allow(
         "coordinator_client._shared.configuration coordinator_client._shared.files coordinator_client._shared.flags "
-        "coordinator_client._shared.validation",
+        f"coordinator_client._shared.validation {BUDGET}",
         "mmh3 msgspec",
     ),
     "_shared.http2": allow("coordinator_client._shared.http2", "hpack msgspec"),
@@ -232,7 +236,7 @@ def complain_about_import(module: str, imported: str) -> str | None:
     if top == "coordinator_client" and not includes(set(SHARED.split()), imported):
         return f"{home}/ may not import {imported}: move it to _shared/"
     if top != "coordinator":
-        fine = includes(rules.third_party, imported)
+        fine = includes(rules.third_party | {BUDGET}, imported)
         return None if fine else f"{home}/ may not import {top}: see PACKAGES in tests/layers.py"
     name = imported.removeprefix("coordinator").lstrip(".")
     if includes(HOSTED, module) and includes(UNCHECKED, name):

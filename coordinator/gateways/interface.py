@@ -32,6 +32,7 @@ if TYPE_CHECKING:
     from coordinator.net.rpc import Call, Service
     from coordinator.settings.core import Settings
     from coordinator.state import model
+    from coordinator.work.workers import Workers
 
     ErrorFormat = Callable[[RequestError, web.Request], web.StreamResponse]
     """Returns the response for a request that was refused."""
@@ -244,6 +245,11 @@ class Host(Background, Protocol):
 
     @property
     def measures(self) -> Measures: ...
+
+    @property
+    def workers(self) -> Workers:
+        """For long work that can't be split into steps (`work/steps.py`)."""
+        ...
 
     def acting_as(self, user: str) -> User:
         """Returns the member for work that no client has asked for; `SYSTEM` may do everything."""

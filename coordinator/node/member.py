@@ -72,6 +72,7 @@ from coordinator.settings.core import Limits, Timing
 from coordinator.shares.admission import Admission
 from coordinator.shares.fairness import Pool, Shares
 from coordinator.state import schemas
+from coordinator.state.accounts import Rights
 from coordinator.state.commands import Command, Write
 from coordinator.state.machine import NEEDS_VERSION_3, StateMachine, too_early
 from coordinator.state.model import SYSTEM, VERSION
@@ -109,12 +110,12 @@ class MemberNode:
         expiry_policy: ExpiryPolicy = KeepNothing(),  # noqa: B008  # has no state
         data_dir: Path | None = None,
         measures: Measures | None = None,
-        prove: Callable[[Write, schemas.Get], Awaitable[Write]] | None = None,
+        prove: Callable[[Write, schemas.Get, Rights], Awaitable[Write]] | None = None,
     ) -> None:
         """`disk_free` returns the free bytes on the disk of the data folder, on another thread; None: no checks.
 
         `data_dir`: for files that exist while a client downloads them; None: the default folder for these.
-        `prove`: see `proposals.Prove`; it also gets a function that returns a key.
+        `prove`: see `proposals.Prove`; it also gets a function that returns a key, and the author's rights.
         """
         self._prove = prove
         self.member = member
@@ -175,7 +176,9 @@ class MemberNode:
             self._refuses_growth,
             lambda: state.version,
             self.measures,
-            None if (prove := self._prove) is None else lambda write: prove(write, state.get),
+            None
+            if (prove := self._prove) is None
+            else lambda write: prove(write, state.get, state.accounts.rights(write.author)),
         )
         self._expirer = SessionExpirer(
             consensus, state, timing, self._offer_own, self._policy, self.measures

@@ -2,108 +2,92 @@
 
 from __future__ import annotations
 
-import asyncio
-import subprocess
-import sys
-
 import msgspec
 
 from coordinator.errors import RequestError, Status
-from coordinator.schemas.frames import read_frame, write_frame
-from coordinator.state.commands import Write
-from coordinator.state.schemas import Get, pairs_in
+from coordinator.schemas.job import fault_of
+from coordinator.state.accounts import Rights
+from coordinator.state.commands import Range, Selector, Write
+from coordinator.state.schemas import DOCUMENTS, NEXT, SCHEMAS, Get, pairs_in, puts_in, schema_key
+from coordinator.work.workers import TOO_MUCH_WORK, Workers
 
 CHECK_S = 2.0
 """How much processor time one check may take."""
-WAIT_S = 20.0
-"""How long to wait for it, on a busy machine."""
 
 
 class Prover:
-    """Runs the process that checks documents, from the first write that needs one."""
+    """Has documents checked by the worker processes."""
 
-    def __init__(self) -> None:
-        self._process: subprocess.Popen[bytes] | None = None
-        self._turn = asyncio.Lock()
+    def __init__(self, workers: Workers) -> None:
+        self._workers = workers
 
-    async def prove(self, write: Write, get: Get) -> Write:
+    async def prove(self, write: Write, get: Get, rights: Rights) -> Write:
         """Returns a write with proofs for all documents in it that fit their schemas.
 
-        `get`: returns a key. Raises RequestError if the write can't be applied, because a document does not fit.
+        `get`: returns a key. `rights`: those of the author. Raises RequestError if the write can't be applied, because
+        a document does not fit.
         """
+        written = {(put.key, put.value) for put in puts_in(write.op) if not put.keep_value}
+        _require_documents(write, rights)
         proofs: list[bytes] = []
         faults: list[tuple[bytes, str]] = []
-        for proof, question in pairs_in(write.op, get).items():
-            fault = await self._ask(msgspec.msgpack.encode(question))
-            if fault:
-                faults.append((question[0], fault))
-            else:
+        for proof, (key, document, schema) in pairs_in(write.op, get).items():
+            known = [
+                content is None or (name, content) in written or _readable(rights, name)
+                for name, content in ((key, document), (schema_key(key), schema))
+            ]
+            fault = await self._ask(write.author, key, document, schema)
+            if not fault:
                 proofs.append(proof)
+            elif all(known):
+                faults.append((key, fault))
+            elif known[0]:
+                name = _shown(schema_key(key))
+                faults.append((key, f"only users who may read {name} are told why"))
         if set(proofs) <= set(write.proofs):
             # It was refused although it had all these proofs.
             raise _unfit(*(faults[0] if faults else (b"", "a document does not fit its schema")))
         return msgspec.structs.replace(write, proofs=tuple(proofs))
 
-    async def _ask(self, question: bytes) -> str:
+    async def _ask(self, user: str, key: bytes, document: bytes | None, schema: bytes) -> str:
         """Returns why a document does not fit; empty if it does."""
-        async with self._turn:
-            asking = asyncio.create_task(asyncio.to_thread(self._exchange, question))
-            try:
-                async with asyncio.timeout(WAIT_S):
-                    answer = await asyncio.shield(asking)
-            except TimeoutError:
-                answer = None
-            finally:
-                if not asking.done():
-                    # The thread ends with the process that it reads from.
-                    self._kill()
-                    await asyncio.wait({asking})
-        if answer is None:
-            return f"the check took more than {CHECK_S:g} s, or failed: simplify the schema"
-        return answer.decode()
-
-    def _exchange(self, question: bytes) -> bytes | None:
-        """Returns the answer of the process; None if it has ended."""
-        if self._process is None:
-            self._process = subprocess.Popen(
-                [sys.executable, "-m", "coordinator.schemas.worker", str(CHECK_S)],
-                stdin=subprocess.PIPE,
-                stdout=subprocess.PIPE,
-            )
-        process = self._process
-        assert process.stdin is not None and process.stdout is not None
         try:
-            write_frame(process.stdin, question)
-            answer = read_frame(process.stdout)
-        except OSError:
-            answer = None
-        if answer is None:
-            self._process = None
-            _end(process)
-        return answer
-
-    def _kill(self) -> None:
-        if self._process is not None:
-            self._process.kill()
-
-    def close(self) -> None:
-        """Ends the process. Idempotent."""
-        process, self._process = self._process, None
-        if process is not None:
-            _end(process)
+            return await self._workers.run(user, fault_of, key, document, schema, limit_s=CHECK_S)
+        except RequestError as error:
+            if error.reason != TOO_MUCH_WORK:
+                raise
+        return f"the check took more than {CHECK_S:g} s, or failed: simplify the schema"
 
 
-def _end(process: subprocess.Popen[bytes]) -> None:
-    process.kill()
-    # Closes its pipes, too.
-    process.communicate()
+def _require_documents(write: Write, rights: Rights) -> None:
+    """Raises RequestError unless the author may read the documents whose schemas it writes.
+
+    Whether a schema is accepted shows whether its document fits, and so, bit by bit, the document.
+    """
+    for put in puts_in(write.op):
+        if put.key.startswith(SCHEMAS + DOCUMENTS):
+            key = put.key.removeprefix(SCHEMAS)
+            if not (_readable(rights, key) and _readable(rights, key + NEXT)):
+                raise RequestError(
+                    Status.PERMISSION_DENIED,
+                    "PERMISSION_DENIED",
+                    f"permission denied: this schema needs the right to read {_shown(key)} and {_shown(key + NEXT)}",
+                    {"applied": "no"},
+                )
+
+
+def _readable(rights: Rights, key: bytes) -> bool:
+    return rights.missing(Range(Selector(key))) is None
+
+
+def _shown(key: bytes) -> str:
+    return key.decode(errors="backslashreplace")
 
 
 def _unfit(key: bytes, fault: str) -> RequestError:
-    name = key.decode(errors="backslashreplace")
     return RequestError(
         Status.INVALID_ARGUMENT,
         "SCHEMA_VIOLATION",
-        f"{name} does not fit its schema: {fault}",
-        {"key": name, "applied": "no"},
+        f"{_shown(key)} does not fit its schema: {fault}",
+        {"key": _shown(key), "applied": "no"},
     )

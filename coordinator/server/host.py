@@ -24,6 +24,7 @@ from coordinator.server.sites import HttpServer, HttpSite
 from coordinator.server.tasks import Supervisor
 from coordinator.settings.core import Settings
 from coordinator.settings.fields import Setting, declared
+from coordinator.work.workers import Workers
 
 if TYPE_CHECKING:
     from coordinator.gateways.interface import ErrorFormat
@@ -43,6 +44,7 @@ class NodeHost:
         settings: Settings,
         gateways: Sequence[Gateway],
         measures: Measures,
+        workers: Workers,
         encryption: Encryption | None = None,
     ) -> None:
         """Sets up those of the gateways that are turned on. `encryption`: the TLS settings for clients."""
@@ -52,6 +54,7 @@ class NodeHost:
         self.logins = gate.logins
         self.audit = gate.audit
         self.measures = measures
+        self.workers = workers
         self.services: list[Service] = []
         """The gRPC services of the gateways."""
         self._gate = gate

@@ -44,6 +44,7 @@ from coordinator.server.host import NodeHost
 from coordinator.server.open_files import fit_open_files
 from coordinator.server.tasks import Supervisor
 from coordinator.settings.core import Settings
+from coordinator.work.workers import Workers
 
 HEALTH_PERIOD_S = 0.1
 HAND_OVER_SHARE = 0.5
@@ -106,7 +107,7 @@ class Server:
         self._failed: asyncio.Future[BaseException] = asyncio.get_running_loop().create_future()
         limits, timing = settings.limits, settings.timing
         self._measures = Measures()
-        self._prover = Prover()
+        self._workers = Workers()
         self.node = MemberNode(
             initial.this,
             settings.client_address,
@@ -117,7 +118,7 @@ class Server:
             expiry_policy=Guard(limits, timing),
             data_dir=Path(settings.data_dir),
             measures=self._measures,
-            prove=self._prover.prove,
+            prove=Prover(self._workers).prove,
         )
         self._engine = Engine(
             EngineSettings(
@@ -149,7 +150,9 @@ class Server:
         self._gate = Gate(
             self.node, self._catalog, self._audit, login_required=settings.login_required
         )
-        self._host = NodeHost(self._gate, settings, gateways, self._measures, self._encryption)
+        self._host = NodeHost(
+            self._gate, settings, gateways, self._measures, self._workers, self._encryption
+        )
         register_health(self._host.listener, self._not_ready)
         self._grpc = self._listen_for_grpc()
         self._opening: asyncio.Task[None] | None = None
@@ -290,7 +293,7 @@ class Server:
         if self._following is not None:
             self._following.cancel()
         await self.node.stop()
-        self._prover.close()
+        self._workers.close()
         await self._audit.close()
 
 

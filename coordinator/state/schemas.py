@@ -94,7 +94,7 @@ def pairs_in(op: Op, get: Get) -> dict[bytes, tuple[bytes, bytes | None, bytes]]
     `get`: returns a key as it is before the write.
     """
     puts: dict[bytes, list[bytes]] = {}
-    for put in _puts_in(op):
+    for put in puts_in(op):
         if put.key.startswith(_CHECKED) and not put.keep_value:
             puts.setdefault(put.key, []).append(put.value)
 
@@ -116,12 +116,13 @@ def pairs_in(op: Op, get: Get) -> dict[bytes, tuple[bytes, bytes | None, bytes]]
 
 def writes_schema(op: Op) -> bool:
     """Returns whether a write may set a schema."""
-    return any(put.key.startswith(SCHEMAS + DOCUMENTS) for put in _puts_in(op))
+    return any(put.key.startswith(SCHEMAS + DOCUMENTS) for put in puts_in(op))
 
 
-def _puts_in(op: Op) -> Iterator[Put]:
+def puts_in(op: Op) -> Iterator[Put]:
+    """Yields the puts that a write may make, whatever its conditions."""
     if isinstance(op, Put):
         yield op
     elif isinstance(op, Txn):
         for each in (*op.success, *op.failure):
-            yield from _puts_in(each)
+            yield from puts_in(each)

@@ -12,6 +12,7 @@ import pytest
 from coordinator.errors import RequestError
 from coordinator.schemas import prover as module
 from coordinator.schemas.prover import Prover
+from coordinator.state.accounts import Rights
 from coordinator.state.commands import (
     Compare,
     DeleteRange,
@@ -25,8 +26,10 @@ from coordinator.state.commands import (
     Txn,
     Write,
 )
+from coordinator.state.model import Access, Permission
 from coordinator.state.results import Outcome
 from coordinator.state.schemas import NEXT, Get, schema_key
+from coordinator.work.workers import Workers
 from coordinator_client._shared.configuration.rollouts import NextVersion
 from tests.bus import Bus
 
@@ -41,15 +44,15 @@ def port_below(limit: int) -> bytes:
 class Counting(Prover):
     """Counts checks, and can do something after each."""
 
-    def __init__(self) -> None:
-        super().__init__()
+    def __init__(self, workers: Workers) -> None:
+        super().__init__(workers)
         self.calls = 0
         self.after: Any = None
 
-    async def prove(self, write: Write, get: Get) -> Write:
+    async def prove(self, write: Write, get: Get, rights: Rights) -> Write:
         self.calls += 1
         try:
-            return await super().prove(write, get)
+            return await super().prove(write, get, rights)
         finally:
             after, self.after = self.after, None
             if after is not None:
@@ -58,9 +61,9 @@ class Counting(Prover):
 
 @pytest.fixture
 async def prover() -> AsyncIterator[Counting]:
-    prover = Counting()
-    yield prover
-    prover.close()
+    workers = Workers()
+    yield Counting(workers)
+    workers.close()
 
 
 @pytest.fixture
@@ -171,3 +174,25 @@ async def test_older_members_would_not_enforce_schemas(prover: Counting) -> None
         with pytest.raises(RequestError, match="all members"):
             await write(bus, Put(SCHEMA, b"{}"))
         await write(bus, Put(KEY, b"a: 1"))
+
+
+async def test_errors_reveal_nothing_that_the_author_may_not_read(
+    bus: Bus, prover: Counting
+) -> None:
+    async def error(op: Any, *readable: bytes) -> RequestError:
+        rights = Rights(Permission(key, key + b"\xff", Access.READ) for key in readable)
+        get = bus.nodes[1].state.get
+        with pytest.raises(RequestError) as caught:
+            await prover.prove(await prover.prove(Write(op), get, rights), get, rights)
+        return caught.value
+
+    await write(bus, Put(KEY, b"port: 20"))
+    # That a schema is accepted would say as much about the document as that it is refused.
+    for limit in (10, 30):
+        assert (await error(Put(SCHEMA, port_below(limit)), SCHEMA)).reason == "PERMISSION_DENIED"
+    assert "port: " in (await error(Put(SCHEMA, port_below(10)), KEY)).message
+    await write(bus, Put(SCHEMA, port_below(77)))
+    assert "77" in (await error(Put(KEY, b"port: 99"), SCHEMA)).message
+    hidden = await error(Put(KEY, b"port: 99"), KEY)
+    assert hidden.reason == "SCHEMA_VIOLATION"
+    assert "77" not in hidden.message and "port" not in hidden.message

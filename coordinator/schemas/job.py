@@ -1,0 +1,15 @@
+"""The check of a document, as a worker process runs it."""
+
+from __future__ import annotations
+
+
+def fault_of(key: bytes, document: bytes | None, schema: bytes) -> str:
+    """Returns why a document does not fit; empty if it does. See `checks.check`."""
+    # The node itself does not need the library, which takes much memory.
+    from coordinator_client._shared.configuration.schemas.checks import Unfit, check
+
+    try:
+        check(key, document, schema)
+    except Unfit as error:
+        return str(error)[:1000]
+    return ""

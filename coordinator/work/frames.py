@@ -1,0 +1,43 @@
+"""Messages between a node and a worker process: each after its size in four bytes."""
+
+from __future__ import annotations
+
+from typing import IO
+
+import msgspec
+
+
+class Job(msgspec.Struct, array_like=True):
+    """A call of a function."""
+
+    module: str
+    function: str
+    arguments: list[msgspec.Raw]
+    limit_s: float
+    """Of processor time."""
+
+
+class Answer(msgspec.Struct, array_like=True):
+    """How a job has ended."""
+
+    result: msgspec.Raw
+    error: tuple[int, str, str, dict[str, str]] | None
+    """The arguments of a RequestError."""
+    last: bool
+    """Whether the process should be replaced, to free its memory."""
+
+
+def write_frame(stream: IO[bytes], content: bytes) -> None:
+    """Writes one message."""
+    stream.write(len(content).to_bytes(4, "big"))
+    stream.write(content)
+    stream.flush()
+
+
+def read_frame(stream: IO[bytes]) -> bytes | None:
+    """Returns one message; None at the end."""
+    size = stream.read(4)
+    if len(size) < 4:
+        return None
+    content = stream.read(int.from_bytes(size, "big"))
+    return content if len(content) == int.from_bytes(size, "big") else None

@@ -1,0 +1,64 @@
+"""A worker process. It reads jobs from standard input and writes answers to standard output, until the input ends.
+
+The system ends it when a job exceeds its processor time. Its argument is the limit of its memory in bytes.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import resource
+import signal
+import sys
+from importlib import import_module
+from typing import get_type_hints
+
+import msgspec
+from msgspec.msgpack import decode, encode
+
+from coordinator.errors import RequestError
+from coordinator.work.frames import Answer, Job, read_frame, write_frame
+
+KEPT_BYTES_MAX = 200 << 20
+"""A process that has grown larger is replaced after its job."""
+
+
+def answer(job: Job) -> Answer:
+    """Runs a job."""
+    function = getattr(import_module(job.module), job.function)
+    types = [kind for name, kind in get_type_hints(function).items() if name != "return"]
+    result = error = None
+    signal.setitimer(signal.ITIMER_PROF, job.limit_s)
+    try:
+        pairs = zip(job.arguments, types, strict=True)
+        result = function(*(decode(argument, type=kind) for argument, kind in pairs))
+    except RequestError as refusal:
+        error = refusal.status.value, refusal.reason, refusal.message, refusal.details
+    signal.setitimer(signal.ITIMER_PROF, 0)
+    return Answer(msgspec.Raw(encode(result)), error, _size_bytes() > KEPT_BYTES_MAX)
+
+
+def _size_bytes() -> int:
+    """Returns the resident memory of this process."""
+    try:
+        # On Linux, `ru_maxrss` includes the size of the node that has started the process.
+        with open("/proc/self/statm", "rb") as figures:
+            return int(figures.read().split()[1]) * resource.getpagesize()
+    except OSError:
+        return resource.getrusage(resource.RUSAGE_SELF).ru_maxrss
+
+
+def main() -> None:
+    """Runs jobs."""
+    # Ctrl-C in a terminal is for the node, which then ends this process.
+    signal.signal(signal.SIGINT, signal.SIG_IGN)
+    resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
+    # It fails if the limit is lower already, and on macOS.
+    with contextlib.suppress(ValueError, OSError):
+        resource.setrlimit(resource.RLIMIT_AS, (int(sys.argv[1]),) * 2)
+    with contextlib.suppress(MemoryError, BrokenPipeError):
+        while (frame := read_frame(sys.stdin.buffer)) is not None:
+            write_frame(sys.stdout.buffer, encode(answer(decode(frame, type=Job))))
+
+
+if __name__ == "__main__":
+    main()
