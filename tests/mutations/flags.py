@@ -46,8 +46,8 @@ MUTATIONS = [
     of_flags(
         "the-last-good-definition-counts",
         "reader",
-        "        if table.lost():",
-        "        if False:",
+        "await self._earlier(kv, pace)",
+        "None",
         "endpoints",
     ),
     of_flags(
@@ -66,9 +66,9 @@ MUTATIONS = [
     ),
     of_flags(
         "a-user-sees-only-flags-that-it-may-read",
-        "ofrep",
-        "if readable(each.kv.key)",
-        "if True",
+        "reader",
+        "node.rights.within(Access.READ, EVERY)",
+        "(EVERY,)",
         "ofrep",
     ),
 ]

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import copy
 import logging
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Any, Self, TypeVar, cast
 from uuid import UUID
 
@@ -17,7 +17,7 @@ from coordinator_client._async.watch import Watch
 from coordinator_client._model.values import EventBatch, KeyValue
 from coordinator_client._services.stored_views import StoredView
 from coordinator_client._shared.flags.evaluation import SCALARS, Evaluation, fit
-from coordinator_client._shared.flags.table import PREFIX, FlagTable, encode_name
+from coordinator_client._shared.flags.table import PREFIX, FlagTable, encode_name, name_of
 
 FILL_TIMEOUT_S = 10.0
 KEEP_WAIT_S = 1.0
@@ -196,7 +196,8 @@ class Flags(LiveView[str]):
     def _apply(self, batch: EventBatch) -> list[str]:
         # Other threads evaluate flags meanwhile, and must get all changes of a transaction at once.
         table = copy.copy(self._table)
-        table.flags = dict(table.flags)
+        if batch.snapshot or len(batch.events) > 1:
+            table.flags = dict(table.flags)
         if batch.snapshot:
             changed = table.replace(batch.kvs)
         else:
@@ -208,21 +209,28 @@ class Flags(LiveView[str]):
         self._table.flags = table.flags
         self._revision = batch.revision
         self._from_node = True
-        self._note_faults()
+        touched = (
+            {*table.faults, *self._reported}
+            if batch.snapshot
+            else [name_of(each.key) for each in batch.events]
+        )
+        self._note_faults(touched)
         if self._saver is not None:
             kvs = tuple(table.records.values())
             self._saver.note(EventBatch(batch.revision, snapshot=True, kvs=kvs))
         return changed
 
-    def _note_faults(self) -> None:
-        for name, fault in self._table.faults.items():
-            if self._reported.get(name) != fault:
+    def _note_faults(self, names: Iterable[str]) -> None:
+        for name in names:
+            if (fault := self._table.faults.get(name)) is None:
+                self._reported.pop(name, None)
+            elif self._reported.get(name) != fault:
+                self._reported[name] = fault
                 _log.error(
                     "the definition of feature flag %s can't be used, so it stays as it was: %s",
                     name,
                     fault,
                 )
-        self._reported = dict(self._table.faults)
 
     def _note_served(self, served: bool) -> None:
         super()._note_served(served)

@@ -2,21 +2,27 @@
 
 from __future__ import annotations
 
+from coordinator.features.flags.jobs import invalid_flag
 from coordinator.features.flags.reader import StoredFlag
 from coordinator.node.failures import error_of
 from coordinator.node.interface import Node
 from coordinator.state.commands import Compare, Operator, Put, Selector, Target, Txn, Write
 from coordinator.state.results import Failure, TxnResult
-from coordinator_client._shared.flags.definitions import Definition, write
+from coordinator_client._shared.flags.definitions import Definition, check_bytes, write
+from coordinator_client._shared.flags.faults import Fault
 
 
 async def change_flag(
     node: Node, stored: StoredFlag, definition: Definition, deadline: float
 ) -> int | None:
     """Writes a definition. Returns its revision; None: somebody else has changed the flag. Raises RequestError."""
-    key = stored.kv.key
+    key, value = stored.kv.key, write(definition)
+    try:
+        check_bytes(value)
+    except Fault as fault:
+        raise invalid_flag(fault) from None
     unchanged = Compare(Selector(key), Operator.EQUAL, Target.MOD_REVISION, stored.kv.mod_revision)
-    outcome = await node.propose(Write(Txn((unchanged,), (Put(key, write(definition)),))), deadline)
+    outcome = await node.propose(Write(Txn((unchanged,), (Put(key, value),))), deadline)
     if isinstance(outcome.result, Failure):
         raise error_of(outcome.result)
     assert isinstance(outcome.result, TxnResult)

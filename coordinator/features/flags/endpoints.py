@@ -5,11 +5,9 @@ They check definitions before they are written. The keys can also be written dir
 
 from __future__ import annotations
 
-import asyncio
 import contextlib
 import time
 from collections.abc import Iterable, Mapping
-from itertools import islice
 from typing import Annotated, Any
 
 import msgspec
@@ -17,9 +15,16 @@ from msgspec import UNSET, Meta, Struct, UnsetType
 
 from coordinator.access.user_node import UserNode
 from coordinator.audit.entries import format_time
-from coordinator.errors import RequestError, Status
+from coordinator.errors import RequestError, Status, too_large
+from coordinator.features.flags import jobs
 from coordinator.features.flags.changes import change_flag
-from coordinator.features.flags.reader import EVERY, FlagReader, StoredFlag, key_of
+from coordinator.features.flags.reader import (
+    EVERY,
+    FlagReader,
+    StoredFlag,
+    check_reply_size,
+    key_of,
+)
 from coordinator.features.flags.settings import FlagSettings
 from coordinator.features.flags.use import key_of_use
 from coordinator.gateways.rest.calls import HttpCall
@@ -43,11 +48,13 @@ from coordinator.node.interface import Node
 from coordinator.state.commands import Put, Range, Selector
 from coordinator.state.model import Access
 from coordinator.state.results import RangeResult
+from coordinator.work.steps import Pace
+from coordinator.work.workers import Workers
 from coordinator_client._shared.flags import definitions
 from coordinator_client._shared.flags.definitions import Definition, Rollout
 from coordinator_client._shared.flags.evaluation import new_definition
 from coordinator_client._shared.flags.faults import Fault
-from coordinator_client._shared.flags.flagd import read_flagd, write_flagd
+from coordinator_client._shared.flags.flagd import write_flagd
 from coordinator_client._shared.flags.rollouts import active, metric_fault, stop
 from coordinator_client._shared.flags.use import read_time
 
@@ -146,10 +153,13 @@ class Flags(Struct, kw_only=True):
 class FlagApi:
     """The handlers of the endpoints."""
 
-    def __init__(self, node: Node, reader: FlagReader, settings: FlagSettings) -> None:
+    def __init__(
+        self, node: Node, reader: FlagReader, workers: Workers, settings: FlagSettings
+    ) -> None:
         """`node`: as its own members may use it."""
         self._node = node
         self._reader = reader
+        self._workers = workers
         self._settings = settings
 
     def endpoints(self) -> tuple[Endpoint, ...]:
@@ -181,29 +191,25 @@ class FlagApi:
         )
 
     async def list_flags(self, call: HttpCall, query: FlagsQuery) -> Flags:
-        """Returns all feature flags, a page at a time."""
+        """Returns the feature flags that the user may read, a page at a time."""
         await call.read(local=query.local)
-        state = call.node.state
-        after = position_of(query.next)
-        if query.stale_days is None:
-            found = list(self._reader.all(state, after, query.limit + 1))
-        else:
-            before_s = time.time() - query.stale_days * 86_400
-            all_flags = self._reader.all(state, after)
-            stale = (each for each in all_flags if self._is_stale(each, before_s))
-            found = list(islice(stale, query.limit + 1))
-        more = len(found) > query.limit
-        del found[query.limit :]
-        return Flags(
-            revision=state.revision,
-            flags=[self._describe(each, FlagSummary) for each in found],
-            next=token_of(found[-1].kv.key) if more else UNSET,
-        )
+        call.node.require_user()
+        revision, pace = call.node.state.revision, Pace(call.node.user)
+        before_s = time.time() - (query.stale_days or 0) * 86_400
+        limit = query.limit + 1 if query.stale_days is None else 0
+        flags, last, more = list[FlagSummary](), b"", False
+        async for stored in self._reader.all(call.node, pace, position_of(query.next), limit):
+            if query.stale_days is None or self._is_stale(stored, before_s):
+                if more := len(flags) == query.limit:
+                    break
+                flags.append(self._describe(stored, FlagSummary))
+                last = stored.kv.key
+        return Flags(revision=revision, flags=flags, next=token_of(last) if more else UNSET)
 
     async def show_flag(self, call: HttpCall, query: FlagQuery) -> Reply[FlagDetails]:
         """Returns a feature flag with its definition."""
         await call.read(local=query.local)
-        stored = self._find(call, query.key)
+        stored = await self._find(call, query.key)
         details = self._describe(stored, FlagDetails)
         if stored.flag is not None:
             details.definition = stored.flag.definition
@@ -213,7 +219,7 @@ class FlagApi:
         self, call: HttpCall, query: FlagPath, body: dict[str, Any]
     ) -> Reply[Written]:
         """Creates a feature flag, or replaces its definition."""
-        value, key = definitions.write(_check(query.key, body)), key_of(query.key)
+        value, key = await _checked(call, query.key, body), key_of(query.key)
         self._check_count(call, (key,))
         return await write_key(call, Replace(name=key), value)
 
@@ -225,14 +231,20 @@ class FlagApi:
         `{"state": "DISABLED"}` makes every program use the default in its own code.
         """
         conditions = Conditions.of(call.request)
+        try:
+            definitions.check_size(body)
+        except Fault as fault:
+            raise jobs.invalid_flag(fault) from None
         await call.read()
         for _ in range(ATTEMPTS_MAX):
-            stored = self._find(call, query.key)
+            stored = await self._find(call, query.key)
             revision = stored.kv.mod_revision
             if not conditions.allow(revision):
                 raise revision_mismatch(revision)
+            await Pace(call.node.user).pause()
             before = {} if stored.flag is None else msgspec.to_builtins(stored.flag.definition)
-            definition = _check(query.key, _without_passed_steps(_merge(before, body), body))
+            patched = _without_passed_steps(_merge(before, body), body)
+            definition = definitions.read(await _checked(call, query.key, patched))
             written = await change_flag(call.node, stored, definition, call.deadline_s())
             if written is not None:
                 return Reply(Written(revision=written), headers={"ETag": f'"{written}"'})
@@ -248,7 +260,7 @@ class FlagApi:
         """Compares metrics, such as `{"errors": 0.02}`, with the gates of a rollout, and ends it if they cross one."""
         await call.read()
         for _ in range(ATTEMPTS_MAX):
-            stored = self._find(call, query.key)
+            stored = await self._find(call, query.key)
             rollout = None if stored.flag is None else active(stored.flag.definition)
             gates = () if rollout is None or not rollout.percent else rollout.gates
             faults = filter(None, (metric_fault(gate, body) for gate in gates))
@@ -260,9 +272,9 @@ class FlagApi:
                 return MetricsReply(revision=written, stopped=fault)
         raise _busy()
 
-    def _find(self, call: HttpCall, key: str) -> StoredFlag:
+    async def _find(self, call: HttpCall, key: str) -> StoredFlag:
         """Returns a flag. Raises RequestError."""
-        stored = self._reader.find(call.node.state, key)
+        stored = await self._reader.find(call.node, key)
         if stored is None:
             raise RequestError(Status.NOT_FOUND, "FLAG_NOT_FOUND", "there is no such feature flag")
         return stored
@@ -305,28 +317,32 @@ class FlagApi:
     async def export_flagd(self, call: HttpCall) -> dict[str, Any]:
         """Returns all feature flags as a file of flagd. Rollouts become rules; their steps and gates are left out."""
         await call.read()
-        found = [each for each in self._reader.all(call.node.state) if each.flag is not None]
-        return write_flagd({each.name: each.flag.definition for each in found if each.flag})
+        # An export that lacks flags would look complete.
+        call.node.require(Range(EVERY))
+        flags, size_bytes = {}, 0
+        async for stored in self._reader.all(call.node, Pace(call.node.user)):
+            if stored.flag is not None:
+                written = write_flagd({stored.name: stored.flag.definition})["flags"][stored.name]
+                flags[stored.name] = encoded = msgspec.Raw(msgspec.json.encode(written))
+                check_reply_size(size_bytes := size_bytes + len(encoded))
+        return {"flags": flags}
 
     async def import_flagd(self, call: HttpCall, body: bytes) -> ImportedFlags:
         """Writes the feature flags in a file of flagd, JSON or YAML, in one transaction.
 
         Those with the same keys are replaced.
         """
-        try:
-            found = await asyncio.to_thread(read_flagd, body)
-            puts = [
-                Put(key_of(name), definitions.write(each)) for name, each in found.flags.items()
-            ]
-        except Fault as error:
-            raise RequestError(
-                Status.INVALID_ARGUMENT, "INVALID_FLAG", str(error), {"applied": "no"}
-            ) from None
+        values, left_out = await self._workers.run(
+            call.node.user, jobs.read_file, body, limit_s=jobs.LIMIT_S
+        )
+        if len(values) > (most := call.node.limits.import_keys_max):
+            raise too_large("the number of keys", len(values), most)
+        puts = [Put(key_of(name), value) for name, value in values.items()]
         self._check_count(call, (put.key for put in puts))
         revision = await run_all(call, (), puts)
         assert revision is not None
         return ImportedFlags(
-            revision=revision, written=len(puts), deleted=0, left_out=found.left_out or UNSET
+            revision=revision, written=len(puts), deleted=0, left_out=left_out or UNSET
         )
 
     def _check_count(self, call: HttpCall, keys: Iterable[bytes]) -> None:
@@ -371,14 +387,13 @@ def _busy() -> RequestError:
     )
 
 
-def _check(key: str, document: Mapping[str, Any]) -> Definition:
-    """Returns the definition of a flag. Raises RequestError if it is wrong."""
+async def _checked(call: HttpCall, key: str, document: Mapping[str, Any]) -> bytes:
+    """Returns the value for the key of a flag. Raises RequestError if its definition is wrong."""
+    await Pace(call.node.user).pause()
     try:
-        return definitions.read(new_definition(key, document))
-    except Fault as error:
-        raise RequestError(
-            Status.INVALID_ARGUMENT, "INVALID_FLAG", str(error), {"applied": "no"}
-        ) from None
+        return new_definition(key, document)
+    except Fault as fault:
+        raise jobs.invalid_flag(fault) from None
 
 
 def _merge(before: Any, patch: Any) -> Any:

@@ -23,8 +23,8 @@ def setup(host: Host) -> None:
 def serve_flags(host: Host) -> tuple[FlagReader, UseRecorder]:
     """Registers the endpoints; returns their cache of flags, and what records which ones they evaluate."""
     own, node = host.settings.of(FlagSettings), host.acting_as(SYSTEM).node
-    reader, use = FlagReader(), UseRecorder(node)
+    reader, use = FlagReader(node), UseRecorder(node)
     use.register(host)
-    host.shared(RestGateway).add(FlagApi(node, reader, own).endpoints())
+    host.shared(RestGateway).add(FlagApi(node, reader, host.workers, own).endpoints())
     OfrepGateway(host, reader, use, own)
     return reader, use

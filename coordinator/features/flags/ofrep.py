@@ -26,7 +26,13 @@ from coordinator.access import tokens
 from coordinator.access.browsers import HEADERS
 from coordinator.access.user_node import UserNode
 from coordinator.errors import RequestError, Status, too_large
-from coordinator.features.flags.reader import EVERY, FlagReader, StoredFlag, key_of
+from coordinator.features.flags.reader import (
+    EVERY,
+    FlagReader,
+    StoredFlag,
+    check_reply_size,
+    key_of,
+)
 from coordinator.features.flags.settings import FlagSettings
 from coordinator.features.flags.use import UseRecorder
 from coordinator.gateways.interface import Host
@@ -40,6 +46,7 @@ from coordinator.net.http.statuses import HTTP_STATUS
 from coordinator.node.feed import follow
 from coordinator.state.commands import Range, Selector
 from coordinator.state.model import SYSTEM
+from coordinator.work.steps import Pace
 from coordinator_client._shared.flags.evaluation import (
     FLAG_NOT_FOUND,
     GENERAL,
@@ -61,8 +68,6 @@ TICKET_S = 3600
 """A ticket for the stream of events is valid for one to two of these periods."""
 INACTIVITY_S = 120
 """After this time in the background, a page closes its stream."""
-SLICE_FLAGS = 500
-"""Flags that are evaluated before other tasks get their turn."""
 
 INVALID_CONTEXT = "INVALID_CONTEXT"
 _STATUS_OF_ERROR = {FLAG_NOT_FOUND: 404}
@@ -116,7 +121,8 @@ class EventStream(Struct, kw_only=True):
 class Bulk(Struct, kw_only=True):
     """All flags for one user."""
 
-    flags: Sequence[Success | Failure]
+    flags: Sequence[msgspec.Raw]
+    """Each a Success or a Failure."""
     eventStreams: tuple[EventStream, ...]
 
 
@@ -206,7 +212,10 @@ class OfrepGateway:
             call.node.require(Range(Selector(key_of(name))))
             user, attributes = await self._context(request)
             await self._catch_up(call)
-            found = self._result(self._reader.find(self._node.state, name), name, user, attributes)
+            stored = await self._reader.find(call.node, name)
+            if stored is not None and stored.flag is not None and not stored.flag.constant:
+                await Pace(call.node.user).pause()
+            found = self._result(stored, name, user, attributes)
         except RequestError as error:
             raise _Failed(error, name) from None
         status = _STATUS_OF_ERROR.get(found.errorCode, 400) if isinstance(found, Failure) else 200
@@ -216,21 +225,21 @@ class OfrepGateway:
         try:
             call = await self._call_of(request)
             user, attributes = await self._context(request)
-            readable = self._readable(call.node)
+            call.node.require_user()
             await self._catch_up(call, request.query.get("flagConfigEtag", ""))
-            # The state may change during a pause, but what was read from it stays.
-            stored = [each for each in self._reader.all(self._node.state) if readable(each.kv.key)]
-            flags = list[Success | Failure]()
-            for count, each in enumerate(stored, 1):
-                flags.append(self._result(each, each.name, user, attributes))
-                if count % SLICE_FLAGS == 0:
-                    await asyncio.sleep(0)
+            flags, size_bytes, digest = [], 0, hashlib.blake2b(digest_size=16)
+            await (pace := Pace(call.node.user)).pause()
+            async for each in self._reader.all(call.node, pace):
+                encoded = msgspec.json.encode(self._result(each, each.name, user, attributes))
+                check_reply_size(size_bytes := size_bytes + len(encoded))
+                digest.update(encoded)
+                flags.append(msgspec.Raw(encoded))
         except RequestError as error:
             raise _Failed(error) from None
         place = Place(requestUri=EVENTS + self._ticket(call.node.user))
+        digest.update(place.requestUri.encode())
         response = _document(Bulk(flags=flags, eventStreams=(EventStream(endpoint=place),)))
-        assert isinstance(response.body, bytes)
-        tag = f'"{hashlib.blake2b(response.body, digest_size=16).hexdigest()}"'
+        tag = f'"{digest.hexdigest()}"'
         if tag in request.headers.get(hdrs.IF_NONE_MATCH, ""):
             response = web.Response(status=304)
         response.headers[hdrs.ETAG] = tag
@@ -362,7 +371,7 @@ def _describe(name: str, found: Evaluation) -> Success | Failure:
     """Returns the document for an evaluation."""
     if found.error is not None:
         return Failure(key=name, errorCode=found.error, errorDetails=found.message)
-    value = found.value.copy() if isinstance(found.value, Document) else found.value
+    value = msgspec.Raw(found.value.content) if isinstance(found.value, Document) else found.value
     return Success(
         key=name,
         reason=found.reason,

@@ -2,19 +2,35 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+import contextlib
+from collections.abc import AsyncIterator
 from dataclasses import dataclass
+from itertools import islice
 
-from coordinator.node.interface import State
-from coordinator.state.commands import Range
-from coordinator.state.model import KeyValue
-from coordinator.state.results import RangeResult
+import structlog
+
+from coordinator.access.user_node import UserNode
+from coordinator.errors import too_large
+from coordinator.node.interface import Node
+from coordinator.state.commands import Range, Selector
+from coordinator.state.model import Access, KeyValue
+from coordinator.state.results import Failure, RangeResult
 from coordinator.state.view import with_prefix
-from coordinator_client._shared.flags.evaluation import Flag
-from coordinator_client._shared.flags.table import PREFIX, FlagTable, encode_name, name_of
+from coordinator.work.steps import Pace
+from coordinator_client._shared.flags.definitions import key_fault
+from coordinator_client._shared.flags.evaluation import Flag, read_flag
+from coordinator_client._shared.flags.faults import Fault
+from coordinator_client._shared.flags.table import PREFIX, encode_name, name_of
 
 EVERY = with_prefix(PREFIX)
 """The keys of all flags."""
+PAGE_KEYS = 1000
+"""Keys, or versions of a key, that are taken from the state at a time."""
+QUICK_BYTES = 2048
+"""A larger definition is read in a slice of its own."""
+REPLY_BYTES_MAX = 32 * 1024 * 1024
+
+log = structlog.get_logger()
 
 
 @dataclass(frozen=True)
@@ -34,36 +50,121 @@ def key_of(name: str) -> bytes:
     return PREFIX + encode_name(name)
 
 
-class FlagReader:
-    """Returns flags as they are in the state."""
+def check_reply_size(size_bytes: int) -> None:
+    """Raises RequestError if the flags in one reply are too large together."""
+    if size_bytes > REPLY_BYTES_MAX:
+        raise too_large("the size of all flags in bytes", size_bytes, REPLY_BYTES_MAX)
 
-    def __init__(self) -> None:
+
+class FlagReader:
+    """Returns flags as they are in the state. Its methods pause, so the state may change meanwhile."""
+
+    def __init__(self, node: Node) -> None:
+        """`node`: as its own members may use it."""
+        self._node = node
         self._known: dict[bytes, StoredFlag] = {}
 
-    def find(self, state: State, name: str) -> StoredFlag | None:
-        """Returns a flag; None: it does not exist."""
-        kv = state.get(key_of(name))
-        return None if kv is None else self._read(state, kv)
+    async def find(self, node: UserNode, name: str) -> StoredFlag | None:
+        """Returns a flag; None: it does not exist. Raises RequestError if the user may not read it."""
+        kv = node.state.get(key_of(name))
+        return None if kv is None else await self.read(kv, Pace(node.user))
 
-    def all(self, state: State, start_after: bytes = b"", limit: int = 0) -> Iterator[StoredFlag]:
-        """Yields all flags in ascending order of their names. `limit`: at most so many; 0: all."""
-        found = state.range(Range(EVERY, limit=limit, start_after=start_after), counted=False)
-        assert isinstance(found, RangeResult)
-        if len(self._known) > 2 * len(found.kvs) and not limit:
-            self._known = {kv.key: self._known[kv.key] for kv in found.kvs if kv.key in self._known}
-        for kv in found.kvs:
-            yield self._read(state, kv)
+    async def all(
+        self, node: UserNode, pace: Pace, start_after: bytes = b"", limit: int = 0
+    ) -> AsyncIterator[StoredFlag]:
+        """Yields the flags that a user may read, ascending by name. `limit`: at most so many; 0: all."""
+        for kv in await self._keys(node, pace, start_after, limit):
+            if pace.due:
+                await pace.pause()
+            yield await self.read(kv, pace)
 
-    def _read(self, state: State, kv: KeyValue) -> StoredFlag:
+    async def _keys(
+        self, node: UserNode, pace: Pace, start_after: bytes, limit: int
+    ) -> list[KeyValue]:
+        """Returns keys as of one revision, so that a transaction is seen as a whole, unless that is compacted."""
+        kvs: list[KeyValue] = []
+        revision = self._node.state.revision
+        for selector in node.rights.within(Access.READ, EVERY):
+            more = True
+            while more and not 0 < limit <= len(kvs):
+                if pace.due:
+                    await pace.pause()
+                state = self._node.state
+                found = state.range(
+                    Range(
+                        selector,
+                        revision if state.compacted_revision < revision < state.revision else 0,
+                        min(PAGE_KEYS, limit - len(kvs)) if limit else PAGE_KEYS,
+                        start_after=kvs[-1].key if kvs else start_after,
+                    ),
+                    counted=False,
+                )
+                assert isinstance(found, RangeResult)
+                kvs += found.kvs
+                more = found.more
+        return kvs
+
+    async def read(self, kv: KeyValue, pace: Pace) -> StoredFlag:
+        """Returns the flag in a version of its key."""
         known = self._known.get(kv.key)
-        if known is not None and known.kv is kv:
+        if len(kv.value) > QUICK_BYTES and not _is_of(known, kv):
+            await pace.pause()
+            known = self._known.get(kv.key)
+        if known is not None and _is_of(known, kv):
             return known
-        table, name = FlagTable[KeyValue](), name_of(kv.key)
-        table.put(kv)
-        if table.lost():
-            # Not the one that was used before: after a restart, the node must come to the same result.
-            versions = [version for version, _ in reversed(state.versions_of(kv.key))]
-            table.restore(name, [version for version in versions if version.version])
-        flag, fault = table.flags.get(name), table.faults.get(name, "")
-        found = self._known[kv.key] = StoredFlag(name, kv, flag, fault)
+        name = name_of(kv.key)
+        if (fault := key_fault(name)) is not None:
+            found = StoredFlag(name, kv, None, f"the name {fault}")
+        else:
+            try:
+                found = StoredFlag(name, kv, read_flag(name, kv.value), "")
+            except Fault as error:
+                fault = str(error)
+            if fault is not None:
+                found = StoredFlag(name, kv, await self._earlier(kv, pace), fault)
+        if self._node.state.get(kv.key) is kv and not _is_of(self._known.get(kv.key), kv):
+            self._known[kv.key] = found
+            if found.fault and not (known and known.fault):
+                log.info("a feature flag is faulty", flag=name[:200], fault=found.fault)
         return found
+
+    async def _earlier(self, kv: KeyValue, pace: Pace) -> Flag | None:
+        """Returns the newest valid definition before a version. Reads only versions that were not read before."""
+        known = self._known.get(kv.key)
+        if (
+            known is not None
+            and known.kv.create_revision == kv.create_revision
+            and known.kv.version == kv.version - 1
+        ):
+            return known.flag
+        before = kv
+        while True:
+            if pace.due:
+                await pace.pause()
+            changes = self._node.state.changes(Selector(kv.key), before.mod_revision)
+            assert not isinstance(changes, Failure)
+            versions = [version for version, _ in islice(changes, PAGE_KEYS)]
+            if not versions:
+                return None
+            for before in versions:
+                if pace.due or len(before.value) > QUICK_BYTES:
+                    await pace.pause()
+                if (known := self._known.get(kv.key)) is not None and (
+                    before.mod_revision <= known.kv.mod_revision <= kv.mod_revision
+                ):
+                    return known.flag
+                with contextlib.suppress(Fault):
+                    if before.version:
+                        return read_flag(name_of(kv.key), before.value)
+
+    def forget(self, key: bytes) -> None:
+        """Frees the memory of a deleted flag."""
+        self._known.pop(key, None)
+
+    def known_keys(self) -> list[bytes]:
+        """Returns the keys of all flags that were read, and not forgotten."""
+        return list(self._known)
+
+
+def _is_of(stored: StoredFlag | None, kv: KeyValue) -> bool:
+    return stored is not None and stored.kv.mod_revision == kv.mod_revision

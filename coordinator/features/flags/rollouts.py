@@ -9,26 +9,33 @@ it has not.
 from __future__ import annotations
 
 import asyncio
-import contextlib
 import time
+from collections.abc import Iterable
 
 import structlog
 
+from coordinator.access.user_node import UserNode
 from coordinator.catalog.instances import portable_service
 from coordinator.catalog.interface import Services
 from coordinator.catalog.subscriptions import EVERY as EVERY_SERVICE
 from coordinator.errors import RequestError
 from coordinator.features.flags.changes import change_flag
-from coordinator.features.flags.reader import EVERY, FlagReader, StoredFlag
+from coordinator.features.flags.jobs import INVALID_FLAG
+from coordinator.features.flags.reader import EVERY, QUICK_BYTES, FlagReader, StoredFlag
 from coordinator.gateways.interface import Background
 from coordinator.node.feed import follow_prefix
-from coordinator.node.interface import Node
+from coordinator.node.watches import MatchedBatch
+from coordinator.state.model import SYSTEM
+from coordinator.work.steps import Pace
 from coordinator_client._shared.flags.definitions import Rollout
 from coordinator_client._shared.flags.rollouts import active, advance, service_fault, stop
+from coordinator_client._shared.flags.table import name_of
 
 OTHERS_S = 0.4
 """How much later than the leader other nodes act."""
 WRITE_S = 5.0
+WRITES_MAX = 32
+"""Changes that are proposed at a time."""
 RETRY_S = 0.2
 """The pause after a change that failed."""
 CHECK_S = 60.0
@@ -40,9 +47,9 @@ log = structlog.get_logger()
 
 
 class RolloutRunner:
-    """Changes rollouts from one node."""
+    """Changes rollouts from one node. A change of a flag or service is work only for the rollouts that it concerns."""
 
-    def __init__(self, node: Node, services: Services, reader: FlagReader) -> None:
+    def __init__(self, node: UserNode, services: Services, reader: FlagReader) -> None:
         """`node`: as its own members may use it."""
         self._node = node
         self._services = services
@@ -50,8 +57,16 @@ class RolloutRunner:
         self._loop = asyncio.get_running_loop()
         self._active: dict[str, tuple[StoredFlag, Rollout]] = {}
         """Rollouts that may change by themselves."""
-        self._crossed: dict[str, tuple[int, float]] = {}
-        """For each flag with a crossed gate: its revision, and when this node noticed it."""
+        self._gated: dict[str, set[str]] = {}
+        """For each service, those of them that have a gate for it."""
+        self._crossed: dict[str, float] = {}
+        """When this node noticed that a gate of a flag is crossed."""
+        self._unchecked: dict[str, None] = {}
+        """Those to look at next, in this order."""
+        self._timers: dict[str, asyncio.TimerHandle] = {}
+        """For each of the others, when to look at it again."""
+        self._health: dict[str, tuple[int, int]] = {}
+        """The numbers of healthy and of all instances of services, until these change."""
         self._wake = asyncio.Event()
 
     def register(self, background: Background) -> None:
@@ -66,41 +81,101 @@ class RolloutRunner:
         """Keeps the active rollouts current."""
         with follow_prefix(self._node, EVERY) as flags:
             while True:
-                await flags.changed()
-                self._active = {
-                    stored.name: (stored, rollout)
-                    for stored in self._reader.all(self._node.state)
-                    if stored.flag is not None and (rollout := active(stored.flag.definition))
-                }
-                self._wake.set()
+                update = await flags.next()
+                pace = Pace(SYSTEM)
+                if isinstance(update, list):
+                    await self._read(_keys_in(update), pace)
+                else:
+                    stored = [each.kv.key async for each in self._reader.all(self._node, pace)]
+                    await self._read({*stored, *self._reader.known_keys()}, pace)
+
+    async def _read(self, keys: Iterable[bytes], pace: Pace) -> None:
+        """Takes over the current versions of flags."""
+        for key in keys:
+            if pace.due:
+                await pace.pause()
+            if (kv := self._node.state.get(key)) is None:
+                self._reader.forget(key)
+                self._remove(name_of(key))
+                continue
+            stored = await self._reader.read(kv, pace)
+            self._remove(stored.name)
+            if stored.flag is not None and (rollout := active(stored.flag.definition)):
+                self._active[stored.name] = stored, rollout
+                for service in _services_of(rollout):
+                    self._gated.setdefault(service, set()).add(stored.name)
+                self._check(stored.name)
+
+    def _remove(self, name: str) -> None:
+        if (found := self._active.pop(name, None)) is None:
+            return
+        for service in _services_of(found[1]):
+            self._gated[service].remove(name)
+            if not self._gated[service]:
+                del self._gated[service]
+                self._health.pop(service, None)
+        self._crossed.pop(name, None)
+        self._unchecked.pop(name, None)
+        self._cancel_timer(name)
 
     async def _follow_services(self) -> None:
         subscription = self._services.subscribe(EVERY_SERVICE)
+        self._health.clear()
         try:
             while True:
                 await subscription.wait()
-                subscription.take()
-                if any(rollout.gates for _, rollout in self._active.values()):
-                    self._wake.set()
+                step, pace = subscription.take(), Pace(SYSTEM)
+                changed = (
+                    set(self._gated)
+                    if step is None
+                    else {each.instance.service for each in step.changes}
+                )
+                for service in changed:
+                    self._health.pop(service, None)
+                for service in changed:
+                    self._check(*self._gated.get(service, ()))
+                    if pace.due:
+                        await pace.pause()
         finally:
             self._services.unsubscribe(subscription)
+
+    def _check(self, *names: str) -> None:
+        """Has rollouts looked at soon."""
+        if names:
+            self._unchecked.update(dict.fromkeys(names))
+            self._wake.set()
+
+    def _check_later(self, name: str, delay_s: float) -> None:
+        self._cancel_timer(name)
+        self._timers[name] = self._loop.call_later(min(delay_s, CHECK_S), self._check, name)
+
+    def _cancel_timer(self, name: str) -> None:
+        if (timer := self._timers.pop(name, None)) is not None:
+            timer.cancel()
 
     # --- changing flags ---------------------------------------------------------------------------------
 
     async def _act(self) -> None:
+        writes = asyncio.Semaphore(WRITES_MAX)
+        self._check(*self._active)
         while True:
+            await self._wake.wait()
+            await asyncio.sleep(QUIET_S)
             self._wake.clear()
-            due = {name: self._due_s(*found) for name, found in self._active.items()}
-            pause_s = min((CHECK_S, *due.values()))
-            if pause_s > 0:
-                with contextlib.suppress(TimeoutError):
-                    async with asyncio.timeout(pause_s):
-                        await self._wake.wait()
-                        await asyncio.sleep(QUIET_S)
-                continue
-            changes = [self._change(name) for name, due_s in due.items() if due_s <= 0]
-            if not all(await asyncio.gather(*changes)):
-                await asyncio.sleep(RETRY_S)
+            names, self._unchecked, pace = self._unchecked, {}, Pace(SYSTEM)
+            async with asyncio.TaskGroup() as changes:
+                for name in names:
+                    if pace.due:
+                        await pace.pause()
+                    if (found := self._active.get(name)) is None:
+                        continue
+                    if (due_s := self._due_s(*found)) > 0:
+                        self._check_later(name, due_s)
+                        continue
+                    await writes.acquire()
+                    changes.create_task(self._change(*found)).add_done_callback(
+                        lambda _: writes.release()
+                    )
 
     def _due_s(self, stored: StoredFlag, rollout: Rollout) -> float:
         """Returns in how many seconds this node should change a rollout."""
@@ -108,13 +183,11 @@ class RolloutRunner:
         if kv is None or kv.mod_revision != stored.kv.mod_revision:
             # `_follow_flags` is about to learn of a change.
             return CHECK_S
+        if rollout.gates and not self._services.ready:
+            return RETRY_S
         later_s = 0.0 if self._node.consensus_status.leader == self._node.member.id else OTHERS_S
         if self._fault(rollout) is not None:
-            revision, crossed_at = self._crossed.get(stored.name, (0, 0.0))
-            if revision != kv.mod_revision:
-                crossed_at = now
-                self._crossed[stored.name] = kv.mod_revision, now
-            return crossed_at + later_s - now
+            return self._crossed.setdefault(stored.name, now) + later_s - now
         self._crossed.pop(stored.name, None)
         if not rollout.steps or stored.fault:
             return CHECK_S
@@ -126,28 +199,49 @@ class RolloutRunner:
         if not rollout.percent or not self._services.ready:
             return None
         for gate in rollout.gates:
-            if gate.service is not None:
-                instances = self._services.service(portable_service(gate.service))
-                healthy = sum(instance.healthy for instance in instances)
-                if (fault := service_fault(gate, healthy, len(instances))) is not None:
-                    return fault
+            if gate.service is not None and (
+                fault := service_fault(gate, *self._health_of(portable_service(gate.service)))
+            ):
+                return fault
         return None
 
-    async def _change(self, name: str) -> bool:
-        """Rolls a flag back, or takes its next step. Returns whether that is done, by this node or another one."""
-        found = self._active.get(name)
-        if found is None or found[0].flag is None:
-            return True
-        stored, rollout = found
-        fault, definition = self._fault(rollout), found[0].flag.definition
-        changed = advance(definition) if fault is None else stop(definition, fault)
+    def _health_of(self, service: str) -> tuple[int, int]:
+        if (found := self._health.get(service)) is None:
+            instances = self._services.service(service)
+            found = sum(instance.healthy for instance in instances), len(instances)
+            if service in self._gated:
+                self._health[service] = found
+        return found
+
+    async def _change(self, stored: StoredFlag, rollout: Rollout) -> None:
+        """Rolls a flag back, or takes its next step, unless another node has done so."""
+        if len(stored.kv.value) > QUICK_BYTES:
+            await Pace(SYSTEM).pause()
+        assert stored.flag is not None
+        name, definition = stored.name, stored.flag.definition
+        if (fault := self._fault(rollout)) is not None:
+            changed = stop(definition, fault)
+        elif self._due_s(stored, rollout) > 0:
+            # The service has just recovered, or the flag has changed.
+            self._check(name)
+            return
+        else:
+            changed = advance(definition)
         try:
             revision = await change_flag(self._node, stored, changed, self._loop.time() + WRITE_S)
         except RequestError as error:
             log.debug("a rollout could not be changed", flag=name, reason=error.reason)
-            return False
-        if revision is not None and changed.rollout is not None:
-            log.info(
-                "changed a rollout", flag=name, percent=changed.rollout.percent, reason=fault or ""
-            )
-        return True
+            if name in self._active and error.reason != INVALID_FLAG:
+                self._check_later(name, RETRY_S)
+        else:
+            if revision is not None and changed.rollout is not None:
+                percent = changed.rollout.percent
+                log.info("changed a rollout", flag=name, percent=percent, reason=fault or "")
+
+
+def _keys_in(batches: list[MatchedBatch]) -> Iterable[bytes]:
+    return dict.fromkeys(event.key for batch in batches for event in batch.events)
+
+
+def _services_of(rollout: Rollout) -> set[str]:
+    return {portable_service(gate.service) for gate in rollout.gates if gate.service is not None}

@@ -5,6 +5,7 @@ It is the form that flagd gives to a flag, with a rollout.
 
 from __future__ import annotations
 
+import gc
 from collections.abc import Mapping
 from typing import Any, Literal
 
@@ -21,6 +22,10 @@ ROOT = "/flags/"
 KEY_SIZE_MAX = 200
 """Characters in the name of a flag."""
 SIZE_BYTES_MAX = 512 * 1024
+VALUES_MAX = 100_000
+"""Values in the variants and the rule together."""
+LEVELS_MAX = 128
+"""Objects and lists within each other. Near Python's own limit, a value could be read but not written again."""
 VARIANTS_MAX = 1000
 METADATA_MAX = 100
 STEPS_MAX = 100
@@ -108,8 +113,7 @@ def read(value: bytes) -> Definition:
 
     Unknown fields are ignored, as a newer version may have written them.
     """
-    if len(value) > SIZE_BYTES_MAX:
-        raise Fault(f"it has {len(value)} bytes, more than {SIZE_BYTES_MAX}")
+    check_bytes(value)
     try:
         found = _decode(as_utf8(value))
     except InvalidDocument as error:
@@ -120,6 +124,12 @@ def read(value: bytes) -> Definition:
         raise Fault("it is nested too deeply") from None
     check(found)
     return found
+
+
+def check_bytes(value: bytes) -> None:
+    """Raises Fault if the value of a key is too large for a definition."""
+    if len(value) > SIZE_BYTES_MAX:
+        raise Fault(f"it has {len(value)} bytes, more than {SIZE_BYTES_MAX}")
 
 
 def write(definition: Definition) -> bytes:
@@ -162,9 +172,23 @@ def kind_of(value: Any) -> str:
     return "object" if isinstance(value, dict | list) else "null"
 
 
+def check_size(*documents: Any) -> None:
+    """Raises Fault if decoded JSON has too many values or levels."""
+    level, count = list(documents), 0
+    for _ in range(LEVELS_MAX):
+        # The items of all lists and objects of a level, without a loop in Python.
+        level = gc.get_referents(*level)
+        if (count := count + len(level)) > VALUES_MAX:
+            raise Fault(f"it has more than {VALUES_MAX} values")
+        if not level:
+            return
+    raise Fault(f"it is nested too deeply: more than {LEVELS_MAX} levels")
+
+
 def check(definition: Definition) -> None:
     """Raises Fault if fields don't fit each other."""
     variants = definition.variants
+    check_size(variants, definition.targeting)
     if not 0 < len(variants) <= VARIANTS_MAX:
         raise Fault(f"variants has {len(variants)} entries, not 1 to {VARIANTS_MAX}")
     kinds = {kind_of(value) for value in variants.values()}

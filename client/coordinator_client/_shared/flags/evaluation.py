@@ -7,11 +7,13 @@ from typing import Any
 
 import msgspec
 
+from coordinator_client._shared.budget import OverBudget
 from coordinator_client._shared.flags import buckets, targeting
 from coordinator_client._shared.flags.definitions import (
     DISABLED,
     Definition,
     Rollout,
+    check_bytes,
     check_fields,
     key_fault,
     kind_of,
@@ -20,6 +22,7 @@ from coordinator_client._shared.flags.definitions import (
 )
 from coordinator_client._shared.flags.faults import Fault
 from coordinator_client._shared.flags.values import text
+from coordinator_client._shared.validation import shown
 
 __all__ = ["Evaluation"]
 
@@ -43,14 +46,15 @@ SCALARS = frozenset({bool, str, int, float})
 class Document:
     """The value of an object flag. Each reader gets a copy, as it may change it."""
 
-    __slots__ = ("_content",)
+    __slots__ = ("content",)
 
     def __init__(self, value: Any) -> None:
-        self._content = msgspec.json.encode(value)
+        self.content = msgspec.json.encode(value)
+        """The value as JSON."""
 
     def copy(self) -> Any:
         """Returns a new copy of the value."""
-        return msgspec.json.decode(self._content)
+        return msgspec.json.decode(self.content)
 
 
 class Evaluation(msgspec.Struct, frozen=True, gc=False):
@@ -125,7 +129,9 @@ def new_definition(key: str, document: Mapping[str, Any]) -> bytes:
         content = msgspec.json.encode(document)
     except (TypeError, ValueError, RecursionError) as error:
         raise Fault(f"it can't be written as JSON: {error}") from None
-    return write(read_flag(key, content).definition)
+    value = write(read_flag(key, content).definition)
+    check_bytes(value)
+    return value
 
 
 def fit(value: Any, default: Any) -> tuple[Any, bool]:
@@ -159,16 +165,15 @@ def failed(code: str, message: str) -> Evaluation:
 
 def _build(key: str, definition: Definition) -> Evaluate:
     """Returns the function that evaluates a flag. Its results are made beforehand, as there are few."""
-    variants, metadata = definition.variants, definition.metadata
+    metadata = definition.metadata
+    variants = {
+        name: Document(value) if isinstance(value, dict | list) else value
+        for name, value in definition.variants.items()
+    }
 
     def results(reason: str) -> dict[str | None, Evaluation]:
         return {
-            name: Evaluation(
-                Document(value) if isinstance(value, dict | list) else value,
-                reason,
-                name,
-                metadata=metadata,
-            )
+            name: Evaluation(value, reason, name, metadata=metadata)
             for name, value in variants.items()
         } | {None: Evaluation(None, DEFAULT, metadata=metadata)}
 
@@ -194,12 +199,17 @@ def _build(key: str, definition: Definition) -> Evaluate:
             if found.__class__ is not str:
                 found = text(found)
             match = matches.get(found)
+        except OverBudget:
+            steps = targeting.STEPS_MAX
+            return failed(
+                GENERAL, f"the rule of flag {key} takes more than {steps} steps for this user"
+            )
         except Exception as error:
             # Attributes can be anything, such as a number that is too large for a float.
             return failed(GENERAL, f"the rule of flag {key} failed: {error!r}")
         if match is None:
             return failed(
-                GENERAL, f"the rule of flag {key} returned {found!r}, which is no variant"
+                GENERAL, f"the rule of flag {key} returned {shown(found)}, which is no variant"
             )
         return match
 

@@ -11,7 +11,7 @@ import msgspec
 
 from coordinator_client._shared.configuration.text import InvalidDocument, decode
 from coordinator_client._shared.files.json_text import read_json
-from coordinator_client._shared.flags.definitions import Definition, Rollout, read
+from coordinator_client._shared.flags.definitions import SIZE_BYTES_MAX, Definition, Rollout, read
 from coordinator_client._shared.flags.evaluation import new_definition
 from coordinator_client._shared.flags.faults import Fault
 from coordinator_client._shared.flags.targeting import DEPTH_MAX, WEIGHTS_MAX
@@ -22,6 +22,8 @@ REFERENCES_MAX = 1000
 """References to shared rules in one flag, including those within other shared rules."""
 RULE_VALUES_MAX = 2_000_000
 """Values in the rules of a file, with those that references repeat."""
+FILE_BYTES_MAX = 32 * 1024 * 1024
+"""All definitions of a file, with the rules, aliases and metadata that they repeat."""
 
 _FIELDS = frozenset(each.encode_name for each in msgspec.structs.fields(Definition))
 _FILE_FIELDS = frozenset({"$schema", "$evaluators", "flags", "metadata"})
@@ -52,11 +54,15 @@ def read_flagd(content: bytes) -> FlagdFile:
     if not isinstance(common, dict):
         raise Fault(f"metadata is {shown(common)}, not an object")
     expansion = _Expansion(document.get("$evaluators"))
+    size_bytes = 0
     for name, fields in flags.items() if isinstance(flags, dict) else _named(flags):
         try:
-            definition, unknown = _read(name, fields, expansion, common)
+            value, unknown = _read(name, fields, expansion, common)
         except Fault as fault:
             raise Fault(f"flag {name}: {fault}") from None
+        if (size_bytes := size_bytes + len(value)) > FILE_BYTES_MAX:
+            raise Fault(f"the flags of the file have more than {FILE_BYTES_MAX} bytes together")
+        definition = read(value)
         if (earlier := found.flags.get(name, definition)) != definition:
             flag_set = earlier.metadata.get("flagSetId")
             origin = "" if flag_set is None else f" of the flag set {shown(flag_set)}"
@@ -94,8 +100,8 @@ def _named(flags: list[Any]) -> Iterator[tuple[str, Document]]:
 
 def _read(
     name: str, fields: Any, expansion: _Expansion, common: Document
-) -> tuple[Definition, list[str]]:
-    """Returns a definition, and the fields that are not in it."""
+) -> tuple[bytes, list[str]]:
+    """Returns the value of a key, and the fields that are not in it."""
     if not isinstance(fields, dict):
         raise Fault(f"{shown(fields)} is not an object")
     known = {each: value for each, value in fields.items() if each in _FIELDS}
@@ -112,7 +118,21 @@ def _read(
         if isinstance(description, str) and own.get("description", description) == description:
             own = own | {"description": unknown.pop("description")}
         known["metadata"] = common | own
-    return read(new_definition(name, known)), list(unknown)
+    _check_texts(known)
+    return new_definition(name, known), list(unknown)
+
+
+def _check_texts(fields: Document) -> None:
+    """Raises Fault if references or aliases repeat long texts so often that they must not even be written."""
+    pending: list[Any] = [fields]
+    left = SIZE_BYTES_MAX
+    for each in pending:
+        if isinstance(each, dict):
+            pending += (*each, *each.values())
+        elif isinstance(each, list):
+            pending += each
+        elif isinstance(each, str) and (left := left - len(each)) < 0:
+            raise Fault(f"it has more than {SIZE_BYTES_MAX} bytes")
 
 
 class _Expansion:

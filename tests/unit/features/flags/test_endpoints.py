@@ -132,7 +132,7 @@ async def test_rights_are_those_of_the_keys(stage: Stage) -> None:
             ("GET", "", None, root),
         )
     ]
-    assert statuses == [200, 403, 403, 403, 403, 401, 200, 200]
+    assert statuses == [200, 200, 403, 403, 403, 401, 200, 200]
 
 
 async def test_stale_flags(stage: Stage) -> None:

@@ -10,7 +10,7 @@ from typing import Any
 import aiohttp
 import pytest
 
-from coordinator.features.flags import ofrep
+from coordinator.features.flags import ofrep, reader
 from coordinator.settings.core import Limits
 from coordinator.state.commands import ChangeAccounts, ChangePassword
 from coordinator.state.model import SYSTEM
@@ -214,9 +214,9 @@ async def test_a_user_sees_the_flags_that_it_may_read(stage: Stage) -> None:
 async def test_a_large_number_of_flags(tmp_path: Path) -> None:
     async with open_stage(tmp_path, Limits()) as stage:
         definition = json.dumps({"variants": {"a": 1}, "defaultVariant": "a"})
-        for number in range(ofrep.SLICE_FLAGS + 1):
+        for number in range(reader.PAGE_KEYS + 1):
             await stage.put(f"/flags/{number}", definition)
-        assert len((await stage.evaluate()).json["flags"]) == ofrep.SLICE_FLAGS + 1
+        assert len((await stage.evaluate()).json["flags"]) == reader.PAGE_KEYS + 1
 
 
 async def test_all_variants_are_floats_if_one_is(stage):

@@ -1,0 +1,26 @@
+"""Work on flags that a worker process does."""
+
+from __future__ import annotations
+
+from coordinator.errors import RequestError, Status
+from coordinator_client._shared.flags.definitions import write
+from coordinator_client._shared.flags.faults import Fault
+from coordinator_client._shared.flags.flagd import read_flagd
+
+INVALID_FLAG = "INVALID_FLAG"
+LIMIT_S = 30.0
+"""The processor time of a job, well above what the budgets of a file allow."""
+
+
+def invalid_flag(fault: Fault) -> RequestError:
+    """Returns the error for a definition that can't be used."""
+    return RequestError(Status.INVALID_ARGUMENT, INVALID_FLAG, str(fault), {"applied": "no"})
+
+
+def read_file(content: bytes) -> tuple[dict[str, bytes], list[str]]:
+    """Returns the definitions in a file of flagd by their names, and what is left out. Raises RequestError."""
+    try:
+        found = read_flagd(content)
+    except Fault as fault:
+        raise invalid_flag(fault) from None
+    return {name: write(each) for name, each in found.flags.items()}, found.left_out
