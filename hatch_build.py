@@ -32,6 +32,7 @@ MODULES = (
     "node/selector_index",
     "node/space",
     "node/watches",
+    "state/consul/entries",
     "state/copy_on_write",
     "state/digest",
     "state/history",

@@ -98,6 +98,9 @@ PACKAGES = {
     "gateways.interface": allow(
         f"metrics.measures audit.log access.logins {GATEWAY}", "aiohttp prometheus_client"
     ),
+    "gateways.consul": allow(
+        f"access.tokens state.consul.sessions {GATEWAY}", "aiohttp msgspec structlog"
+    ),
     "gateways.dns": allow(f"net.outbound.resolver {GATEWAY}", "structlog"),
     "gateways.etcd": allow(
         f"metrics.measures net.protobuf net.http access metrics.families state.digest state.frozen_state {GATEWAY}",

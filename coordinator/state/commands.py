@@ -163,13 +163,57 @@ class Txn(msgspec.Struct, frozen=True, array_like=True, tag="t"):
 Op = Range | Put | DeleteRange | Txn
 
 
+# --- operations of Consul's key-value store -----------------------------------------------------
+# Each is a kind of one of those above, so that rights, quotas and schemas apply to it in the same way.
+
+
+class Verb(enum.IntEnum):
+    """What a step of an `EntryTxn` does."""
+
+    SET = 0
+    CAS = 1
+    LOCK = 2
+    UNLOCK = 3
+    GET = 4
+    GET_OR_EMPTY = 5
+    CHECK_INDEX = 6
+    CHECK_SESSION = 7
+    CHECK_ABSENT = 8
+
+
+class EntryPut(DetailedPut, frozen=True, gc=False, array_like=True, tag="ep"):
+    """Writes value and flags. `session` locks or unlocks; for CAS, `index` is the key's revision, or 0 if it is new."""
+
+    verb: Verb = Verb.SET
+    index: Unsigned = 0
+
+
+class EntryDelete(DeleteRange, frozen=True, gc=False, array_like=True, tag="ed"):
+    """Deletes keys; with `index`, only if the key is at this revision, or absent."""
+
+    index: Unsigned | None = None
+
+
+class EntryRead(Range, frozen=True, gc=False, array_like=True, tag="er"):
+    """Reads the keys of a selector. A check compares the revision or the session of a key with `operand`."""
+
+    verb: Verb = Verb.GET
+    operand: Unsigned = 0
+
+
+class EntryTxn(Txn, frozen=True, array_like=True, tag="et"):
+    """Runs its steps, which are in `success`, all or none; see `consul/entries.py`. It has no compares."""
+
+    success: tuple[EntryPut | EntryDelete | EntryRead, ...] = ()
+
+
 # --- commands, which proposals contain ----------------------------------------------------------
 
 
 class Write(msgspec.Struct, frozen=True, array_like=True, tag="w"):
     """A client's put, delete or transaction."""
 
-    op: Put | DetailedPut | DeleteRange | Txn
+    op: Put | DetailedPut | DeleteRange | Txn | EntryTxn
     request: RequestId | None = None
     author: str = ""
     """Who asks for it, see `Stamp.author`. The right to do so is checked when the command is applied."""
@@ -193,6 +237,12 @@ class SessionOpen(msgspec.Struct, frozen=True, array_like=True, tag="so"):
     metadata: tuple[tuple[str, str], ...] = ()
     author: str = ""
     """As in `Write`."""
+
+
+class ConsulSessionOpen(SessionOpen, frozen=True, array_like=True, tag="sk"):
+    """Opens a session, and writes its record; see `consul/sessions.py`."""
+
+    record: bytes = b""
 
 
 class SessionClose(msgspec.Struct, frozen=True, array_like=True, tag="sc"):
@@ -485,7 +535,14 @@ class RemoveZnodes(msgspec.Struct, frozen=True, array_like=True, tag="zx"):
 ZnodeCommand = WriteZnodes | ResumeZnodes | MountZnodes
 
 ClientCommand = (
-    Write | Compact | SessionOpen | SessionClose | SetAlarm | ChangeAccounts | ZnodeCommand
+    Write
+    | Compact
+    | SessionOpen
+    | ConsulSessionOpen
+    | SessionClose
+    | SetAlarm
+    | ChangeAccounts
+    | ZnodeCommand
 )
 """What may be proposed for a client, if it has the rights."""
 LeaderCommand = (

@@ -16,12 +16,15 @@ from coordinator.state.commands import (
     ChangeAccounts,
     Command,
     Compact,
+    ConsulSessionOpen,
     DeleteUser,
     DigestCheck,
+    EntryTxn,
     FreeCounters,
     LeaderCommand,
     LeaderElected,
     MountZnodes,
+    Op,
     Put,
     Range,
     RemoveZnodes,
@@ -40,6 +43,8 @@ from coordinator.state.commands import (
     ZnodeCommand,
     unhandled,
 )
+from coordinator.state.consul import sessions as consul_sessions
+from coordinator.state.consul.entries import EntryTransaction
 from coordinator.state.digest import DigestParts
 from coordinator.state.frozen_state import FrozenState
 from coordinator.state.holdings import Holdings
@@ -284,7 +289,7 @@ class StateMachine:
         """
         if nests_too_deep(txn):
             return UNDECODABLE
-        transaction = Transaction(self._keyspace, self._sessions)
+        transaction = self._transaction(txn, None)
         result = transaction.txn(txn)
         assert not transaction.changed, "a transaction that writes must go through the log"
         return result
@@ -675,7 +680,7 @@ class StateMachine:
         else:
             if isinstance(op, Txn) and nests_too_deep(op):
                 return UNDECODABLE
-            transaction = Transaction(self._keyspace, self._sessions, stamp)
+            transaction = self._transaction(op, stamp)
             result = transaction.run(op)
             if (
                 checks
@@ -719,6 +724,11 @@ class StateMachine:
             tree.mount(keyspace, prefix)
         return Done()
 
+    def _transaction(self, op: Op, stamp: Stamp | None) -> Transaction:
+        if isinstance(op, EntryTxn):
+            return EntryTransaction(self._keyspace, self._sessions, stamp)
+        return Transaction(self._keyspace, self._sessions, stamp)
+
     def _record(self, batch: Batch) -> None:
         if self._version >= ARCHIVE_VERSION:
             self.archive.record(batch)
@@ -739,6 +749,10 @@ class StateMachine:
         )
         self._sessions.open(session)
         self._applied.opened.append(session)
+        if isinstance(command, ConsulSessionOpen):
+            stamp = self._stamp_of(command.author)
+            event = consul_sessions.plan_open(self._keyspace, session.id, command.record, stamp)
+            self._applied.batches.append(self._keyspace.commit((event,), stamp))
         return SessionResult(session)
 
     def _close(self, command: SessionClose) -> Result:
@@ -757,7 +771,11 @@ class StateMachine:
     def _end(
         self, id: int, cause: Cause, stamp: Stamp | None, transfers: Transfers | None = None
     ) -> SessionResult:
-        end = plan_session_end(self._keyspace, id, cause, transfers, stamp)
+        end = None
+        if stamp is not None and self._version >= DETAILS_VERSION:
+            end = consul_sessions.plan_end(self._keyspace, id, cause, stamp)
+        if end is None:
+            end = plan_session_end(self._keyspace, id, cause, transfers, stamp)
         for heir in end.heirs:
             self._writable_sessions.pop(heir.id, None)
             if heir.id not in self._sessions:
@@ -786,6 +804,8 @@ def too_early(command: Command, version: int) -> Failure | None:
     """Returns the Failure of a command that this version of the state does not have yet."""
     if isinstance(command, Write):
         return NEEDS_VERSION_3 if version < DETAILS_VERSION and sets_details(command.op) else None
+    if isinstance(command, ConsulSessionOpen):
+        return NEEDS_VERSION_3 if version < DETAILS_VERSION else None
     if isinstance(command, (Compact, SessionOpen, SessionClose)):
         return None
     if isinstance(command, (SessionExpire, LeaderElected, DigestCheck, UseVersion)):

@@ -92,6 +92,28 @@ class TxnResult(msgspec.Struct, frozen=True, gc=False, array_like=True, tag="t")
     responses: tuple[RangeResult | PutResult | DeleteResult | TxnResult, ...]
 
 
+class Problem(enum.IntEnum):
+    """Why a step of an `EntryTxn` failed."""
+
+    STALE = 1
+    """The key is at another revision."""
+    NO_SESSION = 2
+    OTHER_HOLDER = 3
+    """Another session than the given one holds the key, or none."""
+    DELAYED = 4
+    """The lock delay of the key's last holder is not over."""
+    ABSENT = 5
+    PRESENT = 6
+
+
+class EntriesResult(TxnResult, frozen=True, gc=False, array_like=True, tag="e"):
+    """The keys that each step of an `EntryTxn` wrote or read. If it has problems, nothing has changed."""
+
+    responses: tuple[RangeResult, ...]
+    problems: tuple[tuple[int, Problem], ...]
+    """Each with the place of its step."""
+
+
 class SessionResult(msgspec.Struct, frozen=True, gc=False, array_like=True, tag="s"):
     """The session that was opened, or that ended. `deleted`: the number of keys deleted with it."""
 
@@ -162,6 +184,7 @@ Result = (
     | PutResult
     | DeleteResult
     | TxnResult
+    | EntriesResult
     | SessionResult
     | Done
     | Failure

@@ -14,6 +14,7 @@ from coordinator.state.commands import (
     Compare,
     DeleteRange,
     DetailedPut,
+    EntryTxn,
     Op,
     Put,
     Range,
@@ -62,11 +63,11 @@ def nests_too_deep(txn: Txn, levels: int = DEPTH_MAX) -> bool:
 
 
 def sets_details(op: Op) -> bool:
-    """Returns whether an operation contains a `DetailedPut`, at any depth."""
+    """Returns whether an operation contains a `DetailedPut` or an `EntryTxn`, at any depth."""
     ops = [op]
     while ops:
         inner = ops.pop()
-        if isinstance(inner, DetailedPut):
+        if isinstance(inner, (DetailedPut, EntryTxn)):
             return True
         if isinstance(inner, Txn):
             ops += (*inner.success, *inner.failure)

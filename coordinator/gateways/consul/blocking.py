@@ -9,7 +9,8 @@ from __future__ import annotations
 import asyncio
 import itertools
 import time
-from collections.abc import Callable, Hashable
+from collections.abc import Callable, Hashable, Iterator, Sequence
+from typing import Any, NamedTuple
 
 import msgspec
 
@@ -22,14 +23,41 @@ IDLE_QUERIES_MAX = 1_000
 """Queries that are kept while nobody waits, until their keys change: their clients usually return at once."""
 BODIES_SIZE_BYTES_MAX = 64 * 1024 * 1024
 """Encoded answers that are kept."""
+PART_SIZE_BYTES = 256 * 1024
 TURN_S = 0.005
 """How long queries are evaluated before other work gets as much time."""
+
+
+class LongList(NamedTuple):
+    """A list that is encoded in parts, between which other work runs."""
+
+    items: Sequence[Any]
+    """They must not change meanwhile."""
+    document_of: Callable[[Any], object]
+    size_bytes: int
+    """About that of the JSON."""
+
+    def parts(self) -> Iterator[bytes]:
+        count = max(len(self.items) * PART_SIZE_BYTES // max(self.size_bytes, 1), 1)
+        for start in range(0, len(self.items), count):
+            yield encoded([*map(self.document_of, self.items[start : start + count])])[1:-1]
 
 
 class Answer:
     """What a query finds."""
 
-    __slots__ = ("body", "content_type", "hash", "index", "keys", "status")
+    __slots__ = (
+        "_parts",
+        "_rest",
+        "body",
+        "changed",
+        "content_type",
+        "hash",
+        "index",
+        "keys",
+        "size_bytes",
+        "status",
+    )
 
     def __init__(
         self,
@@ -40,18 +68,36 @@ class Answer:
         status: int = 200,
         hash: str = "",
         content_type: str = "application/json",
+        changed: int = 0,
     ) -> None:
         """`document`: see `encoded`. `keys`: those whose changes can change the answer.
 
-        `hash`: for endpoints that block by it instead of the index.
+        `hash`: for endpoints that block by it instead of the index. `changed`: the revision after which the answer has
+        stayed the same, if the index also rises with other changes.
         """
-        self.body = encoded(document)
+        self._parts: list[bytes] = []
+        self._rest: Iterator[bytes] | None = None
+        if isinstance(document, LongList):
+            self.body, self._rest, self.size_bytes = b"", document.parts(), document.size_bytes
+        else:
+            self.body = encoded(document)
+            self.size_bytes = len(self.body)
         # With an index of 0, clients would ask again without a pause.
         self.index = max(index, 1)
+        self.changed = changed or self.index
         self.keys = keys
         self.status = status
         self.hash = hash
         self.content_type = content_type
+
+    async def finish(self) -> None:
+        """Completes the body of a `LongList`. All requests that call this share the work."""
+        while self._rest is not None:
+            if part := next(self._rest, b""):
+                self._parts.append(part)
+                await asyncio.sleep(0)
+            else:
+                self.body, self._parts, self._rest = b"[%s]" % b",".join(self._parts), [], None
 
 
 def encoded(document: object) -> bytes:
@@ -206,11 +252,11 @@ class Queries:
         self._outdated.pop(query, None)
         self._forget_body(query)
         query.answer = answer
-        self._bodies[query] = len(answer.body)
-        self._size_bytes += len(answer.body)
+        self._bodies[query] = answer.size_bytes
+        self._size_bytes += answer.size_bytes
         while self._size_bytes > BODIES_SIZE_BYTES_MAX:
             self._forget_body(next(iter(self._bodies)))
-        version = (0, answer.hash) if answer.hash else (answer.index, "")
+        version = (0, answer.hash) if answer.hash else (answer.changed, "")
         if version != query.version:
             query.version = version
             for waiter in query.waiters:

@@ -19,6 +19,9 @@ from coordinator.gateways.consul.durations import parse_duration
 from coordinator.gateways.consul.errors import ConsulError
 from coordinator.gateways.consul.settings import ConsulSettings
 from coordinator.gateways.interface import Caller, Site
+from coordinator.node.failures import error_of
+from coordinator.state.commands import ClientCommand
+from coordinator.state.results import Failure, Outcome
 
 BODY_SIZE_BYTES_MAX = 512 * 1024
 """Consul's limit for a value, and here for every body."""
@@ -130,6 +133,15 @@ class Call:
         self.node.require_user()
         return decode(kind, await self.body())
 
+    # --- writing --------------------------------------------------------------------------------------
+
+    async def propose(self, command: ClientCommand) -> Outcome:
+        """Proposes a command as the caller's user, and raises its failure."""
+        outcome = await self.node.offer(command, self.deadline)
+        if isinstance(outcome.result, Failure):
+            raise error_of(outcome.result)
+        return outcome
+
     # --- reading --------------------------------------------------------------------------------------
 
     async def read(self, *, catalog: bool = False, local: bool = False) -> int:
@@ -165,7 +177,7 @@ class Call:
         wait_s = self._wait_s()
         revision = await self.read(catalog=catalog, local=local)
         if not (index or hash or cached):
-            return self._response(look())
+            return await self._response(look())
         queries = self._frame.queries
         identity = (
             self.node.user,
@@ -174,7 +186,7 @@ class Call:
             *(pair for pair in self._parameters.items() if pair[0] not in _HOW_TO_ASK),
         )
         answer = queries.answer(identity, look, revision)
-        if answer.hash == hash if answer.hash else answer.index <= (index or 0):
+        if answer.hash == hash if answer.hash else answer.changed <= (index or 0):
             async with self._frame.site.waiting(self.caller):
                 changed = await queries.change(identity, wait_s)
             if changed is None:
@@ -184,7 +196,7 @@ class Call:
                     # The index of what is absent rises with changes that are not watched.
                     changed = look()
             answer = changed
-        return self._response(answer)
+        return await self._response(answer)
 
     def _wait_s(self) -> float:
         try:
@@ -194,7 +206,8 @@ class Call:
         wait_s = min(wait_s, WAIT_S_MAX) if wait_s > 0 else WAIT_S_DEFAULT
         return wait_s * (1 + JITTER * random.random())
 
-    def _response(self, answer: Answer) -> web.Response:
+    async def _response(self, answer: Answer) -> web.Response:
+        await answer.finish()
         if answer.hash:
             headers = {"X-Consul-ContentHash": answer.hash}
         else:

@@ -7,11 +7,12 @@ from collections.abc import Iterable
 import msgspec
 from aiohttp import web
 
-from coordinator.gateways.consul import status
+from coordinator.gateways.consul import kv, status, txn
 from coordinator.gateways.consul.blocking import Queries
 from coordinator.gateways.consul.callers import Proxies
 from coordinator.gateways.consul.calls import Call, Frame, Route
 from coordinator.gateways.consul.errors import ConsulError, failure
+from coordinator.gateways.consul.sessions import Sessions
 from coordinator.gateways.consul.settings import ConsulSettings
 from coordinator.gateways.interface import Caller, Host
 from coordinator.state.model import SYSTEM
@@ -25,10 +26,14 @@ def setup(host: Host) -> None:
     site = host.http(
         failure, address="consul_address", limit="consul_connections_max", token_of=_token_of
     )
-    queries = Queries(host.acting_as(SYSTEM))
+    system = host.acting_as(SYSTEM)
+    queries = Queries(system)
     host.on_stop(queries.close)
     host.task("Consul: blocking queries", queries.run)
     routes = [
+        *kv.ROUTES,
+        *txn.ROUTES,
+        *Sessions(system).routes,
         *status.ROUTES,
     ]
     router = Router(Frame(site, settings, Proxies(settings.consul_proxies), queries), routes)

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 from coordinator.errors import ConfigError
-from coordinator.settings.fields import Section, address, limit, networks, text
+from coordinator.settings.fields import Section, address, limit, networks, text, timing
 
 if TYPE_CHECKING:
     from coordinator.settings.core import Settings
@@ -38,6 +38,10 @@ class ConsulSettings(Section):
         15_000,
         "Connections of Consul's clients; further ones are refused. Four fifths may wait in blocking queries.",
         descriptors=True,
+    )
+
+    consul_session_ttl_ms_min: int = timing(
+        10_000, "Shortest TTL of a session of Consul's clients, as Consul's `session_ttl_min`."
     )
 
     def check(self, settings: Settings) -> None:

@@ -22,7 +22,6 @@ from coordinator.state.commands import (
     EnableAuth,
     GrantPermission,
     GrantRole,
-    UseVersion,
 )
 from coordinator.state.model import SYSTEM, VERSION, Access, Permission
 from coordinator.state.results import Failure
@@ -84,9 +83,8 @@ class Consul:
 @contextlib.asynccontextmanager
 async def serving(limits=None, *, version=VERSION, **settings) -> AsyncIterator[Consul]:
     """`gateways`: the names of further ones to run. Other arguments are settings."""
-    async with Bus("ab", limits or Limits(), None) as bus:
+    async with Bus("ab", limits or Limits(), None, version=version) as bus:
         consul = Consul(bus, **settings)
-        await consul.propose(UseVersion(version))
         connector = aiohttp.TCPConnector(limit=0)
         async with consul.hosted, aiohttp.ClientSession(connector=connector) as consul.client:
             yield consul

@@ -1,0 +1,102 @@
+"""Keys below `consul_prefix` as the entries of Consul's key-value store."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Sequence
+
+import msgspec
+
+from coordinator.gateways.consul.blocking import LongList
+from coordinator.gateways.consul.calls import Call
+from coordinator.gateways.consul.errors import ConsulError
+from coordinator.gateways.consul.session_ids import malformed, uuid_of
+from coordinator.node.interface import State
+from coordinator.node.requests import check_key_size
+from coordinator.state.commands import Range, Selector
+from coordinator.state.model import KeyValue
+from coordinator.state.results import RangeResult
+
+LIST_LENGTH_MAX = 100_000
+LIST_SIZE_BYTES_MAX = 128 * 1024 * 1024
+"""Of the entries in one reply."""
+ENTRY_OVERHEAD_BYTES = 256
+"""More than an entry takes beside its key and value: this much JSON is encoded in about the same time."""
+
+
+class Entry(msgspec.Struct, rename="pascal", omit_defaults=True, kw_only=True, gc=False):
+    """A key in a reply."""
+
+    lock_index: int
+    key: str
+    flags: int
+    value: bytes | None
+    session: str = ""
+    create_index: int
+    modify_index: int
+
+
+class Entries:
+    """Converts between the entries and the cluster's keys."""
+
+    def __init__(self, call: Call) -> None:
+        self.prefix = call.settings.consul_prefix.encode()
+        self._limits = call.node.limits
+
+    def key_of(self, name: bytes) -> bytes:
+        """Returns the key of an entry. Raises RequestError if it is too long."""
+        key = self.prefix + name
+        check_key_size(self._limits, "key", key)
+        return key
+
+    def name_of(self, key: bytes) -> str:
+        return key[len(self.prefix) :].decode(errors="replace")
+
+    def entry_of(self, kv: KeyValue) -> Entry:
+        return Entry(
+            lock_index=kv.lock_index,
+            key=self.name_of(kv.key),
+            flags=kv.flags,
+            value=kv.value or None,
+            session=uuid_of(kv.session),
+            create_index=kv.create_revision,
+            modify_index=kv.mod_revision,
+        )
+
+    def list_of(self, kvs: Sequence[KeyValue]) -> LongList:
+        """Returns the document for many keys. Raises ConsulError if it is too large."""
+        return LongList(kvs, self.entry_of, checked_size(kvs))
+
+
+def checked_size(kvs: Sequence[KeyValue]) -> int:
+    """Returns about the size of keys in a reply. Raises ConsulError if they are too large for one."""
+    size = sum([len(kv.key) + len(kv.value) for kv in kvs])
+    if size > LIST_SIZE_BYTES_MAX:
+        raise ConsulError(
+            413, f"The reply would exceed {LIST_SIZE_BYTES_MAX} bytes: read fewer keys"
+        )
+    return size * 4 // 3 + ENTRY_OVERHEAD_BYTES * len(kvs)
+
+
+def read(state: State, query: Range) -> RangeResult:
+    """Reads current keys."""
+    found = state.range(query, counted=not query.delimiter)
+    assert isinstance(found, RangeResult), "only reads of old revisions fail"
+    return found
+
+
+def last_deletion(state: State, selector: Selector) -> int:
+    """Returns the revision at which the last of these keys was deleted; 0: none is in history."""
+    return max((kv.mod_revision for kv, _ in state.deletions(selector, 1)), default=0)
+
+
+def quoted(text: str) -> str:
+    """Returns a text in quotes, as in Consul's errors."""
+    return json.dumps(text, ensure_ascii=False)
+
+
+def no_session(text: str) -> ConsulError:
+    """Returns the error for a lock with a session that does not exist."""
+    if not text:
+        return ConsulError(500, "missing session")
+    return malformed(text) or ConsulError(500, f"invalid session {quoted(text)}")

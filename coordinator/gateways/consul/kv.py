@@ -1,0 +1,187 @@
+"""The endpoint `kv`."""
+
+from __future__ import annotations
+
+import re
+from operator import attrgetter
+from urllib.parse import quote, urlencode
+
+from aiohttp import web
+
+from coordinator.gateways.consul.blocking import Answer, LongList
+from coordinator.gateways.consul.calls import Call, Route, reply
+from coordinator.gateways.consul.entries import (
+    ENTRY_OVERHEAD_BYTES,
+    LIST_LENGTH_MAX,
+    Entries,
+    last_deletion,
+    no_session,
+    read,
+)
+from coordinator.gateways.consul.errors import ConsulError
+from coordinator.gateways.consul.session_ids import session_in
+from coordinator.state.commands import (
+    EntryDelete,
+    EntryPut,
+    EntryTxn,
+    Put,
+    Range,
+    Selector,
+    Verb,
+    Write,
+)
+from coordinator.state.model import Access, KeyValue
+from coordinator.state.results import EntriesResult, Problem
+from coordinator.state.view import child_of, with_prefix
+
+_mod_revision = attrgetter("mod_revision")
+
+
+async def get(call: Call) -> web.Response:
+    entries = Entries(call)
+    if call.has("keys") or call.has("recurse"):
+        listing = _Listing(call, entries, with_prefix(entries.key_of(_name(call, prefix=True))))
+        return await call.query(listing.names if call.has("keys") else listing.values)
+    key = entries.key_of(_name(call))
+    keys = (Selector(key),)
+
+    def look() -> Answer:
+        state = call.node.state
+        kv = state.get(key)
+        if kv is None:
+            changed = last_deletion(state, keys[0]) or max(state.compacted_revision, 1)
+            return Answer(None, index=state.revision, changed=changed, keys=keys, status=404)
+        if call.has("raw"):
+            return Answer(kv.value, index=kv.mod_revision, keys=keys, content_type="text/plain")
+        return Answer([entries.entry_of(kv)], index=kv.mod_revision, keys=keys)
+
+    return await call.query(look)
+
+
+class _Listing:
+    """The keys with a prefix, as far as the caller may read them."""
+
+    def __init__(self, call: Call, entries: Entries, selector: Selector) -> None:
+        call.node.require_user()
+        self._call = call
+        self._entries = entries
+        self._selector = selector
+
+    def values(self) -> Answer:
+        parts = self._readable(self._selector)
+        kvs = self._all(parts)
+        if kvs is None:
+            raise _too_many()
+        return self._answer(self._entries.list_of(kvs) if kvs else None, kvs, parts)
+
+    def names(self) -> Answer:
+        call, prefix = self._call, self._selector.key
+        separator = (call.text("separator") or call.text("seperator")).encode(errors="replace")
+        parts = self._readable(self._selector)
+        kvs = self._all(parts)
+        if kvs is None:
+            return self._names_of_many(parts, separator)
+        names = [kv.key for kv in kvs]
+        if separator:
+            names = [*dict.fromkeys([child_of(key, prefix, separator) or key for key in names])]
+        # The root always exists.
+        return self._answer(self._list_of(names) if names or not call.name else None, kvs, parts)
+
+    def _names_of_many(self, parts: tuple[Selector, ...], separator: bytes) -> Answer:
+        """Lists one level without a look at every key below it, so the index is that of the cluster."""
+        if not separator or parts != (self._selector,):
+            raise _too_many()
+        state = self._call.node.state
+        found = read(state, Range(self._selector, limit=LIST_LENGTH_MAX, delimiter=separator))
+        if found.more:
+            raise _too_many()
+        names = sorted([*found.children, *(kv.key for kv in found.kvs)])
+        return Answer(self._list_of(names), index=state.revision, keys=parts)
+
+    def _list_of(self, names: list[bytes]) -> LongList:
+        size = sum(map(len, names)) + ENTRY_OVERHEAD_BYTES // 4 * len(names)
+        return LongList(names, self._entries.name_of, size)
+
+    def _readable(self, selector: Selector) -> tuple[Selector, ...]:
+        return self._call.node.rights.within(Access.READ, selector)
+
+    def _all(self, parts: tuple[Selector, ...]) -> list[KeyValue] | None:
+        """Returns the keys; None if there are too many."""
+        state = self._call.node.state
+        if sum(read(state, Range(part, count_only=True)).count for part in parts) > LIST_LENGTH_MAX:
+            return None
+        return [kv for part in parts for kv in read(state, Range(part)).kvs]
+
+    def _answer(self, document: object, kvs: list[KeyValue], parts: tuple[Selector, ...]) -> Answer:
+        state = self._call.node.state
+        deleted = max((last_deletion(state, part) for part in parts), default=0)
+        index = max(deleted, max(map(_mod_revision, kvs), default=0))
+        if not index:
+            # As in Consul, a write of any entry ends the wait for a prefix that was never used. Spring waits for its
+            # prefixes one after the other, and would otherwise notice a change of a later one minutes late.
+            index, parts = state.revision, self._readable(with_prefix(self._entries.prefix))
+        return Answer(document, index=index, keys=parts, status=404 if document is None else 200)
+
+
+def _too_many() -> ConsulError:
+    return ConsulError(413, f"More than {LIST_LENGTH_MAX} keys match: use a longer prefix")
+
+
+async def put(call: Call) -> web.Response:
+    key = Entries(call).key_of(_name(call))
+    verb, session = Verb.SET, ""
+    match _one_of(call, "cas", "acquire", "release"):
+        case "cas":
+            verb = Verb.CAS
+        case "acquire" | "release" as flag:
+            verb, session = Verb.LOCK if flag == "acquire" else Verb.UNLOCK, call.text(flag)
+            if not session:
+                raise no_session(session)
+    flags, index = call.number("flags") or 0, call.number("cas") or 0
+    call.node.require(Put(key, b""))
+    value = await call.body()
+    step = EntryPut(key, value, session_in(session), flags=flags, verb=verb, index=index)
+    problem = await _run(call, step)
+    if problem is Problem.NO_SESSION:
+        raise no_session(session)
+    return reply(problem is None)
+
+
+async def delete(call: Call) -> web.Response:
+    tree = _one_of(call, "recurse", "cas") == "recurse"
+    key = Entries(call).key_of(_name(call, prefix=tree))
+    step = EntryDelete(with_prefix(key) if tree else Selector(key), index=call.number("cas"))
+    return reply(await _run(call, step) is None)
+
+
+async def _run(call: Call, step: EntryPut | EntryDelete) -> Problem | None:
+    result = (await call.propose(Write(EntryTxn((), (step,))))).result
+    assert isinstance(result, EntriesResult)
+    return result.problems[0][1] if result.problems else None
+
+
+def _name(call: Call, *, prefix: bool = False) -> bytes:
+    """Returns the name of the entry in the path, or a prefix of names."""
+    name = call.name_bytes
+    if not (name or prefix):
+        raise ConsulError(400, "Missing key name")
+    if name.startswith(b"/") or b"//" in name:
+        if call.request.method != "GET":
+            # Consul redirects these too, which clients follow with a GET: the write would be lost silently.
+            raise ConsulError(400, "Invalid key: it begins with a slash, or has two in a row")
+        path = quote(re.sub(b"/+", b"/", b"/v1/kv/" + name))
+        query = call.request.rel_url.raw_query_string
+        raise ConsulError(301, "Moved Permanently", {"Location": f"{path}?{query}".rstrip("?")})
+    return name
+
+
+def _one_of(call: Call, *flags: str) -> str:
+    """Returns which of these parameters the request has; empty: none."""
+    given = [flag for flag in flags if call.has(flag)]
+    if len(given) > 1:
+        conflict = urlencode([(flag, call.text(flag)) for flag in sorted(given)], errors="replace")
+        raise ConsulError(400, f"Conflicting flags: {conflict}")
+    return given[0] if given else ""
+
+
+ROUTES = (Route("GET", "kv/*", get), Route("PUT", "kv/*", put), Route("DELETE", "kv/*", delete))

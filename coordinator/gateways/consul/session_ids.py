@@ -1,0 +1,37 @@
+"""The UUIDs under which Consul's clients know the cluster's sessions: the id, followed by a hash of it."""
+
+from __future__ import annotations
+
+import hashlib
+import re
+import uuid
+
+from coordinator.gateways.consul.errors import ConsulError
+
+UNKNOWN = 1 << 63
+"""Stands for a text that names no session; no session of Consul's clients has this id."""
+UUID = re.compile(r"[0-9a-fA-F]{8}(?:-[0-9a-fA-F]{4}){3}-[0-9a-fA-F]{12}")
+
+
+def uuid_of(session: int) -> str:
+    """Returns the UUID of a session; empty for 0."""
+    if not session:
+        return ""
+    head = session.to_bytes(8)
+    return str(uuid.UUID(bytes=head + hashlib.blake2b(head, digest_size=8).digest()))
+
+
+def session_in(text: str) -> int:
+    """Returns the session that a text names: 0 if it is empty, or UNKNOWN."""
+    if not text:
+        return 0
+    session = uuid.UUID(text).int >> 64 if UUID.fullmatch(text) else 0
+    return session if uuid_of(session) == text.lower() else UNKNOWN
+
+
+def malformed(text: str) -> ConsulError | None:
+    """Returns Consul's error if a text is no UUID."""
+    if UUID.fullmatch(text):
+        return None
+    why = "UUID must be 36 characters" if len(text) != 36 else "Invalid UUID"
+    return ConsulError(500, f"failed session lookup: index error: {why}")

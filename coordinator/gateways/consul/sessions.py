@@ -1,0 +1,193 @@
+"""The endpoints `session/…`; `state/consul/sessions.py` describes how sessions are stored."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+import msgspec
+from aiohttp import web
+
+from coordinator.errors import too_large
+from coordinator.gateways.consul.blocking import Answer, LongList
+from coordinator.gateways.consul.callers import node_name
+from coordinator.gateways.consul.calls import Call, Route, reply
+from coordinator.gateways.consul.documents import Document, decode
+from coordinator.gateways.consul.durations import SECOND, Duration, format_duration, parse_duration
+from coordinator.gateways.consul.entries import last_deletion, read
+from coordinator.gateways.consul.errors import ConsulError
+from coordinator.gateways.consul.session_checks import NODE_ALIVE, require_healthy
+from coordinator.gateways.consul.session_ids import malformed, session_in, uuid_of
+from coordinator.gateways.interface import User
+from coordinator.node.client_sessions import new_session_id
+from coordinator.node.failures import error_of
+from coordinator.state.commands import ConsulSessionOpen, Range, Selector, SessionClose
+from coordinator.state.consul.sessions import RECORDS, Record, record_in, record_key, session_of
+from coordinator.state.model import KeyValue
+from coordinator.state.results import Code, Failure
+from coordinator.state.view import with_prefix
+
+TTL_FACTOR = 2
+"""Consul ends a session after twice its TTL, which some clients count on."""
+WITHOUT_TTL_MS = 100 * 365 * 86_400_000
+LOCK_DELAY_DEFAULT = Duration(15 * SECOND)
+SECONDS_BELOW = 1000
+"""A smaller lock delay is a number of seconds, not of nanoseconds."""
+DOCUMENT_SIZE_BYTES = 1024
+"""This much JSON is encoded in about the same time as a session."""
+
+
+class ServiceCheck(Document):
+    id: str = ""
+
+
+class NewSession(Document):
+    name: str = ""
+    node: str = ""
+    ttl: str = ""
+    behavior: str = ""
+    lock_delay: Duration = LOCK_DELAY_DEFAULT
+    checks: tuple[str, ...] | None = None
+    node_checks: tuple[str, ...] | None = None
+    service_checks: tuple[ServiceCheck, ...] = ()
+
+
+class Sessions:
+    """Serves the endpoints."""
+
+    def __init__(self, system: User) -> None:
+        """`system`: reads the records, to which users have no rights."""
+        self._node = system.node
+        self.routes = (
+            Route("PUT", "session/create", self.create),
+            Route("PUT", "session/destroy/*", self.destroy),
+            Route("PUT", "session/renew/*", self.renew),
+            Route("GET", "session/info/*", self.info),
+            Route("GET", "session/list", self.list_all),
+            Route("GET", "session/node/*", self.list_of_node),
+        )
+
+    async def create(self, call: Call) -> web.Response:
+        call.node.require_user()
+        wanted = decode(NewSession, await call.body() or b"{}")
+        ttl_ms = _ttl_ms(call, wanted.ttl)
+        record = _record_of(wanted, wanted.node or node_name(call.address))
+        stored, limits = msgspec.json.encode(record), call.node.limits
+        if len(stored) > limits.session_metadata_size_bytes_max:
+            what = "the size of the session's name and checks in bytes"
+            raise too_large(what, len(stored), limits.session_metadata_size_bytes_max)
+        await require_healthy(call, record)
+        id = new_session_id()
+        await call.propose(ConsulSessionOpen(id, ttl_ms, record=stored))
+        return reply({"ID": uuid_of(id)})
+
+    async def destroy(self, call: Call) -> web.Response:
+        id = _named_session(call)
+        if await self._stored(call, id) is not None:
+            result = (await call.node.propose(SessionClose(id), call.deadline)).result
+            if isinstance(result, Failure) and result.code is not Code.SESSION_NOT_FOUND:
+                raise error_of(result)
+        return reply(True)
+
+    async def renew(self, call: Call) -> web.Response:
+        id = _named_session(call)
+        if (stored := await self._stored(call, id)) is not None:
+            (renewal,) = await call.node.keep_alive([id], call.deadline)
+            if renewal.ttl_ms:
+                return reply([_document_of(stored)])
+        raise ConsulError(404, f"Session id '{call.name}' not found")
+
+    async def _stored(self, call: Call, id: int) -> KeyValue | None:
+        """Returns the record of a session, also of one that another member has just opened."""
+        if self._node.state.get(record_key(id)) is None:
+            await call.node.read(local=False, min_revision=0, deadline=call.deadline)
+        return self._node.state.get(record_key(id))
+
+    async def info(self, call: Call) -> web.Response:
+        # Every user who knows the id may ask: that is how the contenders for a lock find its holder.
+        selector = Selector(record_key(_named_session(call)))
+        return await call.query(lambda: self._answer(selector, self._records(selector)))
+
+    async def list_of_node(self, call: Call) -> web.Response:
+        if not call.name:
+            raise ConsulError(400, "Missing node name")
+        return await self.list_all(call)
+
+    async def list_all(self, call: Call) -> web.Response:
+        call.node.require_user()
+        selector, node = with_prefix(RECORDS), call.name.lower()
+
+        def look() -> Answer:
+            records = self._records(selector)
+            if not call.node.rights.root:
+                own = {record_key(session.id) for session in call.node.state.sessions()}
+                records = [kv for kv in records if kv.key in own]
+            if node:
+                records = [kv for kv in records if record_in(kv).node.lower() == node]
+            return self._answer(selector, records)
+
+        return await call.query(look)
+
+    def _records(self, selector: Selector) -> Sequence[KeyValue]:
+        return read(self._node.state, Range(selector)).kvs
+
+    def _answer(self, selector: Selector, records: Sequence[KeyValue]) -> Answer:
+        state = self._node.state
+        deleted = last_deletion(state, selector) or (0 if records else state.compacted_revision)
+        index = max(deleted, max([kv.mod_revision for kv in records], default=0))
+        document = LongList(records, _document_of, DOCUMENT_SIZE_BYTES * len(records))
+        return Answer(document, index=index, keys=(selector,))
+
+
+def _named_session(call: Call) -> int:
+    call.node.require_user()
+    if not call.name:
+        raise ConsulError(400, "Missing session")
+    if error := malformed(call.name):
+        raise error
+    return session_in(call.name)
+
+
+def _ttl_ms(call: Call, text: str) -> int:
+    """Returns the TTL of the cluster's session."""
+    try:
+        ttl = parse_duration(text or "0")
+    except ValueError as error:
+        raise ConsulError(500, f"Session TTL '{text[:100]}' invalid: {error}") from None
+    least, most = call.settings.consul_session_ttl_ms_min, call.node.limits.session_ttl_ms_max
+    if ttl and not least <= ttl.ms <= most:
+        allowed = "=".join(format_duration(ms * 1_000_000) for ms in (least, most))
+        raise ConsulError(500, f"Invalid Session TTL '{int(ttl)}', must be between [{allowed}]")
+    return TTL_FACTOR * ttl.ms or WITHOUT_TTL_MS
+
+
+def _record_of(wanted: NewSession, node: str) -> Record:
+    if wanted.behavior not in ("", "release", "delete"):
+        raise ConsulError(500, f"Invalid Behavior setting '{wanted.behavior[:100]}'")
+    delay = max(wanted.lock_delay, 0)
+    checks = (*(wanted.checks or ()), *(wanted.node_checks or ()))
+    by_default = wanted.checks is None and wanted.node_checks is None
+    return Record(
+        name=wanted.name,
+        node=node,
+        ttl=wanted.ttl,
+        deletes=wanted.behavior == "delete",
+        lock_delay_ns=delay * SECOND if delay < SECONDS_BELOW else int(delay),
+        node_checks=(NODE_ALIVE,) if by_default else tuple(dict.fromkeys(checks)),
+        service_checks=tuple(check.id for check in wanted.service_checks),
+    )
+
+
+def _document_of(stored: KeyValue) -> dict[str, object]:
+    record = record_in(stored)
+    return {
+        "ID": uuid_of(session_of(stored.key)),
+        "Name": record.name,
+        "Node": record.node,
+        "LockDelay": record.lock_delay_ns,
+        "Behavior": "delete" if record.deletes else "release",
+        "TTL": record.ttl,
+        "NodeChecks": record.node_checks,
+        "ServiceChecks": [{"ID": id, "Namespace": ""} for id in record.service_checks] or None,
+        "CreateIndex": stored.create_revision,
+        "ModifyIndex": stored.mod_revision,
+    }

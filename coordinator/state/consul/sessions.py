@@ -1,0 +1,110 @@
+"""Consul's sessions: sessions of the cluster with a record, which says what becomes of their keys when they end.
+
+The record is a key, so that it can be watched. The session does not own it, as its user would then need the right to
+write it; it is written when the session opens, and deleted when it ends.
+
+A lock delay is a key, too, with the time at which it is over. A session of the cluster that lasts as long owns it.
+"""
+
+from __future__ import annotations
+
+import re
+
+import msgspec
+
+from coordinator.state.commands import UNREADABLE, Heir
+from coordinator.state.keyspace import Keyspace
+from coordinator.state.model import Cause, Event, KeyValue, Stamp, with_details
+from coordinator.state.session_end import SessionEnd
+from coordinator.state.view import View
+
+ROOT = b"/system/consul/"
+RECORDS = ROOT + b"sessions/"
+DELAYS = ROOT + b"lock-delays/"
+LOCK_DELAY_MS_MAX = 60_000
+_RECORD_KEY = re.compile(RECORDS + b"([0-9a-f]{16})")
+_HEIR_BIT = 1 << 63
+_HEIR_METADATA = (("coordinator.lock-delay", ""),)
+
+
+class Record(msgspec.Struct, frozen=True, kw_only=True):
+    """What Consul's clients know of a session. It is stored as JSON."""
+
+    name: str = ""
+    node: str = ""
+    ttl: str = ""
+    """As the client wrote it."""
+    deletes: bool = False
+    """Whether its keys are deleted when it ends; otherwise they are released."""
+    lock_delay_ns: int = 0
+    node_checks: tuple[str, ...] = ()
+    service_checks: tuple[str, ...] = ()
+
+
+_decode = msgspec.json.Decoder(Record).decode
+
+
+def record_key(session: int) -> bytes:
+    return RECORDS + b"%016x" % session
+
+
+def session_of(key: bytes) -> int:
+    """Returns the session of a record; 0 for another key below RECORDS."""
+    found = _RECORD_KEY.fullmatch(key)
+    return int(found[1], 16) if found else 0
+
+
+def record_in(kv: KeyValue) -> Record:
+    """Returns the record in a key; the default one if somebody has written something else there."""
+    try:
+        return _decode(kv.value)
+    except UNREADABLE:
+        return Record()
+
+
+def is_delayed(view: View, key: bytes, time_ms: int) -> bool:
+    """Returns whether a key can't be acquired yet, as the session that held it has just ended."""
+    delay = view.get(DELAYS + key)
+    if delay is None or not delay.value.isdigit() or len(delay.value) > 20:
+        return False
+    return time_ms < int(delay.value)
+
+
+def plan_open(keyspace: Keyspace, session: int, record: bytes, stamp: Stamp | None) -> Event:
+    """Returns the change that writes the record of a new session."""
+    return _put(keyspace, record_key(session), record, 0, stamp)
+
+
+def plan_end(keyspace: Keyspace, session: int, cause: Cause, stamp: Stamp) -> SessionEnd | None:
+    """Returns the changes that end a session; None if it has no record. Applies none of them."""
+    stored = keyspace.get(record_key(session))
+    if stored is None:
+        return None
+    record = record_in(stored)
+    delay_ms = min(record.lock_delay_ns // 1_000_000, LOCK_DELAY_MS_MAX)
+    heir = Heir(session ^ _HEIR_BIT, delay_ms, _HEIR_METADATA)
+    delays = delay_ms > 0 and heir.id > 0
+    owned = keyspace.keys_of(session)
+    events: dict[bytes, Event] = {}
+    for key in owned:
+        prev = keyspace.get(key)
+        assert prev is not None
+        deleted = Event(key, None, prev, cause)
+        events[key] = deleted if record.deletes else _put(keyspace, key, prev.value, 0, stamp)
+    for key in owned if delays else ():
+        until = b"%d" % (stamp.time_ms + delay_ms)
+        events[DELAYS + key] = _put(keyspace, DELAYS + key, until, heir.id, stamp)
+    events[stored.key] = Event(stored.key, None, stored, cause)
+    return SessionEnd(
+        tuple(events[key] for key in sorted(events)),
+        (heir,) if delays and owned else (),
+        len(owned) if record.deletes else 0,
+    )
+
+
+def _put(keyspace: Keyspace, key: bytes, value: bytes, session: int, stamp: Stamp | None) -> Event:
+    prev, revision = keyspace.get(key), keyspace.revision + 1
+    if prev is None:
+        return Event(key, KeyValue(key, value, revision, revision, 1, session, stamp), None)
+    kv = KeyValue(key, value, prev.create_revision, revision, prev.version + 1, session, stamp)
+    return Event(key, with_details(kv, prev.flags, prev.lock_index, prev.znode), prev)

@@ -1,0 +1,136 @@
+"""Blocking queries."""
+
+import asyncio
+
+import pytest
+
+from coordinator.gateways.consul import blocking
+from coordinator.gateways.consul.blocking import Answer, Queries
+from coordinator.state.commands import Compact, Put, RevokeRole, Write
+from tests.waiting import idle, until
+
+
+@pytest.fixture
+def answers(monkeypatch):
+    """All answers that were encoded."""
+    made, make = [], Answer.__init__
+
+    def counting(answer, *arguments, **options):
+        made.append(answer)
+        make(answer, *arguments, **options)
+
+    monkeypatch.setattr(Answer, "__init__", counting)
+    return made
+
+
+@pytest.fixture
+def block(consul, monkeypatch):
+    """Returns the tasks of requests, once all of them wait for the next change of a path."""
+    waiting, change = [], Queries.change
+
+    def noting(*arguments):
+        waiting.append(None)
+        return change(*arguments)
+
+    async def start(path, count=1, index=0, **headers):
+        index = index or (await consul.get(path, **headers)).index
+        path += f"{'&' if '?' in path else '?'}index={index}&wait=10m"
+        waiting.clear()
+        tasks = [asyncio.create_task(consul.get(path, **headers)) for _ in range(count)]
+        await until(lambda: len(waiting) == count)
+        return tasks
+
+    monkeypatch.setattr(Queries, "change", noting)
+    return start
+
+
+async def test_many_share_one_watch_and_one_answer(consul, block, answers):
+    await consul.put("kv/a/1", b"1")
+    watches = consul.node.watch_count
+    tasks = await block("kv/a/?recurse", 30)
+    assert consul.node.watch_count == watches + 1
+    answers.clear()
+    await consul.put("kv/b", b"elsewhere")
+    await idle(1)
+    assert not answers and not any(task.done() for task in tasks)
+    await consul.put("kv/a/2", b"2")
+    assert {len(reply.json) for reply in await asyncio.gather(*tasks)} == {2}
+    assert len(answers) == 1
+
+
+async def test_a_delete_raises_the_index(consul, block):
+    await consul.put("kv/a/old", b"")
+    await consul.put("kv/a/new", b"")
+    before = (await consul.get("kv/a/?keys")).index
+    (task,) = await block("kv/a/?keys")
+    await consul.ask("DELETE", "kv/a/old")
+    assert ((await task).json, (await task).index) == (["a/new"], before + 1)
+    assert (await consul.get(f"kv/a/?keys&index={before}")).index == before + 1
+
+
+async def test_an_absent_key_waits_for_itself_only(consul, block):
+    await consul.put("kv/other", b"1")
+    (task,) = await block("kv/a", index=1)
+    await consul.put("kv/other", b"2")
+    timed_out = await consul.get("kv/a?index=1&wait=1ms")
+    assert (timed_out.status, timed_out.index) == (404, consul.node.state.revision)
+    await consul.put("kv/a", b"1")
+    assert (await task).status == 200
+
+
+async def test_a_compacted_delete_is_not_missed(consul):
+    await consul.put("kv/a", b"1")
+    index = (await consul.get("kv/a")).index
+    await consul.ask("DELETE", "kv/a")
+    await consul.propose(Compact(consul.node.state.revision))
+    assert (await consul.get(f"kv/a?index={index}&wait=10m")).status == 404
+
+
+async def test_an_unused_prefix_wakes_for_any_entry_as_spring_needs(consul, block):
+    (task,) = await block("kv/config/app,default/?recurse")
+    await consul.put("kv/config/application/colour", b"red")
+    assert (await task).status == 404
+
+
+async def test_an_index_from_another_cluster_waits_for_the_next_change(consul, block):
+    await consul.put("kv/a", b"1")
+    (task,) = await block("kv/a?raw", index=1 << 60)
+    await consul.propose(Write(Put(b"/consul/a", b"2")))
+    assert (await task).body == b"2"
+
+
+async def test_sessions_block(consul, block):
+    (listing,) = await block("session/list")
+    id = (await consul.put("session/create")).json["ID"]
+    assert len((await listing).json) == 1
+    (info,) = await block(f"session/info/{id}")
+    await consul.put(f"session/destroy/{id}")
+    assert (await info).json == []
+
+
+async def test_users_share_nothing_and_lost_rights_end_a_wait(consul, block):
+    await consul.put("kv/a", b"1")
+    ann, bob = await consul.user("ann", b"/consul/"), await consul.user("bob")
+    (task,) = await block("kv/a", **ann)
+    assert (await consul.get("kv/a?index=1", **bob)).status == 403
+    await consul.change(RevokeRole("ann", "ann"))
+    assert (await task).status == 403
+
+
+async def test_what_is_kept_is_limited(consul, block, monkeypatch):
+    monkeypatch.setattr(blocking, "IDLE_QUERIES_MAX", 2)
+    monkeypatch.setattr(blocking, "BODIES_SIZE_BYTES_MAX", 1)
+    await consul.put("kv/a", b"1")
+    watches = consul.node.watch_count
+    (task,) = await block("kv/a")
+    for number in range(5):
+        assert (await consul.get(f"kv/a?index=1&n={number}")).status == 200
+    assert consul.node.watch_count == watches + 3
+    await consul.ask("DELETE", "kv/a")
+    assert (await task).status == 404
+
+
+async def test_a_stopping_node_sends_waiters_away(consul, block):
+    (task,) = await block("kv/a")
+    await consul.hosted.host.send_away()
+    assert (await task).status == 500
