@@ -82,7 +82,7 @@ async def test_settings_of_numbered_writes_are_checked_at_once(wrong: dict[str, 
         aio.connect("127.0.0.1:1", **wrong)  # type: ignore[arg-type]  # the mistakes under test
 
 
-@pytest.mark.parametrize("wrong", ["Pay", "", "a/b"])
+@pytest.mark.parametrize("wrong", ["pay ", "", "a/b"])
 async def test_names_are_checked_before_anything_is_sent(client: aio.Client, wrong: str) -> None:
     with pytest.raises(InvalidArgument):
         client.discover(wrong)
