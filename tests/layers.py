@@ -113,6 +113,10 @@ PACKAGES = {
     "gateways.kit": allow(NODE, ""),
     "gateways.metrics": allow(f"metrics {GATEWAY}", "aiohttp prometheus_client"),
     "gateways.redis": allow(f"access.changes audit.entries {GATEWAY}", "msgspec structlog"),
+    "gateways.zookeeper": allow(
+        f"metrics.families node.znode_writes state.znodes {GATEWAY}",
+        "msgspec prometheus_client structlog",
+    ),
     "gateways.rest": allow(
         f"metrics.measures net.http access audit.entries {GATEWAY}",
         "aiohttp msgspec coordinator_client._shared.service_rules "

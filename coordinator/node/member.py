@@ -380,7 +380,17 @@ class MemberNode:
         if read is None:
             self.state.before_znode_write.pop((session, sequence), None)
         else:
-            self.state.before_znode_write[session, sequence] = partial(_read_safely, read)
+            self.state.before_znode_write[session, sequence] = partial(
+                self._read_within_entry, read
+            )
+
+    def _read_within_entry(self, read: Callable[[], None]) -> None:
+        """Calls a function in the middle of an entry, which must be applied to its end in any case."""
+        self._hub.publish(self.state.batches_of_entry)
+        try:
+            read()
+        except Exception:
+            log.exception("a read between two writes of znodes failed")
 
     async def read(self, *, local: bool, min_revision: int, deadline: float) -> None:
         await self.readable(None, local=local, deadline=deadline)
@@ -600,14 +610,6 @@ class MemberNode:
         else:
             self._administration.peer_lost(member)
             self._channels.exchange.peer_lost(member)
-
-
-def _read_safely(read: Callable[[], None]) -> None:
-    """Calls a function in the middle of an entry, which must be applied to its end in any case."""
-    try:
-        read()
-    except Exception:
-        log.exception("a read between two writes of znodes failed")
 
 
 def _refuse_too_early(command: Command, version: int) -> None:

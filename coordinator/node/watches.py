@@ -193,8 +193,13 @@ class WatchHub:
         return self._state
 
     def publish(self, batches: Iterable[Batch]) -> None:
-        """Delivers new batches, which the state already contains, to the watchers that they match."""
+        """Delivers new batches, which the state already contains, to the watchers that they match.
+
+        Those that were published before are skipped.
+        """
         for batch in batches:
+            if batch.revision <= self._revision:
+                continue
             self._revision = batch.revision
             for group in self._concerned(batch):
                 events = group.filter.match(batch)

@@ -8,6 +8,7 @@ from coordinator.gateways.consul.settings import ConsulSettings
 from coordinator.gateways.dns.settings import DnsSettings
 from coordinator.gateways.interface import Gateway
 from coordinator.gateways.redis.settings import RedisSettings
+from coordinator.gateways.zookeeper.settings import ZooKeeperSettings
 
 GATEWAYS = (
     Gateway("etcd", "coordinator.gateways.etcd.gateway"),
@@ -17,6 +18,12 @@ GATEWAYS = (
     Gateway("Redis clients", "coordinator.gateways.redis.gateway", RedisSettings, "redis_address"),
     Gateway(
         "Consul clients", "coordinator.gateways.consul.gateway", ConsulSettings, "consul_address"
+    ),
+    Gateway(
+        "ZooKeeper clients",
+        "coordinator.gateways.zookeeper.gateway",
+        ZooKeeperSettings,
+        "zookeeper_address",
     ),
     Gateway("DNS", "coordinator.gateways.dns.gateway", DnsSettings, "dns_address"),
     Gateway("configuration", "coordinator.features.configuration.gateway"),

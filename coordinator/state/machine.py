@@ -468,6 +468,11 @@ class StateMachine:
             applied = msgspec.structs.replace(applied, elected=elected, check=check)
         return applied
 
+    @property
+    def batches_of_entry(self) -> Sequence[Batch]:
+        """The revisions that the entry which is being applied has made so far."""
+        return self._applied.batches
+
     def _execute(self, command: Command) -> tuple[int, Result]:
         """Executes a command, unless it is a numbered one with a stored result; returns its revision and result."""
         if isinstance(command, Write) and self._version >= DETAILS_VERSION:

@@ -75,15 +75,13 @@ def crate(name: str, version: str) -> Path:
     return folder / "vendor" / name
 
 
-def go(source: Path) -> str:
-    """Builds a program that uses etcd's client for Go; returns its path."""
+def go(
+    source: Path, name: str = "go", module: str = f"go.etcd.io/etcd/client/v3@{GO_CLIENT_VERSION}"
+) -> str:
+    """Builds a program that uses a module; returns its path. `name` is that of the folder for the module."""
     need("go")
-    folder = CACHE / "go"
-    install(
-        ["go", "mod", "init", "program"],
-        ["go", "get", f"go.etcd.io/etcd/client/v3@{GO_CLIENT_VERSION}"],
-        into=folder,
-    )
+    folder = CACHE / name
+    install(["go", "mod", "init", "program"], ["go", "get", module], into=folder)
     program = folder / source.stem
     shutil.copy(source, folder)
     _build("go", "build", "-o", program.name, source.name, folder=folder)

@@ -27,6 +27,7 @@ from tests.mutations import (
     services,
     storage,
     webhooks,
+    zookeeper_clients,
 )
 from tests.mutations.mutation import ROOT, Mutation, copy_checkout, problem_of, run_mutated
 
@@ -50,6 +51,7 @@ MUTATIONS = [
     *access.MUTATIONS,
     *http_api.MUTATIONS,
     *host.MUTATIONS,
+    *zookeeper_clients.MUTATIONS,
 ]
 
 

@@ -1,0 +1,477 @@
+"""One connection of a ZooKeeper client: the order of its requests, replies and events, and the bounds of its memory."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections import deque
+from functools import partial
+from typing import TYPE_CHECKING, Any, cast
+
+import structlog
+
+from coordinator.errors import RequestError
+from coordinator.gateways.interface import Caller
+from coordinator.gateways.zookeeper import identities, jute, replies, requests, writes
+from coordinator.gateways.zookeeper.client import Client
+from coordinator.gateways.zookeeper.protocol import Error, Op, ProtocolError, Refusal
+from coordinator.gateways.zookeeper.requests import Read, Request
+from coordinator.gateways.zookeeper.sessions import RENEW_AFTER, Expired
+from coordinator.gateways.zookeeper.traffic import Traffic
+from coordinator.state.znodes.paths import is_path
+
+if TYPE_CHECKING:
+    from coordinator.gateways.zookeeper.service import Service
+
+TURN_S = 0.002
+"""How long the requests of a client are carried out before other tasks have their turn."""
+UNANSWERED_MAX = 1_000
+UNANSWERED_BYTES = 4 << 20
+"""With more requests without a reply, or larger ones, no further ones are read."""
+OVERTAKEN_MAX = 32
+"""Reads that may wait in front of a write that is proposed. Their replies are made whether or not the client reads."""
+UNSENT_BYTES = 256 << 10
+"""With more data on the way to a client, no further requests are read."""
+UNSENT_EVENTS_BYTES_MAX = 16 << 20
+"""A client that lets more events pile up is disconnected."""
+UNREAD_BYTES = 64 << 10
+"""With more data that is not read yet, the client has to wait before it sends more."""
+STRANGER_FRAME_BYTES_MAX = 8 << 10
+"""Of a client that has no session yet, or has not logged in."""
+
+_FOR_STRANGERS = frozenset({Op.PING, Op.AUTH, Op.SASL, Op.WHO_AM_I, Op.CLOSE_SESSION})
+_NEED_MAJORITY = writes.OPS | {Op.SYNC, Op.RECONFIG}
+_LISTINGS = frozenset({Op.GET_CHILDREN, Op.GET_CHILDREN2, Op.MULTI_READ, Op.GET_EPHEMERALS})
+
+log = structlog.get_logger()
+
+
+class _Turn:
+    """A request that could not be answered at once."""
+
+    __slots__ = ("began", "events", "future", "reply", "request", "size", "weight", "xid", "zxid")
+
+    def __init__(self, xid: int, request: Request, size: int, began: float) -> None:
+        self.xid = xid
+        self.request = request
+        self.size = size
+        self.began = began
+        self.future: asyncio.Future[Any] | None = None
+        """None: a read, which is made when the requests before it have taken effect."""
+        self.weight = 0
+        """What it counts towards OVERTAKEN_MAX."""
+        self.zxid = 0
+        """The revision at which a read was made; 0: it was not."""
+        self.reply = b""
+        """Of a read that was made before the requests in front of it were answered."""
+        self.events: list[bytes] | None = None
+        """Those that have to follow its reply."""
+
+
+class Connection(asyncio.Protocol):
+    """Implements `Link`."""
+
+    def __init__(self, service: Service, caller: Caller) -> None:
+        self._service = service
+        self._loop = asyncio.get_running_loop()
+        self._transport: asyncio.Transport
+        self._frames = jute.Frames(STRANGER_FRAME_BYTES_MAX)
+        self._greeted = False
+        self._held: tuple[int, Request, int] | None = None
+        """A request that is not begun before earlier ones are answered, with its number and size."""
+        self._turns: deque[_Turn] = deque()
+        self._turns_size = 0
+        self._turns_weight = 0
+        self._awaited: _Turn | None = None
+        """The turn whose future calls `_work`."""
+        self._unmade: deque[_Turn] = deque()
+        """The reads that have no reply yet."""
+        self._early: deque[_Turn] = deque()
+        """The reads that have a reply, which waits for earlier ones."""
+        self._task: asyncio.Task[bytes] | None = None
+        """A request that is carried out alone."""
+        self._pings: list[int] = []
+        self._out: list[bytes] = []
+        self._out_size = 0
+        self._events_size = 0
+        """Of the events since the client has last read everything."""
+        self._scheduled = False
+        self._full = False
+        self._paused = False
+        self._last = False
+        """Whether the connection closes once the requests that were begun are answered."""
+        self._closing = False
+        self.client = Client(caller, self)
+        self.traffic = Traffic()
+        self.connected_at = self.heard_at = self.answered_at = self._loop.time()
+        self.last_op = self.last_xid = self.zxid = 0
+
+    # --- asyncio.Protocol -----------------------------------------------------------------------------
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        # uvloop's transports are no subclasses of asyncio's.
+        self._transport = cast("asyncio.Transport", transport)
+        self._transport.set_write_buffer_limits(high=UNSENT_BYTES)
+        self._service.connections[self] = None
+
+    def data_received(self, data: bytes) -> None:
+        if self._closing:
+            return
+        self._frames.feed(data)
+        self.heard_at = now = self._loop.time()
+        self._service.sessions.touch(self.client, now)
+        if not self._scheduled:
+            self._work()
+
+    def pause_writing(self) -> None:
+        self._full = True
+
+    def resume_writing(self) -> None:
+        self._full = False
+        # Its requests may not be read now, but it is alive.
+        self.heard_at = now = self._loop.time()
+        self._service.sessions.touch(self.client, now)
+        self._schedule()
+
+    def connection_lost(self, exc: Exception | None) -> None:
+        self._closing = True
+        self._service.forget(self)
+        for future in (self._task, *(turn.future for turn in self._turns)):
+            if future is not None and not future.cancel() and not future.cancelled():
+                future.exception()  # Otherwise asyncio logs it.
+        self._turns.clear()
+
+    # --- Link -----------------------------------------------------------------------------------------
+
+    @property
+    def full(self) -> bool:
+        return self._full
+
+    def notify(self, event: bytes) -> None:
+        self._events_size += len(event)
+        if self._events_size > UNSENT_EVENTS_BYTES_MAX:
+            self.abort("too_slow")
+        elif self._early:
+            cast("list[bytes]", self._early[-1].events).append(event)
+        else:
+            if not self._out:
+                self._service.flush_soon(self)
+            self._out.append(event)
+
+    def renewed(self) -> None:
+        self._out += [replies.reply(xid, self.zxid, Error.OK) for xid in self._pings]
+        self._pings.clear()
+        self.flush()
+
+    def abort(self, reason: str) -> None:
+        if not self._closing:
+            self._service.disconnects[reason] += 1
+        self._closing = True
+        self._transport.abort()
+
+    # --- figures --------------------------------------------------------------------------------------
+
+    @property
+    def unanswered(self) -> int:
+        """The number of requests that were begun and have no reply yet."""
+        return len(self._turns) + (self._task is not None)
+
+    @property
+    def buffered_bytes(self) -> int:
+        """The size of unfinished requests, and of what was not sent yet."""
+        unsent = self._transport.get_write_buffer_size() if self._full else 0
+        return self._frames.unread_bytes + self._turns_size + unsent
+
+    # --- requests -------------------------------------------------------------------------------------
+
+    def _schedule(self) -> None:
+        if not self._scheduled:
+            self._scheduled = True
+            self._loop.call_soon(self._continue)
+
+    def _continue(self) -> None:
+        self._scheduled = False
+        self._work()
+
+    def _work(self, _: object = None) -> None:
+        """Answers the requests that are done, begins those that have arrived, and sends all replies together."""
+        if self._closing:
+            return
+        try:
+            self._service.watches.catch_up()
+            until = time.perf_counter() + TURN_S
+            if self._turns:
+                self._answer_turns(until)
+            if not self._greeted:
+                self._greet()
+            else:
+                self._begin_requests(until)
+        except ProtocolError:
+            self.flush()
+            self.abort("invalid_frame")
+        except Exception:
+            log.exception("a request of a ZooKeeper client failed")
+            self.abort("internal_error")
+        self.flush()
+        if self._closing:
+            return
+        if self._last and not self._turns:
+            self._closing = True
+            self._transport.close()
+        elif self._paused != (self._frames.unread_bytes > UNREAD_BYTES and self._waits()):
+            self._paused = not self._paused
+            (self._transport.pause_reading if self._paused else self._transport.resume_reading)()
+
+    def _waits(self) -> bool:
+        """Whether frames that have arrived are left unread."""
+        return self._scheduled or self._held is not None or self._blocked()
+
+    def _blocked(self) -> bool:
+        return (
+            self._full
+            or self._task is not None
+            or self._last
+            or self._closing
+            or len(self._turns) >= UNANSWERED_MAX
+            or self._turns_size >= UNANSWERED_BYTES
+        )
+
+    def _greet(self) -> None:
+        if self._last:
+            return
+        if self._frames.peek().isalpha() and self._frames.unread_bytes >= 4:
+            self._out.append(self._service.answer_word(self._frames.peek(), self.client.caller))
+            self._last = True
+        elif (frame := self._frames.next()) is not None:
+            self._greeted = True
+            self.traffic.received += 1
+            request = requests.decode_connect(frame)
+            identities.identify(self.client)
+            self._task = self._loop.create_task(self._service.sessions.greet(self.client, request))
+            self._task.add_done_callback(partial(self._greeting_ended, request))
+
+    def _greeting_ended(self, request: requests.Connect, task: asyncio.Task[bytes]) -> None:
+        self._task = None
+        if task.cancelled():
+            return
+        self.heard_at = self._loop.time()
+        try:
+            self._out.append(task.result())
+        except (Expired, RequestError) as error:
+            if isinstance(error, RequestError) and error.reason != "SESSION_NOT_FOUND":
+                self._service.refused(error)
+            else:
+                self._out.append(replies.expired(request.read_only))
+            self._last = True
+        self._work()
+
+    def _begin_requests(self, until: float) -> None:
+        frames, client = self._frames, self.client
+        known = client.caller.known
+        frames.size_bytes_max = self._service.frame_bytes_max if known else STRANGER_FRAME_BYTES_MAX
+        idle = known and not (self._turns or client.read_only or self._blocked())
+        # Without a writer, authentication was turned off before the client had logged in.
+        if idle and not (client.writer and self._service.node.state.session(client.session)):
+            self.abort("session_ended")
+        while not self._blocked():
+            if self._out_size > UNSENT_BYTES or time.perf_counter() > until:
+                self._schedule()
+                return
+            if self._held is not None:
+                (xid, request, size), self._held = self._held, None
+            elif (frame := frames.next()) is not None:
+                xid, request, size = self._decode(frame, known)
+            else:
+                return
+            if not self._begin(xid, request, size):
+                self._held = xid, request, size
+                return
+
+    def _decode(self, frame: bytes, known: bool) -> tuple[int, Request, int]:
+        xid, op = requests.decode_header(frame)
+        self.traffic.received += 1
+        self.last_op, self.last_xid = op, xid
+        if not known and op not in _FOR_STRANGERS:
+            return xid, _Refused(0, Error.NO_AUTH), len(frame)
+        if self.client.read_only and op in _NEED_MAJORITY:
+            return xid, _Refused(0, Error.NOT_READ_ONLY), len(frame)
+        try:
+            return xid, requests.decode(op, frame), len(frame)
+        except ProtocolError:
+            return xid, _Refused(0, Error.MARSHALLING_ERROR), len(frame)
+
+    def _begin(self, xid: int, request: Request, size: int) -> bool:
+        """Begins a request; returns False if it has to wait for the replies to earlier ones."""
+        op, client = request.op, self.client
+        if op in self._service.reads:
+            if op == Op.PING and self._ping_waits():
+                self._pings.append(xid)
+            elif self._turns:
+                weight = OVERTAKEN_MAX // 4 if op in _LISTINGS else 1
+                self._unmade.append(self._queue(xid, request, size, None, weight))
+            else:
+                self.zxid = self._service.node.state.revision
+                self._send(self._read(xid, request, self.zxid))
+        elif op in writes.OPS and client.writer is not None:
+            if self._turns_weight > OVERTAKEN_MAX:
+                return False
+            future = client.writer.write(
+                client.caller.node,
+                writes.ops_of(request),
+                client.identities,
+                self._loop.time() + client.timeout_s,
+                partial(self._read_early, self._unmade[-1]) if self._unmade else None,
+            )
+            self._queue(xid, request, size, future, 0)
+        elif op == Op.SYNC and is_path(cast("Read", request).path):
+            body = jute.buffer(cast("Read", request).path)
+            deadline = self._loop.time() + client.timeout_s
+            synced = client.caller.node.readable(body, local=False, deadline=deadline)
+            self._queue(xid, request, size, synced, 0)
+        elif self._turns:
+            return False
+        else:
+            self._task = self._loop.create_task(self._alone(request))
+            self._queue(xid, request, size, self._task, 0)
+        return True
+
+    async def _alone(self, request: Request) -> bytes:
+        if isinstance(request, _Refused):
+            raise Refusal(request.code)
+        return await self._service.carry_out(self.client, request)
+
+    def _ping_waits(self) -> bool:
+        """Whether the reply to a ping has to wait for the leader: it tells the client that its session is safe."""
+        client = self.client
+        return (
+            client.writer is not None
+            and client.renewal_due_since > 0
+            and self._loop.time() - client.renewed_at >= client.timeout_s * RENEW_AFTER
+            and len(self._pings) < UNANSWERED_MAX
+        )
+
+    def _queue(
+        self, xid: int, request: Request, size: int, future: asyncio.Future[Any] | None, weight: int
+    ) -> _Turn:
+        turn = _Turn(xid, request, size, self._loop.time())
+        turn.future, turn.weight = future, weight
+        self._turns.append(turn)
+        self._turns_size += size
+        self._turns_weight += weight
+        if len(self._turns) == 1:
+            self._await(turn)
+        return turn
+
+    def _await(self, turn: _Turn) -> None:
+        if self._awaited is not turn:
+            assert turn.future is not None
+            self._awaited = turn
+            turn.future.add_done_callback(self._work)
+
+    # --- replies --------------------------------------------------------------------------------------
+
+    def _read(self, xid: int, request: Request, zxid: int) -> bytes:
+        """Makes a read, and returns its reply."""
+        try:
+            return replies.reply(
+                xid, zxid, 0, self._service.reads[request.op](self.client, request)
+            )
+        except Refusal as refusal:
+            return replies.reply(xid, zxid, refusal.code)
+        except RequestError as error:
+            return replies.reply(xid, zxid, writes.code_of(error) or Error.SYSTEM_ERROR)
+
+    def _read_early(self, last: _Turn) -> None:
+        """Makes the reads up to `last`, because the write that follows them is about to be applied."""
+        if self._closing:
+            return
+        self._service.watches.catch_up()
+        zxid = self._service.node.state.revision
+        while not last.zxid:
+            turn = self._unmade.popleft()
+            turn.reply = self._read(turn.xid, turn.request, zxid)
+            turn.zxid, turn.events = zxid, []
+            turn.size += len(turn.reply)
+            self._turns_size += len(turn.reply)
+            self._early.append(turn)
+
+    def _answer_turns(self, until: float) -> None:
+        """Answers the first requests, as far as they are done."""
+        turns, now = self._turns, self._loop.time()
+        revision = self._service.node.state.revision
+        while turns and not self._closing:
+            turn = turns[0]
+            future = turn.future
+            if future is not None and not future.done():
+                self._await(turn)
+                return
+            if future is None and self._full:
+                return
+            if self._out_size > UNSENT_BYTES or (future is None and time.perf_counter() > until):
+                self._schedule()
+                return
+            # A client takes a zxid as the promise that it has got the events up to there.
+            self.zxid = self._early[0].zxid if self._early else revision
+            if future is not None:
+                self._answer(turn, future)
+            elif turn.reply:
+                self._send(turn.reply)
+                self._out += self._early.popleft().events or ()
+            else:
+                self._unmade.popleft().zxid = self.zxid
+                self._send(self._read(turn.xid, turn.request, self.zxid))
+            turns.popleft()
+            self._turns_size -= turn.size
+            self._turns_weight -= turn.weight
+            self.traffic.waited(now - turn.began)
+        self._awaited = None
+
+    def _answer(self, turn: _Turn, future: asyncio.Future[Any]) -> None:
+        request, body = turn.request, b""
+        code: int | None = Error.OK
+        if future is self._task:
+            self._task = None
+        try:
+            result = future.result()
+            body = result if isinstance(result, bytes) else writes.body_of(request, result)
+        except Refusal as refusal:
+            code = refusal.code
+        except Expired:
+            code = None
+        except RequestError as error:
+            code = writes.code_of(error)
+        if code is None or (code and request.op in _NOT_REFUSED and code != Error.AUTH_FAILED):
+            self.flush()
+            self.abort("request_failed")
+            return
+        self._send(replies.reply(turn.xid, self.zxid, code, body))
+        if code in _ENDING or request.op == Op.CLOSE_SESSION:
+            self._last = True
+
+    def _send(self, frame: bytes) -> None:
+        self._out.append(frame)
+        self._out_size += len(frame)
+
+    def flush(self) -> None:
+        """Writes the replies and events that were gathered."""
+        out = self._out
+        if not out:
+            return
+        self._out, self._out_size = [], 0
+        if not self._transport.is_closing():
+            self.traffic.sent += len(out)
+            self.answered_at = self._loop.time()
+            self._transport.write(b"".join(out))
+        if not (self._full or self._early):
+            self._events_size = 0
+
+
+class _Refused(Request, gc=False):
+    """Stands for a request that is answered with an error, in its turn."""
+
+    code: int
+
+
+_ENDING = writes.ENDING | {Error.AUTH_FAILED, Error.UNIMPLEMENTED}
+_NOT_REFUSED = frozenset({Op.AUTH, Op.SASL, Op.SET_WATCHES, Op.SET_WATCHES2})
+"""Clients ignore most errors of these requests, and would go on without their rights or watches."""

@@ -1,0 +1,22 @@
+"""ZooKeeper's client protocol at an address of its own, for the keys below a prefix. DESIGN.md explains it."""
+
+from __future__ import annotations
+
+from functools import partial
+
+from coordinator.gateways.interface import Host
+from coordinator.gateways.zookeeper.connection import Connection
+from coordinator.gateways.zookeeper.metrics import ZooKeeperMetrics
+from coordinator.gateways.zookeeper.service import Service
+from coordinator.gateways.zookeeper.settings import ZooKeeperSettings
+from coordinator.state.model import SYSTEM
+
+
+def setup(host: Host) -> None:
+    """Serves ZooKeeper's clients."""
+    service = Service(host.acting_as(SYSTEM).node, host.settings.of(ZooKeeperSettings))
+    host.tcp("zookeeper_address", partial(Connection, service), limit="zookeeper_connections_max")
+    host.task("ZooKeeper: renew sessions", service.sessions.renew)
+    host.task("ZooKeeper: send events", service.watches.run)
+    host.task("ZooKeeper: check connections", service.check_regularly)
+    host.metrics(ZooKeeperMetrics(service))

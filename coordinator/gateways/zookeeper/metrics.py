@@ -1,0 +1,47 @@
+"""The metrics of the ZooKeeper gateway."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, Metric
+from prometheus_client.registry import Collector
+
+from coordinator.gateways.zookeeper.service import Service
+from coordinator.metrics.families import counter
+
+
+class ZooKeeperMetrics(Collector):
+    """The figures since the node started."""
+
+    def __init__(self, service: Service) -> None:
+        self._service = service
+
+    def collect(self) -> Iterator[Metric]:
+        """Yields all metrics."""
+        service = self._service
+        yield CounterMetricFamily(
+            "coordinator_zookeeper_requests",
+            "Requests of ZooKeeper's clients, including pings.",
+            value=service.traffic().received,
+        )
+        yield GaugeMetricFamily(
+            "coordinator_zookeeper_watches",
+            "Watches of ZooKeeper's clients.",
+            value=service.watches.count,
+        )
+        yield CounterMetricFamily(
+            "coordinator_zookeeper_events",
+            "Events that were sent to ZooKeeper's clients.",
+            value=service.watches.events_sent,
+        )
+        yield GaugeMetricFamily(
+            "coordinator_zookeeper_znodes", "Znodes.", value=service.node.state.znodes.total
+        )
+        yield counter(
+            "coordinator_zookeeper_disconnects",
+            "Connections of ZooKeeper's clients that this node closed, by `reason`, such as `silent`, `too_slow`, "
+            "`invalid_frame`, `no_leader` and `session_ended`.",
+            "reason",
+            service.disconnects,
+        )

@@ -1,0 +1,114 @@
+"""The requests that are answered from the applied state of this node."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any, TypeVar
+
+from coordinator.errors import RequestError
+from coordinator.gateways.zookeeper import jute, membership, replies
+from coordinator.gateways.zookeeper.client import Client
+from coordinator.gateways.zookeeper.identities import who_is
+from coordinator.gateways.zookeeper.protocol import Error, Op, Refusal
+from coordinator.gateways.zookeeper.requests import Multi, Read
+from coordinator.gateways.zookeeper.watches import Kind, Watches
+from coordinator.gateways.zookeeper.writes import code_of
+from coordinator.state.results import ZnodeError
+from coordinator.state.znodes.paths import CONFIG
+
+MULTI_REPLY_SIZE_BYTES_MAX = 4 << 20
+
+Handler = Callable[[Client, Any], bytes]
+"""Returns the body of the reply to a request. Raises Refusal and RequestError."""
+FoundT = TypeVar("FoundT")
+
+_stat = replies.STAT.pack
+
+
+class Reads:
+    """The handlers of these requests."""
+
+    def __init__(self, watches: Watches) -> None:
+        self._watches = watches
+        self.handlers: dict[int, Handler] = {
+            Op.PING: lambda client, request: b"",
+            Op.EXISTS: self._exists,
+            Op.GET_DATA: self.data,
+            Op.GET_CHILDREN: self._children,
+            Op.GET_CHILDREN2: self._children,
+            Op.GET_ACL: _acl,
+            Op.GET_EPHEMERALS: _ephemerals,
+            Op.GET_ALL_CHILDREN_NUMBER: _count,
+            Op.MULTI_READ: self._multi,
+            Op.WHO_AM_I: lambda client, request: who_is(client),
+            Op.ADD_WATCH: watches.change,
+            Op.CHECK_WATCHES: watches.change,
+            Op.REMOVE_WATCHES: watches.change,
+        }
+
+    def _exists(self, client: Client, request: Read) -> bytes:
+        node, path = client.caller.node, request.path
+        if b"\0" in path:
+            raise Refusal(Error.BAD_ARGUMENTS)
+        found = node.state.znodes.exists(path, client.identities)
+        if request.watch and found is not ZnodeError.NO_AUTH:
+            self._watches.add(client, Kind.DATA, path)
+        stat = _unless_error(found)
+        if path == CONFIG:
+            stat = stat._replace(data_length=len(membership.configuration(node)))
+        return _stat(*stat)
+
+    def data(self, client: Client, request: Read) -> bytes:
+        """Answers `getData`."""
+        node, path = client.caller.node, request.path
+        data, stat = _unless_error(node.state.znodes.data(path, client.identities))
+        if request.watch:
+            self._watches.add(client, Kind.DATA, path)
+        if path == CONFIG:
+            data = membership.configuration(node)
+            stat = stat._replace(data_length=len(data))
+        return jute.buffer(data) + _stat(*stat)
+
+    def _children(self, client: Client, request: Read) -> bytes:
+        znodes = client.caller.node.state.znodes
+        names, stat = _unless_error(znodes.children(request.path, client.identities))
+        if request.watch:
+            self._watches.add(client, Kind.CHILDREN, request.path)
+        listed = jute.strings(names)
+        return listed + _stat(*stat) if request.op == Op.GET_CHILDREN2 else listed
+
+    def _multi(self, client: Client, request: Multi) -> bytes:
+        parts, size = [], 0
+        for part in request.parts:
+            try:
+                parts.append(replies.part(part.op, self.handlers[part.op](client, part)))
+            except Refusal as refusal:
+                parts.append(replies.failed_part(refusal.code))
+            except RequestError as error:
+                parts.append(replies.failed_part(code_of(error) or Error.SYSTEM_ERROR))
+            size += len(parts[-1])
+            if size > MULTI_REPLY_SIZE_BYTES_MAX:
+                raise Refusal(Error.BAD_ARGUMENTS)
+        return b"".join(parts) + replies.MULTI_END
+
+
+def _unless_error(found: FoundT | ZnodeError) -> FoundT:
+    if isinstance(found, ZnodeError):
+        raise Refusal(found)
+    return found
+
+
+def _acl(client: Client, request: Read) -> bytes:
+    acl, stat = _unless_error(client.caller.node.state.znodes.acl(request.path, client.identities))
+    entries = [(each.perms, each.scheme.encode(), each.id.encode()) for each in acl]
+    return replies.acl(entries) + _stat(*stat)
+
+
+def _ephemerals(client: Client, request: Read) -> bytes:
+    prefix = request.path.strip() or b"/"
+    return jute.strings(client.caller.node.state.znodes.ephemerals(client.session, prefix))
+
+
+def _count(client: Client, request: Read) -> bytes:
+    znodes = client.caller.node.state.znodes
+    return jute.INT.pack(_unless_error(znodes.count(request.path, client.identities)))

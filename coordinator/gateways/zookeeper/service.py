@@ -1,0 +1,162 @@
+"""What the connections of a node share."""
+
+from __future__ import annotations
+
+import asyncio
+from collections import Counter
+from dataclasses import replace
+
+import structlog
+
+from coordinator.access.user_node import UserNode
+from coordinator.errors import RequestError
+from coordinator.gateways.interface import Caller
+from coordinator.gateways.zookeeper import identities, membership, sasl, words
+from coordinator.gateways.zookeeper.client import Client
+from coordinator.gateways.zookeeper.connection import Connection
+from coordinator.gateways.zookeeper.protocol import Error, Op, Refusal
+from coordinator.gateways.zookeeper.reads import Reads
+from coordinator.gateways.zookeeper.requests import Auth, Read, Reconfig, Request, SetWatches
+from coordinator.gateways.zookeeper.sessions import Sessions
+from coordinator.gateways.zookeeper.settings import ZooKeeperSettings
+from coordinator.gateways.zookeeper.traffic import Traffic
+from coordinator.gateways.zookeeper.watches import NO_ZXID, Watches
+from coordinator.state.znodes.events import EventType, ZnodeEvent
+from coordinator.state.znodes.paths import CONFIG
+
+CHECK_PAUSE_S = 0.5
+"""How often all connections are checked."""
+
+_CONFIG_CHANGED = ZnodeEvent(EventType.DATA_CHANGED, CONFIG, ())
+
+log = structlog.get_logger()
+
+
+class Service:
+    """The gateway of one node."""
+
+    def __init__(self, node: UserNode, settings: ZooKeeperSettings) -> None:
+        """`node`: the gateway's own, which may do everything. Raises ConfigError."""
+        self.node: UserNode = node
+        self.settings = settings
+        self.frame_bytes_max = min(
+            settings.zookeeper_request_size_bytes_max, node.limits.request_size_bytes_max
+        )
+        self.sessions = Sessions(node, settings)
+        self.watches = Watches(node)
+        self._reads = Reads(self.watches)
+        self.reads = self._reads.handlers
+        self.connections: dict[Connection, None] = {}
+        self.disconnects = Counter[str]()
+        """Connections that the node has closed, by the reason."""
+        file = settings.zookeeper_sasl_file
+        self._passwords = sasl.read_passwords(file) if file else {}
+        self._loop = asyncio.get_running_loop()
+        self._former_traffic = Traffic()
+        self._unflushed: list[Connection] = []
+        self._last_refusal = ""
+        self._configuration = membership.configuration(node)
+        node.on_accounts_change(self._accounts_changed)
+
+    def _accounts_changed(self) -> None:
+        for connection in self.connections:
+            connection.client.update_rights()
+
+    def traffic(self) -> Traffic:
+        """Returns the figures of all connections since the node started."""
+        total = replace(self._former_traffic)
+        for connection in self.connections:
+            total.add(connection.traffic)
+        return total
+
+    # --- for connections ------------------------------------------------------------------------------
+
+    async def carry_out(self, client: Client, request: Request) -> bytes:
+        """Carries out a request that is neither a read nor a write. Raises Refusal, Expired and RequestError."""
+        if isinstance(request, Auth):
+            body = await identities.authenticate(client, request, self._passwords)
+            await self.sessions.attach(client)
+            return body
+        if isinstance(request, SetWatches):
+            return await self.watches.restore(client, request)
+        if isinstance(request, Reconfig):
+            if not self.settings.zookeeper_reconfig:
+                raise Refusal(Error.RECONFIG_DISABLED)
+            await membership.reconfigure(client.caller.node, request)
+            self._check_configuration()
+            return self._reads.data(client, Read(Op.GET_DATA, CONFIG))
+        if request.op == Op.CLOSE_SESSION:
+            return await self.sessions.close(client)
+        raise Refusal(Error.BAD_ARGUMENTS if request.op == Op.SYNC else Error.UNIMPLEMENTED)
+
+    def answer_word(self, word: bytes, caller: Caller) -> bytes:
+        """Returns the answer to a four-letter word."""
+        return words.answer(self, word.decode(), caller).encode()
+
+    def flush_soon(self, connection: Connection) -> None:
+        """Flushes a connection after this turn of the event loop, so that its events are written together."""
+        if not self._unflushed:
+            self._loop.call_soon(self._flush)
+        self._unflushed.append(connection)
+
+    def _flush(self) -> None:
+        connections, self._unflushed = self._unflushed, []
+        for connection in connections:
+            connection.flush()
+
+    def refused(self, error: RequestError) -> None:
+        """Notes why a client got no session: the protocol has no way to tell it."""
+        self.disconnects[error.reason.lower()] += 1
+        if error.reason != self._last_refusal:
+            self._last_refusal = error.reason
+            log.warning("a ZooKeeper client got no session", reason=error.message)
+
+    def forget(self, connection: Connection) -> None:
+        """Takes a connection that has ended. Its session lasts until its timeout."""
+        del self.connections[connection]
+        self._former_traffic.add(connection.traffic)
+        self.sessions.detach(connection.client)
+        self.watches.forget(connection.client)
+
+    # --- regular checks -------------------------------------------------------------------------------
+
+    async def check_regularly(self) -> None:
+        """Closes the connections that may not stay, for ever."""
+        pause_s = min(CHECK_PAUSE_S, self.sessions.timeout_ms_min / 1000 / 8)
+        while True:
+            due = self._loop.time() + pause_s
+            await asyncio.sleep(pause_s)
+            self.watches.tidy()
+            self._check_configuration()
+            self._limit_buffers()
+            # After a pause of this process, what clients have sent meanwhile is read first.
+            if self._loop.time() - due < pause_s:
+                self._check_clients(self._loop.time())
+
+    def _check_clients(self, now: float) -> None:
+        greeting_s = self.node.timing.client_greeting_ms / 1000
+        for connection in list(self.connections):
+            client = connection.client
+            if not client.session:
+                reason = "silent" if now - connection.connected_at > greeting_s else ""
+            elif now - connection.heard_at > client.timeout_s:
+                reason = "silent"
+            else:
+                reason = self.sessions.objection(client, now)
+            if reason:
+                connection.abort(reason)
+
+    def _limit_buffers(self) -> None:
+        sizes = {each: size for each in self.connections if (size := each.buffered_bytes)}
+        excess = sum(sizes.values()) - self.settings.zookeeper_buffers_size_bytes_max
+        if excess > 0:
+            for connection in sorted(sizes, key=sizes.__getitem__, reverse=True):
+                connection.abort("too_slow")
+                excess -= sizes[connection]
+                if excess <= 0:
+                    return
+
+    def _check_configuration(self) -> None:
+        before, self._configuration = self._configuration, membership.configuration(self.node)
+        if before != self._configuration:
+            self.watches.fire(_CONFIG_CHANGED, NO_ZXID)

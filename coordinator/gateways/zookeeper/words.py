@@ -1,0 +1,167 @@
+"""The four-letter words, in the formats that monitoring tools parse."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import Callable, Iterable
+from typing import TYPE_CHECKING
+
+from coordinator import __version__
+from coordinator.consensus.interface import Role
+from coordinator.errors import RequestError
+from coordinator.gateways.interface import Caller
+from coordinator.gateways.zookeeper import membership
+from coordinator.gateways.zookeeper.protocol import COMPATIBLE_VERSION, Op
+from coordinator.net.naming import split_address
+
+if TYPE_CHECKING:
+    from coordinator.gateways.zookeeper.connection import Connection
+    from coordinator.gateways.zookeeper.service import Service
+
+# Tools expect a date, but there is no build.
+VERSION = f"{COMPATIBLE_VERSION}-coordinator-{__version__}, built on 01/01/1970 00:00 UTC"
+NOT_SERVING = "This ZooKeeper instance is not currently serving requests\n"
+
+_OP_NAMES = {op.value: op.name.replace("_", "")[:4] for op in Op}
+
+
+def answer(service: Service, word: str, caller: Caller) -> str:
+    """Returns the answer to a word. The addresses and sessions of clients are only for the role root."""
+    try:
+        root = caller.node.rights.root
+    except RequestError:
+        return ""
+    if word not in _WORDS or (word == "cons" and not root):
+        return f"{word} is not executed because it is not in the whitelist.\n"
+    if word in ("srvr", "stat", "mntr") and service.node.consensus_status.leader is None:
+        return NOT_SERVING
+    return _stat(service, listed=root) if word == "stat" else _WORDS[word](service)
+
+
+def _lines(lines: Iterable[str]) -> str:
+    return "".join(f"{line}\n" for line in lines)
+
+
+def _mode(service: Service) -> str:
+    role = service.node.consensus_status.role
+    if role is Role.LEADER:
+        return "leader" if len(service.node.members()) > 1 else "standalone"
+    return "observer" if role is Role.LEARNER else "follower"
+
+
+def _unanswered(service: Service) -> int:
+    return sum(connection.unanswered for connection in service.connections)
+
+
+def _figures(service: Service) -> str:
+    traffic, state = service.traffic(), service.node.state
+    return _lines(
+        [
+            "Latency min/avg/max: {}/{}/{}".format(*traffic.latency_ms),
+            f"Received: {traffic.received}",
+            f"Sent: {traffic.sent}",
+            f"Connections: {len(service.connections)}",
+            f"Outstanding: {_unanswered(service)}",
+            f"Zxid: {state.revision:#x}",
+            f"Mode: {_mode(service)}",
+            f"Node count: {state.znodes.total}",
+        ]
+    )
+
+
+def _srvr(service: Service) -> str:
+    return f"Zookeeper version: {VERSION}\n{_figures(service)}"
+
+
+def _stat(service: Service, *, listed: bool = False) -> str:
+    clients = _lines(_client(each, brief=True) for each in service.connections if listed)
+    return f"Zookeeper version: {VERSION}\nClients:\n{clients}\n{_figures(service)}"
+
+
+def _cons(service: Service) -> str:
+    return _lines(_client(each, brief=False) for each in service.connections) + "\n"
+
+
+def _client(connection: Connection, *, brief: bool) -> str:
+    client, traffic = connection.client, connection.traffic
+    figures = f"queued={connection.unanswered},recved={traffic.received},sent={traffic.sent}"
+    if client.session and not brief:
+        offset_s = time.time() - asyncio.get_running_loop().time()
+        least, mean, most = traffic.latency_ms
+        figures += (
+            f",sid={client.session:#x},lop={_OP_NAMES.get(connection.last_op, 'NA')}"
+            f",est={(connection.connected_at + offset_s) * 1000:.0f},to={client.timeout_s * 1000:.0f}"
+            f",lcxid={max(connection.last_xid, 0):#x},lzxid={connection.zxid:#x}"
+            f",lresp={(connection.answered_at + offset_s) * 1000:.0f},llat={traffic.wait_s_last * 1000:.0f}"
+            f",minlat={least},avglat={mean:.0f},maxlat={most}"
+        )
+    host = f"[{client.caller.peer}]" if ":" in client.caller.peer else client.caller.peer
+    return f" /{host}:{client.caller.port}[{int(bool(client.session))}]({figures})"
+
+
+def _mntr(service: Service) -> str:
+    node, traffic = service.node, service.traffic()
+    least, mean, most = traffic.latency_ms
+    members = node.members()
+    figures: dict[str, object] = {
+        "version": VERSION,
+        "server_state": _mode(service),
+        "avg_latency": mean,
+        "max_latency": most,
+        "min_latency": least,
+        "packets_received": traffic.received,
+        "packets_sent": traffic.sent,
+        "num_alive_connections": len(service.connections),
+        "outstanding_requests": _unanswered(service),
+        "znode_count": node.state.znodes.total,
+        "watch_count": service.watches.count,
+        "approximate_data_size": node.state.size_bytes - node.state.history_size_bytes,
+        "global_sessions": node.state.session_count,
+        "uptime": round(node.uptime_s * 1000),
+        "quorum_size": sum(member.peer.voter for member in members),
+    }
+    if figures["server_state"] == "leader":
+        others = [member.peer for member in members if member.connected and not member.leader]
+        figures["learners"] = len(others)
+        figures["synced_followers"] = sum(peer.voter for peer in others)
+        figures["synced_observers"] = sum(not peer.voter for peer in others)
+    return _lines(f"zk_{name}\t{value}" for name, value in figures.items())
+
+
+def _envi(service: Service) -> str:
+    return f"Environment:\nzookeeper.version={VERSION}\ncoordinator.version={__version__}\n"
+
+
+def _conf(service: Service) -> str:
+    settings, sessions = service.settings, service.sessions
+    values = {
+        "clientPort": split_address(settings.zookeeper_address)[1],
+        "tickTime": sessions.timeout_ms_min // 2,
+        "maxClientCnxns": settings.zookeeper_connections_max,
+        "minSessionTimeout": sessions.timeout_ms_min,
+        "maxSessionTimeout": sessions.timeout_ms_max,
+        "serverId": service.node.member.id,
+    }
+    members = membership.configuration(service.node).decode()
+    listed = f"membership: \n{members}" if members else ""
+    return _lines(f"{name}={value}" for name, value in values.items()) + listed
+
+
+def _wchs(service: Service) -> str:
+    watching = sum(any(each.client.watched) for each in service.connections)
+    watches = service.watches
+    return f"{watching} connections watching {watches.path_count} paths\nTotal watches:{watches.count}\n"
+
+
+_WORDS: dict[str, Callable[[Service], str]] = {
+    "ruok": lambda service: "imok",
+    "isro": lambda service: "ro" if service.node.consensus_status.leader is None else "rw",
+    "srvr": _srvr,
+    "stat": _stat,
+    "cons": _cons,
+    "mntr": _mntr,
+    "envi": _envi,
+    "conf": _conf,
+    "wchs": _wchs,
+}

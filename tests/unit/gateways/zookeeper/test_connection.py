@@ -1,0 +1,166 @@
+"""The order of requests, replies and events, and what bad clients get."""
+
+from __future__ import annotations
+
+import asyncio
+
+import pytest
+
+from coordinator.gateways.zookeeper import connection
+from coordinator.gateways.zookeeper.protocol import Error, Op
+from coordinator.settings.core import Timing
+from coordinator.state.znodes.events import EventType
+from tests.unit.gateways.zookeeper.conftest import Event, Reply, serving
+from tests.waiting import until
+from tests.zookeeper.messages import create, fields, multi, read, request, set_data
+
+GET = read(Op.GET_DATA, b"/a")
+LARGE = b"x" * 1_000_000
+
+
+async def test_alternating_reads_and_writes_keep_their_order_and_share_entries(members):
+    talk = await members.connect(1)
+    await talk.do(create(b"/a"))
+    entries = len(members.bus.log)
+    talk.send(*(body for n in range(200) for body in (set_data(b"/a", b"%d" % n), GET)))
+    replies = [await talk.read() for _ in range(400)]
+    assert [reply.xid for reply in replies] == list(range(2, 402))
+    assert [reply.data for reply in replies[1::2]] == [b"%d" % n for n in range(200)]
+    assert len(members.bus.log) - entries < 30
+
+
+async def test_an_event_follows_the_read_that_set_its_watch(members):
+    talk = await members.connect()
+    watch = read(Op.GET_DATA, b"/a", watch=True)
+    talk.send(create(b"/a", b"0"), watch, set_data(b"/a", b"1"), watch, set_data(b"/a", b"2"))
+    items = [await talk.read() for _ in range(7)]
+    assert [getattr(item, "xid", "event") for item in items] == [1, 2, "event", 3, 4, "event", 5]
+    assert (items[1].data, items[4].data) == (b"0", b"1")
+    assert items[0].zxid == items[1].zxid < items[4].zxid < items[6].zxid
+
+
+async def test_a_read_is_not_overtaken_after_a_refused_write(members):
+    talk = await members.connect()
+    talk.send(create(b"/a", b"0"), GET, create(b"/" + b"x" * 9000), set_data(b"/a", b"1"))
+    replies = [await talk.read() for _ in range(4)]
+    assert [reply.error for reply in replies] == [0, 0, Error.BAD_ARGUMENTS, 0]
+    assert replies[1].data == b"0"
+
+
+async def test_the_order_holds_when_the_leader_loses_writes(members):
+    bus, talk = members.bus, await members.connect(1)
+    bus.held = True
+    talk.send(create(b"/a", b"0"), GET)
+    await until(lambda: len(bus.log) > bus.committed)
+    bus.lose()
+    bus.elect(2)
+    talk.send(set_data(b"/a", b"1"), GET, set_data(b"/a", b"2"), GET)
+    await until(lambda: bus.nodes[1].open_proposals >= 3)
+    bus.held = False
+    bus.commit()
+    replies = [await talk.read() for _ in range(6)]
+    assert not any(reply.error for reply in replies)
+    assert [reply.data for reply in replies[1::2]] == [b"0", b"1", b"2"]
+
+
+async def test_an_event_comes_before_the_reply_that_shows_its_change(members):
+    talk = await members.connect()
+    await talk.do(create(b"/a"), read(Op.GET_DATA, b"/a", watch=True))
+    assert await talk.ask(set_data(b"/a", b"1")) == Event(EventType.DATA_CHANGED, b"/a")
+
+
+async def test_a_write_with_an_unknown_outcome_ends_the_connection(members):
+    talk = await members.connect()
+    members.bus.held = True
+    talk.send(create(b"/a"))
+    await until(lambda: len(members.bus.log) > members.bus.committed)
+    members.bus.nodes[0].give_up()
+    assert await talk.read() is None
+
+
+@pytest.mark.parametrize(
+    "sent", [fields(1 << 20), fields(-1), fields(b"abc"), b"GET / HTTP/1.1\r\n\r\n"]
+)
+async def test_an_invalid_frame_ends_the_connection_at_once(members, sent):
+    for talk in (await members.connect(), await members.open()):
+        talk.writer.write(sent)
+        assert await talk.read() is None
+    assert members.metric("disconnects_total", reason="invalid_frame") == 2
+
+
+async def test_invalid_requests_get_zookeepers_errors(members):
+    talk = await members.connect()
+    for body, error in [
+        ((Op.GET_DATA, fields(-2)), Error.MARSHALLING_ERROR),
+        ((Op.CREATE, fields(b"/a", b"", (1 << 31) - 1)), Error.MARSHALLING_ERROR),
+        (multi(multi()), Error.MARSHALLING_ERROR),
+        (create(b"/a/"), Error.NO_NODE),
+        (create(b"a"), Error.BAD_ARGUMENTS),
+        (create(b"/\xff"), Error.BAD_ARGUMENTS),
+        (read(Op.GET_DATA, b""), Error.NO_NODE),
+        (read(Op.EXISTS, b"/" * 10_000, watch=True), Error.BAD_ARGUMENTS),
+        ((Op.SYNC, fields(b"a")), Error.BAD_ARGUMENTS),
+        ((Op.ADD_WATCH, fields(b"/", 7)), Error.BAD_ARGUMENTS),
+        ((77, b""), Error.UNIMPLEMENTED),
+    ]:
+        assert (await talk.ask(body)).error == error, body
+    assert await talk.read() is None
+
+
+async def test_a_request_may_arrive_in_pieces(members):
+    talk = await members.connect()
+    for byte in request(1, *create(b"/a", None)) + request(2, *GET):
+        talk.writer.write(bytes([byte]))
+        await asyncio.sleep(0)
+    assert [(await talk.read()).data for _ in range(2)] == [b"/a", None]
+
+
+async def test_a_client_that_does_not_read_gets_no_more_replies_made(members):
+    talk, other = await members.connect(), await members.connect()
+    await talk.do(create(b"/a", LARGE))
+    talk.writer.transport.pause_reading()
+    talk.send(*[GET] * 40)
+    for _ in range(50):
+        await other.do((Op.PING, b""))
+    assert members.metric("requests_total") < 53 + 30
+    talk.writer.transport.resume_reading()
+    for _ in range(40):
+        assert (await talk.read()).data == LARGE
+
+
+async def test_a_multi_of_reads_has_a_bounded_reply(members):
+    talk = await members.connect()
+    await talk.do(create(b"/a", LARGE))
+    reply = await talk.ask(multi(*[GET] * 1000, op=Op.MULTI_READ))
+    assert reply == Reply(2, talk.zxid, Error.BAD_ARGUMENTS, b"")
+
+
+async def test_a_client_that_lets_events_pile_up_is_disconnected(members, monkeypatch):
+    monkeypatch.setattr(connection, "UNSENT_EVENTS_BYTES_MAX", 1 << 20)
+    talk, path = await members.connect(), b"/" + b"x" * 8000
+    await talk.do(create(path), (Op.ADD_WATCH, fields(b"/", 1)))
+    talk.writer.transport.pause_reading()
+    other = await members.connect()
+    while not members.metric("disconnects_total", reason="too_slow"):
+        await other.do(multi(*[set_data(path, b"")] * 100))
+
+
+async def test_unfinished_requests_of_all_clients_are_bounded():
+    settings = {
+        "zookeeper_buffers_size_bytes_max": 1 << 20,
+        "zookeeper_session_timeout_ms_min": 500,
+    }
+    async with serving(**settings) as members:
+        small, large = await members.connect(), await members.connect()
+        frame = request(1, *create(b"/a", LARGE))
+        small.writer.write(frame[:300_000])
+        large.writer.write(frame[:900_000])
+        assert await large.read() is None
+        small.writer.write(frame[300_000:])
+        assert (await small.read()).data == b"/a"
+
+
+async def test_a_connection_without_a_greeting_is_closed():
+    timing = Timing(client_greeting_ms=50)
+    async with serving(timing=timing, zookeeper_session_timeout_ms_min=500) as members:
+        assert await (await members.open()).read() is None

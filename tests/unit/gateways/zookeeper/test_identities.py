@@ -1,0 +1,177 @@
+"""The schemes of ACLs, and the users of the cluster."""
+
+from __future__ import annotations
+
+import base64
+import hashlib
+
+import argon2
+import pytest
+from puresasl.client import SASLClient
+
+from coordinator.errors import ConfigError
+from coordinator.gateways.zookeeper import sasl
+from coordinator.gateways.zookeeper.identities import IDENTITIES_MAX, subject_of
+from coordinator.gateways.zookeeper.protocol import Error, Op
+from coordinator.state.commands import (
+    AddRole,
+    AddUser,
+    EnableAuth,
+    GrantPermission,
+    GrantRole,
+    RevokePermission,
+)
+from coordinator.state.model import Access, Permission
+from tests.unit.gateways.zookeeper.conftest import serving
+from tests.zookeeper.messages import auth, create, fields, read, set_data
+
+GET = read(Op.GET_DATA, b"/a")
+ANN = auth(b"digest", b"ann:secret")
+
+
+async def enable_users(members) -> None:
+    """Ann may use /a and what is below it."""
+    hashed = argon2.PasswordHasher(time_cost=1, memory_cost=8, parallelism=1).hash("secret")
+    await members.change(
+        AddUser("root", hashed),
+        AddRole("root"),
+        GrantRole("root", "root"),
+        AddUser("ann", hashed),
+        AddRole("team"),
+        GrantRole("ann", "team"),
+        GrantPermission("team", Permission(b"/zk/a", b"/zk/a0", Access.READ_WRITE)),
+        EnableAuth(b"s" * 32),
+    )
+
+
+async def sasl_error(talk, user: str, password: str) -> int:
+    client = SASLClient("zk-sasl-md5", "zookeeper", "DIGEST-MD5", username=user, password=password)
+    challenge = (await talk.ask((Op.SASL, fields(None)))).data
+    reply = await talk.ask((Op.SASL, fields(client.process(challenge))))
+    if not reply.error:
+        client.process(reply.data)
+        assert client.complete
+    return reply.error
+
+
+@pytest.fixture
+def jaas(tmp_path) -> str:
+    file = tmp_path / "jaas.conf"
+    file.write_text(
+        'Client { a.Module required user_eve="secret"; };\r\n'
+        'Server {\r\n a.Module required // user_old="x"\n user_ann="secret" /* user_bob="x" */'
+        ' user_bob = "a\\"//b";\n};',
+        encoding="utf-8-sig",
+    )
+    return str(file)
+
+
+def test_jaas_files(jaas, tmp_path):
+    assert sasl.read_passwords(jaas) == {"ann": "secret", "bob": 'a"//b'}
+    (tmp_path / "empty").touch()
+    for name in ("empty", "missing"):
+        with pytest.raises(ConfigError, match="zookeeper_sasl_file"):
+            sasl.read_passwords(str(tmp_path / name))
+
+
+def test_subjects_are_written_as_java_does():
+    names = [("countryName", "DE"), ("organizationName", "A, B"), ("commonName", "ann")]
+    subject = [(name,) for name in [*names, ("emailAddress", "a@b")]]
+    expected = "1.2.840.113549.1.9.1=#1603614062,CN=ann,O=A\\, B,C=DE"
+    assert subject_of({"subject": subject}) == expected
+
+
+async def test_digests_and_addresses(members):
+    talk, other = await members.connect(), await members.connect()
+    await other.do((Op.ADD_WATCH, fields(b"/", 1)))
+    await talk.do(ANN, auth(b"ip", b""), create(b"/a", acl=[(31, b"auth", b"")]), GET)
+    digest = b"ann:" + base64.b64encode(hashlib.sha1(b"ann:secret").digest())
+    acl = await talk.ask((Op.GET_ACL, fields(b"/a")))
+    assert acl.body.startswith(fields([(31, b"digest", digest)]))
+    who = await talk.ask((Op.WHO_AM_I, b""))
+    assert who.body == fields([(b"ip", b"127.0.0.1"), (b"digest", b"ann")])
+    assert await other.events() == []
+    await other.do(auth(b"digest", b"ann:wrong"))
+    assert (await other.ask(GET)).error == Error.NO_AUTH
+    for path, network, error in [(b"/b", b"127.0.0.0/8", 0), (b"/c", b"10.0.0.0/8", Error.NO_AUTH)]:
+        await talk.do(create(path, acl=[(31, b"ip", network)]))
+        assert (await talk.ask(set_data(path, b""))).error == error
+
+
+@pytest.mark.parametrize(
+    "bodies",
+    [
+        [auth(b"unknown", b"")],
+        [auth(b"sasl", b"ann")],
+        [auth(b"x509", b"CN=ann")],
+        [(Op.SASL, fields(b""))],
+        [auth(b"digest", b"x" * 300)],
+        [auth(b"digest", b"%d:" % number) for number in range(IDENTITIES_MAX)],
+    ],
+)
+async def test_a_failed_authentication_ends_the_connection(members, bodies):
+    talk = await members.connect()
+    await talk.do(*bodies[:-1])
+    assert (await talk.ask(bodies[-1])).error == Error.AUTH_FAILED
+    assert await talk.read() is None
+
+
+async def test_sasl(jaas):
+    async with serving(zookeeper_sasl_file=jaas) as members:
+        for user, password in [("ann", "wrong"), ("eve", "secret")]:
+            assert await sasl_error(await members.connect(), user, password) == Error.AUTH_FAILED
+        talk = await members.connect()
+        assert await sasl_error(talk, "ann", "secret") == 0
+        await talk.do(create(b"/a", acl=[(1, b"sasl", b"ann")]), GET)
+        assert (await (await members.connect()).ask(GET)).error == Error.NO_AUTH
+
+        await enable_users(members)
+        assert await sasl_error(await members.connect(), "bob", 'a"//b') == Error.AUTH_FAILED
+        talk = await members.connect()
+        assert await sasl_error(talk, "ann", "secret") == 0
+        await talk.do(GET)
+
+
+async def test_strangers_get_nothing_and_leave_nothing_in_the_log(members):
+    await enable_users(members)
+    entries, talk = len(members.bus.log), await members.connect()
+    for body in (GET, create(b"/a"), (Op.ADD_WATCH, fields(b"/", 1)), (Op.SYNC, fields(b"/"))):
+        assert (await talk.ask(body)).error == Error.NO_AUTH
+    assert (await talk.ask(auth(b"digest", b"ann:wrong"))).error == Error.AUTH_FAILED
+    assert await (await members.connect()).ask(create(b"/a", b"x" * 10_000)) is None
+    assert len(members.bus.log) == entries
+    assert "not executed" in await members.word("cons")
+    assert "127.0.0.1" not in await members.word("stat")
+
+
+async def test_both_the_users_rights_and_acls_apply(members):
+    await enable_users(members)
+    ann, root = await members.connect(1), await members.connect()
+    await root.do(auth(b"digest", b"root:secret"))
+    await ann.do(ANN, create(b"/a", b"x" * 10_000), create(b"/a/mine", flags=1))
+    assert members.bus.nodes[0].state.session(ann.session).author == "ann"
+    await ann.do((Op.ADD_WATCH, fields(b"/", 1)))
+    closed = [(31, b"digest", b"other:x")]
+    await root.do(create(b"/b"), create(b"/a/closed", acl=closed), create(b"/a/open"))
+    await root.do(read(Op.GET_DATA, b"/a/closed"))
+    assert await ann.events() == [(1, b"/a/open")]
+    for path in (b"/b", b"/a/closed"):
+        for body in (read(Op.GET_DATA, path), set_data(path, b"")):
+            assert (await ann.ask(body)).error == Error.NO_AUTH
+
+    moved = await members.connect(0, ann)
+    assert (await moved.ask(GET)).error == Error.NO_AUTH
+    await moved.do(ANN, set_data(b"/a/mine", b""), read(Op.GET_DATA, b"/a", watch=True))
+    await members.change(RevokePermission("team", b"/zk/a", b"/zk/a0"))
+    await root.do(set_data(b"/a", b""))
+    assert await moved.events() == []
+
+
+async def test_turning_authentication_on_makes_clients_log_in(members):
+    prepared, stranger = await members.connect(), await members.connect()
+    await prepared.do(ANN, create(b"/a"))
+    await stranger.do(read(Op.GET_DATA, b"/a", watch=True))
+    await enable_users(members)
+    assert await prepared.read() is None
+    await (await members.connect(1, prepared)).do(ANN, set_data(b"/a", b""))
+    assert (await stranger.ask(GET)).error == Error.NO_AUTH

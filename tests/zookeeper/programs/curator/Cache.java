@@ -1,0 +1,118 @@
+import java.io.BufferedReader;
+import java.io.InputStreamReader;
+import java.util.*;
+import java.util.concurrent.*;
+import java.util.concurrent.atomic.AtomicInteger;
+import org.apache.curator.framework.*;
+import org.apache.curator.framework.recipes.cache.CuratorCache;
+import org.apache.curator.framework.state.ConnectionState;
+import org.apache.curator.retry.RetryForever;
+import org.apache.zookeeper.*;
+import org.apache.zookeeper.data.Stat;
+
+/**
+ * Changes a tree while another client, which keeps losing its connection, follows it: with Curator's
+ * cache, and with nothing but the events of a recursive watch. See Program in faults.py.
+ */
+public class Cache {
+  static final int CHANGES = 10_000, RECONNECTS = 50;
+  static final AtomicInteger changes = new AtomicInteger(), reconnects = new AtomicInteger();
+  static volatile boolean inputEnded;
+
+  static CuratorFramework connect(String servers) throws Exception {
+    var client = CuratorFrameworkFactory.newClient(servers, 40_000, 40_000, new RetryForever(50));
+    client.start();
+    client.blockUntilConnected();
+    return client;
+  }
+
+  static void change(CuratorFramework client, Random random) throws Exception {
+    String path = "/tree/" + random.nextInt(10) + "/" + random.nextInt(30);
+    byte[] data = ("" + random.nextLong()).getBytes();
+    try {
+      switch (random.nextInt(3)) {
+        case 0 -> client.create().creatingParentsIfNeeded().forPath(path, data);
+        case 1 -> client.setData().forPath(path, data);
+        default -> client.delete().forPath(path);
+      }
+      changes.incrementAndGet();
+    } catch (KeeperException.NoNodeException | KeeperException.NodeExistsException expected) {
+      // Not a change.
+    }
+  }
+
+  static String describe(byte[] data, Stat stat) {
+    return Arrays.toString(data) + " " + stat.getMzxid() + " " + stat.getVersion();
+  }
+
+  static void read(CuratorFramework client, String path, Map<String, String> tree) throws Exception {
+    Stat stat = new Stat();
+    tree.put(path, describe(client.getData().storingStatIn(stat).forPath(path), stat));
+    for (String name : client.getChildren().forPath(path)) read(client, path + "/" + name, tree);
+  }
+
+  static Map<String, String> content(CuratorCache cache) {
+    var found = new TreeMap<String, String>();
+    cache.stream().forEach(each -> found.put(each.getPath(), describe(each.getData(), each.getStat())));
+    return found;
+  }
+
+  public static void main(String[] arguments) throws Exception {
+    CuratorFramework writer = connect(arguments[0]), reader = connect(arguments[0]);
+    writer.create().forPath("/tree");
+    ZooKeeper zooKeeper = reader.getZookeeperClient().getZooKeeper();
+    Set<String> paths = new ConcurrentSkipListSet<>(Set.of("/tree"));
+    zooKeeper.addWatch("/tree", event -> {
+      if (event.getType() == Watcher.Event.EventType.NodeCreated) paths.add(event.getPath());
+      if (event.getType() == Watcher.Event.EventType.NodeDeleted) paths.remove(event.getPath());
+    }, AddWatchMode.PERSISTENT_RECURSIVE);
+    CuratorCache cache = CuratorCache.build(reader, "/tree");
+    cache.start();
+    reader.getConnectionStateListenable().addListener((client, state) -> {
+      if (state == ConnectionState.RECONNECTED) reconnects.incrementAndGet();
+    });
+
+    var pool = Executors.newCachedThreadPool(work -> {
+      Thread thread = new Thread(work);
+      thread.setDaemon(true);
+      return thread;
+    });
+    Future<?> changing = pool.submit(() -> {
+      Random random = new Random(1);
+      while (!inputEnded || changes.get() < CHANGES || reconnects.get() < RECONNECTS) {
+        change(writer, random);
+        if (changes.get() > CHANGES) Thread.sleep(10);
+      }
+      return null;
+    });
+    Future<?> cutting = pool.submit(() -> {
+      while (!changing.isDone()) {
+        if (zooKeeper.getState().isConnected()) zooKeeper.getTestable().closeSocket();
+        Thread.sleep(300);
+      }
+      return null;
+    });
+    var input = new BufferedReader(new InputStreamReader(System.in));
+    while (input.readLine() != null) {
+      int wanted = changes.get() + 100;
+      while (changes.get() < wanted && !changing.isDone()) Thread.sleep(20);
+      System.out.println("progress");
+    }
+    inputEnded = true;
+    changing.get();
+    cutting.get();
+
+    var tree = new TreeMap<String, String>();
+    read(writer, "/tree", tree);
+    long deadline = System.nanoTime() + TimeUnit.SECONDS.toNanos(60);
+    while (!content(cache).equals(tree) || !paths.equals(tree.keySet())) {
+      if (System.nanoTime() > deadline) {
+        throw new AssertionError("tree " + tree + "\ncache " + content(cache) + "\nevents " + paths);
+      }
+      Thread.sleep(100);
+    }
+    if (reader.getZookeeperClient().getZooKeeper() != zooKeeper) throw new AssertionError("the session was lost");
+    System.out.println("ok " + changes + " " + reconnects + " " + reader.getCurrentConfig().getVotingMembers().size());
+    System.exit(0);
+  }
+}
