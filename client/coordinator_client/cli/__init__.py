@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import importlib.util
 import io
+import logging
 import os
 import signal
 import sys
@@ -33,10 +34,13 @@ def main() -> None:
         signal.signal(signal.SIGINT, signal.SIG_DFL)
     with quick_imports():
         from coordinator_client.cli.commands import root
+        from coordinator_client.cli.options import StandardError
 
     signal.signal(signal.SIGINT, interrupted)
 
     if isinstance(sys.stdout, io.TextIOWrapper):
         # Characters that the locale can't encode are escaped instead of raising an error.
         sys.stdout.reconfigure(errors="backslashreplace")
+    # The warnings of the library may quote what others have written, too.
+    logging.lastResort = StandardError(logging.WARNING)
     root(prog_name="coordctl")

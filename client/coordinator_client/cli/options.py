@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import logging
 import os
 import re
 import sys
@@ -77,6 +78,13 @@ def exit_code(error: errors.CoordinatorError) -> int:
 def print_error(message: str) -> None:
     """Prints an error message to standard error."""
     click.echo(f"coordctl: {visible(message)}", err=True)
+
+
+class StandardError(logging.Handler):
+    """Prints log records in the format of `coordctl`'s own errors."""
+
+    def emit(self, record: logging.LogRecord) -> None:
+        print_error(name_address(record.getMessage()))
 
 
 def name_address(message: str) -> str:

@@ -28,7 +28,12 @@ from coordinator_client._shared.service_rules import DEFINITIONS, SERVICE_PATTER
 from coordinator_client.cli import arguments, output
 from coordinator_client.cli.child import Child
 from coordinator_client.cli.keys import fail_not_found
-from coordinator_client.cli.options import name_address, options, print_error, shared_options
+from coordinator_client.cli.options import (
+    StandardError,
+    options,
+    print_error,
+    shared_options,
+)
 from coordinator_client.cli.signals import closing_on_interrupt, wait_for_signal
 
 INSTANCE_COLUMNS = ("id", "endpoint", "state", "zone", "version", "metadata")
@@ -182,17 +187,10 @@ def register(
     click.get_current_context().exit(code)
 
 
-class _StandardError(logging.Handler):
-    """Prints log records in the format of `coordctl`'s own errors."""
-
-    def emit(self, record: logging.LogRecord) -> None:
-        print_error(name_address(record.getMessage()))
-
-
 @contextlib.contextmanager
 def printing_client_logs() -> Iterator[None]:
     """Prints the client library's log to standard error: it reports when an instance is registered or lost."""
-    log, handler = logging.getLogger("coordinator_client"), _StandardError()
+    log, handler = logging.getLogger("coordinator_client"), StandardError()
     before = log.level, log.propagate
     log.addHandler(handler)
     log.setLevel(logging.INFO)

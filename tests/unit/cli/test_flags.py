@@ -177,3 +177,13 @@ def test_a_definition_may_be_saved_in_any_way(coordctl):
         coordctl.client.put(f"/flags/plain-{encoding}", content)
         for name in (encoding, f"plain-{encoding}"):
             assert coordctl.json("evaluate", name)["value"] == "é"
+
+
+@pytest.mark.parametrize("command", ["show odd", "export", "evaluate odd", "show odd -o json"])
+def test_control_characters_are_escaped(coordctl: Coordctl, command: str) -> None:
+    odd = "\x9b2J\u202e\u2028\x1b"
+    coordctl.client.put_flag("odd", {"variants": {"v": odd}, "defaultVariant": "v"})
+    shown = coordctl.run(*command.split()).stdout
+    assert shown.replace("\n", "").isprintable()
+    if command != "evaluate odd":
+        assert json.dumps(odd) in json.dumps(json.loads(shown))
