@@ -192,6 +192,8 @@ class _StreamHandler:
         reason = _CANCELS.get(error.status, watch_pb2.WatchCanceled.REASON_UNAVAILABLE)
         if error.reason == "CLUSTER_MISMATCH":
             reason = watch_pb2.WatchCanceled.REASON_CLUSTER
+        elif error.reason == "RIGHTS_CHANGED":
+            reason = watch_pb2.WatchCanceled.REASON_RIGHTS_CHANGED
         canceled = watch_pb2.WatchCanceled(reason=reason, message=error.message)
         async with self._writing:
             if self._creates.get(watch_id, create) is create:
@@ -221,11 +223,15 @@ class _StreamHandler:
                 return  # canceled meanwhile
             if node.watches_full:
                 raise _too_many()
+            parts = self._watches.readable_parts(selector) if create.readable_only else ()
+            if parts and not create.with_snapshot:
+                message = "the user may only read some of the keys, so the watch needs a snapshot"
+                raise RequestError(Status.ABORTED, "RIGHTS_CHANGED", message)
             # `created` says where the watch begins, and must be the first message of the watch.
             start = create.start_revision or node.state.revision + 1
             watcher = self._watches.create(
                 watch_id,
-                Filter(selector, create.no_put, create.no_delete),
+                Filter(selector, create.no_put, create.no_delete, parts),
                 start,
                 snapshot=create.with_snapshot,
                 variant=create.prev_kv,
@@ -234,7 +240,9 @@ class _StreamHandler:
                 watch_pb2.WatchResponse(
                     header=render.header(node),
                     watch_id=watch_id,
-                    created=watch_pb2.WatchCreated(start_revision=watcher.next_revision),
+                    created=watch_pb2.WatchCreated(
+                        start_revision=watcher.next_revision, partial=bool(parts)
+                    ),
                 )
             )
 
@@ -275,6 +283,10 @@ class _StreamHandler:
             )
             # Before sending, as the client may then use the id again at once.
             self._forget(watcher.watch_id)
+            await self._send(watcher.watch_id, canceled=canceled)
+        elif isinstance(delivery, Revoked) and self._creates[watcher.watch_id].readable_only:
+            self._forget(watcher.watch_id)
+            canceled = watch_pb2.WatchCanceled(reason=watch_pb2.WatchCanceled.REASON_RIGHTS_CHANGED)
             await self._send(watcher.watch_id, canceled=canceled)
         elif isinstance(delivery, Revoked):
             self._forget(watcher.watch_id)

@@ -10,8 +10,10 @@ with an error that names the compacted revision.
 from __future__ import annotations
 
 import asyncio
+from bisect import bisect_right
 from collections import deque
 from collections.abc import Callable, Hashable, Iterable, Sequence
+from operator import attrgetter
 
 from coordinator.errors import RequestError
 from coordinator.metrics.measures import Measures
@@ -27,18 +29,27 @@ from coordinator.state.view import bounds
 
 REPLAY_BATCHES = 256
 """Batches that one watcher reads from history before it is the turn of others."""
+_FIRST_KEY = attrgetter("key")
 
 
 class Filter:
     """Selects the events of a watcher. Batches are matched once for all watchers with equal filters."""
 
-    __slots__ = ("identity", "no_delete", "no_put", "selector")
+    __slots__ = ("identity", "no_delete", "no_put", "parts", "selector")
 
-    def __init__(self, selector: Selector, no_put: bool = False, no_delete: bool = False) -> None:
+    def __init__(
+        self,
+        selector: Selector,
+        no_put: bool = False,
+        no_delete: bool = False,
+        parts: tuple[Selector, ...] = (),
+    ) -> None:
+        """`parts`: if there are any, only these ranges within the selector; see `WatchStream.readable_parts`."""
         self.selector = selector
+        self.parts = parts
         self.no_put = no_put
         self.no_delete = no_delete
-        self.identity = (selector.key, selector.end, no_put, no_delete)
+        self.identity = (selector.key, selector.end, no_put, no_delete, parts)
 
     def refusal(self) -> RequestError:
         """Returns the error for a user who may not read the keys."""
@@ -47,9 +58,12 @@ class Filter:
     def match(self, batch: Batch) -> tuple[Event, ...]:
         """Returns the events of a batch that pass, in order."""
         key, end = self.selector.key, self.selector.end
+        events = batch.events
+        if self.parts:
+            events = tuple(event for event in events if self._in_parts(event.key))
         return tuple(
             event
-            for event in batch.events
+            for event in events
             if (
                 event.key == key
                 if end is None
@@ -57,6 +71,13 @@ class Filter:
             )
             and not (self.no_put if event.kv is not None else self.no_delete)
         )
+
+    def _in_parts(self, key: bytes) -> bool:
+        place = bisect_right(self.parts, key, key=_FIRST_KEY) - 1
+        if place < 0:
+            return False
+        end = self.parts[place].end
+        return not end or key < end
 
 
 class MatchedBatch:
@@ -123,6 +144,7 @@ class Watcher:
         "ready",
         "revoked",
         "snapshot_after",
+        "snapshot_part",
         "snapshot_revision",
         "stream",
         "synced",
@@ -151,6 +173,7 @@ class Watcher:
         # The revision of the snapshot that is still to be delivered; 0: none.
         self.snapshot_revision = 0
         self.snapshot_after = b""
+        self.snapshot_part = 0
 
     @property
     def idle(self) -> bool:
@@ -230,7 +253,7 @@ class WatchHub:
         """Ends the watches whose users may not read their keys any more."""
         for group in self._groups.values():
             for watcher in group.watchers:
-                if not watcher.stream.allows(group.filter.selector):
+                if not watcher.stream.allows_filter(group.filter):
                     watcher.revoked = True
                     watcher.stream.wake(watcher)
 
@@ -292,6 +315,17 @@ class WatchStream:
         """Returns whether the user may read these keys now."""
         return self._allows is None or self._allows(selector)
 
+    def allows_filter(self, filter_: Filter) -> bool:
+        """Returns whether the user may read the keys of a filter now; with parts, exactly those."""
+        if filter_.parts and filter_.parts != self.readable_parts(filter_.selector):
+            return False
+        return all(map(self.allows, filter_.parts or (filter_.selector,)))
+
+    def readable_parts(self, selector: Selector) -> tuple[Selector, ...]:
+        """Returns the ranges within a selector that the user may read; empty: all of it, or nothing."""
+        parts = self._hub.state.accounts.rights(self.user).within(Access.READ, selector)
+        return () if parts == (selector,) else parts
+
     @property
     def watchers(self) -> dict[int, Watcher]:
         """The watches by their id."""
@@ -317,7 +351,7 @@ class WatchStream:
         turn of the event loop in which the caller chose the revision. Raises RequestError if the user may not read the
         keys, or holds its share or quota of watches.
         """
-        if not self.allows(filter_.selector):
+        if not self.allows_filter(filter_):
             raise filter_.refusal()
         watcher = Watcher(watch_id, filter_, start_revision, self, variant)
         if snapshot:
@@ -431,17 +465,22 @@ class WatchStream:
 
     def _read_snapshot(self, watcher: Watcher) -> Snapshot | Compacted:
         revision = watcher.snapshot_revision
+        parts = watcher.filter.parts or (watcher.filter.selector,)
         result = self._hub.state.range(
-            Range(watcher.filter.selector, revision=revision, start_after=watcher.snapshot_after),
+            Range(
+                parts[watcher.snapshot_part], revision=revision, start_after=watcher.snapshot_after
+            ),
             size_bytes_max=self._limits.watch_message_size_bytes_max,
         )
         if isinstance(result, Failure):
             return Compacted(self._hub.state.compacted_revision)
         if result.more:
             watcher.snapshot_after = result.kvs[-1].key
+        elif watcher.snapshot_part + 1 < len(parts):
+            watcher.snapshot_part += 1
         else:
             watcher.snapshot_revision = 0
-        return Snapshot(result.kvs, revision, not result.more)
+        return Snapshot(result.kvs, revision, not watcher.snapshot_revision)
 
     def _replay(self, watcher: Watcher) -> Delivery:
         batches = self._hub.state.batches(watcher.next_revision, REPLAY_BATCHES)

@@ -3,11 +3,14 @@
 from __future__ import annotations
 
 import pytest
+from click.testing import CliRunner
 
 from coordinator.tools.localcluster.layout import ClusterError, plan_next_node
 from coordinator_client import PermissionDenied, connect
+from coordinator_client.cli.commands import root as coordctl
 from coordinator_client.cli.permissions import discovering, registering
 from tests.cluster.harness import Cluster
+from tests.waiting import wait_until
 
 WAIT_S = 20
 
@@ -64,4 +67,56 @@ def test_a_node_joins_with_its_secret(cluster: Cluster, monkeypatch: pytest.Monk
         monkeypatch.setenv("COORDINATOR_JOIN_SECRET", added.join_secret)
         cluster.join()
         assert root.promote_member(spare.name, wait=True).voter
+        root.disable_auth()
+
+
+def test_a_team_sees_its_own_flags_and_services(cluster: Cluster) -> None:
+    on = {"variants": {"on": True}, "defaultVariant": "on"}
+    cluster.wait_accounts()
+    with connect(cluster.endpoints, user="root", password="top", timeout_s=WAIT_S) as root:
+        for name in ("root", "ann"):
+            root.add_user(name, "top")
+        root.grant_role("root", "root")
+        root.add_role("team")
+        root.grant_role("ann", "team")
+        for team in "abc":
+            root.put_flag(f"{team}/1", on)
+            root.put(f"/services/{team}/instances/1", '{"address": "127.0.0.1", "port": 9}')
+        for prefix in ("/flags/a/", "/flags/c/", "/services/a/"):
+            root.grant_permission("team", "read", prefix, prefix=True)
+        root.enable_auth()
+        with (
+            connect(cluster.endpoints, user="ann", password="top", timeout_s=WAIT_S) as ann,
+            ann.flags() as flags,
+        ):
+
+            def wait_for(*names: str) -> None:
+                wait_until(lambda: flags.names() == names, WAIT_S, lambda: str(flags.names()))
+
+            assert flags.names() == ("a/1", "c/1") and ann.services() == ("a",)
+            for command, shown, hidden in (
+                ("flag list", "c/1", "b/1"),
+                ("services", "\na ", "\nb "),
+            ):
+                arguments = [
+                    "--endpoints",
+                    cluster.endpoints[0],
+                    "--user",
+                    "ann:top",
+                    *command.split(),
+                ]
+                output = CliRunner().invoke(coordctl, arguments).output
+                assert shown in output and hidden not in output, output
+            root.put_flag("b/2", on)
+            root.put_flag("a/2", on)
+            wait_for("a/1", "a/2", "c/1")
+            root.grant_permission("team", "read", "/flags/", prefix=True)
+            wait_for("a/1", "a/2", "b/1", "b/2", "c/1")
+            for prefix in ("/flags/a/", "/flags/"):
+                root.revoke_permission("team", prefix, prefix=True)
+            wait_for("c/1")
+            root.revoke_permission("team", "/flags/c/", prefix=True)
+            wait_until(lambda: isinstance(flags.error, PermissionDenied), WAIT_S)
+            root.grant_permission("team", "read", "/flags/b/1")
+            wait_for("b/1")
         root.disable_auth()

@@ -97,6 +97,13 @@ MUTATIONS = [
         "tests/unit/net/test_encryption.py",
     ),
     Mutation(
+        "a-partial-watch-leaves-out-events",
+        "coordinator/node/watches.py",
+        "        if self.parts:\n",
+        "        if False:\n",
+        "tests/unit/access/test_gate.py",
+    ),
+    Mutation(
         "no-user-proposes-a-command-of-the-leader",
         "coordinator/access/user_node.py",
         "LeaderCommand):\n            raise permission_denied(",

@@ -118,6 +118,11 @@ DEREGISTER = Method(
 SET_STATE = Method(
     "/coordinator.v1.Registry/SetState", registry_pb2.SetStateRequest, registry_pb2.SetStateResponse
 )
+REGISTRY_LIST = Method(
+    "/coordinator.v1.Registry/List",
+    registry_pb2.RegistryListRequest,
+    registry_pb2.RegistryListResponse,
+)
 STATUS = Method(
     "/coordinator.v1.Cluster/Status", cluster_pb2.StatusRequest, cluster_pb2.StatusResponse
 )

@@ -35,15 +35,18 @@ class WatchSpec:
     min_revision: int = 0
     cluster_id: int = 0
     """The cluster that `start_revision` belongs to; 0: not known."""
+    readable_only: bool = False
 
     def __post_init__(self) -> None:
         validation.whole(self.start_revision, "start_revision")
         validation.whole(self.min_revision, "min_revision")
         validation.whole(self.cluster_id, "cluster_id")
-        for name in ("snapshot", "prev", "puts", "deletes", "progress", "local"):
+        for name in ("snapshot", "prev", "puts", "deletes", "progress", "local", "readable_only"):
             validation.flag(getattr(self, name), name)
         if self.snapshot and self.start_revision:
             raise errors.InvalidArgument("a watch with a snapshot has no start_revision")
+        if self.readable_only and not self.snapshot:
+            raise errors.InvalidArgument("readable_only needs a snapshot")
         if not self.puts and not self.deletes:
             raise errors.InvalidArgument("a watch for neither puts nor deletes reports nothing")
 
@@ -107,6 +110,8 @@ class WatchCursor:
         self._seen_revision = 0
         """The highest revision that the cluster is known to have."""
         self._snapshot_wanted = spec.snapshot
+        self._keys_left_out = False
+        """Whether the user may only read some keys. Then each start needs a snapshot, as these may have changed."""
         self._snapshot: list[KeyValue] = []
         self._partial: list[Event] = []
 
@@ -125,6 +130,7 @@ class WatchCursor:
         self.created = False
         self._snapshot.clear()
         self._partial.clear()
+        self._snapshot_wanted |= self._keys_left_out
         spec = self.spec
         return watch_pb2.WatchCreate(
             selector=spec.selector,
@@ -136,6 +142,7 @@ class WatchCursor:
             progress_notify=True,
             min_revision=self._min_revision(),
             local=spec.local,
+            readable_only=spec.readable_only,
             cluster_id=self._cluster_id,
             seen_revision=self._seen_revision,
         )
@@ -164,6 +171,7 @@ class WatchCursor:
         match update.kind:
             case "created":
                 self.created = True
+                self._keys_left_out = message.created.partial
                 if not self._snapshot_wanted and not self._next_revision:
                     self._next_revision = message.created.start_revision
             case "snapshot":
@@ -219,6 +227,9 @@ class WatchCursor:
                     self._snapshot_wanted = True
                     raise NodeUnsuited(message)
                 raise errors.Compacted(message, canceled.compacted_revision)
+            case watch_pb2.WatchCanceled.REASON_RIGHTS_CHANGED:
+                self._snapshot_wanted = True
+                raise NodeUnsuited(message)
             case watch_pb2.WatchCanceled.REASON_INVALID:
                 raise errors.InvalidArgument(message)
             case watch_pb2.WatchCanceled.REASON_LIMIT:

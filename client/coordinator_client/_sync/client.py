@@ -308,8 +308,21 @@ class Client(Coordination, Configuration, Administration, Accounts, io.Awaited):
         return read_proxies(service, read_settings(self._connection, service))
 
     def services(self, *, local: bool = False) -> tuple[str, ...]:
-        """Returns the names of all services that have keys, in ascending order."""
-        return self.children(layout.ROOT, local=local)
+        """Returns the names of all services that have keys, in ascending order.
+
+        A user who may only discover some services gets those of them that have an instance or a proxy.
+        """
+        try:
+            return self.children(layout.ROOT, local=local)
+        except errors.PermissionDenied:
+            names: list[str] = []
+        request = registry_pb2.RegistryListRequest(local=local)
+        while True:
+            reply = self._connection.call(calls.REGISTRY_LIST, request, safe=True)
+            names += [service.name for service in reply.services]
+            if not reply.next_page_token:
+                return tuple(names)
+            request.page_token = reply.next_page_token
 
     # --- feature flags --------------------------------------------------------------------------
 
@@ -324,6 +337,8 @@ class Client(Coordination, Configuration, Administration, Accounts, io.Awaited):
     ) -> Flags:
         """Returns all feature flags: a context manager that evaluates them, and is updated in the background.
 
+        A user who may only read some flags gets those.
+
         `on_change`: called in the background with the names of the flags that have changed. `on_stale`: called with
         True when no node sends changes any more, and with False when one does again. `on_error`: called with the
         reason when they can't follow changes; see their `error`.
@@ -332,7 +347,7 @@ class Client(Coordination, Configuration, Administration, Accounts, io.Awaited):
         `discover`.
         """
         validation.callbacks(on_change=on_change, on_stale=on_stale, on_error=on_error)
-        watch = self.watch(FLAGS, prefix=True, snapshot=True)
+        watch = self.watch(FLAGS, prefix=True, snapshot=True, readable_only=True)
         saver = None if keep_in is None else ViewSaver(path_of(keep_in), STORED_AS, (FLAGS,))
         wait_s = validation.wait(keep_wait_s, "keep_wait_s")
         # To report their use, numbered writes would need a session for each program.

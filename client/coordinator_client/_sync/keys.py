@@ -374,6 +374,7 @@ class KeySpace(io.LoopBound):
         local: bool = False,
         min_revision: int = 0,
         cluster_id: int = 0,
+        readable_only: bool = False,
     ) -> Watch:
         """Returns a watch: a context manager and iterator of event batches, one per revision.
 
@@ -386,6 +387,9 @@ class KeySpace(io.LoopBound):
         If the cluster is recreated or restored from a backup, a `snapshot` watch continues with another snapshot, and
         other watches raise ClusterMismatch. `cluster_id`: the cluster that `start_revision` belongs to, from
         `Watch.cluster_id` or a result; by default the one that this client uses.
+
+        `readable_only`, with `snapshot`: leave out the keys that the user may not read, instead of raising
+        PermissionDenied, unless that is all of them. When its rights change, the watch returns another snapshot.
         """
         spec = WatchSpec(
             selector(key, prefix=prefix, range_end=range_end),
@@ -398,5 +402,6 @@ class KeySpace(io.LoopBound):
             local,
             min_revision,
             cluster_id or (self._connection.cluster.id if start_revision else 0),
+            readable_only,
         )
         return Watch(self._connection, spec)

@@ -35,7 +35,13 @@ from coordinator_client._shared.printing import json_text
 from coordinator_client.cli import arguments
 from coordinator_client.cli.keys import fail_not_found
 from coordinator_client.cli.options import options, print_error, shared_options
-from coordinator_client.errors import CoordinatorError, InvalidArgument, LimitExceeded, NotFound
+from coordinator_client.errors import (
+    CoordinatorError,
+    InvalidArgument,
+    LimitExceeded,
+    NotFound,
+    PermissionDenied,
+)
 
 PART_FLAGS = 100
 PART_SIZE_BYTES = 1024 * 1024
@@ -51,10 +57,19 @@ def flag() -> None:
     """Changes what running programs do: feature flags."""
 
 
+def read_readable(client: Client, prefix: str) -> Sequence[KeyValue]:
+    """Returns the keys with a prefix that the user may read; raises PermissionDenied if it may read none."""
+    try:
+        return list(client.range_all(prefix, prefix=True))
+    except PermissionDenied:
+        with client.watch(prefix, prefix=True, snapshot=True, readable_only=True) as watch:
+            return watch.next(options().timeout_s).kvs
+
+
 def read_flags(client: Client) -> FlagTable[KeyValue]:
-    """Returns all flags. Those with a wrong definition are as they were before."""
+    """Returns all flags that the user may read. Those with a wrong definition are as they were before."""
     table = FlagTable[KeyValue]()
-    table.replace(client.range_all(ROOT, prefix=True))
+    table.replace(read_readable(client, ROOT))
     for name in table.lost():
         versions = client.history(ROOT + name)
         table.restore(name, [each.kv for each in versions if not each.deleted])
@@ -121,10 +136,14 @@ def list_flags(stale: float | None) -> None:
     """Lists all flags."""
     with options().connect() as client:
         table = read_flags(client)
-        times = {
-            kv.key.removeprefix(use.PREFIX): use.read_time(kv.value)
-            for kv in client.range_all(use.ROOT, prefix=True)
-        }
+        try:
+            uses = list(client.range_all(use.ROOT, prefix=True))
+        except PermissionDenied:
+            if stale is not None:
+                # Flags in use would look stale.
+                raise
+            uses = []
+        times = {kv.key.removeprefix(use.PREFIX): use.read_time(kv.value) for kv in uses}
         rows = []
         for name, found in sorted(table.flags.items()):
             evaluated_s = times.get(table.records[name].key.removeprefix(ROOT.encode()))

@@ -19,7 +19,7 @@ class WatchRequest(_message.Message):
     def __init__(self, create: _Optional[_Union[WatchCreate, _Mapping]] = ..., cancel: _Optional[_Union[WatchCancel, _Mapping]] = ..., progress: _Optional[_Union[WatchProgress, _Mapping]] = ...) -> None: ...
 
 class WatchCreate(_message.Message):
-    __slots__ = ("watch_id", "selector", "start_revision", "with_snapshot", "prev_kv", "no_put", "no_delete", "progress_notify", "min_revision", "local", "cluster_id", "grouped", "seen_revision")
+    __slots__ = ("watch_id", "selector", "start_revision", "with_snapshot", "prev_kv", "no_put", "no_delete", "progress_notify", "min_revision", "local", "cluster_id", "grouped", "seen_revision", "readable_only")
     WATCH_ID_FIELD_NUMBER: _ClassVar[int]
     SELECTOR_FIELD_NUMBER: _ClassVar[int]
     START_REVISION_FIELD_NUMBER: _ClassVar[int]
@@ -33,6 +33,7 @@ class WatchCreate(_message.Message):
     CLUSTER_ID_FIELD_NUMBER: _ClassVar[int]
     GROUPED_FIELD_NUMBER: _ClassVar[int]
     SEEN_REVISION_FIELD_NUMBER: _ClassVar[int]
+    READABLE_ONLY_FIELD_NUMBER: _ClassVar[int]
     watch_id: int
     selector: _common_pb2.Selector
     start_revision: int
@@ -46,7 +47,8 @@ class WatchCreate(_message.Message):
     cluster_id: int
     grouped: bool
     seen_revision: int
-    def __init__(self, watch_id: _Optional[int] = ..., selector: _Optional[_Union[_common_pb2.Selector, _Mapping]] = ..., start_revision: _Optional[int] = ..., with_snapshot: bool = ..., prev_kv: bool = ..., no_put: bool = ..., no_delete: bool = ..., progress_notify: bool = ..., min_revision: _Optional[int] = ..., local: bool = ..., cluster_id: _Optional[int] = ..., grouped: bool = ..., seen_revision: _Optional[int] = ...) -> None: ...
+    readable_only: bool
+    def __init__(self, watch_id: _Optional[int] = ..., selector: _Optional[_Union[_common_pb2.Selector, _Mapping]] = ..., start_revision: _Optional[int] = ..., with_snapshot: bool = ..., prev_kv: bool = ..., no_put: bool = ..., no_delete: bool = ..., progress_notify: bool = ..., min_revision: _Optional[int] = ..., local: bool = ..., cluster_id: _Optional[int] = ..., grouped: bool = ..., seen_revision: _Optional[int] = ..., readable_only: bool = ...) -> None: ...
 
 class WatchCancel(_message.Message):
     __slots__ = ("watch_id",)
@@ -83,10 +85,12 @@ class WatchResponse(_message.Message):
     def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., watch_id: _Optional[int] = ..., created: _Optional[_Union[WatchCreated, _Mapping]] = ..., snapshot: _Optional[_Union[WatchSnapshot, _Mapping]] = ..., events: _Optional[_Union[WatchEvents, _Mapping]] = ..., progressed: _Optional[_Union[WatchProgressed, _Mapping]] = ..., canceled: _Optional[_Union[WatchCanceled, _Mapping]] = ..., watch_ids: _Optional[_Iterable[int]] = ..., grouped: _Optional[_Iterable[_Union[WatchResponse, _Mapping]]] = ...) -> None: ...
 
 class WatchCreated(_message.Message):
-    __slots__ = ("start_revision",)
+    __slots__ = ("start_revision", "partial")
     START_REVISION_FIELD_NUMBER: _ClassVar[int]
+    PARTIAL_FIELD_NUMBER: _ClassVar[int]
     start_revision: int
-    def __init__(self, start_revision: _Optional[int] = ...) -> None: ...
+    partial: bool
+    def __init__(self, start_revision: _Optional[int] = ..., partial: bool = ...) -> None: ...
 
 class WatchSnapshot(_message.Message):
     __slots__ = ("kvs", "revision", "last")
@@ -121,6 +125,7 @@ class WatchCanceled(_message.Message):
         REASON_UNAVAILABLE: _ClassVar[WatchCanceled.Reason]
         REASON_CLUSTER: _ClassVar[WatchCanceled.Reason]
         REASON_PERMISSION_DENIED: _ClassVar[WatchCanceled.Reason]
+        REASON_RIGHTS_CHANGED: _ClassVar[WatchCanceled.Reason]
     REASON_CLIENT: WatchCanceled.Reason
     REASON_COMPACTED: WatchCanceled.Reason
     REASON_INVALID: WatchCanceled.Reason
@@ -128,6 +133,7 @@ class WatchCanceled(_message.Message):
     REASON_UNAVAILABLE: WatchCanceled.Reason
     REASON_CLUSTER: WatchCanceled.Reason
     REASON_PERMISSION_DENIED: WatchCanceled.Reason
+    REASON_RIGHTS_CHANGED: WatchCanceled.Reason
     REASON_FIELD_NUMBER: _ClassVar[int]
     COMPACTED_REVISION_FIELD_NUMBER: _ClassVar[int]
     MESSAGE_FIELD_NUMBER: _ClassVar[int]

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from typing import Any
+
 import grpc
 import pytest
 
@@ -14,9 +16,11 @@ from coordinator.state.commands import (
     ChangePassword,
     DisableAuth,
     EnableAuth,
+    GrantRole,
     Put,
     RevokeRole,
     SessionOpen,
+    Txn,
     Write,
 )
 from coordinator.state.model import SYSTEM
@@ -298,3 +302,33 @@ async def test_services_that_a_user_may_not_see(gated: Gated) -> None:
         with pytest.raises(grpc.aio.AioRpcError) as error:
             await stream.read()
         assert code_of(error) is DENIED
+
+
+async def test_a_watch_of_what_the_user_may_read(gated: Gated) -> None:
+    for key in (b"/0", b"/a/1", b"/b/1", b"/services/web/x", b"/z"):
+        await gated.put(key)
+    stream = gated.stream("ann", "coordinator.v1.Watch/Watch", watch_pb2.WatchResponse)
+    changed = watch_pb2.WatchCanceled.REASON_RIGHTS_CHANGED
+
+    async def create(prefix: bytes, **fields: Any) -> Any:
+        selector = common_pb2.Selector(key=prefix, prefix=True)
+        wanted = watch_pb2.WatchCreate(selector=selector, readable_only=True, **fields)
+        await stream.write(watch_pb2.WatchRequest(create=wanted))
+        return await stream.read()
+
+    refused = (await create(b"/b/", with_snapshot=True)).canceled
+    assert refused.message.endswith("the right to read the keys with the prefix '/b/'")
+    assert (await create(b"/", start_revision=2)).canceled.reason == changed
+    assert (await create(b"/", with_snapshot=True)).created.partial
+    parts = [(await stream.read()).snapshot for _ in range(2)]
+    assert [([kv.key for kv in part.kvs], part.last) for part in parts] == [
+        ([b"/a/1"], False),
+        ([b"/services/web/x"], True),
+    ]
+    puts = tuple(Put(key, b"") for key in (b"/0", b"/a/", b"/a0", b"/services/web/y", b"/z"))
+    await gated.apply(Write(Txn((), puts), author=SYSTEM))
+    (batch,) = (await stream.read()).events.batches
+    assert [event.kv.key for event in batch.events] == [b"/a/", b"/services/web/y"]
+    await gated.change(GrantRole("ann", "bob"))
+    assert (await stream.read()).canceled.reason == changed
+    stream.cancel()

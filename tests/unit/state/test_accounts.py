@@ -431,3 +431,19 @@ def test_a_change_leaves_the_rights_of_others() -> None:
                 assert accounts.rights(name).missing(Put(key, b"")) == expected.missing(
                     Put(key, b"")
                 )
+
+
+_KEYS = st.text("abc", max_size=2).map(str.encode)
+_SELECTORS = st.builds(Selector, _KEYS, st.none() | _KEYS)
+
+
+@given(st.lists(_SELECTORS, max_size=4), _SELECTORS, _KEYS)
+def test_the_parts_of_a_selection_are_exactly_what_may_be_read(granted, selector, key) -> None:
+    def rights(selectors) -> Rights:
+        return Rights(Permission(each.key, each.end, READ) for each in selectors)
+
+    need = Need(READ, key, key + b"\0")
+    parts = rights(granted).within(READ, selector)
+    assert rights(parts).allow(need) == (
+        rights(granted).allow(need) and rights([selector]).allow(need)
+    )
