@@ -69,7 +69,7 @@ PACKAGES = {
     ),
     "access": allow(
         "errors settings.core net.rpc audit catalog certificates.names node.messages state.accounts state.past "
-        "state.view "
+        "shares.quotas state.view "
         f"{NODE}",
         "argon2 msgspec",
     ),
@@ -125,6 +125,9 @@ PACKAGES = {
     "features.configuration": allow(
         f"net.http net.outbound access checks gateways.rest features.webhooks state.schemas {GATEWAY}",
         "aiohttp msgspec structlog yaml coordinator_client._shared.configuration",
+    ),
+    "features.quotas": allow(
+        f"metrics.families shares.quotas gateways.rest {GATEWAY}", "msgspec prometheus_client"
     ),
     "features.webhooks": allow(
         f"metrics net.outbound access audit.entries checks gateways.rest {GATEWAY}",

@@ -5,6 +5,7 @@ from coordinator_client._model.cached_keys import CacheChange
 from coordinator_client._model.channel_messages import ChannelInfo, ChannelMessage
 from coordinator_client._model.compares import Compare, Key, Prefix, Span
 from coordinator_client._model.operations import Delete, Get, Nested, Operation, Put, Range
+from coordinator_client._model.quotas import Quota, Usage
 from coordinator_client._model.values import (
     Access,
     AccessExplanation,
@@ -181,6 +182,7 @@ __all__ = [
     "PutResult",
     "Queue",
     "QueueItem",
+    "Quota",
     "RWLock",
     "Range",
     "RangeResult",
@@ -210,6 +212,7 @@ __all__ = [
     "Txn",
     "TxnResult",
     "Unavailable",
+    "Usage",
     "User",
     "Watch",
     "Weighted",

@@ -29,6 +29,7 @@ from coordinator.access.changes import (
 )
 from coordinator.access.channels import need_of, need_of_pattern, visible
 from coordinator.access.opened import Opened, user_changed
+from coordinator.access.user_quotas import UserQuotas
 from coordinator.audit.entries import Event, host_of
 from coordinator.audit.log import Record
 from coordinator.certificates.names import members_in
@@ -387,6 +388,11 @@ class UserNode:
     def watch_pool(self) -> Pool:
         """For gateways that serve the watches of many clients from one stream, and count them themselves."""
         return self._node.watch_pool
+
+    @property
+    def quotas(self) -> UserQuotas:
+        """The quotas, and who uses what."""
+        return UserQuotas(self._node, self, self._record)
 
     def require_share(
         self, resource: str, limit: int, total: int, held: Callable[[], int], more: int = 1

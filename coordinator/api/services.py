@@ -10,6 +10,7 @@ from coordinator.api.cluster import ClusterService
 from coordinator.api.encoded_keys import EncodedKeyCache
 from coordinator.api.kv import KVService
 from coordinator.api.pipeline import PipelineService
+from coordinator.api.quotas import QuotaService
 from coordinator.api.registry.service import RegistryService
 from coordinator.api.session import SessionService
 from coordinator.api.watch import WatchService
@@ -41,6 +42,7 @@ def native_services_for_users(gate: Gate) -> tuple[Service, ...]:
         nonlocal encoded_keys
         encoded_keys = encoded_keys or EncodedKeyCache(node.limits.encodings_size_bytes_max)
         services = native_services(node, gate.catalog_of(node), encoded_keys)
-        return [*services, AuthService(node, gate.logins, gate.audit).service()]
+        auth = AuthService(node, gate.logins, gate.audit)
+        return [*services, auth.service(), QuotaService(node).service()]
 
     return gate.services(build)

@@ -158,8 +158,7 @@ class Admission:
                 sessions.results_size_bytes >= RESULTS_SIZE_BYTES_MAX
             )
         if grows:
-            held = state.key_holdings.of(author).size_bytes
-            held += sessions.size_bytes + sessions.results_size_bytes
+            held = state.space_of(author)
             # History and the archive give way to keys.
             total = state.size_bytes
             for size in (state.history_size_bytes, state.archive_size_bytes):

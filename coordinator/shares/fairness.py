@@ -35,7 +35,7 @@ class Shares:
     """Applies the rule to the users of one member. Without a state, there are no users, and nothing is refused."""
 
     def __init__(self, state: StateMachine | None = None) -> None:
-        self._state = state = state or StateMachine()
+        self.state = state = state or StateMachine()
         self.quotas = QuotaTable(state)
         self.pools: list[Pool] = []
         self.refusals: Counter[str] = Counter()
@@ -46,16 +46,16 @@ class Shares:
     @property
     def has_users(self) -> bool:
         """Whether authentication is on."""
-        return self._state.accounts.enabled
+        return self.state.accounts.enabled
 
     def is_stranger(self, user: str) -> bool:
         """Returns whether a caller lacks a log-in that it needs."""
-        accounts = self._state.accounts
+        accounts = self.state.accounts
         return not accounts.rights(user).root and accounts.user(user) is None
 
     def competes(self, user: str) -> bool:
         """Returns whether the rule applies to a user: it lacks the role root, and there is another one besides root."""
-        accounts = self._state.accounts
+        accounts = self.state.accounts
         return accounts.shared and not accounts.rights(user).root
 
     def require(

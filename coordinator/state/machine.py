@@ -204,6 +204,12 @@ class StateMachine:
         """Sessions and their results, by the authors who opened them."""
         return self._sessions.holdings
 
+    def space_of(self, author: str) -> int:
+        """Returns how much of `size_bytes` an author's keys, sessions and stored results take."""
+        sessions = self.session_holdings.of(author)
+        keys = self.key_holdings.of(author)
+        return keys.size_bytes + sessions.size_bytes + sessions.results_size_bytes
+
     @property
     def history_size(self) -> int:
         """The number of revisions in history."""

@@ -25,6 +25,7 @@ from coordinator_client._async.keys import KeySpace
 from coordinator_client._async.numbered_writes import WINDOW_MAX, NumberedWrites
 from coordinator_client._async.proxies import read_settings, write_proxies
 from coordinator_client._async.queues import PriorityQueue, Queue
+from coordinator_client._async.quotas import Quotas
 from coordinator_client._async.registration import Registration, write_state
 from coordinator_client._async.session import Session, open_request
 from coordinator_client._async.topics import Topic
@@ -51,7 +52,7 @@ from coordinator_client._transport.credentials import Credentials, find_credenti
 from coordinator_client.pb import channel_pb2, cluster_pb2, registry_pb2, session_pb2
 
 
-class Client(Coordination, Configuration, Administration, Accounts, io.Awaited):
+class Client(Coordination, Configuration, Administration, Accounts, Quotas, io.Awaited):
     """A client of one cluster; made by `connect`.
 
     Use it as a context manager, or call `close`. It uses one endpoint as long as that works, and then the next one;

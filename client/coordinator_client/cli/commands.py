@@ -14,6 +14,7 @@ from coordinator_client.cli import (
     config_history,
     flags,
     keys,
+    quotas,
     services,
     sessions,
 )
@@ -63,6 +64,8 @@ for command in (
     accounts.user,
     accounts.role,
     accounts.auth,
+    quotas.quota,
+    quotas.top,
     cluster.status,
     cluster.members,
     cluster.member,

@@ -1,0 +1,82 @@
+# Generated from coordinator_client/_async/quotas.py by scripts/unasync.py; edit that file instead.
+"""The part of the client for quotas, and for who uses what."""
+
+from __future__ import annotations
+
+from coordinator_client._model import calls, quotas
+from coordinator_client._model.quotas import Quota, Usage
+from coordinator_client._shared import validation
+from coordinator_client._sync.connection import Connection
+from coordinator_client._transport import io_sync as io
+from coordinator_client.pb import quota_pb2
+
+
+class Quotas(io.LoopBound):
+    """Operations on quotas; a part of `Client`."""
+
+    _connection: Connection
+
+    def set_quota(
+        self,
+        *,
+        prefix: str | bytes = b"",
+        user: str = "",
+        keys: int | None = None,
+        size_bytes: int | None = None,
+        sessions: int | None = None,
+        watches: int | None = None,
+        writes_per_s: int | None = None,
+        timeout_s: float | None = None,
+    ) -> None:
+        """Sets the quota of a prefix or of a user, or replaces all of its limits. Needs the role root.
+
+        A prefix has `keys` and `size_bytes`, that of its keys and values. A user has `sessions`, and on each member
+        `watches` and `writes_per_s`. Requests beyond a quota raise LimitExceeded.
+        """
+        given = {
+            "keys": keys,
+            "size_bytes": size_bytes,
+            "sessions": sessions,
+            "watches": watches,
+            "writes_per_s": writes_per_s,
+        }
+        request = quota_pb2.SetQuotaRequest(
+            prefix=validation.to_bytes(prefix, "prefix"),
+            user=validation.text(user, "user"),
+            limits={
+                name: validation.whole(limit, name)
+                for name, limit in given.items()
+                if limit is not None
+            },
+        )
+        self._connection.call(quotas.SET_QUOTA, request, safe=True, timeout_s=timeout_s)
+
+    def delete_quota(
+        self, *, prefix: str | bytes = b"", user: str = "", timeout_s: float | None = None
+    ) -> None:
+        """Deletes the quota of a prefix or of a user; raises NotFound if there is none. Needs the role root."""
+        request = quota_pb2.DeleteQuotaRequest(
+            prefix=validation.to_bytes(prefix, "prefix"), user=validation.text(user, "user")
+        )
+        self._connection.call(quotas.DELETE_QUOTA, request, safe=False, timeout_s=timeout_s)
+
+    def quotas(self, *, timeout_s: float | None = None) -> tuple[Quota, ...]:
+        """Returns the user's own quota, and those of the prefixes that it may read; with the role root, all."""
+        request = quota_pb2.ListQuotasRequest()
+        reply = self._connection.call(quotas.LIST_QUOTAS, request, safe=True, timeout_s=timeout_s)
+        return tuple(map(quotas.quota_of, reply.quotas))
+
+    def usage(
+        self, endpoint: str | None = None, *, timeout_s: float | None = None
+    ) -> tuple[Usage, ...]:
+        """Returns what the user holds; with the role root, what every user does, by descending space.
+
+        `endpoint`: the member to ask, by default the one in use.
+        """
+        request = quota_pb2.UsageRequest()
+        if endpoint is None:
+            reply = self._connection.call(quotas.USAGE, request, safe=True, timeout_s=timeout_s)
+        else:
+            address = calls.parse_endpoint(endpoint)
+            reply = self._connection.call_endpoint(address, quotas.USAGE, request, timeout_s)
+        return tuple(map(quotas.usage_of, reply.users))

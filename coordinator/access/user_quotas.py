@@ -1,0 +1,175 @@
+"""The quotas and the usage as one user may see and change them, for all interfaces."""
+
+from __future__ import annotations
+
+from collections import Counter, defaultdict
+from collections.abc import Mapping
+from heapq import nlargest
+from typing import TYPE_CHECKING, NamedTuple
+
+import msgspec
+
+from coordinator.access.changes import change, change_of_keys
+from coordinator.audit.entries import host_of
+from coordinator.audit.log import Record
+from coordinator.errors import RequestError, Status, invalid, too_large
+from coordinator.net.rpc import CLIENT
+from coordinator.node.failures import error_of
+from coordinator.node.interface import UncheckedNode
+from coordinator.node.requests import check_key_size
+from coordinator.shares import quotas
+from coordinator.shares.quotas import PrefixQuota, UserQuota
+from coordinator.state.commands import DeleteRange, Put, Range, Selector, Write
+from coordinator.state.model import SYSTEM
+from coordinator.state.results import DeleteResult, Failure, Outcome
+from coordinator.state.view import with_prefix
+
+if TYPE_CHECKING:
+    from coordinator.access.user_node import UserNode
+
+USERS_MAX = 10_000
+"""Users in one report of the usage."""
+
+
+class QuotaStatus(NamedTuple):
+    """The quota of a prefix or of a user; amounts by the names of `PrefixQuota` and `UserQuota`."""
+
+    prefix: bytes
+    user: str
+    limits: dict[str, int]
+    used: dict[str, int]
+
+
+class Usage(msgspec.Struct, frozen=True):
+    """What a user holds; see `coordinator.v1.UserUsage`."""
+
+    user: str
+    keys: int
+    sessions: int
+    space_bytes: int
+    writes: int
+    watches: int = 0
+    subscriptions: int = 0
+    streams: int = 0
+    connections: int = 0
+
+
+class UserQuotas:
+    """All methods raise RequestError. A quota is named by a prefix or by a user; the other one is empty."""
+
+    def __init__(self, node: UncheckedNode, user: UserNode, record: Record) -> None:
+        self._shares = node.shares
+        self._watches = node.watch_pool
+        self._user = user
+        self._record = record
+
+    def visible(self) -> list[QuotaStatus]:
+        """Returns the user's own quota and those of the prefixes that it may read; with the role root, all."""
+        self._user.require_user()
+        table, rights = self._shares.quotas, self._user.rights
+        found = []
+        for prefix, limited in sorted(table.prefixes.items()):
+            if rights.missing(Range(with_prefix(prefix))) is None:
+                used = {"keys": table.key_count(limited), "size_bytes": limited.size_bytes}
+                found.append(QuotaStatus(prefix, "", msgspec.to_builtins(limited.quota), used))
+        for name, quota in sorted(table.users.items()):
+            if rights.root or name == self._user.user:
+                used = {
+                    "sessions": self._shares.state.session_holdings.of(name).count,
+                    "watches": self._watches.held.get(name, 0),
+                }
+                found.append(QuotaStatus(b"", name, msgspec.to_builtins(quota), used))
+        return found
+
+    def usage(self) -> list[Usage]:
+        """Returns what the user holds; with the role root, what all do, by descending space."""
+        self._user.require_user()
+        shares, state = self._shares, self._shares.state
+        held: defaultdict[str, Counter[str]] = defaultdict(Counter)
+        for pool in shares.pools:
+            for name, count in pool.held.items():
+                held[name][pool.resource] += count
+        names = {self._user.user}
+        if self._user.rights.root:
+            names = {*held, *shares.writes, *state.key_holdings.by_author}
+            names = names.union(state.session_holdings.by_author) - {SYSTEM}
+        return [
+            Usage(
+                name,
+                state.key_holdings.of(name).count,
+                state.session_holdings.of(name).count,
+                state.space_of(name),
+                shares.writes[name],
+                **held.get(name, {}),
+            )
+            for name in nlargest(USERS_MAX, sorted(names), state.space_of)
+        ]
+
+    def refusals(self) -> tuple[Mapping[tuple[str, str], int], Mapping[str, int]]:
+        """Returns how often quotas refused, by kind and resource, and how often fair shares did, by resource."""
+        self._user.require_root()
+        return self._shares.quotas.refusals, self._shares.refusals
+
+    async def put(
+        self, prefix: bytes, user: str, limits: Mapping[str, int], deadline: float
+    ) -> int:
+        """Sets a quota, or replaces all of its limits; returns the revision."""
+        key = self._key(prefix, user)
+        kind, state = PrefixQuota if prefix else UserQuota, self._shares.state
+        names = kind.__struct_fields__
+        if not limits or not limits.keys() <= set(names):
+            what = "prefix" if prefix else "user"
+            raise invalid("limits", f"the quota of a {what} has one or more of {', '.join(names)}")
+        for name, amount in limits.items():
+            if amount < 0:
+                raise invalid(name, "is negative")
+        await self._user.read(local=False, min_revision=0, deadline=deadline)
+        if state.version < quotas.VERSION:
+            raise RequestError(
+                Status.FAILED_PRECONDITION,
+                "OLD_VERSION",
+                "quotas can be used when all members run a release that knows them; some do not, or are not running",
+                {"applied": "no"},
+            )
+        if user and state.accounts.user(user) is None:
+            raise RequestError(
+                Status.NOT_FOUND, "USER_NOT_FOUND", f"there is no user {user!r:.200}"
+            )
+        count = len(self._shares.quotas.prefixes if prefix else self._shares.quotas.users)
+        if count >= quotas.QUOTAS_MAX and state.get(key) is None:
+            raise too_large("the number of such quotas", count + 1, quotas.QUOTAS_MAX)
+        outcome = await self._write(Put(key, msgspec.json.encode(kind(**limits))), deadline)
+        self._note("set quota", prefix, user, limits)
+        return outcome.revision
+
+    async def delete(self, prefix: bytes, user: str, deadline: float) -> int:
+        """Deletes a quota; returns the revision."""
+        outcome = await self._write(DeleteRange(Selector(self._key(prefix, user))), deadline)
+        assert isinstance(outcome.result, DeleteResult)
+        if not outcome.result.deleted:
+            raise RequestError(Status.NOT_FOUND, "QUOTA_NOT_FOUND", "there is no such quota")
+        self._note("delete quota", prefix, user, {})
+        return outcome.revision
+
+    def _key(self, prefix: bytes, user: str) -> bytes:
+        self._user.require_root()
+        if bool(prefix) == bool(user):
+            raise invalid("prefix", "either it or user must be given, and not be empty")
+        key = quotas.PREFIXES + prefix if prefix else quotas.USERS + user.encode()
+        check_key_size(self._user.limits, "prefix" if prefix else "user", key)
+        return key
+
+    async def _write(self, op: Put | DeleteRange, deadline: float) -> Outcome:
+        outcome = await self._user.propose(Write(op), deadline)
+        if isinstance(outcome.result, Failure):
+            raise error_of(outcome.result)
+        return outcome
+
+    def _note(self, action: str, prefix: bytes, user: str, limits: Mapping[str, int]) -> None:
+        details = {name: str(amount) for name, amount in sorted(limits.items())}
+        if prefix:
+            event = change_of_keys(action, prefix, with_prefix(prefix).end, **details)
+        else:
+            event = change(action, user=user, **details)
+        client = host_of(CLIENT.get())
+        self._record(msgspec.structs.replace(event, user=self._user.user, client=client))

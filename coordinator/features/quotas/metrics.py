@@ -1,0 +1,57 @@
+"""The quotas, their use, and how often they and the fair shares refused a request."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, Metric
+from prometheus_client.registry import Collector
+
+from coordinator.access.user_node import UserNode
+from coordinator.metrics.families import counter
+from coordinator.shares.quotas import text_of
+
+_LABELS = ["kind", "name", "resource"]
+
+
+class QuotaMetrics(Collector):
+    """Users without a quota are not named: anyone who reaches a node may read its metrics."""
+
+    def __init__(self, node: UserNode) -> None:
+        """`node`: as its own members may use it."""
+        self._quotas = node.quotas
+
+    def collect(self) -> Iterator[Metric]:
+        """Yields all metrics."""
+        limits = GaugeMetricFamily(
+            "coordinator_quota_limit",
+            "The limits of quotas, by `kind` (`prefix` or `user`), `name` and `resource`.",
+            labels=_LABELS,
+        )
+        used = GaugeMetricFamily(
+            "coordinator_quota_used",
+            "How much of them is used, with the same labels; not for `writes_per_s`.",
+            labels=_LABELS,
+        )
+        for quota in self._quotas.visible():
+            owner = ["prefix", text_of(quota.prefix)] if quota.prefix else ["user", quota.user]
+            for resource, limit in quota.limits.items():
+                limits.add_metric([*owner, resource], limit)
+                if resource in quota.used:
+                    used.add_metric([*owner, resource], quota.used[resource])
+        yield from (limits, used)
+        by_quotas, by_shares = self._quotas.refusals()
+        refusals = CounterMetricFamily(
+            "coordinator_quota_refusals",
+            "Requests that a quota refused, by `kind` and `resource`.",
+            labels=["kind", "resource"],
+        )
+        for labels, count in sorted(by_quotas.items()):
+            refusals.add_metric(labels, count)
+        yield refusals
+        yield counter(
+            "coordinator_share_refusals",
+            "Requests that were refused because their caller held its fair share of a `resource`.",
+            "resource",
+            by_shares,
+        )
