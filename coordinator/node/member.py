@@ -179,6 +179,7 @@ class MemberNode:
             None
             if (prove := self._prove) is None
             else lambda write: prove(write, state.get, state.accounts.rights(write.author)),
+            self.shares,
         )
         self._expirer = SessionExpirer(
             consensus, state, timing, self._offer_own, self._policy, self.measures

@@ -24,6 +24,8 @@ from coordinator.metrics.measures import Measures
 from coordinator.node.messages import Forward, Refused, encode_message
 from coordinator.node.space import grows_encoded, refusal
 from coordinator.settings.core import Limits
+from coordinator.shares.backlog import Backlog
+from coordinator.shares.fairness import Shares
 from coordinator.state.accounts import DENIED
 from coordinator.state.commands import (
     Command,
@@ -94,12 +96,14 @@ class Proposals:
         version: Callable[[], int] = lambda: 1,
         measures: Measures | None = None,
         prove: Prove | None = None,
+        shares: Shares | None = None,
     ) -> None:
         """`no_space` returns the reason why nothing can be added to the state now; empty if there is none.
 
         `version` returns the version of the state that the cluster uses. `prove`: None if there are no schemas.
         """
         self._prove = prove
+        self._backlog = Backlog(shares or Shares(), limits)
         self._proving: set[asyncio.Task[None]] = set()
         self._no_space = no_space
         self._version = version
@@ -146,12 +150,18 @@ class Proposals:
         data = encode_proposal(self._member_id, number, command)
         if self._stopped:
             raise _unavailable("STOPPING", "this member is stopping")
+        count, size = len(self._pending), self._pending_size_bytes
         if (
-            len(self._pending) >= self._limits.proposals_max
-            or self._pending_size_bytes + len(data) > self._limits.proposals_size_bytes_max
+            count >= self._limits.proposals_max
+            or size + len(data) > self._limits.proposals_size_bytes_max
         ):
             raise _too_many("this member has too many open writes; try again")
         pending = _Pending(command, deadline, self._loop.create_future(), denied)
+        backlog = self._backlog
+        if count >= backlog.counted_from or size >= backlog.counted_from_bytes:
+            author = getattr(command, "author", "")
+            if not backlog.take(author, len(data), count, size, pending.future):
+                raise _too_many("this user has too many open writes on this member; try again")
         self._enqueue(pending, number, data)
         return pending.future
 

@@ -118,6 +118,20 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has reached its limit of connections"
 
+      - alert: CoordinatorShareExceeded
+        expr: rate(coordinator_share_refusals_total[5m]) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "a caller holds its fair share of the {{ $labels.resource }}: `coordctl top` shows who"
+
+      - alert: CoordinatorQuotaNearlyUsed
+        expr: max by (job, kind, name, resource) (coordinator_quota_used / (coordinator_quota_limit > 0)) > 0.9
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "the {{ $labels.kind }} {{ $labels.name }} uses {{ $value | humanizePercentage }} of its {{ $labels.resource }}"
+
       - alert: CoordinatorWebhooksFail
         expr: sum by (job) (coordinator_webhooks{state="failing"}) > 0
         for: 15m

@@ -25,6 +25,7 @@ from tests.mutations import (
     node,
     schemas,
     services,
+    shares,
     storage,
     webhooks,
     zookeeper_clients,
@@ -52,6 +53,7 @@ MUTATIONS = [
     *http_api.MUTATIONS,
     *host.MUTATIONS,
     *zookeeper_clients.MUTATIONS,
+    *shares.MUTATIONS,
 ]
 
 

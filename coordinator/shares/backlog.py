@@ -1,0 +1,57 @@
+"""Shares the limits of writes in progress between users.
+
+Writes are only counted for their users while half of a limit is taken, so that all others cost nothing. A user who
+floods a member therefore gets up to 90 % at first, and its share as soon as its earlier writes are done.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections import Counter
+
+from coordinator.errors import RequestError
+from coordinator.settings.core import Limits
+from coordinator.shares.fairness import Shares
+from coordinator.state.results import Outcome
+
+COUNTED_SHARE = 0.5
+
+
+class Backlog:
+    """The writes in progress through a busy member, by user."""
+
+    def __init__(self, shares: Shares, limits: Limits) -> None:
+        self._shares = shares
+        self._limits = limits
+        self.counted_from = int(COUNTED_SHARE * limits.proposals_max)
+        self.counted_from_bytes = int(COUNTED_SHARE * limits.proposals_size_bytes_max)
+        self._counts: Counter[str] = Counter()
+        self._sizes: Counter[str] = Counter()
+
+    def take(
+        self, user: str, size: int, total: int, total_size: int, outcome: asyncio.Future[Outcome]
+    ) -> bool:
+        """Counts a write until it has an outcome; returns False if its user holds its share.
+
+        `total`, `total_size`: of all other writes in progress.
+        """
+        shares, limits = self._shares, self._limits
+        if not user or not shares.competes(user):
+            return True
+        counts, sizes = self._counts, self._sizes
+        try:
+            shares.require("open writes", limits.proposals_max, total, user, lambda: counts[user])
+            most = limits.proposals_size_bytes_max
+            shares.require("bytes of open writes", most, total_size, user, lambda: sizes[user])
+        except RequestError:
+            return False
+        counts[user] += 1
+        sizes[user] += size
+        outcome.add_done_callback(lambda _: self._give_back(user, size))
+        return True
+
+    def _give_back(self, user: str, size: int) -> None:
+        self._counts[user] -= 1
+        self._sizes[user] -= size
+        if not self._counts[user]:
+            del self._counts[user], self._sizes[user]

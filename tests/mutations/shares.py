@@ -1,0 +1,60 @@
+"""Breakages of fair shares and quotas."""
+
+from __future__ import annotations
+
+from tests.mutations.mutation import Mutation
+
+FAIRNESS = "tests/unit/shares/test_fairness.py"
+QUOTAS = "tests/unit/shares/test_quotas.py"
+SERVERS = "tests/unit/shares/test_servers.py"
+HOLDINGS = "tests/unit/state/test_holdings.py"
+
+
+def of(name: str, module: str, old: str, new: str, tests: str) -> Mutation:
+    """A mutation of `coordinator/<module>.py`."""
+    return Mutation(name, f"coordinator/{module}.py", old, new, tests)
+
+
+MUTATIONS = [
+    of(
+        "users-leave-a-part-of-each-limit",
+        "shares/fairness",
+        "and self.competes(user)",
+        "and False",
+        FAIRNESS,
+    ),
+    of("a-single-user-gets-all", "state/accounts", "len(self._users) > 2", "True", FAIRNESS),
+    of(
+        "strangers-get-a-small-share",
+        "shares/fairness",
+        "> strangers_max(limit)",
+        "> limit",
+        FAIRNESS,
+    ),
+    of(
+        "strangers-make-room",
+        "shares/connections",
+        "not self._shares.has_users or",
+        "True or",
+        SERVERS,
+    ),
+    of("writes-in-progress-count", "node/member", "if reservation:", "if False:", QUOTAS),
+    of(
+        "repeated-writes-pass-quotas",
+        "shares/admission",
+        "self._state.has_result(request)",
+        "False",
+        QUOTAS,
+    ),
+    of(
+        "keys-are-measured-once", "shares/quota_table", "key <= limited.measured_to", "True", QUOTAS
+    ),
+    of("stored-results-are-space", "state/machine", " + sessions.results_size_bytes", "", FAIRNESS),
+    of(
+        "freed-counters-never-go-back",
+        "state/counters",
+        "max(number, keyspace.counters.get(FLOOR) or 0)",
+        "number",
+        HOLDINGS,
+    ),
+]
