@@ -20,7 +20,7 @@ from coordinator.node.requests import check_key_size
 from coordinator.shares import quotas
 from coordinator.shares.quotas import PrefixQuota, UserQuota
 from coordinator.state.commands import DeleteRange, Put, Range, Selector, Write
-from coordinator.state.model import SYSTEM
+from coordinator.state.model import DELETED, SYSTEM
 from coordinator.state.results import DeleteResult, Failure, Outcome
 from coordinator.state.view import with_prefix
 
@@ -40,7 +40,7 @@ class QuotaStatus(NamedTuple):
     used: dict[str, int]
 
 
-class Usage(msgspec.Struct, frozen=True):
+class Usage(NamedTuple):
     """What a user holds; see `coordinator.v1.UserUsage`."""
 
     user: str
@@ -92,7 +92,7 @@ class UserQuotas:
         names = {self._user.user}
         if self._user.rights.root:
             names = {*held, *shares.writes, *state.key_holdings.by_author}
-            names = names.union(state.session_holdings.by_author) - {SYSTEM}
+            names = names.union(state.session_holdings.by_author) - {SYSTEM, DELETED}
         return [
             Usage(
                 name,
@@ -100,7 +100,7 @@ class UserQuotas:
                 state.session_holdings.of(name).count,
                 state.space_of(name),
                 shares.writes[name],
-                **held.get(name, {}),
+                **held[name],
             )
             for name in nlargest(USERS_MAX, sorted(names), state.space_of)
         ]

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import msgspec
-
 from coordinator.access.user_node import UserNode
 from coordinator.api import render
 from coordinator.net.rpc import Call, Service, Unary, deadline_of
@@ -58,5 +56,5 @@ class QuotaService:
 
     async def usage(self, call: Call, request: pb.UsageRequest) -> pb.UsageResponse:
         """Returns who uses what."""
-        found = [pb.UserUsage(**msgspec.structs.asdict(each)) for each in self._node.quotas.usage()]
+        found = [pb.UserUsage(**each._asdict()) for each in self._node.quotas.usage()]
         return pb.UsageResponse(header=render.header(self._node, local=True), users=found)

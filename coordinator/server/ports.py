@@ -79,8 +79,8 @@ class TcpEndpoint:
     refusal: bytes
     log_in: bool
     drain: Callable[[float], Awaitable[None]] | None
-    make_room: Callable[[], bool] = bool
-    """Without `log_in`: closes a connection for a new one, if it can; see `Connections.make_room`."""
+    spare: Callable[[], int] = int
+    """Returns for how many connections beyond the limit `accept` would close others; see `Connections.spare`."""
 
 
 class TcpPort:
@@ -175,10 +175,9 @@ class _Connection(asyncio.Protocol):
     def register(self) -> bool:
         """Counts the connection; returns False if there are too many. With TLS, this happens before the handshake."""
         port = self._port
-        if self not in port.connections and len(port.connections) >= port.endpoint.connections_max:
-            make_room = port.users.make_room if port.endpoint.log_in else port.endpoint.make_room
-            if not make_room():
-                return False
+        full = len(port.connections) >= port.endpoint.connections_max + port.endpoint.spare()
+        if self not in port.connections and full and not port.users.make_room():
+            return False
         port.connections[self] = None
         return True
 

@@ -60,7 +60,7 @@ class HttpServer:
             REFUSAL,
             log_in=False,
             drain=self.listener.stop,
-            make_room=self.listener.connections.make_room,
+            spare=self.listener.connections.spare,
         )
 
 

@@ -18,7 +18,18 @@ from coordinator.shares import quotas
 from coordinator.shares.demand import changes_of, puts_in
 from coordinator.shares.fairness import UNCONTESTED_SHARE, Shares
 from coordinator.shares.quota_table import LimitedPrefix
-from coordinator.state.commands import Command, DeleteRange, Put, SessionClose, SessionOpen, Write
+from coordinator.state.commands import (
+    ChangeAccounts,
+    Command,
+    DeleteRange,
+    Put,
+    ResumeZnodes,
+    SessionClose,
+    SessionOpen,
+    SetZnodeAcl,
+    Write,
+    WriteZnodes,
+)
 from coordinator.state.keyspace import parent_of
 from coordinator.state.machine import StateMachine
 from coordinator.state.model import SYSTEM, Access
@@ -26,6 +37,8 @@ from coordinator.state.results import Outcome
 from coordinator.state.sessions import RESULTS_SIZE_BYTES_MAX, returns_keys
 
 SESSIONS = "sessions"
+_NEVER_REFUSED = (SessionClose, ResumeZnodes, ChangeAccounts)
+"""Clients need the first two to let go of a session or to keep it, and operators the third to make room."""
 
 Reservation = dict[Hashable, int]
 """What a command in progress may take: by the name of a user and a resource, or by a prefix and a resource."""
@@ -68,7 +81,7 @@ class Admission:
                 return None
         else:
             author = getattr(command, "author", SYSTEM)
-        if author == SYSTEM or isinstance(command, SessionClose):
+        if author == SYSTEM or isinstance(command, _NEVER_REFUSED):
             return None
         try:
             reservation = self._check(command, author)
@@ -152,6 +165,8 @@ class Admission:
         else:
             branches = changes_of(command, state)
             grows = any(sum(size for _, _, size in changes) > 0 for changes in branches)
+        if not grows and isinstance(command, WriteZnodes):
+            grows = any(isinstance(op, SetZnodeAcl) for op in command.ops)
         if not grows and isinstance(command, Write) and command.request is not None:
             # A client that acknowledges its results may go on deleting, with conditions and reads.
             grows = returns_keys(command.op) and (

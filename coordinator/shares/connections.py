@@ -54,9 +54,15 @@ class Connections:
         self._users[connection] = user
         return True
 
+    def spare(self) -> int:
+        """Returns for how many new connections there would be room, up to the share of strangers."""
+        if not self._shares.has_users:
+            return 0
+        return max(min(len(self._strangers) - self._strangers_max, self._strangers_max), 0)
+
     def make_room(self) -> bool:
         """Closes the oldest connection of a stranger, if they hold more than their share; returns whether it did."""
-        if not self._shares.has_users or len(self._strangers) <= self._strangers_max:
+        if not self.spare():
             return False
         self._strangers.popitem(last=False)[0].abort()
         return True

@@ -34,8 +34,8 @@ MUTATIONS = [
     of(
         "strangers-make-room",
         "shares/connections",
-        "not self._shares.has_users or",
-        "True or",
+        "if not self.spare():",
+        "if True:",
         SERVERS,
     ),
     of("writes-in-progress-count", "node/member", "if reservation:", "if False:", QUOTAS),

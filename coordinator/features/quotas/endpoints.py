@@ -107,7 +107,7 @@ async def delete_quota(call: HttpCall, query: QuotaName) -> QuotaChanged:
 async def show_usage(call: HttpCall) -> Usage:
     """Returns what the user holds of the limits that all share; with the role root, what every user does."""
     found = call.node.quotas.usage()
-    return Usage(users=[UserUsage(**msgspec.structs.asdict(each)) for each in found])
+    return Usage(users=[UserUsage(**each._asdict()) for each in found])
 
 
 ENDPOINTS = (

@@ -12,16 +12,22 @@ from coordinator.errors import RequestError
 from coordinator.node.watches import Filter
 from coordinator.shares import quota_table, quotas
 from coordinator.state.commands import (
+    ConsulSessionOpen,
+    CreateZnode,
     DeleteRange,
+    MountZnodes,
     Put,
     Range,
     RequestId,
+    ResumeZnodes,
     Selector,
     SessionClose,
     Txn,
     Write,
+    WriteZnodes,
 )
 from coordinator.state.machine import StateMachine
+from coordinator.state.model import Acl
 from coordinator.state.view import with_prefix
 from tests.bus import Bus
 from tests.unit.shares.conftest import opening, put, refused, run, teams, until_refused
@@ -118,6 +124,18 @@ async def test_writes_per_second():
             assert await until_refused(lambda _: put(t.ann, b"/a/1"), OVER) == writes
         await put(t.bob, b"/b/1")
         await run(t.ann, SessionClose(session.id))
+
+
+async def test_znodes_and_the_sessions_of_consul():
+    async with teams() as t:
+        await run(t.root, MountZnodes(b"/a/zk"))
+        await t.limit(b"/a/", keys=2)
+        await t.limit(user="ann", sessions=1)
+        create = CreateZnode(b"/n", b"", (Acl(31, "world", "anyone"),), mode=2)
+        assert await until_refused(lambda _: run(t.ann, WriteZnodes((create,))), OVER) == 2
+        assert await until_refused(lambda n: run(t.ann, ConsulSessionOpen(n + 1, 9000)), OVER) == 1
+        await t.limit(user="ann", writes_per_s=0)
+        await run(t.ann, ResumeZnodes(1))
 
 
 async def test_no_quota_keeps_quotas_from_being_changed():
