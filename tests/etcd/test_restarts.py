@@ -18,6 +18,7 @@ from tests.etcd import peers
 from tests.etcd.callers import PREFIX, Callers
 from tests.etcd.remote import Remote
 from tests.etcd.requests import put
+from tests.waiting import until
 
 pytestmark = [
     pytest.mark.full,
@@ -74,6 +75,7 @@ async def roll(
             for endpoint, output in zip(endpoints, outputs, strict=True):
                 stack.enter_context(watching(endpoint, output))
             await asyncio.sleep(2 * SETTLE_S)
+            await until(lambda: callers.written, 60)
             watched_from = max(callers.written)
             for number in [*range(len(endpoints))] * PASSES:
                 await asyncio.to_thread(restart, number)
