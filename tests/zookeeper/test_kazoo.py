@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import gc
 import itertools
 import threading
 import time
@@ -24,7 +25,12 @@ from tests.ports import find_free_ports
 from tests.waiting import wait_until
 from tests.zookeeper.faults import WAIT_S, addresses, disturb
 
-pytestmark = [pytest.mark.full, pytest.mark.timeout(900)]
+pytestmark = [
+    pytest.mark.full,
+    pytest.mark.timeout(900),
+    # kazoo does not close the socket of an attempt to connect that fails.
+    pytest.mark.filterwarnings("ignore:unclosed <(socket|ssl):ResourceWarning"),
+]
 
 CLIENTS = 3
 
@@ -41,6 +47,7 @@ def connected(hosts: str, timeout: float = 40, **options) -> Iterator[KazooClien
     finally:
         client.stop()
         client.close()
+        gc.collect()  # while the warnings about its sockets are ignored
 
 
 class Recipes:

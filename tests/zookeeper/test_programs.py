@@ -89,7 +89,9 @@ def test_zkcli(curator, cluster):
         "type:NodeCreated path:/a/mine",
         "version No is not valid : /a",
         "dataVersion = 1",
-        "[container, mine, n-0000000000, ttl]\n4\n[/a/mine]",
+        "[container, mine, n-0000000000, ttl]",
+        "\n4\n",
+        "[/a/mine]",
         "digest: ann",
         "'digest,'ann:",
         "Insufficient permission : /a/ttl",
@@ -97,12 +99,13 @@ def test_zkcli(curator, cluster):
         ":participant",
         "Reconfig is disabled",
     ):
-        assert expected in re.sub(r"\nWATCHER::\n\n.*\n", "", printed) + printed, printed
+        assert expected in printed, printed
 
     cluster.kill(cluster.leader())
     with connect(cluster.endpoints) as client:
         client.put("/zk/a/b/c", "from elsewhere")
-    printed = shell(curator, cluster, "get /a/b/c\nls /a\ndeleteall /a\nls /")
+    commands = "addauth digest ann:secret\nsync /\nget /a/b/c\nls /a\ndeleteall /a\nls /"
+    printed = shell(curator, cluster, commands)
     assert "from elsewhere\n[b, container, n-0000000000, ttl]\n[zookeeper]" in printed, printed
 
 

@@ -80,13 +80,15 @@ def _stat(service: Service, *, listed: bool = False) -> str:
 
 
 def _cons(service: Service) -> str:
-    return _lines(_client(each, brief=False) for each in service.connections) + "\n"
+    # Some parsers fail at the shorter line of a connection without a session, such as the one that asks.
+    listed = (each for each in service.connections if each.client.session)
+    return _lines(_client(each, brief=False) for each in listed) + "\n"
 
 
 def _client(connection: Connection, *, brief: bool) -> str:
     client, traffic = connection.client, connection.traffic
     figures = f"queued={connection.unanswered},recved={traffic.received},sent={traffic.sent}"
-    if client.session and not brief:
+    if not brief:
         offset_s = time.time() - asyncio.get_running_loop().time()
         least, mean, most = traffic.latency_ms
         figures += (
