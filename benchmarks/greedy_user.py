@@ -12,6 +12,7 @@ import asyncio
 import contextlib
 import itertools
 import json
+import math
 import multiprocessing
 import os
 import re
@@ -43,8 +44,8 @@ STALLS_SHOWN = 10
 PASSWORD = "a password"
 LIMITS = {
     "STATE_SIZE_BYTES_MAX": 128 << 20,
-    "SESSIONS_MAX": 2_000,
-    "WATCHES_MAX": 2_000,
+    "SESSIONS_MAX": 500,
+    "WATCHES_MAX": 500,
 }
 """Lower than the defaults, so that they are reached within seconds."""
 
@@ -161,8 +162,9 @@ async def all_sessions(user: Greedy) -> Iterable[str]:
 
 
 async def all_watches(user: Greedy) -> Iterable[str]:
-    for _ in range(200):
-        await user.held.enter_async_context(user.client.watch(f"/public/{next(user.numbers)}"))
+    for _ in range(50):
+        watch = user.client.watch(f"/public/{next(user.numbers)}", local=True)
+        await user.held.enter_async_context(watch)
     return ["OK"]
 
 
@@ -274,7 +276,7 @@ class Quiet:
 
 
 async def add_users(addresses: list[str]) -> None:
-    async with aio.connect(addresses, timeout_s=30) as client:
+    async with aio.connect(addresses, timeout_s=30, numbered_writes=False) as client:
         await client.put("/public/large", "x" * 100_000)
         for user in ("root", "quiet", "greedy"):
             await client.add_user(user, PASSWORD)
@@ -304,6 +306,8 @@ def peak_mib(pid: int) -> int:
 
 
 def percentile_ms(times: list[float], share: float) -> float:
+    if not times:
+        return math.inf
     return 1000 * times[min(int(share * len(times)), len(times) - 1)]
 
 
@@ -328,8 +332,12 @@ async def measure(cluster: Cluster, options: argparse.Namespace) -> bool:
         with ProcessPoolExecutor(1, multiprocessing.get_context("spawn")) as pool:
             greedy = asyncio.wrap_future(pool.submit(run_greedy, addresses, options))
             busy = await quiet.use_until(greedy)
-        removed = len(registered - await instances())
-        elections = (await client.status()).term - term
+        try:
+            removed = len(registered - await instances())
+            elections = (await client.status()).term - term
+        except CoordinatorError as error:
+            quiet.failures[f"the cluster does not answer at the end: {error}"] += 1
+            removed = elections = None
     for habit, answers in greedy.result().items():
         print(f"{habit:20}", ", ".join(f"{n} x {answer}" for answer, n in answers.most_common()))
     print(f"\n{'writes':20}{'count':>8}{'p50 ms':>10}{'p99 ms':>10}{'worst ms':>10}")
