@@ -181,6 +181,8 @@ class ZnodeStep(msgspec.Struct, frozen=True, gc=False, array_like=True):
     type: Annotated[int, msgspec.Meta(ge=1, le=3)]
     key: bytes
     acl: tuple[Acl, ...] = ()
+    parent_acl: tuple[Acl, ...] = ()
+    """Empty after new data, of which the watchers of the parent are not told."""
 
 
 class ZnodeBatch(Batch, frozen=True, gc=False, array_like=True):

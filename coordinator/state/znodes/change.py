@@ -48,13 +48,13 @@ class TreeChange:
         if folder is not None and folder.implied is not implied:
             self.set_folder(replace(folder, implied=implied))
 
-    def create(self, key: bytes, entry: Entry, *, counted: bool = True) -> None:
+    def create(self, key: bytes, entry: Entry, parent: Entry, *, counted: bool = True) -> None:
         """Adds a znode below an existing one. `counted`: it takes a sequence number."""
         self.entries[key] = entry
         if entry.implied:
             self.set_folder(Folder(key, 0, 0, self.revision, entry.znode))
         self._count_child(self.tree.parent_of(key), int(counted), 1)
-        self.steps.append(ZnodeStep(EventType.CREATED, key, entry.znode.acl))
+        self.steps.append(ZnodeStep(EventType.CREATED, key, entry.znode.acl, parent.znode.acl))
 
     def set_data(
         self, key: bytes, old: Entry, data: bytes | None, session: int, *, implied: bool = False
@@ -77,12 +77,13 @@ class TreeChange:
         """Removes a znode without children, and the parents that only it implied."""
         while True:
             self.entries[key] = self._folders[key] = None
-            self.steps.append(ZnodeStep(EventType.DELETED, key, entry.znode.acl))
-            key = self.tree.parent_of(key)
-            parent = self._count_child(key, 0, -1)
-            if parent.count or parent.implied is None or key in self.tree.built_in:
+            parent = self.entry(parent_key := self.tree.parent_of(key))
+            assert parent is not None
+            self.steps.append(ZnodeStep(EventType.DELETED, key, entry.znode.acl, parent.znode.acl))
+            left = self._count_child(parent_key, 0, -1).count
+            if left or not parent.implied or parent_key in self.tree.built_in:
                 return
-            entry = Entry(b"", 0, parent.implied)
+            key, entry = parent_key, parent
 
     def _count_child(self, key: bytes, created: int, count: int) -> Folder:
         old = self.folder(key) or Folder(key, 0, 0, 0)
@@ -116,13 +117,15 @@ def _put(change: TreeChange, key: bytes, value: bytes, session: int) -> Entry:
     if (old := change.entry(key)) is not None:
         return change.set_data(key, old, value, session)
     missing = [key]
-    while change.entry(parent := change.tree.parent_of(missing[-1])) is None:
-        missing.append(parent)
+    while (parent := change.entry(above := change.tree.parent_of(missing[-1]))) is None:
+        missing.append(above)
     znode = Znode(change.revision, change.time_ms, change.revision, change.time_ms)
-    for parent in reversed(missing[1:]):
-        change.create(parent, Entry(b"", 0, replace(znode, null=True), implied=True))
+    for above in reversed(missing[1:]):
+        entry = Entry(b"", 0, replace(znode, null=True), implied=True)
+        change.create(above, entry, parent)
+        parent = entry
     entry = Entry(value, session, znode)
-    change.create(key, entry)
+    change.create(key, entry, parent)
     return entry
 
 

@@ -1,6 +1,7 @@
 """The events that ZooKeeper's watches get for a revision.
 
-Usually they follow from the changes of keys, one step for each. Otherwise the batch names its steps (`ZnodeBatch`).
+Usually they follow from the changes of keys, one step for each, below a parent with the open ACL. Otherwise the batch
+names its steps (`ZnodeBatch`).
 """
 
 from __future__ import annotations

@@ -181,7 +181,7 @@ class Multi:
         zxid, time_ms = change.revision, change.time_ms
         znode = Znode(zxid, time_ms, zxid, time_ms, 0, 0, acl, op.data is None, ttl_ms)
         entry = Entry(op.data or b"", session, znode)
-        change.create(key, entry)
+        change.create(key, entry, parent)
         return ZnodeDone(path, entry.stat(None))
 
     def _delete(self, op: DeleteZnode, key: bytes) -> ZnodeDone | ZnodeError:
@@ -234,14 +234,14 @@ class Multi:
             return ZnodeError.BAD_ARGUMENTS
         if op.session and op.session not in self._sessions:
             return ZnodeError.SESSION_EXPIRED
-        if change.entry(self._tree.parent_of(key)) is None:
+        if (parent := change.entry(self._tree.parent_of(key))) is None:
             return ZnodeError.NO_NODE
         czxid = change.revision if old is None else old.znode.czxid
         times = czxid, op.ctime, change.revision, op.mtime
         znode = Znode(*times, op.version, op.aversion, acl, op.data is None, op.ttl_ms)
         entry = Entry(op.data or b"", op.session, znode)
         if old is None:
-            change.create(key, entry, counted=False)
+            change.create(key, entry, parent, counted=False)
         else:
             change.store(key, entry)
             change.steps.append(ZnodeStep(EventType.DATA_CHANGED, key, acl))

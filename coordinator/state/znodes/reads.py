@@ -97,7 +97,7 @@ class Znodes:
         return [key[len(tree.prefix) :] for key in found]
 
     def events(self, batch: Changes) -> list[ZnodeEvent]:
-        """Returns the events of a revision, in order. Those for the children of a znode have its current ACL."""
+        """Returns the events of a revision, in order."""
         tree, start = self._tree, len(self._tree.prefix)
         steps = batch.znode_steps
         found = []
@@ -109,11 +109,9 @@ class Znodes:
             if not step.key.startswith(tree.root):
                 continue  # It is from the time of another prefix.
             found.append(ZnodeEvent(EventType(step.type), step.key[start:], step.acl))
-            if step.type != EventType.DATA_CHANGED and step.key != tree.root:
-                key = tree.parent_of(step.key)
-                parent = tree.entry(self._keyspace, key)
-                acl = () if parent is None else parent.znode.acl
-                found.append(ZnodeEvent(EventType.CHILDREN_CHANGED, key[start:], acl))
+            if step.type != EventType.DATA_CHANGED:
+                parent = tree.parent_of(step.key)[start:]
+                found.append(ZnodeEvent(EventType.CHILDREN_CHANGED, parent, step.parent_acl))
         return found
 
     def expiring(self, after: bytes, limit: int, time_ms: int) -> list[tuple[bytes, bool]]:
