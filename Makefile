@@ -30,10 +30,10 @@ export PYTHONDONTWRITEBYTECODE :=
 export PATH := $(CURDIR)/$(BIN):$(PATH)
 
 .DEFAULT_GOAL := help
-.PHONY: help install run demo test test-all test-etcd test-consul test-compiled etcd browser gen docs check fix wheel compiler try-install bench peers clean python
+.PHONY: help install run demo test test-all test-etcd test-zookeeper test-consul test-compiled etcd zookeeper browser gen docs check fix wheel compiler try-install bench peers clean python
 
 help: ## List the targets
-	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-13s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
+	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-14s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
 
 install: $(INSTALLED) ## Install the server, the client and the tools into .venv
 
@@ -50,6 +50,7 @@ test: $(INSTALLED) ## Run all tests except the slow ones, in about three minutes
 # The timed tests mostly wait, so simulations use the idle processor time meanwhile. Status 5 means that no test was selected.
 test-all: $(INSTALLED) $(FUZZ_INSTALLED) ## Run all tests (ARGS: for pytest; SEEDS=2000: number of simulations)
 	@$(MAKE) --no-print-directory etcd || echo "The tests that need etcd are skipped."
+	@$(MAKE) --no-print-directory zookeeper || echo "The tests that need Debian's ZooKeeper are skipped."
 	@$(MAKE) --no-print-directory browser || echo "The tests that need a browser are skipped."
 	@export THOROUGH=1; run() { $(BIN)/python -m pytest "$$@" $(ARGS); note $$?; }; \
 	    note() { case $$1 in 0) passed=1;; 5) ;; *) failed=1;; esac; }; \
@@ -63,6 +64,9 @@ test-all: $(INSTALLED) $(FUZZ_INSTALLED) ## Run all tests (ARGS: for pytest; SEE
 test-etcd: $(INSTALLED) etcd ## Compare etcd's API with a real etcd (PROGRAMS=10000: number of random programs; SEED)
 	@$(BIN)/python -m pytest tests/etcd $(ARGS)
 
+test-zookeeper: $(INSTALLED) zookeeper ## Compare with a real ZooKeeper, and run its clients (PROGRAMS, SEED as above)
+	@$(BIN)/python -m pytest $(or $(ARGS),tests/zookeeper)
+
 test-consul: $(INSTALLED) ## Compare Consul's API with a real Consul, and run its clients (PROGRAMS, SEED as above)
 	@$(BIN)/python -m pytest tests/consul $(ARGS)
 
@@ -72,6 +76,13 @@ etcd:
 	    echo "Installing Debian's etcd-server and etcd-client ..."; \
 	    { apt-get update -qq && RUNLEVEL=1 DEBIAN_FRONTEND=noninteractive apt-get install -qq -y etcd-server etcd-client; } \
 	        >/dev/null 2>&1 || { echo "etcd is not installed. On Debian and Ubuntu: apt install etcd-server etcd-client" >&2; exit 1; }; }
+
+# Installs Debian's package if there is no ZooKeeper. This needs root.
+zookeeper:
+	@[ -e /usr/share/java/zookeeper.jar ] && command -v java >/dev/null || { \
+	    echo "Installing Debian's zookeeper ..."; \
+	    { apt-get update -qq && RUNLEVEL=1 DEBIAN_FRONTEND=noninteractive apt-get install -qq -y --no-install-recommends zookeeper; } \
+	        >/dev/null 2>&1 || { echo "ZooKeeper is not installed. On Debian and Ubuntu: apt install zookeeper" >&2; exit 1; }; }
 
 # Installs Debian's package if there is no browser. This needs root.
 browser: $(BROWSER_INSTALLED) ## Install Debian's Chromium, for the tests of the dashboard

@@ -88,19 +88,25 @@ def go(
     return str(program)
 
 
+def maven(pom: Path, name: str) -> Path:
+    """Installs the packages in a pom.xml; returns the folder whose `lib` contains them."""
+    need("mvn")
+    folder = CACHE / name
+    install(
+        ["cp", str(pom), "."],
+        ["mvn", "--quiet", "--batch-mode", "dependency:copy-dependencies", "-DoutputDirectory=lib"],
+        into=folder,
+    )
+    return folder
+
+
 def java(source: Path, name: str = "java") -> list[str]:
     """Builds a program with the packages in the pom.xml next to it; returns the command that runs it.
 
     `name` is that of the folder for these packages.
     """
-    need("mvn")
     need("javac")
-    folder = CACHE / name
-    install(
-        ["cp", str(source.with_name("pom.xml")), "."],
-        ["mvn", "--quiet", "--batch-mode", "dependency:copy-dependencies", "-DoutputDirectory=lib"],
-        into=folder,
-    )
+    folder = maven(source.with_name("pom.xml"), name)
     _build("javac", "-cp", "lib/*", "-d", "classes", str(source), folder=folder)
     package = re.search(r"^package (.+);$", source.read_text(), re.MULTILINE)
     main = f"{package[1]}.{source.stem}" if package else source.stem

@@ -92,7 +92,10 @@ class Run:
         return await session.connect(self._addresses[self._connections % len(self._addresses)])
 
     async def _expire(self, step: Expire) -> list[Any]:
-        session, observer = Session(SHORT_TIMEOUT_MS, self._event_zxids), Session(SESSION_TIMEOUT_MS_MAX, self._event_zxids)
+        session, observer = (
+            Session(SHORT_TIMEOUT_MS, self._event_zxids),
+            Session(SESSION_TIMEOUT_MS_MAX, self._event_zxids),
+        )
         self._opened += (session, observer)
         sign, began_s = self._root + b"-alive", time.monotonic()
         try:
@@ -137,7 +140,10 @@ class Run:
 def differences(program: list[Step], theirs: Trace, ours: Trace) -> Iterator[str]:
     """Yields the steps with different results. Our events may come before replies that theirs follow."""
     for number, (step, their, our) in enumerate(zip([*program, "end"], theirs, ours, strict=True)):
-        (their_events, their_places, their_rest), (events, places, rest) = _split(their), _split(our)
+        (their_events, their_places, their_rest), (events, places, rest) = (
+            _split(their),
+            _split(our),
+        )
         late = any(place > other for place, other in zip(places, their_places, strict=False))
         if late or (events, rest) != (their_events, their_rest):
             lines = [f"step {number}: {step}"]

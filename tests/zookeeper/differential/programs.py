@@ -105,7 +105,9 @@ class Writer:
             return Close(session)
         if dice < 0.08:
             count = 3 if self._one_shot else 0
-            lists = [{self._path(odd=0) for _ in range(self._random.randint(0, count))} for _ in "abc"]
+            lists = [
+                {self._path(odd=0) for _ in range(self._random.randint(0, count))} for _ in "abc"
+            ]
             return Leave(session, tuple(map(sorted, lists)))
         if dice < 0.08 + self._acl_share / 2:
             # ZooKeeper takes this request at once, whatever is in progress.
@@ -173,9 +175,13 @@ class Writer:
             mode = self._choice([0, 1])
             if mode and self._chance() < 0.5:
                 path = self._root
-            return Op.ADD_WATCH, fields(path, mode if self._modern else self._watched.setdefault(path, mode))
+            return Op.ADD_WATCH, fields(
+                path, mode if self._modern else self._watched.setdefault(path, mode)
+            )
         kinds = [1, 2, 3, 4, 5] if self._modern else [3] if self._persistent else [1, 2, 3]
-        return self._choice([Op.CHECK_WATCHES, Op.REMOVE_WATCHES]), fields(path, self._choice(kinds))
+        return self._choice([Op.CHECK_WATCHES, Op.REMOVE_WATCHES]), fields(
+            path, self._choice(kinds)
+        )
 
     def _other_read(self) -> Body:
         ops = [Op.GET_ACL, Op.GET_ACL, Op.GET_EPHEMERALS, Op.GET_ALL_CHILDREN_NUMBER]

@@ -75,7 +75,9 @@ def test_the_znodes_that_always_exist_are_the_same(pair):
     """Must be the first test, as the others change the root."""
     paths = [b"/", b"/zookeeper", b"/zookeeper/quota"]
     reads = [messages.read(op, path) for path in paths for op in (Op.GET_DATA, Op.GET_CHILDREN2)]
-    reads += [(op, fields(path)) for path in paths for op in (Op.GET_ACL, Op.GET_ALL_CHILDREN_NUMBER)]
+    reads += [
+        (op, fields(path)) for path in paths for op in (Op.GET_ACL, Op.GET_ALL_CHILDREN_NUMBER)
+    ]
     writes = [
         *(write(path) for path in paths for write in (messages.create, messages.delete)),
         messages.delete(b"/zookeeper/config"),
