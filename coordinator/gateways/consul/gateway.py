@@ -7,7 +7,7 @@ from collections.abc import Iterable
 import msgspec
 from aiohttp import web
 
-from coordinator.gateways.consul import kv, status, txn
+from coordinator.gateways.consul import events, kv, status, txn, unsupported
 from coordinator.gateways.consul.blocking import Queries
 from coordinator.gateways.consul.callers import Proxies
 from coordinator.gateways.consul.calls import Call, Frame, Route
@@ -34,7 +34,9 @@ def setup(host: Host) -> None:
         *kv.ROUTES,
         *txn.ROUTES,
         *Sessions(system).routes,
+        *events.ROUTES,
         *status.ROUTES,
+        *unsupported.ROUTES,
     ]
     router = Router(Frame(site, settings, Proxies(settings.consul_proxies), queries), routes)
     # Paths are matched here, as aiohttp decodes them first.

@@ -1,0 +1,87 @@
+"""The endpoints `event/…`. The newest events are keys, so users need the rights to their prefix."""
+
+from __future__ import annotations
+
+import secrets
+import uuid
+
+import msgspec
+from aiohttp import web
+
+from coordinator.gateways.consul.blocking import Answer
+from coordinator.gateways.consul.calls import Call, Route, reply
+from coordinator.gateways.consul.entries import read
+from coordinator.gateways.consul.errors import ConsulError
+from coordinator.state.commands import UNREADABLE, DeleteRange, Put, Range, Selector, Write
+from coordinator.state.consul.sessions import ROOT
+from coordinator.state.results import PutResult
+from coordinator.state.view import with_prefix
+
+EVENTS = ROOT + b"events/"
+EVENTS_MAX = 256
+SIZE_BYTES_MAX = 512
+"""Of an event's name, payload and filters together. Both limits are Consul's."""
+
+
+class Event(msgspec.Struct, rename="pascal", frozen=True):
+    """An event as it is stored."""
+
+    name: str
+    payload: bytes | None
+    node_filter: str
+    service_filter: str
+    tag_filter: str
+    salt: int
+
+
+async def fire(call: Call) -> web.Response:
+    if not call.name:
+        raise ConsulError(400, "Missing name")
+    call.node.require(DeleteRange(with_prefix(EVENTS)))
+    payload, filters = await call.body(), [call.text(name) for name in ("node", "service", "tag")]
+    if len(payload) + sum(map(len, (call.name, *filters))) > SIZE_BYTES_MAX:
+        raise ConsulError(500, f"user event exceeds configured limit of {SIZE_BYTES_MAX} bytes")
+    node, service, tag = filters
+    event = Event(call.name, payload or None, node, service, tag, secrets.randbits(63))
+    outcome = await call.propose(Write(Put(EVENTS, msgspec.json.encode(event), sequence=True)))
+    assert isinstance(outcome.result, PutResult)
+    oldest = int(outcome.result.key.removeprefix(EVENTS)) - EVENTS_MAX + 1
+    if oldest > 0:
+        await call.propose(Write(DeleteRange(Selector(EVENTS, b"%s%010d" % (EVENTS, oldest)))))
+    return reply(_document_of(event, outcome.revision))
+
+
+async def list_events(call: Call) -> web.Response:
+    selector, name = with_prefix(EVENTS), call.text("name")
+
+    def look() -> Answer:
+        documents, index = [], 0
+        for kv in read(call.node.state, Range(selector, limit=2 * EVENTS_MAX)).kvs:
+            try:
+                event = msgspec.json.decode(kv.value, type=Event)
+            except UNREADABLE:
+                continue
+            if name in ("", event.name):
+                index = kv.create_revision
+                documents.append(_document_of(event, index))
+        return Answer(documents, index=index, keys=(selector,))
+
+    return await call.query(look)
+
+
+def _document_of(event: Event, revision: int) -> dict[str, object]:
+    # Clients find the last event that they saw by its index, which they compute from the two halves of the id.
+    salt = event.salt % (1 << 64)
+    return {
+        "ID": str(uuid.UUID(int=salt << 64 | salt ^ revision)),
+        "Name": event.name,
+        "Payload": event.payload,
+        "NodeFilter": event.node_filter,
+        "ServiceFilter": event.service_filter,
+        "TagFilter": event.tag_filter,
+        "Version": 1,
+        "LTime": revision,
+    }
+
+
+ROUTES = (Route("PUT", "event/fire/*", fire), Route("GET", "event/list", list_events))

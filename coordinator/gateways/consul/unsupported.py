@@ -1,0 +1,36 @@
+"""The parts of Consul's API that have no counterpart here. Each answer says what to use instead."""
+
+from __future__ import annotations
+
+from functools import partial
+
+from aiohttp import web
+
+from coordinator.gateways.consul.calls import Call, Route
+from coordinator.gateways.consul.errors import ConsulError
+
+_REFUSALS = {
+    "Consul's service mesh is not supported: services find each other by /v1/health/service or DNS": (
+        "connect/* agent/connect/* catalog/connect/* catalog/gateway-services/* health/connect/* health/ingress/* "
+        "discovery-chain/* config config/*"
+    ),
+    "Consul's snapshots are not supported: use `coordctl snapshot save`, or `consul kv export`": "snapshot",
+    "Consul's policies and roles are not supported: a token acts as a user; see `coordctl user` and `coordctl role`": (
+        "acl/*"
+    ),
+    "This part of Consul's operator API is not supported: see `coordctl member`": "operator/*",
+    "There is one datacenter, without namespaces, partitions or peers": (
+        "namespace namespaces namespace/* partition partitions partition/* peerings peering/*"
+    ),
+}
+
+
+async def _refuse(text: str, call: Call) -> web.Response:
+    raise ConsulError(501, text)
+
+
+ROUTES = tuple(
+    Route("*", path, partial(_refuse, text))
+    for text, paths in _REFUSALS.items()
+    for path in paths.split()
+)

@@ -1,0 +1,157 @@
+"""Unmodified clients work while nodes are killed.
+
+Each program first tries single calls. Then three workers raise the key `counter` by a read and a write, which only a
+lock keeps apart, and print each number, until the program's input ends.
+"""
+
+import json
+import os
+import shutil
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from tests.clients import packages
+from tests.consul.balancer import balancer
+from tests.consul.conftest import api_of
+from tests.consul.servers import Api, consul_program
+from tests.waiting import wait_until
+
+pytestmark = [pytest.mark.full, pytest.mark.timeout(900)]
+
+PROGRAMS = Path(__file__).parent / "clients"
+GO_CLIENT = "github.com/hashicorp/consul/api@v1.34.5"
+
+
+def py_consul():
+    return [packages.python_with("py-consul"), str(PROGRAMS / "program_py_consul.py")]
+
+
+def node_consul():
+    folder = packages.npm("consul@2.0.1", name="node-consul")
+    return ["node", shutil.copy(PROGRAMS / "program.js", folder / "keys.js")]
+
+
+def go_client():
+    return [packages.go(PROGRAMS / "program.go", "go-consul", GO_CLIENT)]
+
+
+@pytest.fixture
+def address(cluster):
+    with balancer([api_of(cluster, number).address for number in (1, 2, 3)]) as address:
+        yield address
+
+
+def environment(address):
+    return {**os.environ, "CONSUL_HTTP_ADDR": address}
+
+
+def kill_nodes(cluster, progress):
+    """Kills the node that the clients use, and then the leader; `progress` returns once the clients have made some."""
+    for victim in (lambda: 1, cluster.leader):
+        progress()
+        cluster.kill(victim())
+        progress()
+        cluster.recover()
+    progress()
+
+
+@pytest.mark.parametrize("program", [py_consul, node_consul, go_client])
+def test_library(cluster, address, program, tmp_path):
+    command, printed, api = program(), tmp_path / "printed", Api(address)
+    api.put("kv/counter", b"0")
+
+    def numbers():
+        return [*map(int, printed.read_text().split())]
+
+    def progress():
+        wanted = len(numbers()) + 10
+        wait_until(lambda: process.poll() is not None or len(numbers()) >= wanted, 120)
+        assert process.poll() is None
+
+    with (
+        printed.open("w") as output,
+        subprocess.Popen(
+            command, stdin=subprocess.PIPE, stdout=output, env=environment(address)
+        ) as process,
+    ):
+        try:
+            kill_nodes(cluster, progress)
+            process.stdin.close()
+            assert process.wait(120) == 0
+        finally:
+            process.kill()
+    assert numbers() == [*range(1, int(api.get("kv/counter?raw").body) + 1)]
+
+
+def consul(address, *arguments, given=None, status=0):
+    done = subprocess.run(
+        [consul_program(), *arguments],
+        env=environment(address),
+        input=given,
+        capture_output=True,
+        text=True,
+        timeout=120,
+    )
+    assert done.returncode == status, done.stderr
+    return done.stdout
+
+
+def test_consul_kv(cluster, address):
+    numbers = iter(range(100))
+
+    def progress():
+        cluster.wait_ready()
+        number = str(next(numbers))
+        consul(address, "kv", "put", "-flags=3", f"app/{number}", number)
+        assert consul(address, "kv", "get", f"app/{number}") == f"{number}\n"
+
+    kill_nodes(cluster, progress)
+    exported = consul(address, "kv", "export", "app/")
+    assert [(each["key"], each["flags"]) for each in json.loads(exported)] == [
+        (f"app/{number}", 3) for number in range(5)
+    ]
+    consul(address, "kv", "put", "-cas", "-modify-index=1", "app/0", "x", status=1)
+    consul(address, "kv", "delete", "-recurse", "app/")
+    consul(address, "kv", "get", "app/0", status=1)
+    consul(address, "kv", "import", "-", given=exported)
+    assert consul(address, "kv", "get", "-keys").split() == ["app/"]
+    assert consul(address, "kv", "get", "-recurse", "app/4") == "app/4:4\n"
+
+
+@pytest.mark.parametrize("holders", [1, 2])
+def test_consul_lock(cluster, holders, tmp_path):
+    """The command gives up when its connection breaks, as it does without its agent, so its own node stays."""
+    own = cluster.leader() % 3 + 1
+    address = api_of(cluster, own).address
+    child = "import os, sys; os.mkdir(sys.argv[1]); sys.stdin.read()"
+    started = []
+
+    def holding():
+        return [number for number in range(len(started)) if (tmp_path / str(number)).exists()]
+
+    try:
+        for number in range(holders + 1):
+            command = [consul_program(), "lock", f"-n={holders}", "-pass-stdin", "-shell=false"]
+            command += ["job", sys.executable, "-c", child, str(tmp_path / str(number))]
+            started.append(
+                subprocess.Popen(command, stdin=subprocess.PIPE, env=environment(address))
+            )
+            wait_until(lambda: len(Api(address).get("session/list").json) == len(started), 60)
+            wait_until(lambda: len(holding()) >= min(len(started), holders), 60)
+        cluster.kill(cluster.leader())
+        cluster.wait_ready()
+        assert holding() == [*range(holders)]
+        assert [process.poll() for process in started] == [None] * len(started)
+        started[0].stdin.close()
+        wait_until(lambda: len(holding()) == holders + 1, 60)
+        for process in started:
+            process.stdin.close()
+        assert [process.wait(60) for process in started] == [0] * len(started)
+    finally:
+        for process in started:
+            process.kill()
+            process.stdin.close()
+            process.wait()
