@@ -99,7 +99,8 @@ PACKAGES = {
         f"metrics.measures audit.log access.logins {GATEWAY}", "aiohttp prometheus_client"
     ),
     "gateways.consul": allow(
-        f"access.tokens state.consul.sessions {GATEWAY}", "aiohttp msgspec structlog"
+        f"access.api_tokens access.tokens state.consul.sessions {GATEWAY}",
+        "aiohttp msgspec structlog",
     ),
     "gateways.dns": allow(f"net.outbound.resolver {GATEWAY}", "structlog"),
     "gateways.etcd": allow(

@@ -10,12 +10,14 @@ from coordinator.errors import unknown_command
 from coordinator.state.accounts import Need
 from coordinator.state.commands import (
     AddRole,
+    AddToken,
     AddUser,
     ChangeAccounts,
     ChangePassword,
     ClientCommand,
     Compact,
     DeleteRole,
+    DeleteToken,
     DeleteUser,
     DisableAuth,
     EnableAuth,
@@ -89,6 +91,11 @@ def _describe_accounts(command: ChangeAccounts) -> Event:
             return change("grant role", user=user, role=role)
         case RevokeRole(user=user, role=role):
             return change("revoke role", user=user, role=role)
+        case AddToken(user=user, token=token):
+            return change("create token", user=user, token=token.id[:8])
+        case DeleteToken(id=id):
+            # Only its beginning, as somebody may give the secret by mistake.
+            return change("revoke token", token=id[:8])
         case AddRole(name=name):
             return change("add role", role=name)
         case DeleteRole(name=name):

@@ -90,6 +90,11 @@ def join_secret(accounts: Accounts, member: int) -> str:
     return base64.urlsafe_b64encode(signature[:JOIN_SECRET_BYTES]).decode()
 
 
+def hash_of_secret(secret: str) -> bytes:
+    """Returns what the cluster stores of an API token; see `api_tokens.py`."""
+    return hashlib.sha256(secret.encode(errors="surrogatepass")).digest()
+
+
 class TokenVerifier:
     """Finds the users of tokens."""
 
@@ -103,7 +108,10 @@ class TokenVerifier:
             self._secret = accounts.secret
             self._verified.clear()
         claims = self._verified.get(token) or self._verify(token)
-        if claims is None or claims.expires_ms <= _now_ms():
+        if claims is None:
+            found = accounts.token_with(hash_of_secret(token))
+            return None if found is None else found[0]
+        if claims.expires_ms <= _now_ms():
             return None
         user = accounts.user(claims.user)
         return claims.user if user is not None and user.epoch == claims.epoch else None

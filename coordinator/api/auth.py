@@ -7,6 +7,7 @@ from collections.abc import Awaitable, Callable, Iterator
 from itertools import islice
 from typing import Any
 
+from coordinator.access import api_tokens
 from coordinator.access.explain import explain
 from coordinator.access.logins import Logins
 from coordinator.access.user_node import UserNode
@@ -32,7 +33,7 @@ from coordinator.state.commands import (
     RevokePermission,
     RevokeRole,
 )
-from coordinator.state.model import Access, Permission
+from coordinator.state.model import Access, ApiToken, Permission
 from coordinator.state.results import Code, Failure
 from coordinator_client.pb import auth_pb2 as pb
 from coordinator_client.pb import common_pb2
@@ -64,6 +65,9 @@ class AuthService:
             ("ListUsers", pb.ListUsersRequest, pb.ListUsersResponse, self.list_users),
             ("GrantRole", pb.GrantRoleRequest, pb.AuthResponse, self.grant_role),
             ("RevokeRole", pb.RevokeRoleRequest, pb.AuthResponse, self.revoke_role),
+            ("CreateToken", pb.CreateTokenRequest, pb.CreateTokenResponse, self.create_token),
+            ("RevokeToken", pb.RevokeTokenRequest, pb.AuthResponse, self.revoke_token),
+            ("ListTokens", pb.ListTokensRequest, pb.ListTokensResponse, self.list_tokens),
             ("AddRole", pb.AddRoleRequest, pb.AuthResponse, self.add_role),
             ("DeleteRole", pb.DeleteRoleRequest, pb.AuthResponse, self.delete_role),
             ("GetRole", pb.GetRoleRequest, pb.GetRoleResponse, self.get_role),
@@ -201,6 +205,42 @@ class AuthService:
         selector = self._convert.selector(f"{field}.selector", permission.selector)
         return Permission(selector.key, selector.end, Access(permission.access))
 
+    # --- API tokens -------------------------------------------------------------------------------------
+
+    async def create_token(
+        self, call: Call, request: pb.CreateTokenRequest
+    ) -> pb.CreateTokenResponse:
+        """Creates an API token."""
+        self._node.require_root()
+        token, secret = await api_tokens.create(
+            self._node,
+            request.user,
+            request.description,
+            self._deadline(call),
+            secret=request.secret,
+        )
+        return pb.CreateTokenResponse(
+            header=render.header(self._node),
+            token=_token_message(request.user, token),
+            secret=secret,
+        )
+
+    async def revoke_token(self, call: Call, request: pb.RevokeTokenRequest) -> pb.AuthResponse:
+        """Revokes an API token."""
+        await api_tokens.revoke(self._node, request.id, self._deadline(call))
+        return pb.AuthResponse(header=render.header(self._node))
+
+    async def list_tokens(self, call: Call, request: pb.ListTokensRequest) -> pb.ListTokensResponse:
+        """Lists the API tokens."""
+        await self._read(call)
+        self._node.require_root()
+        found = self._node.state.accounts.tokens(request.start_after)
+        return pb.ListTokensResponse(
+            header=render.header(self._node),
+            tokens=[_token_message(*each) for each in found[:PAGE_NAMES]],
+            more=len(found) > PAGE_NAMES,
+        )
+
     # --- queries ----------------------------------------------------------------------------------------
 
     async def get_user(self, call: Call, request: pb.GetUserRequest) -> pb.GetUserResponse:
@@ -259,6 +299,12 @@ class AuthService:
 def _page(names: Iterator[str]) -> tuple[list[str], bool]:
     """Returns the first page of names, and whether there are more."""
     return list(islice(names, PAGE_NAMES)), next(names, None) is not None
+
+
+def _token_message(user: str, token: ApiToken) -> pb.ApiToken:
+    return pb.ApiToken(
+        id=token.id, user=user, description=token.description, created_ms=token.created_ms
+    )
 
 
 def _permission_message(permission: Permission) -> pb.Permission:

@@ -19,6 +19,8 @@ _STATUS = {
     Code.PERMISSION_DENIED: (Status.PERMISSION_DENIED, ""),
     Code.USER_EXISTS: (Status.ALREADY_EXISTS, ""),
     Code.USER_NOT_FOUND: (Status.NOT_FOUND, ""),
+    Code.TOKEN_EXISTS: (Status.ALREADY_EXISTS, ""),
+    Code.TOKEN_NOT_FOUND: (Status.NOT_FOUND, ""),
     Code.ROLE_EXISTS: (Status.ALREADY_EXISTS, ""),
     Code.ROLE_NOT_FOUND: (Status.NOT_FOUND, ""),
     Code.ROLE_NOT_GRANTED: (Status.NOT_FOUND, ""),

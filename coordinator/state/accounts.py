@@ -20,10 +20,12 @@ from coordinator.errors import RequestError, permission_denied
 from coordinator.state.commands import (
     AccountChange,
     AddRole,
+    AddToken,
     AddUser,
     ChangePassword,
     DeleteRange,
     DeleteRole,
+    DeleteToken,
     DeleteUser,
     DisableAuth,
     EnableAuth,
@@ -39,7 +41,7 @@ from coordinator.state.commands import (
 )
 from coordinator.state.copy_on_write import CopyOnWriteMap, FrozenMap
 from coordinator.state.digest import RECORD_OVERHEAD_BYTES, encode, hash_of
-from coordinator.state.model import SYSTEM, Access, Permission, Role, Session, User
+from coordinator.state.model import SYSTEM, Access, ApiToken, Permission, Role, Session, User
 from coordinator.state.results import Code, Done, Failure
 from coordinator.state.view import bounds, prefix_end
 
@@ -49,6 +51,7 @@ USERS_MAX = 100_000
 ROLES_MAX = 10_000
 ROLES_PER_USER_MAX = 1_000
 PERMISSIONS_PER_ROLE_MAX = 10_000
+TOKENS_MAX = 10_000
 """Constants and no settings: every member must refuse the same commands."""
 
 SHOWN_KEY_BYTES = 200
@@ -323,6 +326,9 @@ class Accounts:
         self.size_bytes = 0
         self._users: CopyOnWriteMap[str, User] = CopyOnWriteMap()
         self._roles: CopyOnWriteMap[str, Role] = CopyOnWriteMap()
+        # The API tokens with their users, by id and by hash.
+        self._tokens: dict[str, tuple[str, ApiToken]] = {}
+        self._token_ids: dict[bytes, str] = {}
         # Computed when needed, until a change that concerns them.
         self._rights: dict[str, Rights] = {}
         self._rights_of_roles: dict[str, Rights] = {}
@@ -345,6 +351,18 @@ class Accounts:
     def roles(self, start_after: str = "") -> Iterator[Role]:
         """Yields the roles with a greater name, ascending. None may change meanwhile."""
         return self._roles.above(start_after)
+
+    def token(self, id: str) -> tuple[str, ApiToken] | None:
+        """Returns an API token with the name of its user."""
+        return self._tokens.get(id)
+
+    def token_with(self, hash: bytes) -> tuple[str, ApiToken] | None:
+        """Like `token`, by the hash of the secret."""
+        return self._tokens[self._token_ids[hash]] if hash in self._token_ids else None
+
+    def tokens(self, start_after: str = "") -> list[tuple[str, ApiToken]]:
+        """Returns the API tokens with a greater id, ascending, with the names of their users."""
+        return [self._tokens[id] for id in sorted(self._tokens) if id > start_after]
 
     def owns(self, name: str, store_revision: int) -> bool:
         """Returns whether what was written under a name at a revision belongs to the user who has that name now."""
@@ -403,6 +421,13 @@ class Accounts:
         if record is not None:
             self.hash += sign * hash_of_account(record)
             self.size_bytes += sign * size_of_account(record)
+        if isinstance(record, User):
+            for token in record.tokens:
+                if sign > 0:
+                    self._tokens[token.id] = record.name, token
+                    self._token_ids[token.hash] = token.id
+                else:
+                    del self._tokens[token.id], self._token_ids[token.hash]
 
     def _changed(self, user: str | None = None, role: str | None = None) -> None:
         """Notes a change. `user`, `role`: whose rights it concerns.
@@ -483,6 +508,29 @@ class Accounts:
 
     def _set_roles(self, user: User, roles: list[str]) -> None:
         self._set(self._users, user.name, msgspec.structs.replace(user, roles=tuple(roles)))
+
+    def _add_token(self, change: AddToken) -> Failure | None:
+        user, token = self._users.get(change.user), change.token
+        if user is None:
+            return _NO_USER
+        if token.id in self._tokens or token.hash in self._token_ids:
+            return Failure(Code.TOKEN_EXISTS, "a token with this id or secret exists already")
+        if len(self._tokens) >= TOKENS_MAX:
+            return _full("API tokens", TOKENS_MAX)
+        self._set_tokens(user, (*user.tokens, token))
+        return None
+
+    def _delete_token(self, change: DeleteToken) -> Failure | None:
+        found = self._tokens.get(change.id)
+        user = None if found is None else self._users.get(found[0])
+        if user is None:
+            return Failure(Code.TOKEN_NOT_FOUND, "the token does not exist")
+        self._set_tokens(user, tuple([each for each in user.tokens if each.id != change.id]))
+        return None
+
+    def _set_tokens(self, user: User, tokens: tuple[ApiToken, ...]) -> None:
+        self._changed()
+        self._set(self._users, user.name, msgspec.structs.replace(user, tokens=tokens))
 
     def _add_role(self, change: AddRole) -> Failure | None:
         if not _is_name(change.name):
@@ -565,6 +613,8 @@ _CHANGES: dict[type, Callable[[Accounts, Any], Failure | None]] = {
     ChangePassword: Accounts._change_password,
     GrantRole: Accounts._grant_role,
     RevokeRole: Accounts._revoke_role,
+    AddToken: Accounts._add_token,
+    DeleteToken: Accounts._delete_token,
     AddRole: Accounts._add_role,
     DeleteRole: Accounts._delete_role,
     GrantPermission: Accounts._grant_permission,

@@ -18,7 +18,7 @@ from typing import Annotated, Never, TypeVar
 
 import msgspec
 
-from coordinator.state.model import Acl, Cause, Identity, Permission, RaisedAlarm
+from coordinator.state.model import Acl, ApiToken, Cause, Identity, Permission, RaisedAlarm
 
 FORMAT_VERSION = 1
 TIMED_FORMAT_VERSION = 2
@@ -375,6 +375,19 @@ class RevokeRole(msgspec.Struct, frozen=True, gc=False, array_like=True, tag="ur
     role: str
 
 
+class AddToken(msgspec.Struct, frozen=True, gc=False, array_like=True, tag="ka"):
+    """Gives a user an API token."""
+
+    user: str
+    token: ApiToken
+
+
+class DeleteToken(msgspec.Struct, frozen=True, gc=False, array_like=True, tag="kd"):
+    """Revokes an API token."""
+
+    id: str
+
+
 class AddRole(msgspec.Struct, frozen=True, gc=False, array_like=True, tag="ra"):
     """Adds a role without permissions."""
 
@@ -418,6 +431,8 @@ AccountChange = (
     | ChangePassword
     | GrantRole
     | RevokeRole
+    | AddToken
+    | DeleteToken
     | AddRole
     | DeleteRole
     | GrantPermission

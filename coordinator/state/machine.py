@@ -13,10 +13,12 @@ from coordinator.state import commands, counters, schemas, snapshot
 from coordinator.state.accounts import DENIED, Accounts, may_use, sessions_of
 from coordinator.state.archive import ROOTS, Archive
 from coordinator.state.commands import (
+    AddToken,
     ChangeAccounts,
     Command,
     Compact,
     ConsulSessionOpen,
+    DeleteToken,
     DeleteUser,
     DigestCheck,
     EntryTxn,
@@ -822,6 +824,8 @@ def too_early(command: Command, version: int) -> Failure | None:
     if isinstance(command, (SessionExpire, LeaderElected, DigestCheck, UseVersion)):
         return None
     if isinstance(command, ChangeAccounts):
+        if isinstance(command.change, (AddToken, DeleteToken)) and version < IDENTITY_VERSION:
+            return NEEDS_VERSION_3
         return OLD_VERSION if version < 2 else None
     if isinstance(command, SetAlarm):
         return UNDECODABLE if version < 2 else None

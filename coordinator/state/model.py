@@ -207,6 +207,16 @@ class Permission(msgspec.Struct, frozen=True, gc=False, array_like=True):
     access: Access
 
 
+class ApiToken(msgspec.Struct, frozen=True, gc=False, array_like=True):
+    """A token that acts as its user until it is revoked."""
+
+    id: str
+    hash: bytes
+    """The SHA-256 of its secret."""
+    description: str = ""
+    created_ms: int = 0
+
+
 class User(msgspec.Struct, frozen=True, gc=False, array_like=True):
     """A user, who logs in with a password or shows a certificate with this name."""
 
@@ -219,6 +229,7 @@ class User(msgspec.Struct, frozen=True, gc=False, array_like=True):
     """The revision of the accounts at which the password was set: older tokens are void."""
     created_revision: int = 0
     """The revision of the store when the user was added; 0: that was before IDENTITY_VERSION."""
+    tokens: tuple[ApiToken, ...] = ()
 
 
 class Role(msgspec.Struct, frozen=True, gc=False, array_like=True):

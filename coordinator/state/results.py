@@ -51,6 +51,8 @@ class Code(enum.IntEnum):
     """A document lacks a proof that it fits its schema."""
     OUT_OF_ORDER = 26
     """A write of znodes has overtaken another one of its session."""
+    TOKEN_EXISTS = 27
+    TOKEN_NOT_FOUND = 28
 
 
 class Failure(msgspec.Struct, frozen=True, gc=False, array_like=True, tag="f"):

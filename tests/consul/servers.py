@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import http.client
 import json
+import os
 import subprocess
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -69,6 +70,24 @@ class Api:
 def consul_program() -> str:
     """Returns the path of the command `consul`. Skips the test if it can't be installed."""
     return str(packages.conda(f"consul={VERSION}", name="consul") / "consul")
+
+
+def environment(address):
+    return {**os.environ, "CONSUL_HTTP_ADDR": address}
+
+
+def consul(address, *arguments, given=None, status=0):
+    """Runs the command `consul` as a client of an address; returns its output."""
+    done = subprocess.run(
+        [consul_program(), *arguments],
+        env=environment(address),
+        input=given,
+        capture_output=True,
+        text=True,
+        timeout=120,
+    )
+    assert done.returncode == status, done.stderr
+    return done.stdout
 
 
 @contextmanager

@@ -5,7 +5,6 @@ lock keeps apart, and print each number, until the program's input ends.
 """
 
 import json
-import os
 import shutil
 import subprocess
 import sys
@@ -16,7 +15,7 @@ import pytest
 from tests.clients import packages
 from tests.consul.balancer import balancer
 from tests.consul.conftest import api_of
-from tests.consul.servers import Api, consul_program
+from tests.consul.servers import Api, consul, consul_program, environment
 from tests.waiting import wait_until
 
 pytestmark = [pytest.mark.full, pytest.mark.timeout(900)]
@@ -42,10 +41,6 @@ def go_client():
 def address(cluster):
     with balancer([api_of(cluster, number).address for number in (1, 2, 3)]) as address:
         yield address
-
-
-def environment(address):
-    return {**os.environ, "CONSUL_HTTP_ADDR": address}
 
 
 def kill_nodes(cluster, progress):
@@ -84,19 +79,6 @@ def test_library(cluster, address, program, tmp_path):
         finally:
             process.kill()
     assert numbers() == [*range(1, int(api.get("kv/counter?raw").body) + 1)]
-
-
-def consul(address, *arguments, given=None, status=0):
-    done = subprocess.run(
-        [consul_program(), *arguments],
-        env=environment(address),
-        input=given,
-        capture_output=True,
-        text=True,
-        timeout=120,
-    )
-    assert done.returncode == status, done.stderr
-    return done.stdout
 
 
 def test_consul_kv(cluster, address):

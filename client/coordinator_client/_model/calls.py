@@ -174,6 +174,15 @@ AUTH_DISABLE = Method(
     "/coordinator.v1.Auth/Disable", auth_pb2.AuthDisableRequest, auth_pb2.AuthResponse
 )
 ADD_USER = Method("/coordinator.v1.Auth/AddUser", auth_pb2.AddUserRequest, auth_pb2.AuthResponse)
+CREATE_TOKEN = Method(
+    "/coordinator.v1.Auth/CreateToken", auth_pb2.CreateTokenRequest, auth_pb2.CreateTokenResponse
+)
+REVOKE_TOKEN = Method(
+    "/coordinator.v1.Auth/RevokeToken", auth_pb2.RevokeTokenRequest, auth_pb2.AuthResponse
+)
+LIST_TOKENS = Method(
+    "/coordinator.v1.Auth/ListTokens", auth_pb2.ListTokensRequest, auth_pb2.ListTokensResponse
+)
 DELETE_USER = Method(
     "/coordinator.v1.Auth/DeleteUser", auth_pb2.DeleteUserRequest, auth_pb2.AuthResponse
 )
@@ -279,6 +288,12 @@ def event_batch(batch: common_pb2.EventBatch) -> model.EventBatch:
     return model.EventBatch(
         batch.revision, tuple(event(message, author, time) for message in batch.events)
     )
+
+
+def api_token(message: auth_pb2.ApiToken, secret: str = "") -> model.ApiToken:
+    """Converts an API token."""
+    created = time_of(message.created_ms)
+    return model.ApiToken(message.id, message.user, message.description, created, secret)
 
 
 def event(message: common_pb2.Event, author: str = "", time: datetime | None = None) -> model.Event:

@@ -399,6 +399,18 @@ class AuthStatus:
 
 
 @dataclass(frozen=True, slots=True)
+class ApiToken:
+    """A token that acts as a user until it is revoked, or the user is deleted."""
+
+    id: str
+    user: str
+    description: str
+    created: datetime | None
+    secret: str = field(repr=False)
+    """What programs send as their token; empty unless it was just created."""
+
+
+@dataclass(frozen=True, slots=True)
 class Token:
     """A log-in of a user."""
 

@@ -120,6 +120,38 @@ class Accounts(io.LoopBound):
         )
         self._change(calls.REVOKE_ROLE, request)
 
+    # --- API tokens -----------------------------------------------------------------------------
+
+    def create_api_token(
+        self, user: str, *, description: str = "", secret: str | None = None
+    ) -> model.ApiToken:
+        """Creates a long-lived token for programs that can't log in. Raises NotFound or AlreadyExists.
+
+        `secret`: one that programs have already; by default a random one.
+        """
+        request = auth_pb2.CreateTokenRequest(
+            user=validation.text(user, "user"),
+            description=description and validation.text(description, "description"),
+            secret="" if secret is None else _password(secret),
+        )
+        reply = self._connection.call(calls.CREATE_TOKEN, request, safe=False)
+        return calls.api_token(reply.token, reply.secret)
+
+    def revoke_api_token(self, id: str) -> None:
+        """Revokes an API token. Raises NotFound."""
+        request = auth_pb2.RevokeTokenRequest(id=validation.text(id, "id"))
+        self._change(calls.REVOKE_TOKEN, request)
+
+    def api_tokens(self) -> tuple[model.ApiToken, ...]:
+        """Returns all API tokens, without their secrets, in ascending order of the id."""
+        found: list[model.ApiToken] = []
+        while True:
+            request = auth_pb2.ListTokensRequest(start_after=found[-1].id if found else "")
+            reply = self._connection.call(calls.LIST_TOKENS, request, safe=True)
+            found += map(calls.api_token, reply.tokens)
+            if not (reply.more and reply.tokens):
+                return tuple(found)
+
     # --- roles ----------------------------------------------------------------------------------
 
     def add_role(self, name: str) -> None:

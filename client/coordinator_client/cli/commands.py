@@ -17,6 +17,7 @@ from coordinator_client.cli import (
     quotas,
     services,
     sessions,
+    tokens,
 )
 from coordinator_client.cli.config_files.commands import pull, push
 from coordinator_client.cli.options import ErrorExits, prefer_own, shared_options
@@ -63,6 +64,7 @@ for command in (
     accounts.logout,
     accounts.user,
     accounts.role,
+    tokens.token,
     accounts.auth,
     quotas.quota,
     quotas.top,

@@ -92,6 +92,21 @@ class AuthStub(object):
                 request_serializer=coordinator__client_dot_pb_dot_auth__pb2.RevokeRoleRequest.SerializeToString,
                 response_deserializer=coordinator__client_dot_pb_dot_auth__pb2.AuthResponse.FromString,
                 _registered_method=True)
+        self.CreateToken = channel.unary_unary(
+                '/coordinator.v1.Auth/CreateToken',
+                request_serializer=coordinator__client_dot_pb_dot_auth__pb2.CreateTokenRequest.SerializeToString,
+                response_deserializer=coordinator__client_dot_pb_dot_auth__pb2.CreateTokenResponse.FromString,
+                _registered_method=True)
+        self.RevokeToken = channel.unary_unary(
+                '/coordinator.v1.Auth/RevokeToken',
+                request_serializer=coordinator__client_dot_pb_dot_auth__pb2.RevokeTokenRequest.SerializeToString,
+                response_deserializer=coordinator__client_dot_pb_dot_auth__pb2.AuthResponse.FromString,
+                _registered_method=True)
+        self.ListTokens = channel.unary_unary(
+                '/coordinator.v1.Auth/ListTokens',
+                request_serializer=coordinator__client_dot_pb_dot_auth__pb2.ListTokensRequest.SerializeToString,
+                response_deserializer=coordinator__client_dot_pb_dot_auth__pb2.ListTokensResponse.FromString,
+                _registered_method=True)
         self.AddRole = channel.unary_unary(
                 '/coordinator.v1.Auth/AddRole',
                 request_serializer=coordinator__client_dot_pb_dot_auth__pb2.AddRoleRequest.SerializeToString,
@@ -162,7 +177,7 @@ class AuthServicer(object):
         raise NotImplementedError('Method not implemented!')
 
     def Disable(self, request, context):
-        """Turns authentication off. All tokens become invalid.
+        """Turns authentication off. The tokens of all log-ins become invalid.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -181,7 +196,7 @@ class AuthServicer(object):
         raise NotImplementedError('Method not implemented!')
 
     def ChangePassword(self, request, context):
-        """Replaces the password of a user; the user's tokens become invalid.
+        """Replaces the password of a user; the tokens of the user's log-ins become invalid.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -206,6 +221,25 @@ class AuthServicer(object):
         raise NotImplementedError('Method not implemented!')
 
     def RevokeRole(self, request, context):
+        """Missing associated documentation comment in .proto file."""
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def CreateToken(self, request, context):
+        """Creates an API token, which acts as a user until it is revoked or the user is deleted.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def RevokeToken(self, request, context):
+        """Missing associated documentation comment in .proto file."""
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def ListTokens(self, request, context):
         """Missing associated documentation comment in .proto file."""
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -321,6 +355,21 @@ def add_AuthServicer_to_server(servicer, server):
                     servicer.RevokeRole,
                     request_deserializer=coordinator__client_dot_pb_dot_auth__pb2.RevokeRoleRequest.FromString,
                     response_serializer=coordinator__client_dot_pb_dot_auth__pb2.AuthResponse.SerializeToString,
+            ),
+            'CreateToken': grpc.unary_unary_rpc_method_handler(
+                    servicer.CreateToken,
+                    request_deserializer=coordinator__client_dot_pb_dot_auth__pb2.CreateTokenRequest.FromString,
+                    response_serializer=coordinator__client_dot_pb_dot_auth__pb2.CreateTokenResponse.SerializeToString,
+            ),
+            'RevokeToken': grpc.unary_unary_rpc_method_handler(
+                    servicer.RevokeToken,
+                    request_deserializer=coordinator__client_dot_pb_dot_auth__pb2.RevokeTokenRequest.FromString,
+                    response_serializer=coordinator__client_dot_pb_dot_auth__pb2.AuthResponse.SerializeToString,
+            ),
+            'ListTokens': grpc.unary_unary_rpc_method_handler(
+                    servicer.ListTokens,
+                    request_deserializer=coordinator__client_dot_pb_dot_auth__pb2.ListTokensRequest.FromString,
+                    response_serializer=coordinator__client_dot_pb_dot_auth__pb2.ListTokensResponse.SerializeToString,
             ),
             'AddRole': grpc.unary_unary_rpc_method_handler(
                     servicer.AddRole,
@@ -663,6 +712,87 @@ class Auth(object):
             '/coordinator.v1.Auth/RevokeRole',
             coordinator__client_dot_pb_dot_auth__pb2.RevokeRoleRequest.SerializeToString,
             coordinator__client_dot_pb_dot_auth__pb2.AuthResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def CreateToken(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/coordinator.v1.Auth/CreateToken',
+            coordinator__client_dot_pb_dot_auth__pb2.CreateTokenRequest.SerializeToString,
+            coordinator__client_dot_pb_dot_auth__pb2.CreateTokenResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def RevokeToken(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/coordinator.v1.Auth/RevokeToken',
+            coordinator__client_dot_pb_dot_auth__pb2.RevokeTokenRequest.SerializeToString,
+            coordinator__client_dot_pb_dot_auth__pb2.AuthResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def ListTokens(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/coordinator.v1.Auth/ListTokens',
+            coordinator__client_dot_pb_dot_auth__pb2.ListTokensRequest.SerializeToString,
+            coordinator__client_dot_pb_dot_auth__pb2.ListTokensResponse.FromString,
             options,
             channel_credentials,
             insecure,

@@ -177,7 +177,7 @@ class Call:
         wait_s = self._wait_s()
         revision = await self.read(catalog=catalog, local=local)
         if not (index or hash or cached):
-            return await self._response(look())
+            return await self.respond(look())
         queries = self._frame.queries
         identity = (
             self.node.user,
@@ -196,7 +196,7 @@ class Call:
                     # The index of what is absent rises with changes that are not watched.
                     changed = look()
             answer = changed
-        return await self._response(answer)
+        return await self.respond(answer)
 
     def _wait_s(self) -> float:
         try:
@@ -206,7 +206,8 @@ class Call:
         wait_s = min(wait_s, WAIT_S_MAX) if wait_s > 0 else WAIT_S_DEFAULT
         return wait_s * (1 + JITTER * random.random())
 
-    async def _response(self, answer: Answer) -> web.Response:
+    async def respond(self, answer: Answer) -> web.Response:
+        """Returns an answer at once, with the headers of a query."""
         await answer.finish()
         if answer.hash:
             headers = {"X-Consul-ContentHash": answer.hash}

@@ -7,7 +7,7 @@ from collections.abc import Iterable
 import msgspec
 from aiohttp import web
 
-from coordinator.gateways.consul import events, kv, status, txn, unsupported
+from coordinator.gateways.consul import acl, events, kv, status, txn, unsupported
 from coordinator.gateways.consul.blocking import Queries
 from coordinator.gateways.consul.callers import Proxies
 from coordinator.gateways.consul.calls import Call, Frame, Route
@@ -34,6 +34,7 @@ def setup(host: Host) -> None:
         *kv.ROUTES,
         *txn.ROUTES,
         *Sessions(system).routes,
+        *acl.ROUTES,
         *events.ROUTES,
         *status.ROUTES,
         *unsupported.ROUTES,

@@ -6,6 +6,7 @@ import pytest
 from coordinator.state import commands
 from coordinator.state.commands import (
     AddRole,
+    AddToken,
     AddUser,
     ChangeAccounts,
     ChangePassword,
@@ -14,6 +15,7 @@ from coordinator.state.commands import (
     Compare,
     DeleteRange,
     DeleteRole,
+    DeleteToken,
     DeleteUser,
     DigestCheck,
     DisableAuth,
@@ -39,7 +41,7 @@ from coordinator.state.commands import (
     UseVersion,
     Write,
 )
-from coordinator.state.model import Access, Cause, Permission, RaisedAlarm
+from coordinator.state.model import Access, ApiToken, Cause, Permission, RaisedAlarm
 from coordinator_client.pb import kv_pb2
 
 EVERYTHING: list[Command] = [
@@ -74,6 +76,8 @@ EVERYTHING: list[Command] = [
             ChangePassword("ann", "hash"),
             GrantRole("ann", "ops"),
             RevokeRole("ann", "ops"),
+            AddToken("ann", ApiToken("id", b"hash")),
+            DeleteToken("id"),
             AddRole("ops"),
             DeleteRole("ops"),
             GrantPermission("ops", Permission(b"a", None, Access.READ)),

@@ -1,0 +1,51 @@
+"""Long-lived tokens, for programs that can't log in, such as Consul's clients. The cluster stores only their hashes."""
+
+from __future__ import annotations
+
+import re
+import time
+import uuid
+
+from coordinator.access.tokens import hash_of_secret
+from coordinator.errors import invalid, too_large
+from coordinator.node.failures import error_of
+from coordinator.node.interface import Node
+from coordinator.state.commands import AddToken, ChangeAccounts, DeleteToken
+from coordinator.state.model import ApiToken
+from coordinator.state.results import Failure
+
+DESCRIPTION_SIZE_BYTES_MAX = 256
+_SECRET = re.compile(r"[!-~]{22,256}")
+_ID = re.compile(r"[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}")
+
+
+async def create(
+    node: Node, user: str, description: str, deadline: float, *, secret: str = "", id: str = ""
+) -> tuple[ApiToken, str]:
+    """Returns a new token of a user, and its secret. Raises RequestError.
+
+    `secret`, `id`: for a token that programs have already; by default, both are random.
+    """
+    if (size := len(description.encode())) > DESCRIPTION_SIZE_BYTES_MAX:
+        raise too_large("the size of the description in bytes", size, DESCRIPTION_SIZE_BYTES_MAX)
+    # A hash that is quick enough for every request does not protect a short secret.
+    if secret and not _SECRET.fullmatch(secret):
+        raise invalid("secret", "must be 22 to 256 characters of ASCII, without spaces")
+    if id and (id == secret or not _ID.fullmatch(id)):
+        raise invalid("id", "must be a UUID in lower case, and differ from the secret")
+    secret = secret or str(uuid.uuid4())
+    now_ms = time.time_ns() // 1_000_000
+    token = ApiToken(id or str(uuid.uuid4()), hash_of_secret(secret), description, now_ms)
+    await _change(node, AddToken(user, token), deadline)
+    return token, secret
+
+
+async def revoke(node: Node, id: str, deadline: float) -> None:
+    """Deletes a token. Raises RequestError."""
+    await _change(node, DeleteToken(id), deadline)
+
+
+async def _change(node: Node, change: AddToken | DeleteToken, deadline: float) -> None:
+    result = (await node.propose(ChangeAccounts(change), deadline)).result
+    if isinstance(result, Failure):
+        raise error_of(result)
