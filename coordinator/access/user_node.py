@@ -407,7 +407,7 @@ class UserNode:
     ) -> asyncio.Future[int]:
         if not self.rights.root and not self.rights.allow(need := need_of(Access.WRITE, channel)):
             raise self.refusal(need)
-        return self._node.publish(channel, payload, sharded=sharded)
+        return self._node.publish(channel, payload, sharded=sharded, user=self._user)
 
     def open_subscriber(
         self,

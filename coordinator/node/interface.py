@@ -362,6 +362,12 @@ class UncheckedNode(Node, Protocol):
         """See `Node`. The watches count for `user`."""
         ...
 
+    def publish(
+        self, channel: bytes, payload: bytes, *, sharded: bool = False, user: str = ""
+    ) -> asyncio.Future[int]:
+        """See `Node.publish`. `user`: whose turn the search for patterns takes."""
+        ...
+
     def open_subscriber(
         self,
         notify: Callable[[], None],

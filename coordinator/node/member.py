@@ -478,13 +478,13 @@ class MemberNode:
         return self._hub.pool.full
 
     def publish(
-        self, channel: bytes, payload: bytes, *, sharded: bool = False
+        self, channel: bytes, payload: bytes, *, sharded: bool = False, user: str = ""
     ) -> asyncio.Future[int]:
         if self._stopping:
             raise RequestError(
                 Status.UNAVAILABLE, "STOPPING", "this member is stopping", {"applied": "no"}
             )
-        return self._channels.publish(channel, payload, sharded=sharded)
+        return self._channels.publish(channel, payload, sharded=sharded, user=user)
 
     def open_subscriber(
         self,

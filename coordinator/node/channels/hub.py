@@ -7,6 +7,9 @@ A message for thousands of subscribers takes longer than Raft may be delayed. So
 some of them, everything else has its turn. Publishers learn how many subscribers got a message only after that, so they
 can't publish faster than the members deliver.
 
+Before that, the patterns that match a message are looked up, in a queue for each user and for each other member. These
+queues take turns, so patterns that take long delay only those who publish to their channels.
+
 Shard channels are Redis's second set of channels. They are delivered in the same way, but they are separate from
 channels of the same name, and no pattern matches them.
 """
@@ -34,6 +37,8 @@ STEPS_PER_TURN = 100
 """How much work is done in one turn of the event loop: some 2 milliseconds. A message to one connection is a step."""
 ADDED_PER_STEP = 50
 """Subscribers whose queues get a message in one step."""
+PATTERNS_PER_STEP = 10
+"""Patterns whose subscribers are looked up in one step."""
 ROUND_SIZE_BYTES = 1 << 20
 """Messages that are added to the queues of subscribers before these can take them."""
 RUN_SIZE_BYTES = 64 << 10
@@ -83,6 +88,20 @@ class _Received:
         self.size_bytes = sum(run.size_bytes for run in self.runs)
 
 
+def _runs_of(entry: Publication | _Received) -> list[Run]:
+    return [entry.run] if isinstance(entry, Publication) else entry.runs
+
+
+class _Lane:
+    """The messages of one user or member, until their patterns are known."""
+
+    __slots__ = ("entries", "steps")
+
+    def __init__(self, match: Callable[[deque[Publication | _Received]], Iterator[int]]) -> None:
+        self.entries: deque[Publication | _Received] = deque()
+        self.steps = match(self.entries)
+
+
 class ChannelHub:
     """The channels, as far as this member takes part in them."""
 
@@ -108,8 +127,12 @@ class ChannelHub:
         self._by_shard: dict[bytes, dict[Subscriber, None]] = {}
         self._subscribers: dict[Subscriber, None] = {}
         self._inbox: deque[Publication | _Received] = deque()
+        """Messages whose patterns are known."""
+        self._unmatched: dict[str | int, _Lane] = {}
+        """The others, by user or member."""
         self._newest: Publication | None = None
-        """The publication that further messages to the same channel join."""
+        """The publication that further messages of the same user to the same channel join."""
+        self._newest_user = ""
         self._waiting_bytes = 0
         """The size of messages whose publishers wait."""
         self._notified: deque[Subscriber] = deque()
@@ -120,7 +143,7 @@ class ChannelHub:
     # --- publishing -----------------------------------------------------------------------------------
 
     def publish(
-        self, channel: bytes, payload: bytes, *, sharded: bool = False
+        self, channel: bytes, payload: bytes, *, sharded: bool = False, user: str = ""
     ) -> asyncio.Future[int]:
         """Publishes a message. The result is how many subscribers it was delivered to. Raises RequestError."""
         self._check_name(channel)
@@ -142,6 +165,7 @@ class ChannelHub:
         newest = self._newest
         if (
             newest is None
+            or self._newest_user != user
             or newest.run.channel != channel
             or newest.run.sharded != sharded
             or newest.run.size_bytes >= RUN_SIZE_BYTES
@@ -149,8 +173,8 @@ class ChannelHub:
             newest = self._newest = Publication(
                 Run(channel, sharded), self._member_id, self._delivered
             )
-            self._inbox.append(newest)
-            self._work()
+            self._newest_user = user
+            self._enqueue(user, newest)
         before = newest.run.size_bytes
         future: asyncio.Future[int] = self._loop.create_future()
         newest.add(payload, future)
@@ -164,10 +188,17 @@ class ChannelHub:
 
     def received(self, member: int, message: Published) -> None:
         """Takes messages that were published on another member. Raises ValueError if they are not valid."""
-        received = _Received(member, message)
-        self._inbox.append(received)
+        self._enqueue(member, _Received(member, message))
         # Later messages of this member's clients must not overtake these.
         self._newest = None
+
+    def _enqueue(self, source: str | int, entry: Publication | _Received) -> None:
+        if source not in self._unmatched and not self._by_pattern:
+            self._inbox.append(entry)
+        else:
+            if source not in self._unmatched:
+                self._unmatched[source] = _Lane(self._match)
+            self._unmatched[source].entries.append(entry)
         self._work()
 
     # --- subscribing ----------------------------------------------------------------------------------
@@ -216,6 +247,8 @@ class ChannelHub:
             if name not in self._by_pattern:
                 self._by_pattern[name] = {}
                 self._patterns.add(name)
+                # Its patterns may be known already, and later messages must reach the new one.
+                self._newest = None
             self._by_pattern[name][subscriber] = None
         elif sharded:
             self._by_shard.setdefault(name, {})[subscriber] = None
@@ -292,7 +325,11 @@ class ChannelHub:
 
     def _deliver(self) -> Iterator[int]:
         """Delivers all messages. Yields how many steps it has done."""
-        while self._inbox:
+        while self._inbox or self._unmatched:
+            for source in list(self._unmatched):
+                yield self._match_some(source)
+            if not self._inbox:
+                continue
             entries = self._next_round()
             now = self._loop.time()
             for entry in entries:
@@ -307,9 +344,8 @@ class ChannelHub:
             self.exchange.flush()
             counts = []
             for entry in entries:
-                runs = [entry.run] if isinstance(entry, Publication) else entry.runs
                 receivers = []
-                for run in runs:
+                for run in _runs_of(entry):
                     receivers.append((yield from self._distribute(run)))
                 counts.append(receivers)
             while self._notified:
@@ -325,6 +361,26 @@ class ChannelHub:
                     self.exchange.acknowledge(entry.member, entry.number, receivers)
             # Subscribers with a task of their own take their messages now.
             yield STEPS_PER_TURN
+
+    def _match_some(self, source: str | int) -> int:
+        """Gives a queue its turn. Returns how many steps it has done."""
+        done = 0
+        for steps in self._unmatched[source].steps:
+            if (done := done + steps) >= STEPS_PER_TURN:
+                return done
+        del self._unmatched[source]
+        return done
+
+    def _match(self, entries: deque[Publication | _Received]) -> Iterator[int]:
+        """Looks up the patterns of messages, and passes these on for delivery. Yields how many steps it has done."""
+        while entries:
+            entry = entries.popleft()
+            for run in _runs_of(entry):
+                if not run.sharded:
+                    run.patterns = yield from self._patterns.matching(run.channel)
+                    # For their delivery, so that a round has only a few messages that match very many.
+                    yield len(run.patterns) // PATTERNS_PER_STEP
+            self._inbox.append(entry)
 
     def _notify(self, subscriber: Subscriber) -> None:
         """Lets a subscriber take its messages. One with a defect must not end the work for all others."""
@@ -353,9 +409,10 @@ class ChannelHub:
             receivers += yield from self._add(run, None, self._by_shard.get(run.channel, ()))
         elif channel is not None and channel.subscribers:
             receivers += yield from self._add(run, None, channel.subscribers)
-        if self._by_pattern and not run.sharded:
-            for pattern in (yield from self._patterns.matching(run.channel)):
-                receivers += yield from self._add(run, pattern, self._by_pattern.get(pattern, ()))
+        for count, pattern in enumerate(run.patterns, 1):
+            receivers += yield from self._add(run, pattern, self._by_pattern.get(pattern, ()))
+            if count % PATTERNS_PER_STEP == 0:
+                yield 1
         self._measures.messages_delivered += receivers * len(run.payloads)
         return receivers
 
@@ -464,7 +521,7 @@ class ChannelHub:
         """Returns the channels that match a pattern. With many channels, other tasks have their turn meanwhile."""
         pattern, found, steps = Pattern(text), [], 0
         for name in names:
-            steps += pattern.work(name)
+            steps += pattern.steps
             if pattern.matches(name):
                 found.append(name)
             if steps >= STEPS_PER_TURN:

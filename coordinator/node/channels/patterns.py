@@ -4,115 +4,87 @@
 special meaning of the next character. As in Redis, a set that is not closed extends to the end of the pattern, and only
 the empty pattern matches the empty name.
 
-A regular expression does the work. It never tries a second place for what stands between two `*`, since the first one
-leaves the most room for the rest. So the time is at most proportional to the lengths of pattern and name.
+A match keeps the places in the name that the pattern so far can reach, as the bits of a number. So each character of
+a pattern takes a few operations on that number, and nothing has to be compiled or tried twice.
 """
 
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Generator, Iterator
+from collections.abc import Generator
+from functools import lru_cache
 
-MATCHED_MAX = 10_000
-"""Channels for which the matching patterns are remembered."""
-PREPARED_PER_STEP = 4
-"""Characters of a pattern that are prepared in one step, when it is first needed."""
-WORK_PER_STEP = 1 << 14
-"""How much work counts as one step, as the product of the lengths of a name and a pattern."""
+MATCHED_MAX = 100_000
+"""Patterns that are remembered for the channels that they match."""
+NAME_SIZE = 10
+"""What the name of such a channel counts."""
+CHARACTERS_PER_STEP = 8
+"""Of a pattern; see `hub.STEPS_PER_TURN`."""
+LOOKUPS_PER_STEP = 32
 
 _LITERAL = re.compile(rb"(?:[^*?[\\]|\\.|\\\Z)*", re.DOTALL)
 _ESCAPED = re.compile(rb"\\(.)", re.DOTALL)
-
-_ANY = object()
-"""Takes the place of `*`."""
-
-
-def _tokens(pattern: bytes) -> Iterator[bytes | object]:
-    """Yields a regular expression for each character that the pattern describes, and _ANY for each `*`."""
-    position, end = 0, len(pattern)
-    while position < end:
-        character = pattern[position : position + 1]
-        if character == b"*":
-            yield _ANY
-        elif character == b"?":
-            yield b"."
-        elif character == b"[":
-            chosen, position = _read_set(pattern, position + 1)
-            yield chosen
-        else:
-            if character == b"\\" and position + 1 < end:
-                position += 1
-            yield re.escape(pattern[position : position + 1])
-        position += 1
+_MEMBER = re.compile(rb"\\(.)|([^\]])-(.)|([^\]])", re.DOTALL)
+_TOKEN = re.compile(rb"(\*++)|(\?)|\[(\^?+(?:\\.|[^\]]-.|[^\]])*+)\]?|\\?(.)", re.DOTALL)
+_STAR, _ONE, _SET = 1, 2, 3
+"""The groups of `_TOKEN`; the last one is a plain character."""
 
 
-def _read_set(pattern: bytes, position: int) -> tuple[bytes, int]:
-    """Returns a regular expression for the set that begins here, and the position of its last character."""
-    end = len(pattern)
-    inverted = pattern[position : position + 1] == b"^"
-    position += inverted
-    members: set[int] = set()
-    while position < end and pattern[position] != ord("]"):
-        if pattern[position] == ord("\\") and position + 1 < end:
-            position += 1
-            members.add(pattern[position])
-        elif position + 2 < end and pattern[position + 1] == ord("-"):
-            low, high = sorted((pattern[position], pattern[position + 2]))
-            members.update(range(low, high + 1))
-            position += 2
-        else:
-            members.add(pattern[position])
-        position += 1
-    if not members:
-        return (b"." if inverted else b"(?!)"), position
-    shown = b"".join(b"\\x%02x" % member for member in sorted(members))
-    return b"[%s%s]" % (b"^" if inverted else b"", shown), position
+@lru_cache(maxsize=1024)
+def _digits(members: bytes) -> bytes:
+    """Returns a table for `translate` with the digit 1 for the characters of a set, and 0 for all others."""
+    inverted = members.startswith(b"^")
+    inside, outside = (b"0", b"1") if inverted else (b"1", b"0")
+    table = bytearray(outside * 256)
+    for escaped, first, last, plain in _MEMBER.findall(members[inverted:]):
+        low, high = sorted(first + last or 2 * (escaped + plain))
+        table[low : high + 1] = inside * (high + 1 - low)
+    return bytes(table)
 
 
-def _expression(pattern: bytes) -> re.Pattern[bytes]:
-    parts: list[list[bytes]] = [[]]
-    for token in _tokens(pattern):
-        if isinstance(token, bytes):
-            parts[-1].append(token)
-        else:
-            parts.append([])
-    first, *others = (b"".join(part) for part in parts)
-    if not others:
-        return re.compile(first + rb"\Z", re.DOTALL)
-    *middle, last = others
-    found = first + b"".join(b"(?>.*?%s)" % part for part in middle if part)
-    return re.compile(found + (rb".*%s\Z" % last if last else b""), re.DOTALL)
+@lru_cache(maxsize=1024)
+def _places(name: bytes, members: bytes) -> int:
+    """Returns a number with a bit for each place at which a name has one of the characters of a set."""
+    return int(name[::-1].translate(_digits(members)), 2)
 
 
 def literal_start(pattern: bytes) -> bytes:
     """Returns the characters with which every matching name begins."""
-    found = _LITERAL.match(pattern)
-    assert found is not None
-    return _ESCAPED.sub(rb"\1", found[0])
+    return Pattern(pattern).start
 
 
 class Pattern:
     """A pattern of channel names."""
 
-    __slots__ = ("_match", "text")
+    __slots__ = ("_rest", "start", "steps", "text")
 
     def __init__(self, text: bytes) -> None:
         self.text = text
-        self._match: Callable[[bytes], object] | None = None
-        """None until it is first needed: a client may subscribe to thousands at once."""
+        found = _LITERAL.match(text)
+        assert found is not None
+        self.start = _ESCAPED.sub(rb"\1", found[0])
+        """The characters with which every matching name begins."""
+        self._rest = text[found.end() :]
+        self.steps = 1 + len(self._rest) // CHARACTERS_PER_STEP
+        """How many steps a match may take."""
 
     def matches(self, name: bytes) -> bool:
         """Returns whether a name fits."""
-        if not name:
-            return not self.text
-        if self._match is None:
-            self._match = _expression(self.text).match
-        return self._match(name) is not None
-
-    def work(self, name: bytes) -> int:
-        """Returns how many steps it may take to match a name."""
-        preparing = len(self.text) // PREPARED_PER_STEP if self._match is None else 0
-        return 1 + preparing + len(name) * len(self.text) // WORK_PER_STEP
+        if not name or not name.startswith(self.start):
+            return not name and not self.text
+        end = 1 << len(name)
+        reached = 1 << len(self.start)
+        for token in _TOKEN.finditer(self._rest):
+            kind = token.lastindex or 0
+            if kind == _STAR:
+                # All places from the first one on.
+                reached = 2 * end - (reached & -reached)
+                continue
+            members = token[kind] if kind == _SET else b"\\" + token[kind]
+            places = end - 1 if kind == _ONE else _places(name, members)
+            if not (reached := (reached & places) << 1):
+                return False
+        return reached >= end
 
 
 class Patterns:
@@ -122,11 +94,14 @@ class Patterns:
         # By the number of literal characters at the beginning, then by these characters.
         self._starts: dict[int, dict[bytes, dict[bytes, Pattern]]] = {}
         self._matched: dict[bytes, tuple[bytes, ...]] = {}
+        self._matched_size = 0
+        """At least what the names and patterns in `_matched` count."""
 
     def add(self, text: bytes) -> None:
         """Adds a pattern, which is not there yet."""
-        start = literal_start(text)
-        self._starts.setdefault(len(start), {}).setdefault(start, {})[text] = Pattern(text)
+        pattern = Pattern(text)
+        group = self._starts.setdefault(len(pattern.start), {})
+        group.setdefault(pattern.start, {})[text] = pattern
         self._matched = {}
 
     def remove(self, text: bytes) -> None:
@@ -148,13 +123,16 @@ class Patterns:
         if found is not None:
             return found
         texts = []
+        if len(self._starts) > LOOKUPS_PER_STEP:
+            yield len(self._starts) // LOOKUPS_PER_STEP
         for length, group in list(self._starts.items()):
             for pattern in list(group.get(name[:length], {}).values()):
-                steps = pattern.work(name)
                 if pattern.matches(name):
                     texts.append(pattern.text)
-                yield steps
-        if len(matched) >= MATCHED_MAX:
-            matched.clear()
+                yield pattern.steps
+        self._matched_size += NAME_SIZE + len(texts)
+        if self._matched_size > MATCHED_MAX:
+            self._matched.clear()
+            self._matched_size = 0
         found = matched[name] = tuple(texts)
         return found

@@ -20,11 +20,13 @@ class Run:
     All subscribers share it, and what it was encoded to.
     """
 
-    __slots__ = ("channel", "payloads", "rendered", "sharded", "size_bytes")
+    __slots__ = ("channel", "patterns", "payloads", "rendered", "sharded", "size_bytes")
 
     def __init__(self, channel: bytes, sharded: bool = False) -> None:
         self.channel = channel
         self.sharded = sharded
+        self.patterns: tuple[bytes, ...] = ()
+        """Those on this member that match the channel."""
         self.payloads: list[bytes] = []
         self.size_bytes = len(channel)
         self.rendered: dict[Hashable, bytes] = {}

@@ -333,3 +333,25 @@ async def test_invalid_messages_of_members_do_no_harm() -> None:
         node.message_received(2, b"\x93\xa1u\x01\x91\x92\xc4\x01a\x91\x07")
         assert await publish(bus.nodes[1], b"news", b"1") == [1]
         assert len(client.received) == 1
+
+
+async def test_slow_patterns_delay_only_those_who_publish_to_their_channels() -> None:
+    async with Bus("a") as bus:
+        node = bus.nodes[0]
+        slow = Client(node, patterns=[b"a.*%04d" % n + b"[\x01-\xff]" * 200 for n in range(1000)])
+        slow.subscriber.subscribe(b"a.*", pattern=True)
+        other = Client(node, patterns=[b"b.*"])
+        waiting = [node.publish(b"a.%d" % n, b"", user="a") for n in range(3)]
+        assert await node.publish(b"b.x", b"1", user="b") == 1
+        assert other.received and not slow.received
+        assert await asyncio.gather(*waiting) == [1, 1, 1]
+        assert [channel for channel, *_ in slow.received] == [b"a.0", b"a.1", b"a.2"]
+
+
+async def test_a_new_pattern_gets_a_message_that_follows_one_under_way() -> None:
+    async with Bus("a") as bus:
+        node = bus.nodes[0]
+        first = node.publish(b"news", b"1")
+        client = Client(node, patterns=[b"n*"])
+        await asyncio.gather(first, node.publish(b"news", b"2"))
+        assert client.received[-1] == (b"news", b"2", b"n*")
