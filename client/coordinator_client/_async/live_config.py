@@ -26,7 +26,7 @@ from coordinator_client._shared.configuration.merged import Merged
 from coordinator_client._shared.configuration.sources import Request, find_sources
 from coordinator_client._shared.configuration.text import InvalidDocument
 from coordinator_client._shared.configuration.typed import Binding, SettingsT, bind
-from coordinator_client._shared.configuration.values import Properties
+from coordinator_client._shared.configuration.values import Properties, budgeted
 from coordinator_client._transport import io_async as io
 
 KEEP_WAIT_S = 1.0
@@ -169,11 +169,11 @@ class LiveConfig(io.LoopBound, Generic[SettingsT]):
                     ",".join(self._request.applications), self._keep_wait_s, self.age_s,
                 )  # fmt: skip
             try:
-                self._load(kvs)
+                await self._load(kvs)
             except errors.InvalidConfig as error:
                 if stored is None:
                     raise
-                self._load(stored.kvs)
+                await self._load(stored.kvs)
                 self._refuse(error)
         except BaseException:
             await self._keys.close()
@@ -214,15 +214,15 @@ class LiveConfig(io.LoopBound, Generic[SettingsT]):
             except errors.Closed:
                 return
             try:
-                self._refresh(kvs)
+                await self._refresh(kvs)
             except Exception as error:
                 # Whatever is wrong with these documents, later ones may be right.
                 self._refuse(errors.InvalidConfig(f"the configuration can't be read: {error!r}"))
 
-    def _refresh(self, kvs: Sequence[KeyValue]) -> None:
+    async def _refresh(self, kvs: Sequence[KeyValue]) -> None:
         before = self._known
         try:
-            self._load(kvs)
+            await self._load(kvs)
         except errors.InvalidConfig as error:
             self._refuse(error)
             return
@@ -235,17 +235,23 @@ class LiveConfig(io.LoopBound, Generic[SettingsT]):
             except Exception:
                 _log.exception("on_change of %r failed", self)
 
-    def _load(self, kvs: Sequence[KeyValue]) -> None:
-        """Replaces the settings by those in these documents. Raises InvalidConfig."""
-        revision = max((kv.mod_revision for kv in kvs), default=0)
+    def _read(self, kvs: Sequence[KeyValue]) -> _Loaded[SettingsT]:
+        """Returns the settings in these documents, which can take seconds. Raises InvalidConfig."""
         try:
-            entries = ((kv.key, kv.value) for kv in kvs)
-            merged = Merged(find_sources(entries, self._request, os.environ), os.environ)
-            properties = {str(name): value for name, value in merged.properties.items()}
-            binding = bind(merged, self._into, strict=self._strict)
+            with budgeted():
+                entries = ((kv.key, kv.value) for kv in kvs)
+                merged = Merged(find_sources(entries, self._request, os.environ), os.environ)
+                properties = {str(name): value for name, value in merged.properties.items()}
+                binding = bind(merged, self._into, strict=self._strict)
         except InvalidDocument as error:
             raise errors.InvalidConfig(str(error)) from None
-        before, self._loaded = self._loaded, _Loaded(properties, binding, revision)
+        return _Loaded(properties, binding, max((kv.mod_revision for kv in kvs), default=0))
+
+    async def _load(self, kvs: Sequence[KeyValue]) -> None:
+        """Replaces the settings by those in these documents. Raises InvalidConfig."""
+        loaded = await io.run_blocking(lambda: self._read(kvs))
+        before, self._loaded = self._loaded, loaded
+        binding, revision = loaded.binding, loaded.revision
         new = before is None or before.binding.unresolved != binding.unresolved
         if not binding.unresolved:
             self._reporter.note(None)

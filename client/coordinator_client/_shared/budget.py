@@ -45,6 +45,11 @@ def limited(steps: int) -> Iterator[Budget]:
         _current.reset(token)
 
 
+def is_limited() -> bool:
+    """Returns whether the caller is within `limited`."""
+    return _current.get() is not None
+
+
 def spend(steps: int) -> None:
     """Counts work against the budget of the innermost `limited`, if there is one. Raises OverBudget."""
     if (budget := _current.get()) is not None:

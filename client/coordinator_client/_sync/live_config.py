@@ -20,7 +20,7 @@ from coordinator_client._shared.configuration.merged import Merged
 from coordinator_client._shared.configuration.sources import Request, find_sources
 from coordinator_client._shared.configuration.text import InvalidDocument
 from coordinator_client._shared.configuration.typed import Binding, SettingsT, bind
-from coordinator_client._shared.configuration.values import Properties
+from coordinator_client._shared.configuration.values import Properties, budgeted
 from coordinator_client._sync.cache import FILL_TIMEOUT_S
 from coordinator_client._sync.deadline import Deadline
 from coordinator_client._sync.fault_reporter import FaultReporter
@@ -236,17 +236,23 @@ class LiveConfig(io.LoopBound, Generic[SettingsT]):
             except Exception:
                 _log.exception("on_change of %r failed", self)
 
-    def _load(self, kvs: Sequence[KeyValue]) -> None:
-        """Replaces the settings by those in these documents. Raises InvalidConfig."""
-        revision = max((kv.mod_revision for kv in kvs), default=0)
+    def _read(self, kvs: Sequence[KeyValue]) -> _Loaded[SettingsT]:
+        """Returns the settings in these documents, which can take seconds. Raises InvalidConfig."""
         try:
-            entries = ((kv.key, kv.value) for kv in kvs)
-            merged = Merged(find_sources(entries, self._request, os.environ), os.environ)
-            properties = {str(name): value for name, value in merged.properties.items()}
-            binding = bind(merged, self._into, strict=self._strict)
+            with budgeted():
+                entries = ((kv.key, kv.value) for kv in kvs)
+                merged = Merged(find_sources(entries, self._request, os.environ), os.environ)
+                properties = {str(name): value for name, value in merged.properties.items()}
+                binding = bind(merged, self._into, strict=self._strict)
         except InvalidDocument as error:
             raise errors.InvalidConfig(str(error)) from None
-        before, self._loaded = self._loaded, _Loaded(properties, binding, revision)
+        return _Loaded(properties, binding, max((kv.mod_revision for kv in kvs), default=0))
+
+    def _load(self, kvs: Sequence[KeyValue]) -> None:
+        """Replaces the settings by those in these documents. Raises InvalidConfig."""
+        loaded = io.run_blocking(lambda: self._read(kvs))
+        before, self._loaded = self._loaded, loaded
+        binding, revision = loaded.binding, loaded.revision
         new = before is None or before.binding.unresolved != binding.unresolved
         if not binding.unresolved:
             self._reporter.note(None)

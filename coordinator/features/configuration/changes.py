@@ -12,7 +12,8 @@ from msgspec import UNSET, Meta, Struct, UnsetType
 from coordinator.access.user_node import UserNode
 from coordinator.errors import RequestError, Status, invalid
 from coordinator.features.configuration.endpoints import ApplicationName, ApplicationPath
-from coordinator.features.configuration.reading import aside, size_of
+from coordinator.features.configuration.jobs import check_document
+from coordinator.features.configuration.reading import check_size, run
 from coordinator.gateways.rest.calls import HttpCall
 from coordinator.gateways.rest.endpoints import Endpoint
 from coordinator.gateways.rest.keys import ATTEMPTS_MAX
@@ -38,8 +39,8 @@ from coordinator.state.model import Access, KeyValue
 from coordinator.state.past import KEYS_MAX, revision_of
 from coordinator.state.results import Failure
 from coordinator.state.view import with_prefix
+from coordinator.work.steps import Pace
 from coordinator_client._shared.configuration.changes import differences
-from coordinator_client._shared.configuration.documents import read_properties
 from coordinator_client._shared.configuration.keys import Place, faults_of, place_of, prefix_of
 from coordinator_client._shared.configuration.rollouts import NEXT, NextVersion, read_next
 
@@ -146,11 +147,13 @@ async def compare(call: HttpCall, query: DifferenceQuery) -> Differences:
     """Returns the documents of an application that differ between two revisions, before and after."""
     await call.read()
     selector = _selector(query.application, query.key)
-    before, after = (
-        _values(read_all(call.node, selector, revision)) for revision in (query.start, query.end)
-    )
-    found = []
-    for key, (old, new) in differences(before, after).items():
+    before, after = (read_all(call.node, selector, each) for each in (query.start, query.end))
+    check_size(before)
+    check_size(after)
+    found, pace = [], Pace(call.node.user)
+    for key, (old, new) in differences(_values(before), _values(after)).items():
+        if pace.due:
+            await pace.pause()
         difference = Difference(key=key.decode(errors="backslashreplace"))
         difference.before = UNSET if old is None else text_of(old)[0]
         difference.after = UNSET if new is None else text_of(new)[0]
@@ -245,8 +248,7 @@ async def change_rollout(call: HttpCall, query: ApplicationPath, body: Rollout) 
     place = _document_place(query.application, body.key)
     call.node.require(Put((body.key + NEXT).encode(), b""))
     if not isinstance(body.value, UnsetType):
-        content = body.value.encode()
-        await aside(size_of([content]), lambda: read_properties(place.format, content))
+        await run(call, check_document, place.format, body.value.encode())
     key, next_key = body.key.encode(), (body.key + NEXT).encode()
     for _ in range(ATTEMPTS_MAX):
         await call.read()
@@ -330,7 +332,7 @@ def read_faults(node: Node, application: str) -> list[Fault]:
     for kv in read_all(node, with_prefix(faults_of(application).encode())):
         try:
             found.append(msgspec.json.decode(kv.value, type=Fault))
-        except (msgspec.DecodeError, UnicodeDecodeError):
+        except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
             continue
     return found
 

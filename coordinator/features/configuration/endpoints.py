@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
-from typing import Annotated, Any
+from typing import Annotated, Any, cast
 
-from msgspec import UNSET, Meta, Struct, UnsetType
+from msgspec import UNSET, Meta, Raw, Struct, UnsetType
 
-from coordinator.errors import invalid
-from coordinator.features.configuration.reading import aside, read_entries, read_keys, size_of
+from coordinator.errors import RequestError, Status, invalid
+from coordinator.features.configuration import jobs
+from coordinator.features.configuration.reading import check_size, read_entries, read_keys, run
 from coordinator.gateways.rest.calls import HttpCall
 from coordinator.gateways.rest.endpoints import Endpoint
 from coordinator.gateways.rest.values import Base64Value, TextValue, signature, text_of
@@ -15,7 +16,7 @@ from coordinator.state.accounts import needs_of
 from coordinator.state.commands import Range, Selector
 from coordinator.state.model import KeyValue
 from coordinator.state.schemas import schema_key
-from coordinator_client._shared.configuration.documents import read_properties
+from coordinator.work.steps import Pace
 from coordinator_client._shared.configuration.keys import (
     DEFAULT_LABEL,
     DEFAULT_PROFILE,
@@ -24,11 +25,9 @@ from coordinator_client._shared.configuration.keys import (
     place_of,
     prefix_of,
 )
-from coordinator_client._shared.configuration.merged import Merged as MergedSources
-from coordinator_client._shared.configuration.profiles import NO_PLATFORM, PLATFORMS, PROFILES_MAX
+from coordinator_client._shared.configuration.profiles import NO_PLATFORM, PLATFORMS
 from coordinator_client._shared.configuration.rollouts import NEXT, Program, read_next
-from coordinator_client._shared.configuration.sources import Request, find_sources
-from coordinator_client._shared.configuration.text import InvalidDocument
+from coordinator_client._shared.configuration.sources import Request
 
 ApplicationName = Annotated[str, Meta(min_length=1, description="The application.")]
 
@@ -53,7 +52,10 @@ async def list_applications(call: HttpCall) -> Applications:
     """Returns the applications that have configuration."""
     await call.read()
     found: dict[str, list[tuple[Place, KeyValue]]] = {}
+    pace = Pace(call.node.user)
     for kv in read_keys(call.node, ROOT):
+        if pace.due:
+            await pace.pause()
         if (place := place_of(kv.key)) is not None:
             found.setdefault(place.application, []).append((place, kv))
     return Applications(
@@ -118,28 +120,33 @@ async def list_documents(call: HttpCall, query: ApplicationPath) -> Documents:
     """Returns the documents and single values of an application. Write them as keys."""
     await call.read()
     kvs = read_keys(call.node, prefix_of(query.application))
-    documents = await aside(
-        size_of(kv.value for kv in kvs),
-        lambda: [_document(place, kv) for kv in kvs if (place := place_of(kv.key)) is not None],
-    )
-    following = {
-        kv.key.decode(): (found, kv.mod_revision)
-        for kv in kvs
-        if kv.key.endswith(NEXT.encode()) and (found := read_next(kv.value)) is not None
-    }
-    for document in documents:
-        if document.key + NEXT in following:
-            found, revision = following[document.key + NEXT]
+    check_size(kvs)
+    by_key, documents, pace = {kv.key: kv for kv in kvs}, [], Pace(call.node.user)
+    for kv in kvs:
+        if pace.due:
+            await pace.pause()
+        if (place := place_of(kv.key)) is None:
+            continue
+        documents.append(document := _document(place, kv))
+        following = by_key.get(kv.key + NEXT.encode())
+        if following is not None and (found := read_next(following.value)) is not None:
             document.next = NextReply(
                 value=found.document,
                 percent=found.percent,
                 labels=found.labels,
-                revision=revision,
+                revision=following.mod_revision,
             )
-        key = schema_key(document.key.encode())
+        key = schema_key(kv.key)
         readable = all(map(call.node.rights.allow, needs_of(Range(Selector(key)))))
         if readable and call.node.state.get(key) is not None:
             document.schema = key.decode()
+        if place.format:
+            try:
+                await run(call, jobs.check_document, place.format, kv.value)
+            except RequestError as error:
+                if error.status is Status.UNAVAILABLE:
+                    raise
+                document.error = error.message
     return Documents(documents=documents)
 
 
@@ -154,11 +161,6 @@ def _document(place: Place, kv: KeyValue) -> Document:
     )
     document.value, document.value_base64 = text_of(kv.value)
     document.author, document.time = signature(kv.stamp)
-    if place.format:
-        try:
-            read_properties(place.format, kv.value)
-        except InvalidDocument as error:
-            document.error = str(error)
     return document
 
 
@@ -203,35 +205,20 @@ async def read_merged(call: HttpCall, query: MergedQuery) -> Merged:
     """Returns the configuration of a program: its documents, merged."""
     if query.platform not in PLATFORMS:
         raise invalid("platform", f"must be one of {', '.join(PLATFORMS)}")
-    profiles, program = profiles_in(query.profile), Program(early=query.next)
+    profiles, program = jobs.profiles_in(query.profile), Program(early=query.next)
     request = Request((query.application,), profiles, query.label, program, query.platform)
     await call.read()
     found = read_entries(call.node, request)
-
-    def reply() -> Merged:
-        sources = find_sources(found.entries, request)
-        merged = MergedSources(sources, resolve=not query.placeholders)
-        return Merged(
-            revision=found.revision,
-            sources=[source.title for source in sources],
-            properties={
-                str(name): Property(value=merged.properties[name], source=source.title)
-                for name, source in merged.origins.items()
-            },
-            settings=merged.settings(),
-        )
-
-    return await aside(found.size_bytes, reply)
-
-
-def profiles_in(text: str) -> tuple[str, ...]:
-    """Returns the profiles in a list with commas. Raises RequestError."""
-    found = tuple(part.strip() for part in text.split(","))
-    if not all(found):
-        raise invalid("profile", "is empty, or has an empty part")
-    if len(found) > PROFILES_MAX:
-        raise invalid("profile", f"has more than {PROFILES_MAX} parts")
-    return found
+    sources, properties, settings = await run(
+        call, jobs.merged, found.entries, request, not query.placeholders
+    )
+    return Merged(
+        revision=found.revision,
+        sources=sources,
+        # They are encoded already.
+        properties=cast(Any, Raw(properties)),
+        settings=cast(Any, Raw(settings)),
+    )
 
 
 ENDPOINTS = (

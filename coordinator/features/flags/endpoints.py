@@ -49,7 +49,6 @@ from coordinator.state.commands import Put, Range, Selector
 from coordinator.state.model import Access
 from coordinator.state.results import RangeResult
 from coordinator.work.steps import Pace
-from coordinator.work.workers import Workers
 from coordinator_client._shared.flags import definitions
 from coordinator_client._shared.flags.definitions import Definition, Rollout
 from coordinator_client._shared.flags.evaluation import new_definition
@@ -153,13 +152,10 @@ class Flags(Struct, kw_only=True):
 class FlagApi:
     """The handlers of the endpoints."""
 
-    def __init__(
-        self, node: Node, reader: FlagReader, workers: Workers, settings: FlagSettings
-    ) -> None:
+    def __init__(self, node: Node, reader: FlagReader, settings: FlagSettings) -> None:
         """`node`: as its own members may use it."""
         self._node = node
         self._reader = reader
-        self._workers = workers
         self._settings = settings
 
     def endpoints(self) -> tuple[Endpoint, ...]:
@@ -332,7 +328,7 @@ class FlagApi:
 
         Those with the same keys are replaced.
         """
-        values, left_out = await self._workers.run(
+        values, left_out = await call.workers.run(
             call.node.user, jobs.read_file, body, limit_s=jobs.LIMIT_S
         )
         if len(values) > (most := call.node.limits.import_keys_max):

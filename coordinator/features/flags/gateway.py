@@ -25,6 +25,6 @@ def serve_flags(host: Host) -> tuple[FlagReader, UseRecorder]:
     own, node = host.settings.of(FlagSettings), host.acting_as(SYSTEM).node
     reader, use = FlagReader(node), UseRecorder(node)
     use.register(host)
-    host.shared(RestGateway).add(FlagApi(node, reader, host.workers, own).endpoints())
+    host.shared(RestGateway).add(FlagApi(node, reader, own).endpoints())
     OfrepGateway(host, reader, use, own)
     return reader, use

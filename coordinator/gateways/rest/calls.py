@@ -9,17 +9,21 @@ from aiohttp import web
 
 from coordinator.access.logins import Logins
 from coordinator.gateways.interface import Caller, Site
+from coordinator.work.workers import Workers
 
 
 class HttpCall:
     """One request."""
 
-    def __init__(self, request: web.Request, site: Site, caller: Caller, logins: Logins) -> None:
+    def __init__(
+        self, request: web.Request, site: Site, caller: Caller, logins: Logins, workers: Workers
+    ) -> None:
         self.request = request
         self.caller = caller
         self.node = caller.node
         """The node as the user may use it."""
         self.logins = logins
+        self.workers = workers
         self._site = site
 
     @property

@@ -70,6 +70,7 @@ class RestGateway:
         self.site = host.http(failure, token_of=_api_key)
         """Its errors are those of this API."""
         self._logins = host.logins
+        self._workers = host.workers
         live = LiveFigures(host.node)
         host.task("live figures", live.run)
         self._offered: list[Endpoint] = []
@@ -84,7 +85,7 @@ class RestGateway:
 
     def call(self, request: web.Request, caller: Caller) -> HttpCall:
         """Returns a request as endpoints get it."""
-        return HttpCall(request, self.site, caller, self._logins)
+        return HttpCall(request, self.site, caller, self._logins, self._workers)
 
     async def _answer(self, request: web.Request) -> web.StreamResponse:
         response = await self._respond(request)

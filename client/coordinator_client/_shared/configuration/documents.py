@@ -13,6 +13,7 @@ from collections.abc import Callable, Iterable, Mapping
 from functools import lru_cache
 from typing import Any
 
+from coordinator_client._shared.budget import CHARACTERS_PER_STEP, spend
 from coordinator_client._shared.configuration.names import (
     Kind,
     Step,
@@ -37,10 +38,19 @@ from coordinator_client._shared.files.json_text import read_json
 
 PARSED_MAX = 64
 """Parsed documents that are kept: many requests, or many clients of a process, read the same."""
+CONTINUED_MAX = 5000
+"""Lines that continue one line of a `.properties` file. The time of javaproperties grows with their square."""
 BLANKS_MAX = 256
 """Spaces in a row in a `.env` file. The time that python-dotenv takes grows with the square of their number."""
 
 _TOO_DEEP = f"values nest deeper than {DEPTH_MAX} levels"
+_CONTINUED = re.compile(r"^(?:.*+(?<=\\)\n)++", re.MULTILINE)
+_TOML_TEXTS = re.compile(
+    r"""#.*|"{3}(?:[^"\\]++|\\[\s\S]|"(?!""))*+"{0,5}|"(?:[^"\\\n]++|\\.)*+"?"""
+    r"""|'{3}(?:[^']++|'(?!''))*+'{0,5}|'[^'\n]*+'?"""
+)
+"""Comments and strings, also unclosed ones."""
+_TOML_LONG_KEY = re.compile(rf"(?:\.[ \t]*+[\w-]++[ \t]*+){{{DEPTH_MAX}}}")
 
 
 def _read_yaml(content: bytes, as_written: bool) -> list[Value]:
@@ -60,8 +70,12 @@ def _read_json(content: bytes, as_written: bool) -> list[Value]:
 
 
 def _read_toml(content: bytes, as_written: bool) -> list[Value]:
+    text = decode(content)
+    # The time that tomllib takes grows with the square of the parts of a key.
+    if _TOML_LONG_KEY.search(_TOML_TEXTS.sub("_", text)):
+        raise InvalidDocument(_TOO_DEEP)
     try:
-        return [_without_dates(tomllib.loads(decode(content), parse_float=_fractions(as_written)))]
+        return [_without_dates(tomllib.loads(text, parse_float=_fractions(as_written)))]
     except tomllib.TOMLDecodeError as error:
         found = re.fullmatch(r"(.*) \(at line (\d+), (.*)\)", str(error), re.DOTALL)
         if found is None:
@@ -88,6 +102,10 @@ def _read_properties(content: bytes, as_written: bool) -> list[Value]:
     line = 1
     budget = _Budget()
     text = decode(content, latin_1=True)
+    for lines in _CONTINUED.finditer(text):
+        if lines[0].count("\n") > CONTINUED_MAX:
+            line += text.count("\n", 0, lines.start())
+            raise InvalidDocument(f"a line is continued more than {CONTINUED_MAX} times", line)
     try:
         for element in javaproperties.parse(text):
             if isinstance(element, javaproperties.KeyValue):
@@ -150,6 +168,7 @@ def read_document(
 
     `as_written`: numbers and booleans come with their text, for `flatten`.
     """
+    spend(len(content))
     try:
         parts = _READERS[format](content, as_written)
     except ModuleNotFoundError as error:
@@ -187,6 +206,7 @@ class _Budget:
         self._values = self._steps = self._characters = 0
 
     def spend(self, values: int, steps: int, characters: int) -> None:
+        spend(4 * values + steps + characters // CHARACTERS_PER_STEP)
         self._values += values
         self._steps += steps
         self._characters += characters
@@ -211,6 +231,7 @@ def _flatten(document: Mapping[str, Value], format: str, budget: _Budget) -> dic
     def add(name: str, steps: Steps, value: Any) -> None:
         if len(steps) > DEPTH_MAX:
             raise InvalidDocument(_TOO_DEEP)
+        spend(2)
         if value and isinstance(value, dict):
             budget.spend(0, 0, len(name))
             for key, each in value.items():

@@ -8,6 +8,7 @@ from collections.abc import Callable
 from decimal import Decimal
 from functools import cached_property
 
+from coordinator_client._shared.budget import CHARACTERS_PER_STEP, spend
 from coordinator_client._shared.configuration.names import canonical, is_variable
 from coordinator_client._shared.configuration.text import InvalidDocument
 from coordinator_client._shared.configuration.values import Leaf, Properties
@@ -96,6 +97,7 @@ class Resolver:
     def _value(self, content: str, names: tuple[str, ...]) -> str:
         """Returns what a placeholder stands for. `content`: what is between its braces."""
         found = self._find(content, names)
+        spend(8 + len(found) // CHARACTERS_PER_STEP + content.count("."))
         self._left -= len(found)
         if self._left < 0:
             raise InvalidDocument(f"placeholders stand for more than {LENGTH_MAX} characters")
@@ -162,6 +164,7 @@ def _split(content: str) -> tuple[str, str | None]:
 
 def _pairs(text: str) -> dict[int, int]:
     """Returns where each placeholder in a text begins and ends, in ascending order."""
+    spend(4 + 2 * text.count("{") + text.count("}") + len(text) // CHARACTERS_PER_STEP)
     found: dict[int, int] = {}
     opened: list[tuple[int, bool]] = []
     for brace in _BRACES.finditer(text):

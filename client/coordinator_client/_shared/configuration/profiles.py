@@ -6,6 +6,7 @@ import re
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 
+from coordinator_client._shared.budget import spend
 from coordinator_client._shared.configuration.names import Step, steps_of
 from coordinator_client._shared.configuration.placeholders import text_of
 from coordinator_client._shared.configuration.text import InvalidDocument
@@ -63,6 +64,7 @@ class Directives:
 
 def directives_of(part: Properties) -> Directives:
     """Returns the directives of a part, in whatever spelling. Raises InvalidDocument."""
+    spend(10 + 2 * len(part))
     found: dict[str, list[str]] = {}
     groups: dict[str, list[str]] = {}
     for name, value in part.items():
@@ -154,7 +156,11 @@ def activate(
 
 
 def _split(texts: Iterable[str]) -> list[str]:
-    return [each.strip() for text in texts for each in text.split(",")]
+    found: list[str] = []
+    for text in texts:
+        spend(1 + len(text))
+        found += [each.strip() for each in text.split(",")]
+    return found
 
 
 class _Expression:

@@ -7,6 +7,7 @@ from contextlib import contextmanager
 from dataclasses import dataclass, field, replace
 from functools import cached_property
 
+from coordinator_client._shared.budget import spend
 from coordinator_client._shared.configuration.documents import FORMATS, merge, read_properties
 from coordinator_client._shared.configuration.keys import (
     DEFAULT_LABEL,
@@ -113,7 +114,9 @@ class Documents:
         self._parts: dict[Place, list[Source]] = {}
         # In ascending order, so that the next version of a document comes after it.
         for key, content in sorted(entries):
+            spend(15 + len(key) // 4)
             if key.endswith(NEXT.encode()):
+                spend(len(content) // 8)
                 key = key.removesuffix(NEXT.encode())
                 following = read_next(content)
                 if following is None or not following.is_for(
@@ -129,6 +132,7 @@ class Documents:
         """Yields every place that can have a source for these profiles, in the order of precedence."""
         for application, profile in precedence(replace(self._request, profiles=tuple(profiles))):
             for format in ("", *FORMATS):
+                spend(8)
                 yield Place(application, profile, self._request.label, format)
 
     def parts(self, place: Place) -> list[Source]:
@@ -183,6 +187,7 @@ class Documents:
         values: dict[str, Leaf] = {}
         if not place.format:
             for single, content in contents.items():
+                spend(len(single.name) + len(content) // 8)
                 with _errors_of(single):
                     if len(steps_of(single.name)) > DEPTH_MAX:
                         raise InvalidDocument(f"the name has more than {DEPTH_MAX} levels")

@@ -7,6 +7,7 @@ from dataclasses import dataclass, field
 from itertools import takewhile
 from typing import Any, TypeAlias
 
+from coordinator_client._shared.budget import spend
 from coordinator_client._shared.configuration.names import Kind, Step, Steps, key_of, steps_of
 from coordinator_client._shared.configuration.values import Leaf, Properties, is_empty
 
@@ -31,15 +32,16 @@ _POSITIONS = (Kind.INDEX, Kind.ITEM)
 
 def entries_of(sources: Iterable[Properties]) -> list[Entry]:
     """Returns all properties of sources, of which the first one has the highest precedence."""
-    return [
-        Entry(name, steps_of(name), value, rank)
-        for rank, source in enumerate(sources)
-        for name, value in source.items()
-    ]
+    found: list[Entry] = []
+    for rank, source in enumerate(sources):
+        spend(1 + len(source))
+        found += [Entry(name, steps_of(name), value, rank) for name, value in source.items()]
+    return found
 
 
 def split(cursors: Sequence[Cursor]) -> tuple[Entry | None, list[Cursor]]:
     """Returns the winning value of a node itself, and what is below the node. Any other value wins over `{}`."""
+    spend(4 + len(cursors))
     own, below = None, []
     for cursor in cursors:
         entry, at = cursor
@@ -166,6 +168,7 @@ class Merger:
 
     def _groups(self, cursors: Sequence[Cursor]) -> Iterable[tuple[Step, list[Cursor]]]:
         """Yields the keys of a mapping, each as the source with the lowest precedence spells it."""
+        spend(8 + 3 * len(cursors))
         lengths = _key_lengths(cursors) if self.as_written else [1] * len(cursors)
         pairs = list(zip(cursors, lengths, strict=True))
         dotted = DottedKeys({_step(cursor, length).text for cursor, length in pairs})

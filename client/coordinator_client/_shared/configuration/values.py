@@ -2,8 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager
 from typing import NamedTuple, TypeAlias
+
+from coordinator_client._shared.budget import OverBudget, is_limited, limited
+from coordinator_client._shared.configuration.text import InvalidDocument
 
 Value: TypeAlias = "str | int | float | bool | list[Value] | dict[str, Value] | None"
 Leaf: TypeAlias = "str | int | float | bool | list[Value] | dict[str, Value] | None"
@@ -18,6 +22,23 @@ STEPS_MAX = 1_000_000
 """The levels of all values of a document together."""
 CHARACTERS_MAX = 16 * 1024 * 1024
 """The flat names and the texts of all values of a document together."""
+WORK_MAX = 10_000_000
+"""The steps (see `budget`) of reading, merging and binding all documents of a program."""
+
+
+@contextmanager
+def budgeted() -> Iterator[None]:
+    """Limits the work on documents in a block, unless the caller has set a limit. Raises InvalidDocument."""
+    if is_limited():
+        yield
+        return
+    try:
+        with limited(WORK_MAX):
+            yield
+    except OverBudget:
+        raise InvalidDocument(
+            f"the documents take more than {WORK_MAX} steps to read: they need fewer values, levels or parts"
+        ) from None
 
 
 class Written(NamedTuple):

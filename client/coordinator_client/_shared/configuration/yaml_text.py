@@ -14,6 +14,7 @@ from typing import Any
 
 import yaml
 
+from coordinator_client._shared.budget import spend
 from coordinator_client._shared.configuration.names import Kind, Step, make_name
 from coordinator_client._shared.configuration.text import InvalidDocument
 from coordinator_client._shared.configuration.values import DEPTH_MAX, VALUES_MAX, Value, Written
@@ -129,6 +130,7 @@ class _Reader:
             raise InvalidDocument(str(error)) from None
 
     def _value(self, event: Any, depth: int) -> tuple[Value, int]:
+        spend(8)
         if depth > DEPTH_MAX:
             raise _fault(event, f"values nest deeper than {DEPTH_MAX} levels")
         if isinstance(event, yaml.AliasEvent):
@@ -201,6 +203,7 @@ class _Reader:
                 assert isinstance(key, str)
                 found[key] = value
         for other in merged:
+            spend(len(other))
             for name, each in other.items():
                 found.setdefault(name, each)
         return found, size

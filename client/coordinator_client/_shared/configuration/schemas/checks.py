@@ -20,6 +20,7 @@ from coordinator_client._shared.configuration.rollouts import NEXT, read_next
 from coordinator_client._shared.configuration.schemas.shapes import shape_of_schema
 from coordinator_client._shared.configuration.sources import Source
 from coordinator_client._shared.configuration.text import InvalidDocument, decode
+from coordinator_client._shared.configuration.values import budgeted
 from coordinator_client._shared.configuration.yaml_text import scalar
 
 COMPILED_MAX = 16
@@ -45,7 +46,8 @@ def check(key: bytes, document: bytes | None, schema: bytes) -> None:
     if document is None:
         return
     try:
-        _validate(compiled, place, document)
+        with budgeted():
+            _validate(compiled, place, document)
     except InvalidDocument as error:
         raise Unfit(str(error)) from None
 

@@ -1,0 +1,82 @@
+"""The work on documents for the HTTP API.
+
+A job is a function of bytes and plain values, so that it can run in a worker process; `reading.run` decides.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from functools import wraps
+from typing import ParamSpec, TypeVar
+
+import msgspec
+
+from coordinator.errors import RequestError, Status, invalid, too_large
+from coordinator_client._shared.budget import CHARACTERS_PER_STEP, spend
+from coordinator_client._shared.configuration.documents import read_properties
+from coordinator_client._shared.configuration.merged import Merged
+from coordinator_client._shared.configuration.profiles import PROFILES_MAX
+from coordinator_client._shared.configuration.sources import Request, find_sources
+from coordinator_client._shared.configuration.text import InvalidDocument
+from coordinator_client._shared.configuration.values import budgeted
+
+SIZE_BYTES_MAX = 32 * 1024 * 1024
+"""The keys that one request reads, and its answer."""
+
+Entries = list[tuple[bytes, bytes]]
+"""Keys with their values."""
+
+Arguments = ParamSpec("Arguments")
+ResultT = TypeVar("ResultT")
+
+
+def job(function: Callable[Arguments, ResultT]) -> Callable[Arguments, ResultT]:
+    """Gives a function the budget for documents, and makes it raise RequestError for invalid ones."""
+
+    @wraps(function)
+    def run(*arguments: Arguments.args, **named: Arguments.kwargs) -> ResultT:
+        try:
+            with budgeted():
+                return function(*arguments, **named)
+        except InvalidDocument as error:
+            raise RequestError(Status.FAILED_PRECONDITION, "INVALID_DOCUMENT", str(error)) from None
+
+    return run
+
+
+def checked(answer: bytes) -> bytes:
+    """Returns an answer. Raises RequestError if it is too large."""
+    if len(answer) > SIZE_BYTES_MAX:
+        raise too_large("the size of the answer in bytes", len(answer), SIZE_BYTES_MAX)
+    return answer
+
+
+def profiles_in(text: str) -> tuple[str, ...]:
+    """Returns the profiles in a list with commas. Raises RequestError."""
+    found = tuple(part.strip() for part in text.split(","))
+    if not all(found):
+        raise invalid("profile", "is empty, or has an empty part")
+    if len(found) > PROFILES_MAX:
+        raise invalid("profile", f"has more than {PROFILES_MAX} parts")
+    return found
+
+
+@job
+def check_document(format: str, content: bytes) -> None:
+    """Raises RequestError if a document can't be read."""
+    read_properties(format, content)
+
+
+@job
+def merged(entries: Entries, request: Request, resolve: bool) -> tuple[list[str], bytes, bytes]:
+    """Returns the titles of a program's sources, and as JSON its properties with their sources, and its settings."""
+    sources = find_sources(entries, request)
+    found = Merged(sources, resolve=resolve)
+    properties = {}
+    for name, source in found.origins.items():
+        value = found.properties[name]
+        spend(4 + (len(name) + len(str(value))) // CHARACTERS_PER_STEP)
+        properties[str(name)] = {"value": value, "source": source.title}
+    encode = msgspec.json.encode
+    titles = [source.title for source in sources]
+    return titles, checked(encode(properties)), checked(encode(found.settings()))

@@ -1,0 +1,225 @@
+"""The bodies of the answers to Spring programs. These functions are jobs, see `jobs.py`."""
+
+from __future__ import annotations
+
+import json
+import math
+import re
+from collections.abc import Callable
+from contextlib import suppress
+from dataclasses import dataclass, replace
+from typing import Any
+
+import yaml
+
+from coordinator.errors import RequestError, Status, invalid
+from coordinator.features.configuration.jobs import Entries, checked, job, profiles_in
+from coordinator.features.configuration.spring_sources import PropertySource, property_sources
+from coordinator_client._shared.budget import CHARACTERS_PER_STEP, spend
+from coordinator_client._shared.configuration.documents import Leaf, Properties, nest
+from coordinator_client._shared.configuration.keys import (
+    DEFAULT_LABEL,
+    FILES,
+    SHARED,
+    Place,
+    place_of,
+)
+from coordinator_client._shared.configuration.merged import Merged
+from coordinator_client._shared.configuration.placeholders import text_of
+from coordinator_client._shared.configuration.sources import Documents, Request, Source, precedence
+from coordinator_client._shared.configuration.text import InvalidDocument, decode
+from coordinator_client._shared.configuration.yaml_text import scalar
+
+COMBINATIONS_MAX = 200
+"""Applications times profiles times labels in one request: each combination has its sources in the answer."""
+
+_ALLOWED = re.compile(r"(?!.*\.\.)[^#\x00-\x1f\x7f]+")
+
+
+class _Dumper(yaml.SafeDumper):
+    """Writes YAML 1.1."""
+
+
+def _represent_text(dumper: yaml.SafeDumper, text: str) -> yaml.Node:
+    # Quotes also keep what only Spring takes for a number, such as 1e3.
+    style = None if isinstance(scalar(text), str) else "'"
+    return dumper.represent_scalar("tag:yaml.org,2002:str", text, style)
+
+
+_Dumper.add_representer(str, _represent_text)
+
+
+def _as_in_java(properties: Properties) -> dict[str, Leaf]:
+    """Returns properties as Spring has them: an empty list is empty text, and an empty mapping does not exist."""
+    return {
+        name: "" if value is None or value == [] else value
+        for name, value in properties.items()
+        if value != {}
+    }
+
+
+def _as_in_json(properties: Properties) -> dict[str, Leaf]:
+    """Returns properties as Spring writes them in JSON, which has no infinite numbers."""
+    return {
+        name: text_of(value) if isinstance(value, float) and not math.isfinite(value) else value
+        for name, value in _as_in_java(properties).items()
+    }
+
+
+def _write_yaml(properties: Properties) -> str:
+    # PyYAML writes slowly.
+    spend(sum(60 + len(name) + len(text_of(value)) for name, value in properties.items()))
+    return yaml.dump(
+        nest(_as_in_java(properties)), Dumper=_Dumper, allow_unicode=True, sort_keys=False
+    )
+
+
+def _write_json(properties: Properties) -> str:
+    return json.dumps(nest(_as_in_json(properties)), ensure_ascii=False, separators=(",", ":"))
+
+
+def _write_properties(properties: Properties) -> str:
+    return "\n".join(f"{name}: {text_of(value)}" for name, value in _as_in_java(properties).items())
+
+
+WRITERS: dict[str, tuple[Callable[[Properties], str], str]] = {
+    "yml": (_write_yaml, "text/plain"),
+    "yaml": (_write_yaml, "text/plain"),
+    "json": (_write_json, "application/json"),
+    "properties": (_write_properties, "text/plain"),
+}
+
+
+@dataclass(frozen=True)
+class Asked:
+    """The program that a path names."""
+
+    name: str
+    profiles: str
+    label: str | None = None
+
+    @property
+    def requests(self) -> list[Request]:
+        """One for each label, in the order of precedence: the last label first. Raises RequestError."""
+        applications = _checked("name", self.name).replace("(_)", "/").split(",")
+        profiles = profiles_in(_checked("profile", self.profiles))
+        labels = _checked("label", self.label or DEFAULT_LABEL).replace("(_)", "/").split(",")
+        if not all((*applications, *labels)):
+            raise invalid("name", "and label must not have empty parts")
+        if len(applications) * len(profiles) * len(labels) > COMBINATIONS_MAX:
+            raise invalid(
+                "name", f"has more than {COMBINATIONS_MAX} combinations with profiles and labels"
+            )
+        unique = dict.fromkeys(labels[::-1])
+        return [Request(tuple(applications), profiles, label) for label in unique]
+
+
+def _checked(name: str, text: str) -> str:
+    if not _ALLOWED.fullmatch(text) or text.startswith("/"):
+        raise invalid(name, "is empty, or has characters that no name can have")
+    return text
+
+
+@job
+def environment(entries: Entries, asked: Asked, revision: int, for_spring: bool) -> bytes:
+    """Returns the property sources of a program."""
+    _require_label(entries, asked)
+
+    def shown(source: PropertySource) -> dict[str, Any]:
+        values = _as_in_json(source.properties)
+        characters = sum(len(name) + len(str(value)) for name, value in values.items())
+        spend(10 + 3 * len(values) + characters // CHARACTERS_PER_STEP)
+        if not for_spring:
+            return values
+        return {name: {"value": values[name], "origin": source.origins[name]} for name in values}
+
+    requests = asked.requests
+    sources = (
+        source
+        for request in requests
+        for source in property_sources(
+            Documents(entries, request),
+            request.profiles,
+            for_spring=for_spring,
+            with_label=len(requests) > 1,
+        )
+    )
+    document = {
+        "name": asked.name,
+        # Spring's server does not split them either.
+        "profiles": [asked.profiles],
+        "label": asked.label,
+        "version": str(revision) if revision else None,
+        "state": "",
+        "propertySources": [{"name": each.name, "source": shown(each)} for each in sources],
+    }
+    return checked(json.dumps(document).encode())
+
+
+@job
+def merged(entries: Entries, asked: Asked, format: str, resolve: bool) -> bytes:
+    """Returns the configuration of a program as one document. `resolve`: without placeholders."""
+    _require_label(entries, asked)
+    write, _ = WRITERS[format]
+    properties = Merged(_sources(entries, asked), resolve=resolve).properties
+    spend(
+        sum(len(name) + len(str(value)) for name, value in properties.items())
+        // CHARACTERS_PER_STEP
+    )
+    return checked(write(properties).encode())
+
+
+@job
+def file(entries: Entries, asked: Asked, path: str, raw: bool, resolve: bool) -> bytes:
+    """Returns a file; of several ones, the one with the highest precedence."""
+    _require_label(entries, asked)
+    content = _find_file(entries, asked, path)
+    if raw:
+        return content
+    spend(len(content) // 8)
+    text = decode(content, keep_line_ends=True)
+    if resolve:
+        text = Merged(_sources(entries, asked)).resolver.fill(text)
+    return text.encode()
+
+
+def _require_label(entries: Entries, asked: Asked) -> None:
+    """Raises RequestError if the applications of a program have none of its labels.
+
+    Shared documents decide only for applications without any of their own: otherwise one shared document with the label
+    would keep every program from falling back to the label that has its settings.
+    """
+    labels = {request.label for request in asked.requests}
+    if DEFAULT_LABEL in labels:
+        return
+    spend(sum(15 + len(key) // 4 for key, _ in entries))
+    places = [place for key, _ in entries if (place := place_of(key)) is not None]
+    own = [place for place in places if place.application != SHARED]
+    if not any(place.label in labels for place in own or places):
+        raise RequestError(
+            Status.NOT_FOUND, "LABEL_NOT_FOUND", f"{asked.name} has no label {asked.label}"
+        )
+
+
+def _sources(entries: Entries, asked: Asked) -> list[Source]:
+    """Returns the sources of all labels. Raises InvalidDocument."""
+    sources = []
+    for request in asked.requests:
+        documents = Documents(entries, request)
+        sources += documents.sources(documents.profiles(request.profiles))
+    return sources
+
+
+def _find_file(entries: Entries, asked: Asked, path: str) -> bytes:
+    """Returns the content of a file. Raises RequestError."""
+    contents = dict(entries)
+    for request in asked.requests:
+        # A file is also served while a document is broken.
+        with suppress(InvalidDocument):
+            profiles = Documents(entries, request).profiles(request.profiles)
+            request = replace(request, profiles=profiles)
+        for application, profile in precedence(request):
+            key = Place(application, profile, request.label, name=FILES + path).key.encode()
+            if key in contents:
+                return contents[key]
+    raise RequestError(Status.NOT_FOUND, "FILE_NOT_FOUND", f"there is no file {path}")
