@@ -58,7 +58,7 @@ PACKAGES = {
         "intervaltree msgspec structlog",
     ),
     "shares": allow("errors settings.core state", "msgspec structlog"),
-    "work": allow("errors", "msgspec structlog"),
+    "work": allow("errors metrics.measures", "msgspec structlog"),
     "schemas": allow(
         "errors state.accounts state.commands state.schemas work",
         "msgspec coordinator_client._shared.configuration",

@@ -79,5 +79,6 @@ class Measures:
         """Messages that another member missed, as it was too slow."""
         self.subscribers_cut_off = 0
         """Subscribers of channels that read too slowly."""
+        self.loop_stalls = 0
         self.loop_delay = Histogram(SHORT_S)
         """How late the event loop runs a timer: everything that this node does waits for so long."""

@@ -44,6 +44,7 @@ from coordinator.server.host import NodeHost
 from coordinator.server.open_files import fit_open_files
 from coordinator.server.tasks import Supervisor
 from coordinator.settings.core import Settings
+from coordinator.work.stalls import StallMonitor
 from coordinator.work.workers import Workers
 
 HEALTH_PERIOD_S = 0.1
@@ -108,6 +109,7 @@ class Server:
         limits, timing = settings.limits, settings.timing
         self._measures = Measures()
         self._workers = Workers()
+        self._stalls = StallMonitor(self._measures)
         self.node = MemberNode(
             initial.this,
             settings.client_address,
@@ -217,6 +219,7 @@ class Server:
         self._gc_freezer.freeze(self.node.state.key_count)
         self._serving = True
         self._health.start()
+        self._stalls.start()
         log.info(
             "serving",
             name=self.settings.name,
@@ -276,6 +279,7 @@ class Server:
         if self._opening is not None:
             self._opening.cancel()
             await asyncio.wait({self._opening})
+        self._stalls.stop()
         await self._host.stop_tasks()
         if not await self.node.hand_over(HAND_OVER_SHARE * drain_s):
             log.info(

@@ -75,6 +75,13 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} is overloaded: its work is delayed by {{ $value | humanizeDuration }}"
 
+      - alert: CoordinatorStalls
+        expr: increase(coordinator_event_loop_stalls_total[10m]) > 5
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "the event loop of {{ $labels.instance }} stalls repeatedly; its log names the cause"
+
       - alert: CoordinatorStateNearlyFull
         expr: coordinator_state_size_bytes / coordinator_state_size_max_bytes > 0.9
         for: 10m

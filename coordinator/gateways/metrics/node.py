@@ -119,6 +119,11 @@ class NodeCollector(Collector):
                 measures.watches_overflowed,
             ),
             (
+                "event_loop_stalls",
+                "How often all work of this member was delayed by more than 100 ms. The log names the cause.",
+                measures.loop_stalls,
+            ),
+            (
                 "channel_messages_published",
                 "Messages that clients of this member published to channels.",
                 measures.messages_published,

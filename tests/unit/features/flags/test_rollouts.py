@@ -10,7 +10,7 @@ from typing import Any
 
 import pytest
 
-from coordinator.features.flags import rollouts
+from coordinator.features.flags import reader, rollouts
 from coordinator.settings.core import Limits
 from coordinator.state.model import SYSTEM
 from tests.unit.features.flags.conftest import Stage, open_stage
@@ -142,3 +142,33 @@ async def test_a_higher_share_skips_steps(stage: Stage) -> None:
     reply = await stage.ask("PATCH", "/api/v1/flags/a", {"rollout": {"percent": 50}})
     assert reply.status == 200
     assert (await stage.wait_rollout("a", 50))["steps"] == later[2:]
+
+
+async def test_faulty_flags_stop_no_rollout(stage: Stage) -> None:
+    for depth in range(940, 1000, 3):
+        await stage.put(f"/flags/{depth}", '{"variants":{"v":%s}}' % ("[" * depth + "]" * depth))
+    await stage.write("a", rollout=rollout(50, gates=[{"service": "web", "healthy_min": 1}]))
+    await stage.wait_rollout("a", 0)
+    flags = (await stage.evaluate()).json["flags"]
+    assert [each["key"] for each in flags if "errorCode" not in each] == ["a"]
+
+
+async def test_a_change_reads_no_other_flag_and_no_older_version(stage, monkeypatch) -> None:
+    for name in "abc":
+        await stage.write(name)
+    for number in range(20):
+        await stage.put("/flags/a", f"faulty {number}")
+
+    async def settle(name: str) -> None:
+        for node in range(len(stage.ports)):
+            assert (await stage.evaluate(name, node=node)).json["value"] is False
+
+    await settle("a")
+    await settle("b")
+    await settle("c")
+    read = []
+    original = reader.read_flag
+    monkeypatch.setattr(reader, "read_flag", lambda *given: read.append(given) or original(*given))
+    await stage.put("/flags/a", "faulty again")
+    await settle("a")
+    assert read == [("a", b"faulty again")] * len(stage.ports)

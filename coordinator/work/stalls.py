@@ -1,0 +1,95 @@
+"""Notices when the event loop stalls, and logs what it was doing.
+
+A timer on the loop measures how late it runs. While the timer is overdue, a thread looks at the loop's stack.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import sys
+import threading
+import time
+from collections.abc import Iterator
+from types import FrameType
+
+import structlog
+
+from coordinator.metrics.measures import Measures
+
+STALL_S = 0.1
+"""A longer delay is a stall."""
+PERIOD_S = 0.05
+LOG_PAUSE_S = 10.0
+"""After a line in the log, only a stall of twice the length gets another one for this time."""
+FRAMES_MAX = 6
+NOT_RUNNING = "the process did not run: look for a lack of processors or memory, a slow disk, or a paused machine"
+
+log = structlog.get_logger()
+
+
+class StallMonitor:
+    """Watches the event loop on which it is started."""
+
+    def __init__(self, measures: Measures) -> None:
+        self._measures = measures
+        self._stopped = threading.Event()
+        self._timer: asyncio.TimerHandle | None = None
+        self._ticks = 0
+        self._sample = (-1, "")
+        """Where the loop was during a stall, and the tick before that."""
+        self._logged_at = self._logged_s = 0.0
+
+    def start(self) -> None:
+        """Begins to watch."""
+        self._wait(asyncio.get_running_loop())
+        watched = threading.get_ident()
+        threading.Thread(target=self._watch, args=(watched,), name="stalls", daemon=True).start()
+
+    def stop(self) -> None:
+        """Ends watching. Idempotent."""
+        self._stopped.set()
+        if self._timer is not None:
+            self._timer.cancel()
+
+    def _wait(self, loop: asyncio.AbstractEventLoop) -> None:
+        due_at = loop.time() + PERIOD_S
+        self._timer = loop.call_at(due_at, self._tick, loop, due_at, time.thread_time())
+
+    def _tick(self, loop: asyncio.AbstractEventLoop, due_at: float, used_before_s: float) -> None:
+        now = loop.time()
+        if (delay_s := now - due_at) > STALL_S:
+            self._measures.loop_stalls += 1
+            if now > self._logged_at + LOG_PAUSE_S or delay_s > 2 * self._logged_s:
+                self._logged_at, self._logged_s = now, delay_s
+                self._report(delay_s, time.thread_time() - used_before_s)
+        self._ticks += 1
+        self._wait(loop)
+
+    def _report(self, delay_s: float, used_s: float) -> None:
+        tick, place = self._sample
+        place = place if tick == self._ticks else "unknown"
+        figures = {"delay_ms": round(1000 * delay_s), "processor_ms": round(1000 * used_s)}
+        if used_s > min(delay_s / 2, STALL_S):
+            log.warning("the event loop stalled", cause=place, **figures)
+        else:
+            log.info("the event loop stalled", cause=NOT_RUNNING, place=place, **figures)
+
+    def _watch(self, watched: int) -> None:
+        seen = -1
+        while not self._stopped.wait(PERIOD_S):
+            ticks = self._ticks
+            if ticks == seen:
+                places = list(_places(sys._current_frames().get(watched)))
+                self._sample = ticks, " < ".join(places[:FRAMES_MAX])
+            seen = ticks
+
+
+def _places(frame: FrameType | None) -> Iterator[str]:
+    """Yields the innermost function of a stack, and then the innermost one in each of our modules."""
+    known = set[str]()
+    while frame is not None:
+        module = frame.f_globals.get("__name__", "")
+        if not known or (module.startswith("coordinator") and module not in known):
+            known.add(module)
+            yield f"{module}.{frame.f_code.co_qualname}"
+        frame = frame.f_back
