@@ -111,6 +111,7 @@ PACKAGES = {
         f"net.http access audit.entries gateways.rest {GATEWAY}",
         "aiohttp msgspec structlog coordinator_client._shared.flags",
     ),
+    "gateways.eureka": allow(GATEWAY, "aiohttp msgspec coordinator_client._shared.service_rules"),
     "gateways.kit": allow(NODE, ""),
     "gateways.metrics": allow(f"metrics {GATEWAY}", "aiohttp prometheus_client"),
     "gateways.redis": allow(f"access.changes audit.entries {GATEWAY}", "msgspec structlog"),

@@ -108,7 +108,7 @@ def registration_keeping_state(definition: Put, state: Put) -> OptimisticWrite:
         (before,) = found
         value = state.value if before is None else state_kept(before.value, state.value)
         return Txn(
-            (_unchanged(state.key, before),),
+            (unchanged(state.key, before),),
             (definition, Put(state.key, value, state.session)),
             (Range(Selector(state.key)),),
         )
@@ -135,7 +135,7 @@ def change_of_state(
             (
                 _equal(definition, Target.EXISTS, 1),
                 _equal(definition, Target.SESSION, session),
-                _unchanged(state, before),
+                unchanged(state, before),
             ),
             (Put(state, encode_state(status, note, guarded=guarded), session),),
             (Range(Selector(definition)), Range(Selector(state))),
@@ -171,7 +171,8 @@ def removal(definition: bytes, others: tuple[Selector, ...], session: int) -> Tx
     )
 
 
-def _unchanged(key: bytes, found: KeyValue | None) -> Compare:
+def unchanged(key: bytes, found: KeyValue | None) -> Compare:
+    """Returns the comparison that a key is still as it was found."""
     return _equal(key, Target.MOD_REVISION, 0 if found is None else found.mod_revision)
 
 

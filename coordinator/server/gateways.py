@@ -6,6 +6,7 @@ from coordinator.features.flags.settings import FlagSettings
 from coordinator.features.webhooks.settings import WebhookSettings
 from coordinator.gateways.consul.settings import ConsulSettings
 from coordinator.gateways.dns.settings import DnsSettings
+from coordinator.gateways.eureka.settings import EurekaSettings
 from coordinator.gateways.interface import Gateway
 from coordinator.gateways.redis.settings import RedisSettings
 from coordinator.gateways.zookeeper.settings import ZooKeeperSettings
@@ -25,6 +26,7 @@ GATEWAYS = (
         ZooKeeperSettings,
         "zookeeper_address",
     ),
+    Gateway("Eureka clients", "coordinator.gateways.eureka.gateway", EurekaSettings),
     Gateway("DNS", "coordinator.gateways.dns.gateway", DnsSettings, "dns_address"),
     Gateway("configuration", "coordinator.features.configuration.gateway"),
     Gateway("health checks", "coordinator.checks.runner", CheckSettings),

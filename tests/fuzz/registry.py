@@ -6,6 +6,7 @@ from tests.fuzz import (
     calls,
     documents,
     engines,
+    eureka,
     files,
     flags,
     frames,
@@ -30,5 +31,6 @@ TARGETS: list[Target] = [
     *calls.TARGETS,
     *http_api.TARGETS,
     *redis_requests.TARGETS,
+    *eureka.TARGETS,
     *zookeeper_requests.TARGETS,
 ]

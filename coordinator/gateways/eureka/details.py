@@ -1,0 +1,87 @@
+"""The fields of an instance that only Eureka has. The catalog stores them as the instance's `own`."""
+
+from __future__ import annotations
+
+from typing import Annotated, Literal
+
+import msgspec
+from msgspec import Meta
+
+from coordinator.catalog.instances import Instance
+
+INTERFACE = "eureka"
+SECURE_PORT = "https"
+"""The name of the secure port among the ports of an instance."""
+
+TEXT_SIZE_MAX = 2_048
+DATA_CENTER_PAIRS_MAX = 64
+RENEWAL_S, DURATION_S = 30, 90
+"""Eureka's defaults for a lease."""
+
+# Java's clients refuse a whole reply if one number does not fit into its type.
+Int = Annotated[int, Meta(ge=0, le=2**31 - 1)]
+Long = Annotated[int, Meta(ge=0, le=2**63 - 1)]
+PortNumber = Annotated[int, Meta(ge=0, le=65_535)]
+Text = Annotated[str, Meta(max_length=TEXT_SIZE_MAX)]
+OptionalField = Literal[
+    "sid",
+    "appGroupName",
+    "homePageUrl",
+    "statusPageUrl",
+    "healthCheckUrl",
+    "secureHealthCheckUrl",
+    "vipAddress",
+    "secureVipAddress",
+    "asgName",
+]
+
+
+class Details(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, gc=False):
+    """What an instance has sent, besides its names, its metadata and its status."""
+
+    host_name: Text
+    ip_address: Text
+    has_id: bool = True
+    """Whether it has sent an `instanceId`; if not, replies have none."""
+    port: tuple[PortNumber, bool] = (7001, True)
+    """The number, and whether it is enabled."""
+    secure_port: tuple[PortNumber, bool] = (7002, False)
+    country: Int = 1
+    data_center: Literal["MyOwn", "Amazon", "Netflix"] = "MyOwn"
+    data_center_metadata: Annotated[dict[Text, Text], Meta(max_length=DATA_CENTER_PAIRS_MAX)] = {}
+    renewal_s: Int = 0
+    """0: not given."""
+    duration_s: Int = 0
+    """0: not given."""
+    texts: dict[OptionalField, Text] = {}
+    dirty_ms: Long = 0
+    """When the instance last changed its fields, by its own clock."""
+    registered_ms: Long = 0
+    ready: bool = True
+    """Whether it has reported UP, whatever has become of its state since."""
+
+
+_DECODER = msgspec.json.Decoder(Details)
+
+
+def own_details(instance: Instance) -> Details | None:
+    """Returns the details of an instance that was registered through Eureka's API; None for any other."""
+    if instance.interface != INTERFACE:
+        return None
+    try:
+        return _DECODER.decode(instance.own)
+    except (msgspec.DecodeError, ValueError, RecursionError):
+        return None
+
+
+def derived_details(instance: Instance) -> Details:
+    """Returns the details with which an instance of another interface appears."""
+    secure = instance.ports.get(SECURE_PORT)
+    return Details(
+        host_name=instance.address,
+        ip_address=instance.address,
+        port=(instance.port, instance.port != 0),
+        secure_port=(secure or 443, secure is not None),
+        # Clients look instances up by these.
+        texts={"vipAddress": instance.name, "secureVipAddress": instance.name},
+    )

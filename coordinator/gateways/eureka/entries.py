@@ -1,0 +1,98 @@
+"""An instance of the catalog as Eureka's clients see it."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from coordinator.catalog.instances import Instance
+from coordinator.gateways.eureka.details import (
+    DURATION_S,
+    RENEWAL_S,
+    Details,
+    derived_details,
+    own_details,
+)
+from coordinator.gateways.eureka.formats import Format
+from coordinator.gateways.eureka.statuses import UNKNOWN, UP, standing_of
+
+
+class Entry:
+    """One version of an instance, which keeps its encodings."""
+
+    __slots__ = ("_details", "_encoded", "_metadata", "_override", "app", "instance", "status")
+
+    def __init__(self, instance: Instance, *, last_resort: bool = False) -> None:
+        """`last_resort`: no instance of the service is healthy, so those that the guard keeps should be used."""
+        self.instance = instance
+        self.app = instance.name.upper()
+        own = own_details(instance)
+        self._details = own or derived_details(instance)
+        self._metadata = instance.metadata if own else _with_attributes(instance)
+        self.status = standing_of(instance.state).status
+        self._override = standing_of(instance.own_state).override
+        if last_resort and instance.spare and self._details.ready and not _fails(instance):
+            self.status = UP
+        self._encoded: dict[Format, bytes] = {}
+
+    def addresses(self, field: str) -> list[str]:
+        """Returns the virtual addresses in the field `vipAddress` or `secureVipAddress`."""
+        texts: dict[Any, str] = self._details.texts
+        return texts[field].split(",") if field in texts else []
+
+    def encoded(self, format: Format, action: str) -> tuple[bytes, bytes]:
+        """Returns the instance and its ending."""
+        found = self._encoded.get(format)
+        if found is None:
+            found = self._encoded[format] = format.instance(self._fields())
+        return found, format.endings[action]
+
+    def _fields(self) -> dict[str, Any]:
+        details = self._details
+        fields: dict[str, Any] = {"instanceId": self.instance.full_id} if details.has_id else {}
+        return fields | {
+            "hostName": details.host_name,
+            "app": self.app,
+            "ipAddr": details.ip_address,
+            "status": self.status,
+            "overriddenStatus": self._override or UNKNOWN,
+            "port": _port(*details.port),
+            "securePort": _port(*details.secure_port),
+            "countryId": details.country,
+            "dataCenterInfo": _data_center(details),
+            "leaseInfo": {
+                "renewalIntervalInSecs": details.renewal_s or RENEWAL_S,
+                "durationInSecs": details.duration_s or DURATION_S,
+                "registrationTimestamp": details.registered_ms,
+                "lastRenewalTimestamp": details.registered_ms,
+                "evictionTimestamp": 0,
+                "serviceUpTimestamp": details.registered_ms if details.ready else 0,
+            },
+            "metadata": dict(self._metadata),
+            **{str(name): text for name, text in details.texts.items()},
+            "isCoordinatingDiscoveryServer": "false",
+            "lastUpdatedTimestamp": str(details.registered_ms),
+            "lastDirtyTimestamp": str(details.dirty_ms),
+        }
+
+
+def _fails(instance: Instance) -> bool:
+    return any(check.status == "critical" for check in instance.checks.values())
+
+
+def _with_attributes(instance: Instance) -> dict[str, str]:
+    """Returns the metadata of an instance of another interface, with what Spring's load balancers look for there."""
+    attributes = {"zone": instance.zone, "weight": instance.weight, "version": instance.version}
+    known = {name: str(value) for name, value in attributes.items() if value is not None}
+    return {**known, **instance.metadata}
+
+
+def _port(number: int, enabled: bool) -> dict[str, object]:
+    return {"$": number, "@enabled": "true" if enabled else "false"}
+
+
+def _data_center(details: Details) -> dict[str, object]:
+    if details.data_center == "Amazon":
+        metadata = details.data_center_metadata
+        return {"@class": "com.netflix.appinfo.AmazonInfo", "name": "Amazon", "metadata": metadata}
+    default = "com.netflix.appinfo.InstanceInfo$DefaultDataCenterInfo"
+    return {"@class": default, "name": details.data_center}

@@ -1,0 +1,178 @@
+"""Eureka's REST API over the catalog, on the client port and at `eureka_address`."""
+
+from __future__ import annotations
+
+import asyncio
+import ipaddress
+import re
+from collections.abc import AsyncIterator
+from functools import partial
+from urllib.parse import unquote
+
+from aiohttp import hdrs, web
+
+from coordinator.access.user_catalog import keys_of
+from coordinator.catalog.instances import portable_service
+from coordinator.errors import RequestError, Status, invalid, too_large
+from coordinator.gateways.eureka import leases
+from coordinator.gateways.eureka.formats import JSON, XML
+from coordinator.gateways.eureka.registry import Question, Registry, now_ms
+from coordinator.gateways.eureka.reports import BODY_SIZE_BYTES_MAX, read_number, read_report
+from coordinator.gateways.eureka.settings import EurekaSettings
+from coordinator.gateways.eureka.statuses import STATES
+from coordinator.gateways.interface import Caller, Host, Site
+from coordinator.net.http.statuses import HTTP_STATUS
+from coordinator.state.model import SYSTEM, Access
+
+PREFIX = "/eureka"
+CHUNK_SIZE_BYTES = 256 * 1024
+"""Larger replies are sent in parts, so that a slow client does not hold a copy."""
+
+_GZIP = re.compile(r"\bgzip\b(?!\s*;\s*q=0(?:\.0*)?\s*(?:,|$))", re.IGNORECASE)
+_STATUS_OF_REASON = {"BODY_TOO_LARGE": 413, "TOO_SLOW": 408}
+
+
+def setup(host: Host) -> None:
+    """Serves Eureka's clients."""
+    settings = host.settings.of(EurekaSettings)
+    api = EurekaApi(Registry(host.acting_as(SYSTEM)), settings)
+    sites = [host.http(_failure)]
+    if settings.eureka_address:
+        sites.append(host.http(_failure, address="eureka_address", limit="eureka_connections_max"))
+    for site in sites:
+        site.route("*", PREFIX + r"/{path:[\s\S]*}", partial(api.answer, site))
+
+
+def _failure(error: RequestError, request: web.Request) -> web.Response:
+    status = _STATUS_OF_REASON.get(error.reason, HTTP_STATUS[error.status])
+    body = error.message.encode(errors="replace")
+    response = web.Response(body=body, status=status, content_type="text/plain", charset="utf-8")
+    if error.status is Status.UNAUTHENTICATED:
+        response.headers[hdrs.WWW_AUTHENTICATE] = 'Basic realm="coordinator", charset="UTF-8"'
+    return response
+
+
+class EurekaApi:
+    """Answers requests below `/eureka` and `/eureka/v2`."""
+
+    def __init__(self, registry: Registry, settings: EurekaSettings) -> None:
+        self._registry = registry
+        self._settings = settings
+
+    async def answer(self, site: Site, request: web.Request, caller: Caller) -> web.Response:
+        """Returns the response to a request. Raises RequestError."""
+        node, segments = caller.node, _segments(request)
+        node.require_user()
+        timeout_s = node.timing.request_timeout_ms_default / 1000
+        deadline = asyncio.get_running_loop().time() + timeout_s
+        if request.method in ("GET", "HEAD"):
+            # A client sees what it wrote through this member. Like Eureka, a member needs no others to answer.
+            await caller.catalog.reach(node.state.revision, deadline)
+            return await self._read(request, caller, _question(segments))
+        match request.method, *segments:
+            case "PUT", "apps", app, id:
+                dirty = request.query.get("lastDirtyTimestamp")
+                dirty_ms = read_number("lastDirtyTimestamp", dirty) if dirty else 0
+                await leases.renew(node, app.upper(), id, dirty_ms, deadline)
+            case "POST", "apps", app:
+                node.require_some(Access.WRITE, keys_of(portable_service(app.upper())))
+                report = read_report(await _body_of(site, request), app.upper(), now_ms())
+                await leases.register(node, report, self._probing(caller), deadline)
+                return web.Response(status=204)
+            case "DELETE", "apps", app, id:
+                await leases.cancel(node, app.upper(), id, deadline)
+            case "PUT", "apps", app, id, "status":
+                await leases.override(node, app.upper(), id, _status(request), deadline)
+            case "DELETE", "apps", app, id, "status":
+                status = _status(request) if "value" in request.query else ""
+                await leases.remove_override(node, app.upper(), id, status, deadline)
+            case "PUT", "apps", app, id, "metadata":
+                pairs = {key: request.query[key] for key in request.query}
+                await leases.add_metadata(node, app.upper(), id, pairs, deadline)
+            case _:
+                raise _no_such_path()
+        return web.Response()
+
+    async def _read(self, request: web.Request, caller: Caller, question: Question) -> web.Response:
+        format = JSON if "json" in request.headers.get(hdrs.ACCEPT, "") else XML
+        # Clients of Eureka expect nothing else to be compressed.
+        compressed = question.kind in ("all", "delta") and bool(
+            _GZIP.search(request.headers.get(hdrs.ACCEPT_ENCODING, ""))
+        )
+        body = await self._registry.reply(caller, question, format, compressed=compressed)
+        if body is None:
+            raise RequestError(Status.NOT_FOUND, "NOT_FOUND", f"no such {question.kind}")
+        headers = {"Content-Type": format.media_type, "Vary": "Accept, Accept-Encoding"}
+        if compressed:
+            headers["Content-Encoding"] = "gzip"
+        if len(body) <= CHUNK_SIZE_BYTES:
+            return web.Response(body=body, headers=headers)
+        return web.Response(
+            body=_chunks(body), headers=headers | {"Content-Length": f"{len(body)}"}
+        )
+
+    def _probing(self, caller: Caller) -> leases.Probing | None:
+        if not self._settings.eureka_probes:
+            return None
+        return leases.Probing(self._settings.eureka_probe_interval_ms, _is_loopback(caller.peer))
+
+
+def _segments(request: web.Request) -> list[str]:
+    """Returns the parts of the path below the prefix. Clients add slashes at its end, and double them."""
+    try:
+        path = request.rel_url.raw_path
+        parts = [unquote(part, errors="strict") for part in path.split("/") if part]
+    except UnicodeError:
+        raise invalid("path", "is not UTF-8") from None
+    return parts[2:] if parts[1:2] == ["v2"] else parts[1:]
+
+
+def _question(segments: list[str]) -> Question:
+    match segments:
+        case ["apps"]:
+            return Question("all")
+        case ["apps", "delta"]:
+            return Question("delta")
+        case ["apps", app]:
+            return Question("application", app.upper())
+        case ["apps", app, id]:
+            return Question("instance", app.upper(), id)
+        case ["instances", id]:
+            return Question("instance", id=id)
+        case ["vips", address]:
+            return Question("vipAddress", address)
+        case ["svips", address]:
+            return Question("secureVipAddress", address)
+    raise _no_such_path()
+
+
+def _no_such_path() -> RequestError:
+    message = "Eureka's API has no such path and method here; see docs/clients/eureka.md"
+    return RequestError(Status.NOT_FOUND, "PATH_NOT_FOUND", message)
+
+
+def _status(request: web.Request) -> str:
+    status = request.query.get("value", "")
+    if status not in STATES:
+        raise invalid("value", f"is none of {', '.join(STATES)}")
+    return status
+
+
+async def _body_of(site: Site, request: web.Request) -> bytes:
+    content = await site.body_of(request)
+    if len(content) > BODY_SIZE_BYTES_MAX:
+        error = too_large("the size of the body in bytes", len(content), BODY_SIZE_BYTES_MAX)
+        raise RequestError(error.status, "BODY_TOO_LARGE", error.message)
+    return content
+
+
+async def _chunks(body: bytes) -> AsyncIterator[bytes]:
+    for start in range(0, len(body), CHUNK_SIZE_BYTES):
+        yield body[start : start + CHUNK_SIZE_BYTES]
+
+
+def _is_loopback(peer: str) -> bool:
+    try:
+        return ipaddress.ip_address(peer).is_loopback
+    except ValueError:
+        return False

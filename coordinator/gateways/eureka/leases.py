@@ -1,0 +1,299 @@
+"""Registers, renews, changes and cancels instances for Eureka's clients. A lease is a session of the instance.
+
+The functions take the node of the caller, which checks its rights, and the name of the application in upper case. They
+raise RequestError.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from typing import Any, NamedTuple
+
+import msgspec
+
+from coordinator.access.user_node import UserNode
+from coordinator.catalog import instance_sessions, registration, writes
+from coordinator.catalog.check_definitions import InvalidCheck, parse_check
+from coordinator.catalog.encoding import (
+    definition_key,
+    encode_state,
+    field_errors,
+    state_kept,
+    state_key,
+)
+from coordinator.catalog.instances import (
+    PASSING,
+    Instance,
+    parse_instance,
+    parse_state,
+    portable_id,
+    portable_service,
+)
+from coordinator.errors import RequestError, Status
+from coordinator.gateways.eureka.details import (
+    DURATION_S,
+    INTERFACE,
+    SECURE_PORT,
+    Details,
+    own_details,
+)
+from coordinator.gateways.eureka.reports import Report
+from coordinator.gateways.eureka.statuses import (
+    UNKNOWN,
+    UP,
+    Standing,
+    after_registration,
+    standing_of,
+)
+from coordinator.node.interface import Node
+from coordinator.state.commands import Put, Range, Selector, Txn
+from coordinator_client._shared import service_rules as rules
+
+PROBE = "eureka"
+"""The name of the health check."""
+PROBE_STATUS = "200-499"
+"""Clients announce a URL whether or not the program serves it, so any reply but an error of the server passes."""
+
+Checks = Mapping[str, Mapping[str, Any]]
+
+
+class Probing(NamedTuple):
+    """How the `healthCheckUrl` of an instance is probed."""
+
+    interval_ms: int
+    loopback: bool
+    """Whether the URL may lead to a loopback address."""
+
+
+class _Stored:
+    """The keys of an instance."""
+
+    def __init__(self, app: str, id: str) -> None:
+        self.app = app
+        self.service, self.id = portable_service(app), portable_id(id)
+        with field_errors():
+            self.keys = definition_key(app, id), state_key(app, id)
+
+    def instance(self, found: writes.Found) -> Instance | None:
+        """Returns the instance in these versions of the keys, with the state that it has apart from its checks."""
+        definition, state = found
+        if definition is None:
+            return None
+        own = PASSING if state is None else parse_state(state.value)
+        instance = parse_instance(self.service, self.id, definition, own)
+        return instance if instance and instance.is_called(self.app, INTERFACE) else None
+
+    def current(self, node: Node) -> Instance | None:
+        """Returns the instance as this member knows it."""
+        return self.instance(tuple(map(node.state.get, self.keys)))
+
+    async def write(
+        self, node: Node, puts_for: Callable[[writes.Found], tuple[Put, ...]], deadline: float
+    ) -> None:
+        """Writes what follows from the present keys, atomically. What would change nothing is left out."""
+
+        def make(found: writes.Found) -> Txn:
+            present = {(kv.key, kv.value, kv.session) for kv in found if kv is not None}
+            return Txn(
+                tuple(map(writes.unchanged, self.keys, found)),
+                tuple(p for p in puts_for(found) if (p.key, p.value, p.session) not in present),
+                tuple(Range(Selector(key)) for key in self.keys),
+            )
+
+        write = writes.OptimisticWrite(self.keys, make, needed=False, exact=True)
+        await writes.run_optimistic(node, write, None, deadline)
+
+    def missing(self) -> RequestError:
+        """Returns the error for an instance that does not exist, or has to register again."""
+        return RequestError(Status.NOT_FOUND, "INSTANCE_NOT_FOUND", "no such instance")
+
+
+async def register(
+    node: UserNode, report: Report, probing: Probing | None, deadline: float
+) -> None:
+    """Registers an instance, or renews its lease and updates it."""
+    stored = _Stored(report.app, report.id)
+    checks = _checks(node, report.details, probing)
+    # Before a session is opened for it.
+    for put in _puts(node, report, checks):
+        node.require(put)
+
+    async def write(session: int) -> None:
+        def puts_for(found: writes.Found) -> tuple[Put, ...]:
+            before = stored.instance(found)
+            merged = _merged(before, report)
+            definition, state = _puts(node, merged, checks)
+            value = state.value
+            if before is not None and found[1] and standing_of(before.state) == merged.standing:
+                value = state_kept(found[1].value, value)
+            return Put(definition.key, definition.value, session), Put(state.key, value, session)
+
+        await stored.write(node, puts_for, deadline)
+
+    names, ttl_ms = (stored.service, stored.id), _ttl_ms(node, report.details)
+    found = stored.current(node)
+    session = found and await instance_sessions.renew(node, *names, found.session, ttl_ms, deadline)
+    if session:
+        await write(session)
+    else:
+        async with instance_sessions.session_for(node, *names, ttl_ms, deadline) as session:
+            await write(session)
+
+
+def _merged(before: Instance | None, report: Report) -> Report:
+    """Returns what is stored for a registration."""
+    if before is None:
+        return report._replace(standing=after_registration(None, report.standing))
+    standing, details = standing_of(before.state), own_details(before)
+    if details is not None and not before.state.guarded:
+        if details.dirty_ms > report.details.dirty_ms:
+            # The request was overtaken by a newer one.
+            return report._replace(
+                standing=standing, metadata=dict(before.metadata), details=details
+            )
+        kept = msgspec.structs.replace(report.details, registered_ms=details.registered_ms)
+        report = report._replace(details=kept)
+    return report._replace(standing=after_registration(standing, report.standing))
+
+
+def _ttl_ms(node: Node, details: Details) -> int:
+    # Eureka evicts late, so there are instances that renew less often than their duration requires.
+    ttl_ms = 1000 * max(details.duration_s or DURATION_S, 2 * details.renewal_s)
+    return min(max(ttl_ms, node.limits.session_ttl_ms_min), node.limits.session_ttl_ms_max)
+
+
+def _checks(node: Node, details: Details, probing: Probing | None) -> Checks:
+    url = details.texts.get("healthCheckUrl") or details.texts.get("secureHealthCheckUrl")
+    if probing is None or not url:
+        return {}
+    check = {
+        "kind": "http",
+        "url": url,
+        "status": PROBE_STATUS,
+        "interval_ms": max(probing.interval_ms, node.limits.check_interval_ms_min),
+        "initial": "passing",
+        "loopback": probing.loopback,
+    }
+    try:
+        parse_check(check, details.ip_address, details.port[0], node.limits)
+    except InvalidCheck:
+        # Eureka accepts any text there.
+        return {}
+    return {PROBE: check}
+
+
+def _puts(node: Node, report: Report, checks: Checks) -> tuple[Put, Put]:
+    details, state = report.details, report.standing.state
+    (port, enabled), (secure_port, secure) = details.port, details.secure_port
+    zone = report.metadata.get("zone") or details.data_center_metadata.get("availability-zone", "")
+    addresses = filter(_is_address, (details.ip_address, details.host_name))
+    instance = registration.Registration(
+        service=report.app,
+        id=report.id,
+        address=next(addresses, details.ip_address),
+        port=secure_port if secure and not enabled else port,
+        ports={SECURE_PORT: registration.Port(secure_port)} if secure and secure_port else {},
+        metadata=report.metadata,
+        zone=zone if rules.is_label(zone) else "",
+        checks=checks,
+        status=state.status,
+        note=state.note,
+        interface=INTERFACE,
+        own=details,
+    )
+    return registration.puts(node, instance)
+
+
+def _is_address(address: str) -> bool:
+    return rules.address_fault(address) is None and rules.caller_fault(address) is None
+
+
+async def renew(node: Node, app: str, id: str, dirty_ms: int, deadline: float) -> None:
+    """Keeps a lease alive, without a write. `dirty_ms`: when the instance last changed, by its own account."""
+    stored = _Stored(app, id)
+    if not await _renewed(node, stored, dirty_ms, deadline):
+        # This member may not have applied yet what the instance wrote through another one.
+        await node.read(local=False, min_revision=0, deadline=deadline)
+        if not await _renewed(node, stored, dirty_ms, deadline):
+            raise stored.missing()
+
+
+async def _renewed(node: Node, stored: _Stored, dirty_ms: int, deadline: float) -> bool:
+    instance = stored.current(node)
+    if instance is None or standing_of(instance.state).status == UNKNOWN:
+        return False
+    details, session = own_details(instance), node.state.session(instance.session)
+    if details is None or session is None or dirty_ms > details.dirty_ms:
+        return False
+    names = stored.service, stored.id
+    return bool(await instance_sessions.renew(node, *names, session.id, session.ttl_ms, deadline))
+
+
+async def cancel(node: Node, app: str, id: str, deadline: float) -> None:
+    """Removes an instance of any interface."""
+    stored = _Stored(app, id)
+    await node.read(local=False, min_revision=0, deadline=deadline)
+    if stored.current(node) is None:
+        raise stored.missing()
+    names = stored.service, stored.id
+    removed = await registration.deregister(node, *names, deadline)
+    await instance_sessions.close_if_unused(node, *names, removed.session, deadline)
+
+
+async def override(node: Node, app: str, id: str, status: str, deadline: float) -> None:
+    """Overrides the status of an instance of any interface. As in Eureka, its present status is not overridden."""
+
+    def change(_: Instance, before: Standing) -> Standing:
+        return before if before.status == status else Standing(status, status)
+
+    await _change_standing(node, _Stored(app, id), change, deadline)
+
+
+async def remove_override(node: Node, app: str, id: str, status: str, deadline: float) -> None:
+    """Removes the override. `status`: the new one; empty: the instance is to report it."""
+
+    def change(instance: Instance, before: Standing) -> Standing:
+        # Only Eureka's clients register again when their status is unknown.
+        default = UP if own_details(instance) is None else UNKNOWN
+        return Standing(status or default) if before.override else before
+
+    await _change_standing(node, _Stored(app, id), change, deadline)
+
+
+async def _change_standing(
+    node: Node, stored: _Stored, change: Callable[[Instance, Standing], Standing], deadline: float
+) -> None:
+    def puts_for(found: writes.Found) -> tuple[Put, ...]:
+        instance = stored.instance(found)
+        if instance is None:
+            raise stored.missing()
+        before = standing_of(instance.state)
+        if (after := change(instance, before)) == before:
+            return ()
+        value = encode_state(after.state.status, after.state.note, guarded=instance.state.guarded)
+        return (Put(stored.keys[1], value, instance.session),)
+
+    await stored.write(node, puts_for, deadline)
+
+
+async def add_metadata(
+    node: Node, app: str, id: str, pairs: Mapping[str, str], deadline: float
+) -> None:
+    """Adds or replaces pairs in the metadata of an instance."""
+    stored = _Stored(app, id)
+
+    def puts_for(found: writes.Found) -> tuple[Put, ...]:
+        instance = stored.instance(found)
+        if instance is None:
+            raise stored.missing()
+        if (details := own_details(instance)) is None:
+            message = (
+                "the instance was registered through another interface; change its metadata there"
+            )
+            raise RequestError(Status.ABORTED, "OTHER_INTERFACE", message)
+        metadata = {**instance.metadata, **pairs}
+        report = Report(app, instance.full_id, Standing(UP), metadata, details)
+        definition, _ = _puts(node, report, instance.check_definitions)
+        return (Put(definition.key, definition.value, instance.session),)
+
+    await stored.write(node, puts_for, deadline)

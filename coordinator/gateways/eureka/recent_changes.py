@@ -1,0 +1,110 @@
+"""The instances that have changed lately, for deltas.
+
+They are read from the history of keys, with the times that the leader gave its revisions. So all members find the same
+ones, also a member that has just started.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from bisect import bisect_left
+from collections import OrderedDict
+from typing import NamedTuple
+
+from coordinator.catalog.instances import DEFINITIONS, STATES, split_check_key, split_key
+from coordinator.node.interface import Node
+from coordinator.state.model import Batch, Event, KeyValue
+from coordinator.state.results import Failure
+
+CHANGES_MAX = 20_000
+SLICE_EVENTS = 256
+"""Events that are read before other tasks of the event loop get their turn."""
+WHOLE_SERVICE = ""
+"""In place of an id: the settings of the service have changed, and with them perhaps its proxies."""
+
+
+class RecentChange(NamedTuple):
+    """The last change of an instance."""
+
+    time_ms: int
+    revision: int
+    created: bool
+    """Whether it was the first registration."""
+    definition: KeyValue | None
+    """The last version that was replaced or deleted, for an instance that is gone."""
+    state: KeyValue | None
+
+
+class RecentChanges:
+    """The changes within a period, up to a revision."""
+
+    def __init__(self, node: Node) -> None:
+        self._node = node
+        self._read = 0
+        """The last revision that was read."""
+        self._lost_ms = -1
+        """The time up to which changes may be missing."""
+        self.changes: OrderedDict[tuple[str, str], RecentChange] = OrderedDict()
+        """By service and id, the oldest first."""
+
+    def complete_since(self, since_ms: int) -> bool:
+        """Returns whether all changes since then are known. If not, any instance may have changed."""
+        return self._lost_ms < since_ms
+
+    async def advance(self, revision: int, since_ms: int, now_ms: int) -> None:
+        """Reads history up to a revision, and forgets the changes before `since_ms`. It may be cancelled."""
+        self._skip_old(revision, since_ms, now_ms)
+        count = 0
+        while self._read < revision:
+            batch = self._batch(self._read + 1)
+            if batch is None:
+                self._skip_compacted(now_ms)
+                continue
+            time_ms = now_ms if batch.stamp is None else batch.stamp.time_ms
+            for event in batch.events:
+                self._note(event, batch.revision, time_ms)
+                if (count := count + 1) % SLICE_EVENTS == 0:
+                    await asyncio.sleep(0)
+            self._read = batch.revision
+        while self.changes and next(iter(self.changes.values())).time_ms < since_ms:
+            self.changes.popitem(last=False)
+
+    def _batch(self, revision: int) -> Batch | None:
+        found = self._node.state.batches(revision, 1)
+        return None if isinstance(found, Failure) or not found else found[0]
+
+    def _time_of(self, revision: int, default_ms: int) -> int:
+        batch = self._batch(revision)
+        return default_ms if batch is None or batch.stamp is None else batch.stamp.time_ms
+
+    def _skip_compacted(self, now_ms: int) -> None:
+        self._read = max(self._read + 1, self._node.state.compacted_revision)
+        self._lost_ms = self._time_of(self._read + 1, now_ms)
+
+    def _skip_old(self, revision: int, since_ms: int, now_ms: int) -> None:
+        first = max(self._read, self._node.state.compacted_revision) + 1
+        # Revisions have no time until all members of a cluster record one. Then those without are the older ones.
+        default_ms = 0 if self._time_of(revision, 0) else now_ms
+        unread = range(first, revision + 1)
+        old = bisect_left(unread, since_ms, key=lambda each: self._time_of(each, default_ms))
+        if old:
+            self._read = unread[old - 1]
+
+    def _note(self, event: Event, revision: int, time_ms: int) -> None:
+        if (parts := split_key(event.key)) is not None:
+            service, kind, id = parts
+        elif (parts := split_check_key(event.key)) is not None:
+            service, id, kind = parts[0], parts[1], ""
+        else:
+            return
+        before = self.changes.pop((service, id), None) or RecentChange(0, 0, False, None, None)
+        created = before.created and before.revision == revision
+        self.changes[service, id] = RecentChange(
+            time_ms,
+            revision,
+            created or (kind == DEFINITIONS and event.prev is None),
+            event.prev if kind == DEFINITIONS and event.prev else before.definition,
+            event.prev if kind == STATES and event.prev else before.state,
+        )
+        if len(self.changes) > CHANGES_MAX:
+            self._lost_ms = max(self._lost_ms, self.changes.popitem(last=False)[1].time_ms)

@@ -1,0 +1,145 @@
+"""Reads: all applications, deltas and their hashes, formats, and what each reply costs."""
+
+from __future__ import annotations
+
+import asyncio
+import gzip
+import json
+from xml.etree import ElementTree
+
+from coordinator.gateways.eureka import recent_changes, registry
+from coordinator.gateways.eureka.entries import Entry
+from coordinator.gateways.eureka.formats import JSON, XML
+from coordinator.gateways.eureka.registry import Question, Registry
+from coordinator.state.commands import Compact, DeleteRange, Put, Selector, Txn, Write
+from coordinator.state.model import SYSTEM
+from tests.eureka.api import Copy, instances_in
+from tests.hosting import Hosted
+from tests.unit.gateways.eureka.conftest import Eureka, serving
+from tests.waiting import soon
+
+HERE = {"address": "127.0.0.1", "port": 80}
+
+
+async def test_instances_of_other_interfaces_appear(eureka: Eureka) -> None:
+    await eureka.put("web/instances/a", **HERE, ports={"https": 8443}, zone="eu", weight=3)
+    await eureka.put("web/state/a", state="warning")
+    await eureka.put("consul-nodes/instances/n", **HERE)
+    ((key, found),) = instances_in(await eureka.get("vips/web")).items()
+    assert key == ("WEB", "a")
+    assert (found["status"], found["hostName"], found["port"]["$"]) == ("UP", "127.0.0.1", 80)
+    assert found["securePort"] == {"$": 8443, "@enabled": "true"}
+    assert found["metadata"] == {"zone": "eu", "weight": "3"}
+    for path in ("apps", "apps/delta"):
+        assert await eureka.listed("app", path) == {"a": "WEB"}
+
+
+async def test_no_instance_breaks_a_reply(eureka: Eureka) -> None:
+    metadata = {"a b:<c>": "\0\ud800<&\r", "@class": "x", "$": "y", "😀": "é"}
+    await eureka.put("web/instances/a", **HERE, metadata=metadata)
+    own = {"host_name": "h", "ip_address": "i", "country": 2**40}
+    await eureka.put("web/instances/b", **HERE, interface="eureka", own=own)
+    assert await eureka.listed("countryId") == {"a": 1, "b": 1}
+    root = ElementTree.fromstring((await eureka.ask("GET", "apps", headers={})).body)
+    texts = [each.text for each in root.find("application/instance/metadata")]
+    assert texts == ["\ufffd\ufffd<&\r", "x", "y", "é"]
+    assert len(await eureka.get("/api/v1/prometheus/targets")) == 2
+
+
+async def test_a_virtual_address_is_one_of_a_list(eureka: Eureka) -> None:
+    await eureka.register("WEB", "a", vipAddress="x,y", secureVipAddress="z")
+    found = [await eureka.listed("app", path) for path in ("vips/y", "vips/z", "svips/z")]
+    assert found == [{"a": "WEB"}, {}, {"a": "WEB"}]
+
+
+async def test_a_member_that_was_never_asked_has_the_same_delta(eureka: Eureka) -> None:
+    await eureka.register("WEB", "a")
+    await eureka.register("DB", "b", status="STARTING")
+    copy = Copy(await eureka.get("apps"))
+    await eureka.get("apps/delta")
+    await eureka.status_of("DELETE", "apps/DB/b")
+    await eureka.register("WEB", "c")
+    await eureka.status_of("PUT", "apps/WEB/a/status?value=DOWN")
+    actions = await eureka.listed("actionType", "apps/delta")
+    assert actions == {"a": "MODIFIED", "b": "DELETED", "c": "ADDED"}
+    async with serving(eureka.bus, 0) as other:
+        delta = await other.get("apps/delta")
+    assert delta == await eureka.get("apps/delta")
+    assert instances_in(delta)["DB", "b"]["status"] == "STARTING"
+    copy.apply(delta)
+    assert copy.instances == instances_in(await eureka.get("apps"))
+
+
+async def test_changes_leave_the_delta(eureka: Eureka, monkeypatch) -> None:
+    await eureka.register("WEB", "a")
+    assert await eureka.listed("app", "apps/delta") == {"a": "WEB"}
+    later_ms = registry.now_ms() + registry.DELTA_MS + 2 * registry.DELTA_STEP_MS
+    monkeypatch.setattr(registry, "now_ms", lambda: later_ms)
+    async with serving(eureka.bus, 0) as other:
+        for member in (eureka, other):
+            delta = (await member.get("apps/delta"))["applications"]
+            assert (delta["apps__hashcode"], delta["application"]) == ("UP_1_", [])
+
+
+async def test_without_history_the_delta_has_every_instance(eureka: Eureka) -> None:
+    await eureka.register("WEB", "a")
+    await eureka.register("WEB", "b")
+    await eureka.propose(Compact(eureka.node.state.revision))
+    assert await eureka.listed("actionType", "apps/delta") == {"a": "MODIFIED", "b": "MODIFIED"}
+
+
+async def test_too_many_changes_make_it_list_every_instance(eureka: Eureka, monkeypatch) -> None:
+    monkeypatch.setattr(recent_changes, "CHANGES_MAX", 1)
+    for id in "abc":
+        await eureka.put(f"web/instances/{id}", **HERE)
+    assert (await eureka.listed("app", "apps/delta")).keys() == {"a", "b", "c"}
+
+
+async def test_proxies_stand_in_for_instances(eureka: Eureka) -> None:
+    await eureka.put("web/instances/a", **HERE)
+    await eureka.put("web/settings", proxies=[{"id": "p", **HERE}])
+    assert (await eureka.listed("app")).keys() == {"p"}
+    assert (await eureka.listed("app", "apps/delta")).keys() >= {"p"}
+
+
+async def fill(eureka: Eureka, count: int) -> None:
+    value = json.dumps(HERE).encode()
+    for first in range(0, count, 100):
+        keys = (f"/services/s{n % 7}/instances/{n}".encode() for n in range(first, first + 100))
+        await eureka.propose(Write(Txn((), tuple(Put(key, value) for key in keys))))
+
+
+async def test_a_large_reply_is_encoded_once(eureka: Eureka, monkeypatch) -> None:
+    await fill(eureka, 600)
+    encoded, compressed = [], []
+    fields, compress = Entry._fields, gzip.compress
+    monkeypatch.setattr(Entry, "_fields", lambda self: encoded.append(self) or fields(self))
+    monkeypatch.setattr(gzip, "compress", lambda *a, **k: compressed.append(1) or compress(*a, **k))
+    replies = await asyncio.gather(*(eureka.ask("GET", "apps") for _ in range(5)))
+    assert {reply.headers["Content-Encoding"] for reply in replies} == {"gzip"}
+    assert (len(encoded), len(compressed)) == (600, 1)
+    await eureka.put("s0/state/0", state="critical")
+    headers = {"Accept": "application/json", "Accept-Encoding": "gzip;q=0"}
+    plain = await eureka.ask("GET", "apps", headers=headers)
+    assert plain.json["applications"]["apps__hashcode"] == "DOWN_1_UP_599_"
+    assert (len(encoded), len(compressed)) == (601, 1)
+
+
+async def test_a_reply_is_of_one_revision_and_lets_others_work(eureka: Eureka, monkeypatch) -> None:
+    monkeypatch.setattr(registry, "SLICE_S", -1.0)
+    await fill(eureka, 100)
+    hosted: Hosted = eureka.hosted
+    system = hosted.host.acting_as(SYSTEM)
+    await hosted.catalog.reach(eureka.node.state.revision, soon())
+    asked = Registry(system)
+    cancelled = asyncio.create_task(asked.reply(system, Question("all"), XML, compressed=False))
+    await eureka.bus.settle()
+    assert cancelled.cancel()
+    reply = asyncio.create_task(asked.reply(system, Question("delta"), JSON, compressed=False))
+    await eureka.bus.settle()
+    await eureka.propose(Write(DeleteRange(Selector(b"/services/s6/", b"/services/s60"))))
+    await hosted.catalog.reach(eureka.node.state.revision, soon())
+    assert not reply.done()
+    delta = json.loads(await reply)
+    assert delta["applications"]["apps__hashcode"] == "UP_100_"
+    Copy({"applications": {"application": []}}).apply(delta)
