@@ -31,6 +31,7 @@ export PATH := $(CURDIR)/$(BIN):$(PATH)
 
 .DEFAULT_GOAL := help
 .PHONY: help install run demo test test-all test-etcd test-zookeeper test-consul test-compiled etcd zookeeper browser gen docs check fix wheel compiler try-install bench peers clean python
+.PHONY: help install run demo test test-all test-etcd test-consul test-eureka test-compiled etcd browser gen docs check fix wheel compiler try-install bench peers clean python
 
 help: ## List the targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-14s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -69,6 +70,9 @@ test-zookeeper: $(INSTALLED) zookeeper ## Compare with a real ZooKeeper, and run
 
 test-consul: $(INSTALLED) ## Compare Consul's API with a real Consul, and run its clients (PROGRAMS, SEED as above)
 	@$(BIN)/python -m pytest tests/consul $(ARGS)
+
+test-eureka: $(INSTALLED) ## Compare Eureka's API with a real Eureka server, and run its clients (PROGRAMS, SEED as above)
+	@$(BIN)/python -m pytest tests/eureka $(ARGS)
 
 # Installs Debian's packages if there is no etcd. This needs root.
 etcd:

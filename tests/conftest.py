@@ -44,7 +44,9 @@ for _number, _action in (
     if signal.getsignal(_number) is signal.SIG_IGN:
         signal.signal(_number, _action)
 
-TIMED = tuple(Path(__file__).parent / folder for folder in ("clients", "cluster", "faults"))
+TIMED = tuple(
+    Path(__file__).parent / folder for folder in ("clients", "cluster", "eureka", "faults")
+)
 """Folders whose long tests depend on timing, so only two run at a time."""
 
 LONGEST = Path(__file__).parent / "test_docs.py"

@@ -1,0 +1,3 @@
+"""The clusters of these tests."""
+
+from tests.cluster.conftest import cluster, shared_cluster  # noqa: F401
