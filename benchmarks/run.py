@@ -1,4 +1,4 @@
-"""Compares Coordinator with etcd and ZooKeeper on this machine: `make bench`.
+"""Compares Coordinator with etcd, ZooKeeper, Consul and Eureka on this machine: `make bench`.
 
 docs/reference/benchmarks.md describes the method.
 """
@@ -18,15 +18,19 @@ sys.path.insert(0, str(Path(__file__).resolve().parent.parent))
 import uvloop
 
 from benchmarks.comparison.document import facts_of, write
-from benchmarks.comparison.plan import Found, Scale, measure, units
+from benchmarks.comparison.plan import Found, Scale, measure, systems_for, units
+from benchmarks.comparison.registries import INSTALLERS, install
 from benchmarks.comparison.report import Sample, table
 from benchmarks.comparison.systems import COMPILED, JAR, PROGRAMS, SYSTEMS, CompiledCoordinator
 
 ROOT = Path(__file__).resolve().parent.parent
+NAMES = [*SYSTEMS, *INSTALLERS]
 
 
 def installed(name: str) -> bool:
-    """Returns whether a system is installed."""
+    """Returns whether a system is installed. Consul and Eureka are installed now, if possible."""
+    if name in INSTALLERS:
+        return install(name)
     if name == CompiledCoordinator.name:
         return COMPILED.exists()
     program = PROGRAMS.get(name)
@@ -37,7 +41,7 @@ def installed(name: str) -> bool:
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
-    parser.add_argument("--systems", default=",".join(SYSTEMS), help="systems, separated by commas")
+    parser.add_argument("--systems", default=",".join(NAMES), help="systems, separated by commas")
     parser.add_argument(
         "--workloads",
         help="run only workloads whose names contain one of these texts, separated by semicolons",
@@ -66,21 +70,23 @@ def main() -> None:
     if options.quick:
         options.rounds, options.seconds = 1, 0.5
     systems = options.systems.split(",")
-    if unknown := set(systems) - SYSTEMS.keys():
+    if unknown := set(systems) - set(NAMES):
         parser.error(
-            f"unknown system: {', '.join(sorted(unknown))}; choose from {', '.join(SYSTEMS)}"
+            f"unknown system: {', '.join(sorted(unknown))}; choose from {', '.join(NAMES)}"
         )
+    words = (options.workloads or "").split(";")
+    unit_of = units(options.quick, options.keys)
+    rows = [row for row in unit_of if any(word in row for word in words)]
+    if not rows:
+        parser.error(f"unknown workload; choose from: {'; '.join(unit_of)}")
+    needed = systems_for(rows, options.quick, options.keys)
+    systems = [name for name in systems if name in needed]
     for name in [name for name in systems if not installed(name)]:
         print(
             f"{name} is not installed, so it is left out. To install all systems: make peers test-compiled",
             flush=True,
         )
         systems.remove(name)
-    words = (options.workloads or "").split(";")
-    unit_of = units(options.quick, options.keys)
-    rows = [row for row in unit_of if any(word in row for word in words)]
-    if not rows:
-        parser.error(f"unknown workload; choose from: {'; '.join(unit_of)}")
     # A ZooKeeper client needs a connection for each session.
     most = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
     resource.setrlimit(resource.RLIMIT_NOFILE, (most, most))

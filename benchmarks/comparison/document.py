@@ -19,6 +19,8 @@ from statistics import median
 
 from benchmarks.comparison.report import Results, shown, table
 from benchmarks.comparison.systems import JAR
+from tests.clients.packages import CACHE
+from tests.consul.servers import VERSION as CONSUL_VERSION
 
 BEGIN, END = "<!-- `make bench ARGS=--write` writes this. -->\n", "<!-- End of the figures. -->\n"
 PLOTS = Path("docs/images/benchmarks")
@@ -95,6 +97,11 @@ def systems_measured(systems: list[str]) -> list[str]:
     if "zookeeper" in systems:
         jars = sorted(path.stem for path in JAR.parent.glob("zookeeper-[0-9]*.jar"))
         lines.append(" ".join(jars).replace("zookeeper-", "ZooKeeper ") or "ZooKeeper")
+    if "consul" in systems:
+        lines.append(f"Consul {CONSUL_VERSION}")
+    if "eureka" in systems:
+        jars = [path.stem for path in (CACHE / "eureka-server" / "lib").glob("eureka-core-[0-9]*")]
+        lines.append(" ".join(jars).replace("eureka-core-", "Eureka "))
     return lines
 
 

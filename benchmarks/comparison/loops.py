@@ -8,7 +8,7 @@ from collections.abc import Awaitable, Callable
 
 from benchmarks.comparison.clients import Client
 from benchmarks.comparison.report import Sample
-from benchmarks.comparison.systems import System
+from benchmarks.comparison.systems import Servers
 from benchmarks.comparison.usage import cpu_s
 
 VALUE = b"x" * 128
@@ -40,7 +40,7 @@ def summed_up(times: list[float], elapsed_s: float, cpu: float, conflicts: int) 
     )
 
 
-async def closed_loop(system: System, callers: int, seconds: float, step: Step) -> Sample:
+async def closed_loop(system: Servers, callers: int, seconds: float, step: Step) -> Sample:
     """Runs callers with one operation at a time each. Raises the first error."""
     times: list[float] = []
     conflicts = 0

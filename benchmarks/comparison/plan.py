@@ -5,9 +5,10 @@ from __future__ import annotations
 import signal
 import tempfile
 import time
-from collections.abc import Awaitable, Callable
-from dataclasses import dataclass, replace
+from collections.abc import Awaitable, Callable, Mapping
+from dataclasses import dataclass, field, replace
 from pathlib import Path
+from typing import Any
 
 from benchmarks.comparison import lifecycle
 from benchmarks.comparison.bare_streams import BareWatched
@@ -16,11 +17,19 @@ from benchmarks.comparison.holding import Holding
 from benchmarks.comparison.kazoo_loop import kazoo_puts
 from benchmarks.comparison.loops import LOOPS, closed_loop, prepare
 from benchmarks.comparison.outage import measure_outage
+from benchmarks.comparison.registries import OF_CONSUL, OF_EUREKA, Registry
+from benchmarks.comparison.registry_loads import (
+    CONSUL_UNITS,
+    eureka_units,
+    measure_consul,
+    measure_eureka,
+)
 from benchmarks.comparison.report import OURS, Sample
 from benchmarks.comparison.systems import (
     SYSTEMS,
     CompiledCoordinator,
     CoordinatorOnGrpcio,
+    Servers,
     System,
     ZooKeeper,
 )
@@ -208,13 +217,25 @@ async def run_lifecycle(system: System, scale: Scale, rows: list[str]) -> Found:
     return found
 
 
+async def run_consul(system: Registry, scale: Scale, rows: list[str]) -> Found:
+    samples = await measure_consul(system, rows, scale.seconds, scale.quick)
+    return {(row, system.name): [sample] for row, sample in samples.items()}
+
+
+async def run_eureka(system: Registry, scale: Scale, rows: list[str]) -> Found:
+    samples = await measure_eureka(system, rows, scale.seconds, scale.quick)
+    return {(row, system.name): [sample] for row, sample in samples.items()}
+
+
 @dataclass(frozen=True)
 class Group:
     """Rows that are measured on the same cluster, one after the other."""
 
     units: dict[str, str]
     """The unit of each row."""
-    run: Callable[[System, Scale, list[str]], Awaitable[Found]]
+    run: Callable[[Any, Scale, list[str]], Awaitable[Found]]
+    """Takes one of `systems`."""
+    systems: Mapping[str, Callable[[Path], Servers]] = field(default_factory=lambda: SYSTEMS)
 
 
 def groups(quick: bool, many_keys: int) -> list[Group]:
@@ -233,6 +254,8 @@ def groups(quick: bool, many_keys: int) -> list[Group]:
         Group(sessions, run_sessions),
         Group(dict.fromkeys(OUTAGES, "s"), run_outages),
         Group(lifetime, run_lifecycle),
+        Group(CONSUL_UNITS, run_consul, OF_CONSUL),
+        Group(eureka_units(quick), run_eureka, OF_EUREKA),
     ]
 
 
@@ -241,11 +264,19 @@ def units(quick: bool, many_keys: int) -> dict[str, str]:
     return {row: unit for group in groups(quick, many_keys) for row, unit in group.units.items()}
 
 
+def systems_for(rows: list[str], quick: bool, many_keys: int) -> set[str]:
+    """Returns the systems on which some of these rows are measured."""
+    wanted = [group for group in groups(quick, many_keys) if group.units.keys() & set(rows)]
+    return {name for group in wanted for name in group.systems if measured(name, group)}
+
+
 def measured(name: str, group: Group) -> bool:
     """Returns whether a group is measured on a system.
 
     With grpcio's server, only unary calls are; with compiled modules, only those of the client library.
     """
+    if name not in group.systems:
+        return False
     if group.run is run_users:
         return name == OURS
     if name == CompiledCoordinator.name:
@@ -262,7 +293,7 @@ async def measure(name: str, rows: list[str], scale: Scale) -> Found:
             continue
         with tempfile.TemporaryDirectory() as folder:
             scale = replace(scale, began_s=time.perf_counter())
-            system: System = SYSTEMS[name](Path(folder) / name)
+            system = group.systems[name](Path(folder) / name)
             try:
                 of_group = await group.run(system, scale, wanted)
             except Exception as error:

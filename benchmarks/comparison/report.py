@@ -84,6 +84,11 @@ TARGETS = {
     "recovery of a node with 300,000 keys": Target({"etcd": 1.0, "zookeeper": 1.0}, at_most=True),
     "recovery of a node with 1,000,000 keys": Target({"etcd": 1.0}, limit=15.0, at_most=True),
     "idle CPU of three nodes": at_most(3.0),
+    "Consul's health of 10 instances, 64 callers": Target({"consul": 1.0}),
+    "Consul's put, 64 callers": Target({"consul": 1.2}),
+    "Consul's put to 1,000 blocked queries": Target({"consul": 1.0}, at_most=True),
+    "Eureka's renewals, 64 callers": Target({"eureka": 1.0}),
+    "Eureka's fetch of 5,000 instances, 4 callers": Target({"eureka": 1.0}),
 }
 
 Results = Mapping[str, Mapping[str, Sequence[Sample]]]

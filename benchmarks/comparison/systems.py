@@ -34,17 +34,24 @@ JAR = Path("/usr/share/java/zookeeper.jar")
 T = TypeVar("T")
 
 
-class System(Protocol):
-    """A running cluster. Members are numbered from 0."""
+class Servers(Protocol):
+    """Running servers."""
 
     name: str
-    grpc_host: str
-    """The gRPC server of the nodes; only for Coordinator."""
 
     @property
     def processes(self) -> list[int]:
         """The process ids of the members, in their order."""
         ...
+
+    def stop(self) -> None: ...
+
+
+class System(Servers, Protocol):
+    """A running cluster. Members are numbered from 0."""
+
+    grpc_host: str
+    """The gRPC server of the nodes; only for Coordinator."""
 
     @property
     def etcd_endpoints(self) -> list[str]:
@@ -68,8 +75,6 @@ class System(Protocol):
     def revive(self, member: int) -> None:
         """Restarts a killed member with its data."""
         ...
-
-    def stop(self) -> None: ...
 
 
 async def until(attempt: Callable[[], Awaitable[T]], timeout_s: float = START_TIMEOUT_S) -> T:
@@ -122,6 +127,10 @@ class Coordinator:
         name = await asyncio.to_thread(self._cluster.wait_leader)
         return [node.name for node in self._cluster.nodes].index(name)
 
+    async def address_of(self, api: str) -> str:
+        """Returns where the leader serves the API of another system, such as `consul`."""
+        return self._cluster.nodes[await self.find_leader()].gateways[api]
+
     def revive(self, member: int) -> None:
         self._cluster.restart(member + 1)
 
@@ -143,7 +152,7 @@ class CompiledCoordinator(Coordinator):
     python_path = os.pathsep.join((str(COMPILED), str(COMPILED / "client")))
 
 
-class _Spawned:
+class Spawned:
     """Processes of another system, each with a log file. They are ended with SIGKILL."""
 
     grpc_host = ""
@@ -178,7 +187,7 @@ class _Spawned:
             child.wait()
 
 
-class Etcd(_Spawned):
+class Etcd(Spawned):
     """Three members of Debian's etcd."""
 
     name = "etcd"
@@ -240,7 +249,7 @@ class Etcd(_Spawned):
         return await until(look)
 
 
-class ZooKeeper(_Spawned):
+class ZooKeeper(Spawned):
     """Three members of Debian's ZooKeeper."""
 
     name = "zookeeper"
