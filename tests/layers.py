@@ -102,7 +102,14 @@ PACKAGES = {
         f"access.api_tokens access.tokens state.consul.sessions {GATEWAY}",
         "aiohttp msgspec structlog",
     ),
-    "gateways.dns": allow(f"net.outbound.resolver {GATEWAY}", "structlog"),
+    "gateways.dns": allow(
+        f"net.outbound.resolver gateways.consul.settings gateways.consul.services.records {GATEWAY}",
+        "msgspec structlog",
+    ),
+    "gateways.consul.services": allow(
+        f"gateways.consul {GATEWAY}",
+        "aiohttp msgspec re2 coordinator_client._shared.budget coordinator_client._shared.service_rules",
+    ),
     "gateways.etcd": allow(
         f"metrics.measures net.protobuf net.http access metrics.families state.digest state.frozen_state {GATEWAY}",
         "aiohttp google.protobuf prometheus_client structlog xxhash",

@@ -75,6 +75,14 @@ class UserCatalog:
     def revision_of(self, name: str) -> int:
         return self._catalog.revision_of(name) if self.shows(name) else 0
 
+    def changed_at(self, name: str) -> int:
+        # No service has the name EVERY, so that of a hidden one is that of any missing one.
+        return self._catalog.changed_at(name if self.shows(name) else EVERY)
+
+    @property
+    def defined_at(self) -> int:
+        return self._catalog.defined_at if self.shows(EVERY) else self._catalog.seen
+
     def at(self, packed: bytes) -> tuple[Instance, ...]:
         return tuple(found for found in self._catalog.at(packed) if self.shows(found.service))
 

@@ -121,6 +121,15 @@ class Catalog:
         """
         return self._index.revision_of(name)
 
+    def changed_at(self, name: str) -> int:
+        """Like `revision_of`, but it does not fall when the service is gone: for clients that wait for a higher one."""
+        return self._index.changed_at(name)
+
+    @property
+    def defined_at(self) -> int:
+        """Like `revision`, without the changes of states and of the results of checks."""
+        return self._index.defined_at
+
     def at(self, packed: bytes) -> tuple[Instance, ...]:
         """Returns the instances at an IP address of 4 or 16 bytes."""
         return self._index.at(packed)
@@ -175,6 +184,7 @@ class Catalog:
                 await self._read(new, update)
                 if update.last:
                     # Until the new index is complete, the catalog keeps returning the old one.
+                    new.complete(update.revision)
                     self._index = new
                     self._revision = update.revision
                     self._ready.set()

@@ -60,6 +60,10 @@ class Index:
         self._nodes: dict[str, dict[tuple[str, str], None]] = {}
         self._checked: dict[tuple[str, str], None] = {}
         """Service and id of the instances that declare health checks."""
+        self._dropped_at = 0
+        """The revision at which the last key of any service was last deleted."""
+        self.defined_at = 0
+        """The revision at which a definition was last written or deleted."""
 
     # --- queries ------------------------------------------------------------------------------------
 
@@ -96,6 +100,11 @@ class Index:
         service = self._services.get(name)
         return 0 if service is None or not service.present else service.revision
 
+    def changed_at(self, name: str) -> int:
+        """Returns a revision since which the service has not changed. It never falls, even if the service is gone."""
+        service = self._services.get(name)
+        return self._dropped_at if service is None else service.revision
+
     def at(self, packed: bytes) -> tuple[Instance, ...]:
         """Returns the instances at an IP address, given as 4 or 16 bytes."""
         found = self._addresses.get(packed, {})
@@ -124,6 +133,10 @@ class Index:
         return list(self._checked)
 
     # --- changes ------------------------------------------------------------------------------------
+
+    def complete(self, revision: int) -> None:
+        """Ends a snapshot. It does not show what was deleted before it, so every service counts as changed."""
+        self._dropped_at = self.defined_at = revision
 
     def put(self, kv: KeyValue, revision: int) -> None:
         """Applies the write of a key. Keys that have nothing to do with instances are ignored."""
@@ -194,6 +207,7 @@ class Index:
             service.listed = None
 
     def _replace(self, name: str, service: _Service, id: str, new: Instance | None) -> None:
+        self.defined_at = service.revision
         old = service.instances.pop(id, None)
         if old is not None:
             del service.order[bisect_left(service.order, old.place)]
@@ -221,6 +235,7 @@ class Index:
         needed = service.present or service.states or service.results
         if not needed and service.settings is NO_SETTINGS:
             del self._services[name]
+            self._dropped_at = service.revision
 
 
 def _forget(groups: dict[AnyStr, dict[tuple[str, str], None]], key: AnyStr, old: Instance) -> None:

@@ -11,6 +11,7 @@ Any client may write these keys, with any value. An invalid definition is no ins
 
 from __future__ import annotations
 
+import ipaddress
 import socket
 from collections.abc import Mapping
 from itertools import islice
@@ -140,7 +141,7 @@ class Instance(msgspec.Struct, frozen=True, gc=False):
     full_id: str = ""
     """The id that it was registered with."""
     node: str = ""
-    """The name of the machine that it runs on; by default, its address."""
+    """The name of the machine that it runs on, in lower case; by default, `node_name` of its address."""
     interface: str = ""
     """The interface that registered it, such as `consul`; empty: one of our own."""
     own: bytes = b""
@@ -211,7 +212,7 @@ def parse_fields(
         own_state=state,
         name=full.service,
         full_id=full.id,
-        node=address if node is None or rules.id_fault(node) else node,
+        node=node_name(address) if node is None or rules.id_fault(node) else node.lower(),
         interface=rules.interface_of(fields),
         own=_own(fields.get("own")),
     )
@@ -238,6 +239,14 @@ def pack_address(address: str) -> bytes:
         return socket.inet_pton(family, address)
     except (OSError, ValueError):
         return b""
+
+
+def node_name(address: str) -> str:
+    """Returns the name of the machine at an address. That of an IP address is a label of DNS, such as `ip-10-0-0-7`."""
+    packed = pack_address(address)
+    if len(packed) == 16:
+        return "ip-" + ipaddress.IPv6Address(packed).exploded.replace(":", "-")
+    return "ip-" + address.replace(".", "-") if packed else address.lower()
 
 
 def parse_object(value: bytes) -> dict[str, Any] | None:

@@ -18,6 +18,7 @@ from coordinator.errors import RequestError
 from coordinator.gateways.interface import User
 from coordinator.node.watches import Filter, Watcher
 from coordinator.state.commands import Selector
+from coordinator.work.steps import Pace
 
 IDLE_QUERIES_MAX = 1_000
 """Queries that are kept while nobody waits, until their keys change: their clients usually return at once."""
@@ -43,10 +44,21 @@ class LongList(NamedTuple):
             yield encoded([*map(self.document_of, self.items[start : start + count])])[1:-1]
 
 
+class Pieces(NamedTuple):
+    """The members of an array or an object, each of which is encoded when it is its turn."""
+
+    members: Iterator[bytes]
+    """Empty ones are left out. It may raise RequestError."""
+    size_bytes: int
+    around: tuple[bytes, bytes] = (b"[", b"]")
+
+
 class Answer:
     """What a query finds."""
 
     __slots__ = (
+        "_failure",
+        "_lock",
         "_parts",
         "_rest",
         "body",
@@ -76,9 +88,13 @@ class Answer:
         stayed the same, if the index also rises with other changes.
         """
         self._parts: list[bytes] = []
-        self._rest: Iterator[bytes] | None = None
+        self._rest: Pieces | None = None
+        self._failure: Exception | None = None
         if isinstance(document, LongList):
-            self.body, self._rest, self.size_bytes = b"", document.parts(), document.size_bytes
+            document = Pieces(document.parts(), document.size_bytes)
+        if isinstance(document, Pieces):
+            self.body, self._rest, self.size_bytes = b"", document, document.size_bytes
+            self._lock = asyncio.Lock()
         else:
             self.body = encoded(document)
             self.size_bytes = len(self.body)
@@ -90,14 +106,26 @@ class Answer:
         self.hash = hash
         self.content_type = content_type
 
-    async def finish(self) -> None:
-        """Completes the body of a `LongList`. All requests that call this share the work."""
-        while self._rest is not None:
-            if part := next(self._rest, b""):
-                self._parts.append(part)
-                await asyncio.sleep(0)
-            else:
-                self.body, self._parts, self._rest = b"[%s]" % b",".join(self._parts), [], None
+    async def finish(self, user: str = "") -> None:
+        """Completes the body of a `LongList` or of `Pieces`, once for all requests. Raises RequestError."""
+        if self._rest is not None:
+            async with self._lock:
+                if self._rest is not None:
+                    await self._encode(self._rest, Pace(user))
+        if self._failure is not None:
+            raise self._failure.with_traceback(None)
+
+    async def _encode(self, pieces: Pieces, pace: Pace) -> None:
+        try:
+            # If this request is cancelled, the next one continues.
+            for member in pieces.members:
+                self._parts.append(member)
+                if pace.due:
+                    await pace.pause()
+            self.body = b",".join(filter(None, self._parts)).join(pieces.around)
+        except Exception as error:
+            self._failure = error
+        self._parts, self._rest = [], None
 
 
 def encoded(document: object) -> bytes:

@@ -5,16 +5,21 @@ from __future__ import annotations
 import ipaddress
 from collections.abc import Iterable
 
+from coordinator.catalog.instances import node_name as node_name
+from coordinator.catalog.instances import pack_address
 from coordinator.gateways.consul.errors import ConsulError
 
 _Address = ipaddress.IPv4Address | ipaddress.IPv6Address
+_MAPPED = bytes(10) + b"\xff\xff"
+_LOOPBACK = bytes(15) + b"\x01"
 
 
-def node_name(address: str) -> str:
-    """Returns the name of the node at an IP address, which is also a label of DNS."""
-    if ":" in address:
-        address = ipaddress.IPv6Address(address).exploded
-    return "ip-" + address.replace(".", "-").replace(":", "-")
+def is_loopback(host: str) -> bool:
+    """Returns whether an address or a name means the machine on which it is used."""
+    packed = pack_address(host.partition("%")[0]).removeprefix(_MAPPED)
+    if not packed:
+        return f".{host.lower().rstrip('.')}".endswith(".localhost")
+    return not any(packed) or (packed[0] == 127 if len(packed) == 4 else packed == _LOOPBACK)
 
 
 class Proxies:
@@ -31,7 +36,12 @@ class Proxies:
         address = _parse(peer)
         hops = [hop for header in forwarded for hop in header.split(",")]
         while hops and any(address in network for network in self._networks):
-            address = _parse(hops.pop().strip())
+            client = _parse(hops.pop().strip())
+            # The loopback of a proxy is not that of this node.
+            if is_loopback(str(address)) or not is_loopback(str(client)):
+                address = client
+            else:
+                break
         return str(address)
 
 

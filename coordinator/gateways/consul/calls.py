@@ -13,7 +13,7 @@ from aiohttp import hdrs, web
 
 from coordinator.access.user_catalog import UserCatalog
 from coordinator.gateways.consul.blocking import Answer, Look, Queries, encoded
-from coordinator.gateways.consul.callers import Proxies
+from coordinator.gateways.consul.callers import Proxies, is_loopback
 from coordinator.gateways.consul.documents import DocumentT, decode
 from coordinator.gateways.consul.durations import parse_duration
 from coordinator.gateways.consul.errors import ConsulError
@@ -77,9 +77,13 @@ class Call:
 
     @property
     def address(self) -> str:
-        """The caller's IP address."""
+        """The caller's IP address. For one on this machine's loopback, it is the host by which members reach it."""
         forwarded = self.request.headers.getall(hdrs.X_FORWARDED_FOR, ())
-        return self._frame.proxies.address_of(self.caller.peer, forwarded)
+        address = self._frame.proxies.address_of(self.caller.peer, forwarded)
+        if is_loopback(address):
+            host = self.node.member.address.rpartition(":")[0].strip("[]")
+            return address if not host or is_loopback(host) else host
+        return address
 
     @property
     def deadline(self) -> float:
@@ -208,7 +212,7 @@ class Call:
 
     async def respond(self, answer: Answer) -> web.Response:
         """Returns an answer at once, with the headers of a query."""
-        await answer.finish()
+        await answer.finish(self.node.user)
         if answer.hash:
             headers = {"X-Consul-ContentHash": answer.hash}
         else:

@@ -12,6 +12,7 @@ from coordinator.gateways.consul.blocking import Queries
 from coordinator.gateways.consul.callers import Proxies
 from coordinator.gateways.consul.calls import Call, Frame, Route
 from coordinator.gateways.consul.errors import ConsulError, failure
+from coordinator.gateways.consul.services.routes import service_routes
 from coordinator.gateways.consul.sessions import Sessions
 from coordinator.gateways.consul.settings import ConsulSettings
 from coordinator.gateways.interface import Caller, Host
@@ -36,6 +37,7 @@ def setup(host: Host) -> None:
         *Sessions(system).routes,
         *acl.ROUTES,
         *events.ROUTES,
+        *service_routes(system),
         *status.ROUTES,
         *unsupported.ROUTES,
     ]

@@ -6,6 +6,8 @@ from collections.abc import Sequence
 from functools import partial
 
 from coordinator.catalog.instances import pack_address
+from coordinator.gateways.consul.settings import ConsulSettings
+from coordinator.gateways.dns.consul_zone import ConsulZone
 from coordinator.gateways.dns.forwarding import Forwarder
 from coordinator.gateways.dns.host_lookup import HostLookup
 from coordinator.gateways.dns.listener import Listener
@@ -25,14 +27,13 @@ DNS_USER = "dns"
 
 def setup(host: Host) -> None:
     """Serves DNS for the services in the catalog."""
-    own = host.settings.of(DnsSettings)
-    zone = Zone(
-        host.acting_as(DNS_USER).catalog,
-        read_domain(own.dns_domain),
-        own.dns_ttl_s,
-        own.dns_negative_ttl_s,
-        partial(_member_addresses, host.node),
-    )
+    own, consul = host.settings.of(DnsSettings), host.settings.of(ConsulSettings)
+    catalog, servers = host.acting_as(DNS_USER).catalog, partial(_member_addresses, host.node)
+    ttls_s = own.dns_ttl_s, own.dns_negative_ttl_s
+    zone = Zone(catalog, read_domain(own.dns_domain), *ttls_s, servers)
+    if consul.consul_address and own.dns_consul_domain:
+        domain = read_domain(own.dns_consul_domain)
+        zone = ConsulZone(zone, catalog, domain, consul.consul_datacenter, *ttls_s, servers)
     resolvers = [split_address(address) for address in own.dns_forwarders]
     timeout_s, concurrent_max = own.dns_forward_ms / 1000, own.dns_forwards_max
     responder = Responder(

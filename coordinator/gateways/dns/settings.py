@@ -25,6 +25,17 @@ def _check_forwarder(name: str, forwarder: str) -> None:
         raise ConfigError(f"{name}: {host} is not an IP address") from None
 
 
+def _check_domain(name: str, domain: str) -> None:
+    labels = domain.lower().removesuffix(".").split(".")
+    if len(domain) > DOMAIN_LENGTH_MAX or not all(map(LABEL_PATTERN.fullmatch, labels)):
+        raise ConfigError(
+            f"{name}: {domain!r} is not a domain like coordinator. or sd.example.com., of at "
+            f"most {DOMAIN_LENGTH_MAX} characters"
+        )
+    if labels[-1] == "arpa":
+        raise ConfigError(f"{name}: names below arpa. are reserved")
+
+
 @dataclass(frozen=True)
 class DnsSettings(Section):
     """The settings of the DNS server."""
@@ -33,6 +44,11 @@ class DnsSettings(Section):
         "Where the node answers DNS, over UDP and TCP; empty: nowhere.", tls=False, local_port=3
     )
     dns_domain: str = text("coordinator.", "The DNS domain of the services.", metavar="DOMAIN")
+    dns_consul_domain: str = text(
+        "consul.",
+        "A further domain with Consul's names, which is served if `consul_address` is set; empty: none.",
+        metavar="DOMAIN",
+    )
     dns_forwarders: tuple[str, ...] = items(
         "9.9.9.9:53",
         "Addresses, with port, of resolvers for names outside of the domain; empty: such queries are refused.",
@@ -80,15 +96,8 @@ class DnsSettings(Section):
     )
 
     def check(self, settings: Settings) -> None:
-        labels = self.dns_domain.lower().removesuffix(".").split(".")
-        if len(self.dns_domain) > DOMAIN_LENGTH_MAX or not all(
-            map(LABEL_PATTERN.fullmatch, labels)
-        ):
-            raise ConfigError(
-                f"dns_domain: {self.dns_domain!r} is not a domain like coordinator. or sd.example.com., of at "
-                f"most {DOMAIN_LENGTH_MAX} characters"
-            )
-        if labels[-1] == "arpa":
-            raise ConfigError("dns_domain: names below arpa. are reserved")
+        _check_domain("dns_domain", self.dns_domain)
+        if self.dns_consul_domain:
+            _check_domain("dns_consul_domain", self.dns_consul_domain)
         if self.dns_address in self.dns_forwarders:
             raise ConfigError("dns_forwarders: this node would forward queries to itself")

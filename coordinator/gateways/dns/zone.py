@@ -105,6 +105,7 @@ class Zone:
         self._catalog = catalog
         self._domain = domain
         self._domain_name = write_name(domain)
+        self._addresses_name = write_name((b"addr", *domain))
         self._server_name = write_name((b"ns", *domain))
         self._mailbox_name = write_name((b"hostmaster", *domain))
         self._ttl = ttl_s
@@ -119,9 +120,16 @@ class Zone:
         """Whether the services are known yet."""
         return self._catalog.ready
 
+    @property
+    def domain(self) -> Labels:
+        """The labels of the domain."""
+        return self._domain
+
     def answer(self, query: Query) -> Answer | None:
         """Returns the answer to a query; None if the name is outside of the domain."""
-        named = read_name(query.labels, self._domain)
+        return self._answer_name(query, read_name(query.labels, self._domain))
+
+    def _answer_name(self, query: Query, named: ParsedName) -> Answer | None:
         match named.kind:
             case Kind.OUTSIDE:
                 return None
@@ -264,25 +272,31 @@ class Zone:
     def _render_srv(self, instance: Instance, further: Port | None) -> Record | None:
         if instance.packed:
             label = instance.packed.hex().encode()
-            target = bytes((len(label),)) + label + b"\4addr" + self._domain_name
+            target = bytes((len(label),)) + label + self._addresses_name
         else:
             target = write_host(instance.address)
         if not target:
             return None
         port = port_of(instance, further) if further else instance.port
-        return render.write_service(instance.weight, port, target, instance.packed, self._ttl)
+        weight = self._weight_of(instance)
+        return render.write_service(weight, port, target, instance.packed, self._ttl)
+
+    def _weight_of(self, instance: Instance) -> int | None:
+        return instance.weight
 
 
 _ONLY_SRV = (Kind.SERVICE_SRV, Kind.PORT)
 _SERVICE_TYPES = (A, AAAA, SRV, TXT)
 
 
-def _choose(every: Sequence[Instance], type: int) -> Sequence[Instance]:
-    """Returns the healthy instances that have records of a type.
+def usable(every: Sequence[Instance]) -> Sequence[Instance]:
+    """Returns the healthy instances; if there are none, those that the guard keeps, as they may still be alive."""
+    return [i for i in every if i.state.status in HEALTHY] or [i for i in every if i.spare]
 
-    If none is healthy, returns those that the guard keeps, as they may still be alive.
-    """
-    found = [i for i in every if i.state.status in HEALTHY] or [i for i in every if i.spare]
+
+def _choose(every: Sequence[Instance], type: int) -> Sequence[Instance]:
+    """Returns the usable instances that have records of a type."""
+    found = usable(every)
     if type not in _ADDRESS_SIZES:
         return found
     # Instances with host names are only used if there are no addresses, as they have to be looked up.

@@ -72,7 +72,7 @@ def test_all_documented_fields_are_parsed() -> None:
         own_state=InstanceState("warning", "slow"),
         name="pay",
         full_id="i-1",
-        node="10.0.0.7",
+        node="ip-10-0-0-7",
     )
     assert found.healthy and found.place == (5, "i-1")
 

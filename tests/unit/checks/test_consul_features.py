@@ -71,7 +71,7 @@ async def test_a_check_can_be_kept_off_the_loopback(host):
 
 async def test_an_alias_follows_its_target_at_once():
     def alias(id):
-        return {"kind": "alias", "node": "127.0.0.1", "id": id}
+        return {"kind": "alias", "node": "ip-127-0-0-1", "id": id}
 
     async with stage() as made:
         await made.register("a", 1, other=alias("b"))

@@ -1,0 +1,196 @@
+"""The endpoints `agent/…` that read. There are no agents, so they are about the caller's node."""
+
+from __future__ import annotations
+
+import hashlib
+from collections.abc import Iterator
+
+import msgspec
+from aiohttp import web
+from msgspec.structs import replace
+
+from coordinator.access.user_catalog import keys_of
+from coordinator.catalog.encoding import definition_key
+from coordinator.catalog.instances import NODES, Instance, node_name, portable_id
+from coordinator.gateways.consul.blocking import Answer
+from coordinator.gateways.consul.calls import Call, Route, reply
+from coordinator.gateways.consul.errors import ConsulError
+from coordinator.gateways.consul.services import replies
+from coordinator.gateways.consul.services.directory import Listing
+from coordinator.gateways.consul.services.queries import filter_of, mapping, named
+from coordinator.gateways.consul.services.records import INTERFACE, full_id, own_of
+from coordinator.gateways.interface import User
+from coordinator.net.naming import split_address
+from coordinator.state.commands import Range, Selector
+
+VERSION = "1.15.0"
+"""The version of Consul by which clients choose what to send."""
+
+_STATUSES = {"passing": 200, "warning": 429, "critical": 503, "maintenance": 503}
+_ALIVE, _FAILED = 1, 4
+
+
+class Agent:
+    """Serves the endpoints."""
+
+    def __init__(self, system: User) -> None:
+        self._system = system
+        self.routes = (
+            Route("GET", "agent/self", describe),
+            Route("GET", "agent/members", members),
+            Route("GET", "agent/services", self.services),
+            Route("GET", "agent/service/*", self.service),
+            Route("GET", "agent/checks", self.checks),
+            Route("GET", "agent/health/service/id/*", self.health_by_id),
+            Route("GET", "agent/health/service/name/*", self.health_by_name),
+        )
+
+    def _registered(self, call: Call, id: str = "") -> Listing:
+        """Returns what Consul's clients have registered for the caller's node; with `id`, one service.
+
+        The right to register a service is enough to see it here.
+        """
+        catalog, node, rights = self._system.catalog, node_name(call.address), call.node.rights
+
+        def readable(instance: Instance) -> bool:
+            key = Selector(definition_key(instance.service, instance.id))
+            return rights.missing(Range(key)) is None
+
+        found = [i for i in catalog.on_node(node) if i.interface == INTERFACE]
+        if id:
+            wanted = full_id(id, node)
+            found = [instance for instance in found if instance.full_id == wanted]
+        if not rights.root:
+            found = list(filter(readable, found))
+        record = catalog.instance(NODES, portable_id(node)) if found else None
+        records = {} if record is None else {node: record}
+        return Listing(sorted(found, key=lambda instance: instance.place), records, 0, ())
+
+    async def services(self, call: Call) -> web.Response:
+        matches = filter_of(call, replies.Service)
+        await call.read(catalog=True)
+        listing = self._registered(call)
+        found = (_service(call, instance) for instance in listing.services())
+        return await _send(
+            call, mapping(((s.id, s) if matches(s) else None for s in found), listing)
+        )
+
+    async def service(self, call: Call) -> web.Response:
+        id = named(call, "service ID")
+
+        def look() -> Answer:
+            instance = next(self._registered(call, id).services(), None)
+            if instance is None:
+                raise ConsulError(404, f"unknown service ID: {id}")
+            service = _service(call, instance)
+            hash = hashlib.sha256(msgspec.json.encode(service)).hexdigest()[:16]
+            keys = (keys_of(instance.service),)
+            return Answer(replace(service, content_hash=hash), hash=hash, keys=keys)
+
+        return await call.query(look, catalog=True, per_caller=True)
+
+    async def checks(self, call: Call) -> web.Response:
+        matches = filter_of(call, replies.Check)
+        await call.read(catalog=True)
+        listing = self._registered(call)
+        found = (check for check in listing.checks() if check.check_id != replies.NODE_ALIVE)
+        pairs = ((check.check_id, check) if matches(check) else None for check in found)
+        return await _send(call, mapping(pairs, listing))
+
+    async def health_by_id(self, call: Call) -> web.Response:
+        id = named(call, "service ID")
+        await call.read(catalog=True)
+        found = next(_health(call, self._registered(call, id)), None)
+        if found is None:
+            missing = {"AggregatedStatus": "critical", "Service": None, "Checks": None}
+            return _as_wanted(call, missing, f"ServiceId {id} not found", 404)
+        status, document = found
+        return _as_wanted(call, document, status, _STATUSES[status])
+
+    async def health_by_name(self, call: Call) -> web.Response:
+        name = named(call, "service name")
+        await call.read(catalog=True)
+        listing = self._registered(call)
+        instances = [instance for instance in listing.instances if instance.name == name]
+        found = list(_health(call, listing._replace(instances=instances)))
+        if not found:
+            return _as_wanted(call, [], f"ServiceName {name} Not Found", 404)
+        worst = max((status for status, _ in found), key=list(_STATUSES).index)
+        return _as_wanted(call, [document for _, document in found], worst, _STATUSES[worst])
+
+
+def _service(call: Call, instance: Instance) -> replies.Service:
+    service = replies.service_of(instance, own_of(instance), call.settings.consul_datacenter)
+    return replace(service, create_index=0, modify_index=0)
+
+
+def _health(call: Call, listing: Listing) -> Iterator[tuple[str, object]]:
+    """Yields the status of each service, and its document."""
+    for instance in listing.services():
+        entry = replies.entry_of(instance, listing.record(instance), "")
+        checks = [check for check in entry.checks if check.check_id != replies.NODE_ALIVE]
+        status, service = replies.summary(checks), _service(call, instance)
+        yield status, {"AggregatedStatus": status, "Service": service, "Checks": checks}
+
+
+def _as_wanted(call: Call, document: object, text: str, status: int) -> web.Response:
+    accepted = call.request.headers.get("Accept", "")
+    if call.text("format") == "text" or (not call.has("format") and accepted == "text/plain"):
+        return web.Response(text=text, status=status)
+    return reply(document, status)
+
+
+async def _send(call: Call, document: object) -> web.Response:
+    answer = Answer(document)
+    await answer.finish(call.node.user)
+    return reply(answer.body)
+
+
+async def describe(call: Call) -> web.Response:
+    call.node.require_user()
+    name, datacenter = node_name(call.address), call.settings.consul_datacenter
+    identity = {"Datacenter": datacenter, "NodeName": name, "NodeID": replies.node_id(name)}
+    config = {**identity, "PrimaryDatacenter": datacenter, "Server": False, "Version": VERSION}
+    return reply(
+        {
+            "Config": config | {"Revision": ""},
+            "DebugConfig": identity | {"AdvertiseAddrLAN": call.address},
+            "Coord": None,
+            "Member": _member(call, name, (call.address, 0), "node", _ALIVE),
+            "Stats": {
+                "consul": {"server": "false", "known_servers": str(len(call.node.members()))}
+            },
+            "Meta": {},
+        }
+    )
+
+
+async def members(call: Call) -> web.Response:
+    call.node.require_user()
+    found = []
+    for member in call.node.members():
+        status = _ALIVE if member.connected else _FAILED
+        place = split_address(member.peer.address)
+        found.append(_member(call, member.peer.name, place, "consul", status))
+    return reply(found)
+
+
+def _member(call: Call, name: str, place: tuple[str, int], role: str, status: int) -> object:
+    tags = {
+        "role": role,
+        "dc": call.settings.consul_datacenter,
+        "id": replies.node_id(name.lower()),
+    }
+    return {
+        "Name": name,
+        "Addr": place[0],
+        "Port": place[1],
+        "Tags": tags | {"build": f"{VERSION}:", "port": str(place[1]), "vsn": "2", "segment": ""},
+        "Status": status,
+        "ProtocolMin": 1,
+        "ProtocolMax": 5,
+        "ProtocolCur": 2,
+        "DelegateMin": 2,
+        "DelegateMax": 5,
+        "DelegateCur": 4,
+    }

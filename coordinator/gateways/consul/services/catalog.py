@@ -1,0 +1,228 @@
+"""The endpoints `catalog/…` and `coordinate/…`."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+import msgspec
+from aiohttp import web
+from msgspec.structs import replace
+
+from coordinator.catalog.subscriptions import EVERY
+from coordinator.gateways.consul.blocking import Answer
+from coordinator.gateways.consul.calls import Call, Route, reply
+from coordinator.gateways.consul.errors import ConsulError
+from coordinator.gateways.consul.services import declared_checks, replies
+from coordinator.gateways.consul.services.directory import Directory, Listing
+from coordinator.gateways.consul.services.edits import NodeEdit, edit
+from coordinator.gateways.consul.services.queries import (
+    array,
+    filter_of,
+    mapping,
+    named,
+    node_meta_of,
+    query,
+)
+from coordinator.gateways.consul.services.records import TaggedAddress, check_name, own_of
+from coordinator.gateways.consul.services.requests import (
+    CatalogDeregistration,
+    CatalogRegistration,
+)
+from coordinator.gateways.interface import User
+from coordinator_client._shared.service_rules import CHECKS_MAX, id_fault
+
+CHECKS_PER_REQUEST_MAX = 4 * CHECKS_MAX
+
+
+class Catalog:
+    """Serves the endpoints."""
+
+    def __init__(self, system: User) -> None:
+        self._system = system
+        self.routes = (
+            Route("GET", "catalog/datacenters", datacenters),
+            Route("GET", "catalog/services", self.services),
+            Route("GET", "catalog/service/*", self.service),
+            Route("GET", "catalog/nodes", self.nodes),
+            Route("GET", "catalog/node/*", self.node),
+            Route("GET", "catalog/node-services/*", self.node_services),
+            Route("PUT", "catalog/register", self.register),
+            Route("PUT", "catalog/deregister", self.deregister),
+            Route("GET", "coordinate/datacenters", no_coordinates),
+            Route("GET", "coordinate/nodes", no_coordinates),
+        )
+
+    async def services(self, call: Call) -> web.Response:
+        datacenter, selective = call.settings.consul_datacenter, call.has("filter")
+
+        def find(directory: Directory) -> Listing:
+            listing = directory.everything()
+            if not call.catalog.shows(EVERY):
+                return listing
+            # Every Spring program waits here, and need not wake for the result of a check.
+            return listing._replace(index=call.catalog.defined_at)
+
+        def render(listing: Listing) -> object:
+            matches, on_node = filter_of(call, replies.ServiceNode), node_meta_of(call)
+
+            def pairs() -> Iterator[tuple[str, object] | None]:
+                tags: dict[str, dict[str, None]] = {}
+                for instance in listing.services():
+                    record = listing.record(instance)
+                    if on_node({} if record is None else record.metadata) and (
+                        not selective
+                        or matches(replies.service_node_of(instance, record, datacenter))
+                    ):
+                        name = replies.name_of(instance, own_of(instance))
+                        tags.setdefault(name, {}).update(dict.fromkeys(instance.tags))
+                    yield None
+                yield from ((name, list(tags[name])) for name in sorted(tags))
+
+            return mapping(pairs(), listing)
+
+        return await query(call, self._system, find, render)
+
+    async def service(self, call: Call) -> web.Response:
+        name, datacenter = named(call, "service name"), call.settings.consul_datacenter
+
+        def render(listing: Listing) -> object:
+            matches, on_node = filter_of(call, replies.ServiceNode), node_meta_of(call)
+            found = (
+                replies.service_node_of(i, listing.record(i), datacenter) for i in listing.instances
+            )
+            return array(found, lambda each: on_node(each.node_meta) and matches(each), listing)
+
+        return await query(call, self._system, lambda d: d.service(name, call.texts("tag")), render)
+
+    async def nodes(self, call: Call) -> web.Response:
+        def render(listing: Listing) -> object:
+            matches, on_node = filter_of(call, replies.Node), node_meta_of(call)
+            found = _nodes(call, listing)
+            return array(found, lambda node: on_node(node.meta) and matches(node), listing)
+
+        return await query(call, self._system, Directory.everything, render)
+
+    async def node(self, call: Call) -> web.Response:
+        name = named(call, "node name")
+
+        def render(listing: Listing) -> object:
+            matches = filter_of(call, replies.Service)
+            if (node := next(_nodes(call, listing), None)) is None:
+                return b"null"
+
+            def pairs() -> Iterator[tuple[str, object] | None]:
+                taken: set[str] = set()
+                for service in _services(call, listing):
+                    # In other interfaces, an id is only unique in its service.
+                    key = f"{service.service}/{service.id}" if service.id in taken else service.id
+                    taken.add(key)
+                    yield (key, service) if matches(service) else None
+
+            return mapping(pairs(), listing, (_opening(node) + b"{", b"}}"))
+
+        return await query(call, self._system, lambda directory: directory.node(name), render)
+
+    async def node_services(self, call: Call) -> web.Response:
+        name = named(call, "node name")
+
+        def render(listing: Listing) -> object:
+            matches = filter_of(call, replies.Service)
+            if (node := next(_nodes(call, listing), None)) is None:
+                return {"Node": None, "Services": None}
+            services = array(_services(call, listing), matches, listing)
+            return services._replace(around=(_opening(node) + b"[", b"]}"))
+
+        return await query(call, self._system, lambda directory: directory.node(name), render)
+
+    async def register(self, call: Call) -> web.Response:
+        wanted = await call.document(CatalogRegistration)
+        _check_node(call, wanted.node, wanted.datacenter)
+        if not wanted.address and not wanted.skip_node_update:
+            raise ConsulError(500, "Must provide address if SkipNodeUpdate is not set")
+        service = wanted.service
+        if service is not None:
+            if not service.service:
+                raise ConsulError(500, "Must provide service name with ID")
+            service.validate()
+        checks = [*filter(None, [wanted.check]), *wanted.checks]
+        if len(checks) > CHECKS_PER_REQUEST_MAX:
+            raise ConsulError(413, f"A request may have {CHECKS_PER_REQUEST_MAX} checks")
+
+        def change(node: NodeEdit) -> None:
+            if not (wanted.skip_node_update and node.exists):
+                record = node.record()
+                address = wanted.address.removeprefix("[").removesuffix("]")
+                record.fields = replace(record.fields, address=address, metadata=wanted.node_meta)
+                tagged = {name: TaggedAddress(a) for name, a in wanted.tagged_addresses.items()}
+                record.own = replace(
+                    record.own,
+                    id=wanted.id,
+                    node=wanted.node,
+                    node_address=address,
+                    tagged_addresses=tagged,
+                    external=True,
+                )
+            if service is not None:
+                node.register(service.service, service)
+            for check in checks:
+                owner = node.service(check.service_id) if check.service_id else node.record()
+                if owner is None:
+                    missing = f'Missing service registration on node "{wanted.node}"'
+                    raise ConsulError(500, f"failed inserting check: {missing}")
+                if not (check.check_id or check.name):
+                    raise ConsulError(500, "failed inserting check: Missing check ID")
+                # Programs that copy a catalog send this check of the agent along.
+                if check.check_id != replies.NODE_ALIVE:
+                    node.declare(owner, declared_checks.written(check))
+
+        await edit(call, self._system, wanted.node, wanted.address, change)
+        return reply(True)
+
+    async def deregister(self, call: Call) -> web.Response:
+        wanted = await call.document(CatalogDeregistration)
+        _check_node(call, wanted.node, wanted.datacenter)
+
+        def change(node: NodeEdit) -> None:
+            if wanted.service_id:
+                if (service := node.service(wanted.service_id)) is not None:
+                    service.removed = True
+            elif wanted.check_id:
+                if (owner := node.owner(wanted.check_id)) is not None:
+                    owner.drop(check_name(wanted.check_id))
+            else:
+                for draft in node.everything():
+                    draft.removed = True
+
+        await edit(call, self._system, wanted.node, "", change)
+        return reply(True)
+
+
+async def datacenters(call: Call) -> web.Response:
+    return reply([call.settings.consul_datacenter])
+
+
+async def no_coordinates(call: Call) -> web.Response:
+    return await call.query(lambda: Answer([]))
+
+
+def _check_node(call: Call, node: str, datacenter: str) -> None:
+    if datacenter not in ("", call.settings.consul_datacenter):
+        raise ConsulError(500, "No path to datacenter")
+    if not node:
+        raise ConsulError(500, "Must provide node")
+    if (fault := id_fault(node)) is not None:
+        raise ConsulError(400, f"Invalid node name: {fault}")
+
+
+def _nodes(call: Call, listing: Listing) -> Iterator[replies.Node]:
+    datacenter = call.settings.consul_datacenter
+    return (replies.node_of(i, own_of(i), record, datacenter) for i, record in listing.nodes())
+
+
+def _services(call: Call, listing: Listing) -> Iterator[replies.Service]:
+    datacenter = call.settings.consul_datacenter
+    return (replies.service_of(i, own_of(i), datacenter) for i in listing.services())
+
+
+def _opening(node: replies.Node) -> bytes:
+    return b'{"Node":%s,"Services":' % msgspec.json.encode(node)

@@ -1,0 +1,167 @@
+"""Converts the checks of Consul's clients to those of the catalog (docs/reference/keys.md)."""
+
+from __future__ import annotations
+
+import base64
+import socket
+import string
+from typing import Any, NamedTuple
+from urllib.parse import quote, unquote_to_bytes, urlsplit
+
+from coordinator.catalog.check_definitions import COUNT_MAX, DAY_MS, TIMEOUT_MS_MAX
+from coordinator.catalog.health import ALIAS, TTL
+from coordinator.catalog.instances import InstanceState
+from coordinator.gateways.consul.callers import is_loopback
+from coordinator.gateways.consul.errors import ConsulError
+from coordinator.gateways.consul.services.records import OwnCheck, full_id
+from coordinator.gateways.consul.services.requests import CatalogCheck, Check
+from coordinator.settings.core import Limits
+from coordinator_client._shared.service_rules import NOTE_SIZE_MAX, RESULTS
+
+TIMEOUT_MS_DEFAULT = 10_000
+DEREGISTER_MS_MIN = 60_000
+"""As in Consul. Checks begin as critical, so a shorter time would remove programs that are starting."""
+TOO_MANY_REQUESTS = 429
+
+
+class Declared(NamedTuple):
+    """A check as it is stored."""
+
+    own: OwnCheck
+    fields: dict[str, Any]
+    initial: InstanceState
+
+
+class Origin(NamedTuple):
+    """The node on which a check would run if there were agents."""
+
+    node: str
+    address: str
+
+
+def declared(check: Check, id: str, name: str, origin: Origin, limits: Limits) -> Declared:
+    """Returns a check of a caller. Raises ConsulError; the catalog validates the result further."""
+    initial = reported(check.status, "")
+    fields = _kind(check, origin, limits)
+    if fields["kind"] != TTL:
+        fields["initial"] = initial.status
+    if check.deregister_critical_service_after > 0:
+        after_ms = check.deregister_critical_service_after.ms
+        fields["deregister_critical_after_ms"] = min(max(after_ms, DEREGISTER_MS_MIN), 30 * DAY_MS)
+    return Declared(OwnCheck(id, name, check.notes, fields["kind"]), fields, initial)
+
+
+def written(check: CatalogCheck) -> Declared:
+    """Returns a check that keeps the status with which it is written to the catalog. Raises ConsulError."""
+    own = OwnCheck(check.check_id or check.name, check.name, check.notes, "", check.definition)
+    return Declared(own, {"kind": TTL, "ttl_ms": DAY_MS}, reported(check.status, check.output))
+
+
+def reported(status: str, output: str) -> InstanceState:
+    """Returns the result of a check, which is critical by default. Raises ConsulError."""
+    if status and status not in RESULTS:
+        raise ConsulError(400, "Status for checks must 'passing', 'warning', 'critical'")
+    return InstanceState(status or "critical", output[:NOTE_SIZE_MAX])
+
+
+def _invalid(reason: str) -> ConsulError:
+    return ConsulError(400, f"Invalid check: {reason}")
+
+
+def _kind(check: Check, origin: Origin, limits: Limits) -> dict[str, Any]:
+    if check.args or check.script_args or check.script or check.docker_container_id:
+        raise ConsulError(
+            500, "Scripts are disabled on this agent: use an HTTP, TCP, gRPC or TTL check"
+        )
+    if check.udp or check.h2ping or check.os_service:
+        raise _invalid("only HTTP, TCP, gRPC, TTL and alias checks are supported")
+    probes, aliases = check.http or check.tcp or check.grpc, check.alias_service or check.alias_node
+    if check.interval > 0 and check.ttl > 0:
+        raise _invalid("Interval and TTL cannot both be specified")
+    if probes and check.interval <= 0:
+        raise _invalid("Interval must be > 0 for Script, HTTP, or TCP checks")
+    if aliases and (probes or check.ttl > 0):
+        raise _invalid(f"{'Interval' if probes else 'TTL'} must not be set for Alias checks")
+    if aliases:
+        node = (check.alias_node or origin.node).lower()
+        id = check.alias_service and full_id(check.alias_service, node)
+        return {"kind": ALIAS, "node": node, "id": id}
+    if probes:
+        return _probe(check, origin, limits)
+    if check.ttl <= 0:
+        raise _invalid("TTL must be > 0 for TTL checks")
+    if check.ttl.ms > (most := min(limits.session_ttl_ms_max, DAY_MS)):
+        raise _invalid(f"TTL must be at most {most // 1000}s")
+    return {"kind": TTL, "ttl_ms": max(check.ttl.ms, limits.session_ttl_ms_min, 500)}
+
+
+def _probe(check: Check, origin: Origin, limits: Limits) -> dict[str, Any]:
+    try:
+        if check.http:
+            fields = _http(check, origin)
+        elif check.tcp:
+            fields = {"kind": "tcp", **_place(check.tcp, origin)}
+        else:
+            place, _, service = check.grpc.partition("/")
+            fields = {"kind": "grpc", **_place(place, origin)}
+            fields |= {"service": service, "tls": check.grpc_use_tls}
+    except ValueError:
+        target = (check.http or check.tcp or check.grpc)[:200]
+        form = "a URL with http or https" if check.http else "host:port"
+        raise _invalid(f"{target!r} is not {form}") from None
+    timeout_ms = max(check.timeout.ms, 1) if check.timeout > 0 else TIMEOUT_MS_DEFAULT
+    return fields | {
+        "interval_ms": min(max(check.interval.ms, limits.check_interval_ms_min), DAY_MS),
+        "timeout_ms": min(timeout_ms, TIMEOUT_MS_MAX),
+        "failures_before_critical": min(max(check.failures_before_critical, 1), COUNT_MAX),
+        "successes_before_passing": min(max(check.success_before_passing, 1), COUNT_MAX),
+        # A name may resolve to the loopback, too, which only shows when the check runs.
+        "loopback": is_loopback(origin.address),
+    }
+
+
+def _http(check: Check, origin: Origin) -> dict[str, Any]:
+    url = urlsplit(check.http.strip())
+    if url.scheme not in ("http", "https") or not url.netloc:
+        raise ValueError
+    headers = {
+        name: ", ".join(values)
+        for name, values in check.header.items()
+        if name.lower() not in ("connection", "content-length")
+    }
+    named = set(map(str.lower, headers))
+    host = _host(url.hostname or "", origin)
+    if url.hostname not in (None, host) and "host" not in named:
+        headers["Host"] = url.netloc.rpartition("@")[2]
+    if url.username is not None and "authorization" not in named:
+        credentials = unquote_to_bytes(f"{url.username}:{url.password or ''}")
+        headers["Authorization"] = f"Basic {base64.b64encode(credentials).decode()}"
+    authority = (f"[{host}]" if ":" in host else host) + (f":{url.port}" if url.port else "")
+    path = quote(url.path + (f"?{url.query}" if url.query else ""), safe=string.punctuation)
+    return {
+        "kind": "http",
+        "url": f"{url.scheme}://{authority}{path}",
+        "method": check.method.upper() or "GET",
+        "headers": headers,
+        "body": check.body,
+        "tls_verify": not check.tls_skip_verify,
+        "warning_status": TOO_MANY_REQUESTS,
+        "redirects": not check.disable_redirects,
+    }
+
+
+def _place(text: str, origin: Origin) -> dict[str, Any]:
+    url = urlsplit(f"//{text.strip()}")
+    if not url.port or url.path:
+        raise ValueError
+    return {"host": _host(url.hostname or "", origin), "port": url.port}
+
+
+def _host(host: str, origin: Origin) -> str:
+    """Returns the host that a check connects to: the caller's, if that is what it would be for an agent."""
+    try:
+        # Also reads the short forms of IPv4, such as 127.1.
+        plain = socket.inet_ntoa(socket.inet_aton(host))
+    except (OSError, ValueError):
+        plain = host
+    return origin.address if not host or is_loopback(plain) else host

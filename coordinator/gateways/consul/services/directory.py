@@ -1,0 +1,150 @@
+"""Finds the instances that a query is about, with its index and the keys whose changes can change it."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+from typing import NamedTuple
+
+from coordinator.access.user_catalog import UserCatalog, keys_of
+from coordinator.catalog.instances import (
+    NODES,
+    PASSING,
+    Instance,
+    portable_id,
+    portable_service,
+)
+from coordinator.catalog.subscriptions import EVERY
+from coordinator.gateways.consul.services import replies
+from coordinator.gateways.consul.services.records import INTERFACE, SERVERS, own_of
+from coordinator.net.naming import split_address
+from coordinator.node.interface import MemberStatus
+from coordinator.state.commands import Selector
+
+ITEM_SIZE_BYTES = 1_500
+"""About what an instance takes in a reply besides its tags and metadata."""
+
+
+class Listing(NamedTuple):
+    """Instances at one revision. It does not change, so it can be read in several steps."""
+
+    instances: Sequence[Instance]
+    records: Mapping[str, Instance]
+    """Those of their nodes, by name."""
+    index: int
+    keys: tuple[Selector, ...]
+
+    def record(self, instance: Instance) -> Instance | None:
+        """Returns the record of an instance's node. It does not count for instances of other interfaces."""
+        return self.records.get(instance.node) if instance.interface == INTERFACE else None
+
+    def nodes(self) -> Iterator[tuple[Instance, Instance | None]]:
+        """Yields an instance of each node, with the node's record."""
+        first = {instance.node: instance for instance in reversed(self.instances)}
+        return ((first[name], self.records.get(name)) for name in sorted(first))
+
+    def services(self) -> Iterator[Instance]:
+        """Yields the instances that are no records of nodes."""
+        return (instance for instance in self.instances if instance.service != NODES)
+
+    def checks(self) -> Iterator[replies.Check]:
+        """Yields the checks of all nodes, and then those of all services."""
+        for instance, record in self.nodes():
+            own = own_of(record or instance)
+            yield from replies.node_checks(own.node if own else instance.node, record)
+        for instance in self.services():
+            yield from replies.checks_of(instance, own_of(instance))
+
+    @property
+    def size_bytes(self) -> int:
+        """About that of a reply with all instances."""
+        texts = (sum(map(len, (*i.tags, *i.metadata.values()))) for i in self.instances)
+        return ITEM_SIZE_BYTES * len(self.instances) + 2 * sum(texts)
+
+
+class Directory:
+    """The catalog as a user of Consul's API sees it."""
+
+    def __init__(
+        self, visible: UserCatalog, system: UserCatalog, members: Sequence[MemberStatus] = ()
+    ) -> None:
+        """`system`: reads the records of nodes, as whoever sees an instance also sees its node."""
+        self._visible = visible
+        self._system = system
+        self._members = members
+
+    def service(self, name: str, tags: Sequence[str] = ()) -> Listing:
+        """Returns the instances of a service that have all these tags, in any case."""
+        service = portable_service(name)
+        found = () if service == NODES else self._visible.service(service)
+        instances = [instance for instance in found if instance.is_called(name, INTERFACE)]
+        if service == SERVERS:
+            instances += self._servers()
+        if wanted := set(map(str.lower, tags)):
+            instances = [i for i in instances if wanted.issubset(map(str.lower, i.tags))]
+        records = self._records(instances)
+        # A record is only deleted together with a change of its instances, so the index never falls.
+        index = max(self._visible.changed_at(service), self._nodes_changed_at(records))
+        return Listing(instances, records, index, (keys_of(service), keys_of(NODES)))
+
+    def node(self, name: str) -> Listing:
+        """Returns the instances on a node, and its record."""
+        servers = [server for server in self._servers() if server.node == name.lower()]
+        found = sorted(self._visible.on_node(name.lower()), key=lambda instance: instance.place)
+        return self._of_all_services([*servers, *found])
+
+    def everything(self) -> Listing:
+        """Returns all instances, and the records of nodes."""
+        instances = self._servers()
+        for name in self._visible.services():
+            instances += self._visible.service(name)
+        return self._of_all_services(instances)
+
+    def check_status(self, node: str, check_id: str) -> str | None:
+        """Returns the status of a check of a node or of one of its services; None: there is no such check."""
+        checks = self.node(node).checks()
+        return next((check.status for check in checks if check.check_id == check_id), None)
+
+    def _of_all_services(self, instances: list[Instance]) -> Listing:
+        visible, records = self._visible, self._records(instances)
+        index = visible.revision
+        if not visible.shows(EVERY):
+            # The index must not rise with every change of what the user may not see.
+            index = max(map(visible.changed_at, (NODES, *visible.services())))
+            index = max(index, self._nodes_changed_at(records))
+        return Listing(instances, records, index, (keys_of(EVERY),))
+
+    def _records(self, instances: Sequence[Instance]) -> dict[str, Instance]:
+        if not self._system.revision_of(NODES):
+            return {}
+        nodes = {instance.node for instance in instances if instance.interface == INTERFACE}
+        found = ((node, self._system.instance(NODES, portable_id(node))) for node in nodes)
+        return {node: record for node, record in found if record is not None}
+
+    def _nodes_changed_at(self, records: Mapping[str, Instance]) -> int:
+        return self._system.revision_of(NODES) if records else 0
+
+    def _servers(self) -> list[Instance]:
+        return list(map(_server, self._members)) if self._visible.shows(SERVERS) else []
+
+
+def _server(member: MemberStatus) -> Instance:
+    address, port = split_address(member.peer.address)
+    return Instance(
+        service=SERVERS,
+        name=SERVERS,
+        id=SERVERS,
+        full_id=SERVERS,
+        node=member.peer.name.lower(),
+        address=address,
+        port=port,
+        metadata={},
+        ports={},
+        tags=(),
+        weight=None,
+        zone=None,
+        version=None,
+        state=PASSING,
+        create_revision=1,
+        mod_revision=1,
+        session=0,
+    )

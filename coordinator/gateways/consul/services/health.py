@@ -1,0 +1,84 @@
+"""The endpoints `health/…`."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+
+from aiohttp import web
+
+from coordinator.gateways.consul.calls import Call, Route
+from coordinator.gateways.consul.services import replies
+from coordinator.gateways.consul.services.directory import Directory, Listing
+from coordinator.gateways.consul.services.queries import (
+    array,
+    filter_of,
+    named,
+    node_meta_of,
+    query,
+)
+from coordinator.gateways.consul.services.records import own_of
+from coordinator.gateways.interface import User
+
+
+class Health:
+    """Serves the endpoints."""
+
+    def __init__(self, system: User) -> None:
+        self._system = system
+        self.routes = (
+            Route("GET", "health/service/*", self.service),
+            Route("GET", "health/checks/*", self.checks),
+            Route("GET", "health/node/*", self.node),
+            Route("GET", "health/state/*", self.state),
+        )
+
+    async def service(self, call: Call) -> web.Response:
+        name, passing = named(call, "service name"), call.boolean("passing")
+        datacenter = call.settings.consul_datacenter
+
+        def render(listing: Listing) -> object:
+            matches, on_node = filter_of(call, replies.ServiceEntry), node_meta_of(call)
+
+            def wanted(entry: replies.ServiceEntry) -> bool:
+                healthy = not passing or all(check.status == "passing" for check in entry.checks)
+                return healthy and on_node(entry.node.meta) and matches(entry)
+
+            found = (replies.entry_of(i, listing.record(i), datacenter) for i in listing.instances)
+            return array(found, wanted, listing)
+
+        return await query(call, self._system, lambda d: d.service(name, call.texts("tag")), render)
+
+    async def checks(self, call: Call) -> web.Response:
+        name = named(call, "service name")
+
+        def of_services(listing: Listing) -> Iterable[replies.Check]:
+            return (c for i in listing.instances for c in replies.checks_of(i, own_of(i)))
+
+        return await self._checks(call, lambda directory: directory.service(name), of_services)
+
+    async def node(self, call: Call) -> web.Response:
+        name = named(call, "node name")
+        return await self._checks(call, lambda directory: directory.node(name), Listing.checks)
+
+    async def state(self, call: Call) -> web.Response:
+        status = named(call, "check state").lower()
+        return await self._checks(call, Directory.everything, Listing.checks, status)
+
+    async def _checks(
+        self,
+        call: Call,
+        find: Callable[[Directory], Listing],
+        checks_in: Callable[[Listing], Iterable[replies.Check]],
+        status: str = "any",
+    ) -> web.Response:
+        def render(listing: Listing) -> object:
+            matches, on_node = filter_of(call, replies.Check), node_meta_of(call)
+
+            def wanted(check: replies.Check) -> bool:
+                record = listing.records.get(check.node.lower())
+                meta = {} if record is None else record.metadata
+                return status in ("any", check.status) and on_node(meta) and matches(check)
+
+            return array(checks_in(listing), wanted, listing)
+
+        return await query(call, self._system, find, render)

@@ -1,0 +1,74 @@
+"""What the endpoints that list nodes, services and checks share."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Mapping
+from typing import TypeVar
+
+import msgspec
+from aiohttp import web
+
+from coordinator.gateways.consul.blocking import Answer, Pieces
+from coordinator.gateways.consul.calls import Call
+from coordinator.gateways.consul.errors import ConsulError
+from coordinator.gateways.consul.services.directory import Directory, Listing
+from coordinator.gateways.consul.services.filters import Filter
+from coordinator.gateways.interface import User
+
+ItemT = TypeVar("ItemT")
+
+
+def named(call: Call, what: str) -> str:
+    """Returns the last part of the path. Raises ConsulError if it is empty."""
+    if not call.name:
+        raise ConsulError(400, f"Missing {what}")
+    return call.name
+
+
+def filter_of(call: Call, kind: type) -> Filter:
+    """Returns the filter of a request for items of a class. Raises RequestError."""
+    if call.text("filter"):
+        call.node.require_user()
+    return Filter(call.text("filter"), kind)
+
+
+def node_meta_of(call: Call) -> Callable[[Mapping[str, str]], bool]:
+    """Returns whether the metadata of a node has all pairs in the parameter `node-meta`."""
+    pairs = [text.partition(":") for text in call.texts("node-meta")]
+    return lambda meta: all(meta.get(name) == value for name, _, value in pairs)
+
+
+def array(items: Iterable[ItemT], matches: Callable[[ItemT], bool], listing: Listing) -> Pieces:
+    """Returns a JSON array of the items that match."""
+    encoded = (msgspec.json.encode(item) if matches(item) else b"" for item in items)
+    return Pieces(encoded, listing.size_bytes)
+
+
+def mapping(
+    pairs: Iterable[tuple[str, object] | None],
+    listing: Listing,
+    around: tuple[bytes, bytes] = (b"{", b"}"),
+) -> Pieces:
+    """Returns a JSON object; None stands for work that led to no pair."""
+    encoded = (msgspec.json.encode(dict([pair]))[1:-1] if pair else b"" for pair in pairs)
+    return Pieces(encoded, listing.size_bytes, around)
+
+
+def directory_of(call: Call, system: User) -> Directory:
+    """Returns the catalog as the caller sees it."""
+    return Directory(call.catalog, system.catalog, call.node.members())
+
+
+async def query(
+    call: Call,
+    system: User,
+    find: Callable[[Directory], Listing],
+    render: Callable[[Listing], object],
+) -> web.Response:
+    """Answers a query that may block. Its reply is encoded once for each change of what it finds."""
+
+    def look() -> Answer:
+        listing = find(directory_of(call, system))
+        return Answer(render(listing), index=listing.index, keys=listing.keys)
+
+    return await call.query(look, catalog=True, cached=True)

@@ -1,0 +1,84 @@
+"""What an instance that Consul's clients registered stores for them, in the field `own` of its definition."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import msgspec
+
+from coordinator.catalog.instances import Instance, portable_id
+
+INTERFACE = "consul"
+
+SERVERS = "consul"
+"""The service whose instances are the members of the cluster."""
+
+NODE_CHECK = "consul.node"
+"""The alias by which the checks and the maintenance of a node count for its instances, in every interface."""
+
+
+class TaggedAddress(msgspec.Struct, frozen=True, rename="pascal"):
+    """A further address of a service."""
+
+    address: str = ""
+    port: int = 0
+
+
+class OwnCheck(msgspec.Struct, frozen=True, omit_defaults=True):
+    """What Consul's clients know of a check besides its status."""
+
+    id: str
+    name: str = ""
+    notes: str = ""
+    type: str = ""
+    """Empty: it was written to the catalog, and nobody runs it."""
+    definition: dict[str, Any] = {}
+    """Of such a check, as it was sent."""
+
+
+class Own(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=True):
+    """The fields of a service or a node that the catalog has no place for."""
+
+    id: str = ""
+    """The id of the service on its node, or that of the node."""
+    node: str
+    """The name of the node, in its own case."""
+    node_address: str
+    address: str = ""
+    """Of the service, as it was sent; empty: that of its node."""
+    tagged_addresses: dict[str, TaggedAddress] = {}
+    warning_weight: int = 1
+    enable_tag_override: bool = False
+    checks: dict[str, OwnCheck] = {}
+    """By their names in the definition."""
+    external: bool = False
+    """Whether this is a node that was written to the catalog. It then exists without services and checks, too."""
+
+
+_decode = msgspec.json.Decoder(Own).decode
+
+
+def own_of(instance: Instance) -> Own | None:
+    """Returns the fields of an instance; None if it was registered through another interface."""
+    if instance.interface != INTERFACE:
+        return None
+    try:
+        return _decode(instance.own)
+    except (msgspec.DecodeError, RecursionError):
+        return None
+
+
+def full_id(id: str, node: str) -> str:
+    """Returns the id in the catalog of a service's instance: Consul's ids are only unique on their node."""
+    return f"{id}@{node.lower()}"
+
+
+def check_name(id: str) -> str:
+    """Returns the name of a check in the definition of its instance."""
+    return portable_id(id)
+
+
+def weights_of(instance: Instance, own: Own | None) -> tuple[int, int]:
+    """Returns the weights of an instance while it is passing, and while it has a warning."""
+    passing = 1 if instance.weight is None else instance.weight
+    return passing, passing if own is None else own.warning_weight

@@ -1,0 +1,168 @@
+"""The endpoints `agent/…` that register and change the services and checks of the caller's node."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from functools import partial
+
+from aiohttp import web
+
+from coordinator.catalog.health import TTL
+from coordinator.catalog.instances import InstanceState, node_name, pack_address
+from coordinator.gateways.consul.calls import Call, Route, reply
+from coordinator.gateways.consul.errors import ConsulError
+from coordinator.gateways.consul.services.declared_checks import Origin, declared, reported
+from coordinator.gateways.consul.services.edits import NodeEdit, edit
+from coordinator.gateways.consul.services.queries import named
+from coordinator.gateways.consul.services.records import check_name
+from coordinator.gateways.consul.services.requests import (
+    Address,
+    AgentService,
+    Check,
+    CheckUpdate,
+    ServiceCheck,
+)
+from coordinator.gateways.interface import User
+from coordinator_client._shared.service_rules import CHECKS_MAX, RESULTS
+
+
+class Registrations:
+    """Serves the endpoints."""
+
+    def __init__(self, system: User) -> None:
+        self._system = system
+        self.routes = (
+            Route("PUT", "agent/service/register", self.register),
+            Route("PUT", "agent/service/deregister/*", self.deregister),
+            Route("PUT", "agent/service/maintenance/*", self.maintain),
+            Route("PUT", "agent/maintenance", self.maintain_node),
+            Route("PUT", "agent/check/register", self.register_check),
+            Route("PUT", "agent/check/deregister/*", self.deregister_check),
+            Route("PUT", "agent/check/update/*", self.update),
+            Route("PUT", "agent/check/pass/*", partial(self.report, "passing")),
+            Route("PUT", "agent/check/warn/*", partial(self.report, "warning")),
+            Route("PUT", "agent/check/fail/*", partial(self.report, "critical")),
+        )
+
+    async def _edit(self, call: Call, change: Callable[[NodeEdit], object]) -> web.Response:
+        await edit(call, self._system, *_origin(call), change)
+        return reply()
+
+    async def register(self, call: Call) -> web.Response:
+        service = await call.document(AgentService)
+        if not service.name:
+            raise ConsulError(400, "Missing service name")
+        service.validate()
+        _tag_addresses(service)
+        given = [service.check] if service.check not in (None, ServiceCheck()) else []
+        given += service.checks
+        if len(given) >= CHECKS_MAX:
+            raise _too_many_checks()
+        checks, origin = [], _origin(call)
+        for number, check in enumerate(filter(None, given), 1):
+            id = f"service:{service.id or service.name}{f':{number}' if len(given) > 1 else ''}"
+            name = check.name or f"Service '{service.name}' check"
+            checks.append(declared(check, check.check_id or id, name, origin, call.node.limits))
+        replaces = call.boolean("replace-existing-checks")
+
+        def change(node: NodeEdit) -> None:
+            draft = node.register(service.name, service)
+            kept = {check_name(check.own.id) for check in checks}
+            for name in draft.own.checks.keys() - kept if replaces else ():
+                draft.drop(name)
+            for check in checks:
+                node.declare(draft, check)
+
+        return await self._edit(call, change)
+
+    async def deregister(self, call: Call) -> web.Response:
+        def change(node: NodeEdit) -> None:
+            if (draft := node.service(call.name)) is not None:
+                draft.removed = True
+
+        return await self._edit(call, change)
+
+    async def maintain(self, call: Call) -> web.Response:
+        id, enable = named(call, "service ID"), _enabled(call)
+
+        def change(node: NodeEdit) -> None:
+            if (draft := node.service(id)) is None:
+                raise ConsulError(404, f'No service registered with ID "{id}"')
+            draft.maintain(enable, call.text("reason"))
+
+        return await self._edit(call, change)
+
+    async def maintain_node(self, call: Call) -> web.Response:
+        enable, reason = _enabled(call), call.text("reason")
+        return await self._edit(call, lambda node: node.record().maintain(enable, reason))
+
+    async def register_check(self, call: Call) -> web.Response:
+        wanted = await call.document(Check)
+        if not wanted.name:
+            raise ConsulError(400, "Missing check name")
+        id = wanted.id or wanted.check_id or wanted.name
+        check = declared(wanted, id, wanted.name, _origin(call), call.node.limits)
+
+        def change(node: NodeEdit) -> None:
+            owner = node.service(wanted.service_id) if wanted.service_id else node.record()
+            if owner is None:
+                raise ConsulError(500, f'ServiceID "{wanted.service_id}" does not exist')
+            node.declare(owner, check)
+            if len(owner.own.checks) >= CHECKS_MAX:
+                raise _too_many_checks()
+
+        return await self._edit(call, change)
+
+    async def deregister_check(self, call: Call) -> web.Response:
+        def change(node: NodeEdit) -> None:
+            if (owner := node.owner(call.name)) is not None:
+                owner.drop(check_name(call.name))
+
+        return await self._edit(call, change)
+
+    async def update(self, call: Call) -> web.Response:
+        update = await call.document(CheckUpdate)
+        if update.status not in RESULTS:
+            raise ConsulError(400, f"Invalid check status: '{update.status[:100]}'")
+        return await self._report(call, reported(update.status, update.output))
+
+    async def report(self, status: str, call: Call) -> web.Response:
+        return await self._report(call, reported(status, call.text("note")))
+
+    async def _report(self, call: Call, result: InstanceState) -> web.Response:
+        id = call.name
+
+        def change(node: NodeEdit) -> None:
+            if (owner := node.owner(id)) is None:
+                hint = "Ensure that the check ID is passed, not the check name."
+                raise ConsulError(404, f'Unknown check ID "{id}". {hint}')
+            if owner.checks.get(check_name(id), {}).get("kind") != TTL:
+                raise ConsulError(500, f'CheckID "{id}" does not have associated TTL')
+            owner.results[check_name(id)] = result
+
+        return await self._edit(call, change)
+
+
+def _origin(call: Call) -> Origin:
+    return Origin(node_name(address := call.address), address)
+
+
+def _too_many_checks() -> ConsulError:
+    # One is left for the alias of the node.
+    return ConsulError(400, f"Invalid check: a service or node may have {CHECKS_MAX - 1} checks")
+
+
+def _enabled(call: Call) -> bool:
+    if not call.text("enable"):
+        raise ConsulError(400, "Missing value for enable")
+    return call.boolean("enable")
+
+
+def _tag_addresses(service: AgentService) -> None:
+    """Adds the tagged addresses that an agent derives from the address of a service."""
+    if packed := pack_address(service.address):
+        address = Address(address=service.address, port=service.port)
+        for network in ("lan", "wan"):
+            service.tagged_addresses.setdefault(
+                f"{network}_ipv{4 if len(packed) == 4 else 6}", address
+            )

@@ -1,0 +1,284 @@
+"""Instances of every interface as Consul's nodes, services and checks."""
+
+from __future__ import annotations
+
+import uuid
+from collections.abc import Iterable
+from functools import lru_cache
+from typing import Any
+
+import msgspec
+from msgspec import field
+
+from coordinator.catalog.health import NOT_REPORTED
+from coordinator.catalog.instances import NODES, Instance, InstanceState
+from coordinator.gateways.consul.services.records import (
+    NODE_CHECK,
+    Own,
+    OwnCheck,
+    TaggedAddress,
+    own_of,
+    weights_of,
+)
+from coordinator_client._shared.service_rules import OPERATORS_STATUSES, RESULTS
+
+NODE_ALIVE = "serfHealth"
+NODE_MAINTENANCE = "_node_maintenance"
+SERVICE_MAINTENANCE = "_service_maintenance"
+SERVICE_STATE = "_service_state"
+RESERVED_CHECKS = (NODE_ALIVE, NODE_MAINTENANCE, SERVICE_MAINTENANCE, SERVICE_STATE)
+"""The ids of the checks that nobody declares, up to a colon."""
+
+_ALIVE = OwnCheck(NODE_ALIVE, "Serf Health Status")
+_ALIVE_STATE = InstanceState("passing", "Agent alive and reachable")
+_NO_REASON = "Maintenance mode is enabled for this {}, but no reason was provided. This is a default message."
+_NODE_IDS = uuid.UUID("3f6a2c0e-5b1d-4c57-9a43-7d0c1e8b6f21")
+
+
+class Reply(msgspec.Struct, rename="pascal", kw_only=True, gc=False):
+    """An object in a reply. Filters find their selectors in these classes."""
+
+
+class Node(Reply, kw_only=True):
+    id: str = field(name="ID")
+    node: str
+    address: str
+    datacenter: str
+    tagged_addresses: dict[str, str]
+    meta: dict[str, str]
+    create_index: int
+    modify_index: int
+
+
+class Weights(Reply, kw_only=True):
+    passing: int
+    warning: int
+
+
+class Connect(Reply, kw_only=True, omit_defaults=True):
+    native: bool = False
+
+
+class Service(Reply, kw_only=True, omit_defaults=True):
+    kind: str = ""
+    id: str = field(name="ID")
+    service: str
+    tags: tuple[str, ...]
+    address: str
+    tagged_addresses: dict[str, TaggedAddress] = {}
+    meta: dict[str, str]
+    port: int
+    weights: Weights
+    enable_tag_override: bool
+    connect: Connect
+    datacenter: str
+    create_index: int = 0
+    modify_index: int = 0
+    content_hash: str = ""
+
+
+class Check(Reply, kw_only=True):
+    node: str
+    check_id: str = field(name="CheckID")
+    name: str
+    status: str
+    notes: str
+    output: str
+    service_id: str = field(name="ServiceID")
+    service_name: str
+    service_tags: tuple[str, ...]
+    type: str
+    definition: dict[str, Any]
+    create_index: int
+    modify_index: int
+
+
+class ServiceEntry(Reply, kw_only=True):
+    """An item of `health/service`."""
+
+    node: Node
+    service: Service
+    checks: list[Check]
+
+
+class ServiceNode(Reply, kw_only=True):
+    """An item of `catalog/service`."""
+
+    id: str = field(name="ID")
+    node: str
+    address: str
+    datacenter: str
+    tagged_addresses: dict[str, str]
+    node_meta: dict[str, str]
+    service_kind: str
+    service_id: str = field(name="ServiceID")
+    service_name: str
+    service_tags: tuple[str, ...]
+    service_address: str
+    service_tagged_addresses: dict[str, TaggedAddress]
+    service_weights: Weights
+    service_meta: dict[str, str]
+    service_port: int
+    service_enable_tag_override: bool
+    service_connect: Connect
+    create_index: int
+    modify_index: int
+
+
+@lru_cache(maxsize=10_000)
+def node_id(name: str) -> str:
+    """Returns the id of a node, which is the same on all members."""
+    return str(uuid.uuid5(_NODE_IDS, name))
+
+
+def name_of(instance: Instance, own: Own | None) -> str:
+    """Returns the name of an instance's service. That of Eureka's would be in capitals."""
+    return instance.name.lower() if own is None else instance.name
+
+
+def node_of(instance: Instance, own: Own | None, record: Instance | None, datacenter: str) -> Node:
+    """Returns the node of an instance. `record`: that of the node, if it has one."""
+    name, address = (own.node, own.node_address) if own else (instance.node, instance.address)
+    id, tagged = node_id(instance.node), {"lan": address, "wan": address}
+    if record is not None and (stored := own_of(record)) is not None:
+        name, address = stored.node, record.address
+        if stored.external:
+            id, tagged = stored.id, {n: each.address for n, each in stored.tagged_addresses.items()}
+    return Node(
+        id=id,
+        node=name,
+        address=address,
+        datacenter=datacenter,
+        tagged_addresses=tagged,
+        meta={} if record is None else dict(record.metadata),
+        create_index=1 if record is None else record.create_revision,
+        modify_index=1 if record is None else record.mod_revision,
+    )
+
+
+def service_of(instance: Instance, own: Own | None, datacenter: str) -> Service:
+    """Returns an instance as a service on its node."""
+    passing, warning = weights_of(instance, own)
+    labels = (("zone", instance.zone), ("version", instance.version))
+    return Service(
+        id=instance.full_id if own is None else own.id,
+        service=name_of(instance, own),
+        tags=instance.tags,
+        address=instance.address if own is None else own.address,
+        tagged_addresses={} if own is None else own.tagged_addresses,
+        meta={**{name: text for name, text in labels if text}, **instance.metadata},
+        port=instance.port,
+        weights=Weights(passing=passing, warning=warning),
+        enable_tag_override=own is not None and own.enable_tag_override,
+        connect=Connect(),
+        datacenter=datacenter,
+        create_index=instance.create_revision,
+        modify_index=instance.mod_revision,
+    )
+
+
+def checks_of(instance: Instance, own: Own | None) -> list[Check]:
+    """Returns the checks of an instance itself, or those in the record of a node."""
+    id, state = instance.full_id if own is None else own.id, instance.own_state
+    of_node = instance.service == NODES
+    found: list[tuple[OwnCheck, InstanceState]] = []
+    if state.status in OPERATORS_STATUSES:
+        what = "node" if of_node else "service"
+        check_id = NODE_MAINTENANCE if of_node else f"{SERVICE_MAINTENANCE}:{id}"
+        notes = state.note or _NO_REASON.format(what)
+        check = OwnCheck(check_id, f"{what.title()} Maintenance Mode", notes, "maintenance")
+        found.append((check, InstanceState("critical")))
+    elif own is None or state.status != "passing":
+        # Even while it passes, as programs such as Traefik notice that an instance is gone by its checks.
+        found.append((OwnCheck(f"{SERVICE_STATE}:{id}", f"State is {state.status}"), state))
+    for name, result in instance.checks.items():
+        if own is None:
+            kind = instance.check_definitions[name].get("kind")
+            check = OwnCheck(
+                f"service:{id}:{name}", name, "", kind if isinstance(kind, str) else ""
+            )
+            found.append((check, result))
+        elif name != NODE_CHECK:
+            found.append((own.checks.get(name) or OwnCheck(name), result))
+    node = instance.node if own is None else own.node
+    service = ("", "", ()) if of_node else (id, name_of(instance, own), instance.tags)
+    revisions = instance.create_revision, instance.mod_revision
+    checks = [_check(node, check, result, service, revisions) for check, result in found]
+    return sorted(checks, key=lambda check: check.check_id)
+
+
+def node_checks(node: str, record: Instance | None) -> list[Check]:
+    """Returns the checks of a node. There are no agents whose check could fail."""
+    own = None if record is None else own_of(record)
+    found = [] if record is None or own is None else checks_of(record, own)
+    if own is None or not own.external:
+        found.append(_check(node, _ALIVE, _ALIVE_STATE, ("", "", ()), (1, 1)))
+    return sorted(found, key=lambda check: check.check_id)
+
+
+def _check(
+    node: str,
+    check: OwnCheck,
+    result: InstanceState,
+    service: tuple[str, str, tuple[str, ...]],
+    revisions: tuple[int, int],
+) -> Check:
+    return Check(
+        node=node,
+        check_id=check.id,
+        name=check.name,
+        status=result.status if result.status in RESULTS else "critical",
+        notes=check.notes,
+        output="TTL expired" if result is NOT_REPORTED else result.note,
+        service_id=service[0],
+        service_name=service[1],
+        service_tags=service[2],
+        type=check.type,
+        definition=check.definition,
+        create_index=revisions[0],
+        modify_index=revisions[1],
+    )
+
+
+def entry_of(instance: Instance, record: Instance | None, datacenter: str) -> ServiceEntry:
+    """Returns an instance with its node and all checks that count for it."""
+    own = own_of(instance)
+    node = node_of(instance, own, record, datacenter)
+    checks = node_checks(node.node, record) + checks_of(instance, own)
+    return ServiceEntry(node=node, service=service_of(instance, own, datacenter), checks=checks)
+
+
+def service_node_of(instance: Instance, record: Instance | None, datacenter: str) -> ServiceNode:
+    """Returns an instance and its node in one object."""
+    own = own_of(instance)
+    node, service = (
+        node_of(instance, own, record, datacenter),
+        service_of(instance, own, datacenter),
+    )
+    return ServiceNode(
+        id=node.id,
+        node=node.node,
+        address=node.address,
+        datacenter=datacenter,
+        tagged_addresses=node.tagged_addresses,
+        node_meta=node.meta,
+        service_kind=service.kind,
+        service_id=service.id,
+        service_name=service.service,
+        service_tags=service.tags,
+        service_address=service.address,
+        service_tagged_addresses=service.tagged_addresses,
+        service_weights=service.weights,
+        service_meta=service.meta,
+        service_port=service.port,
+        service_enable_tag_override=service.enable_tag_override,
+        service_connect=service.connect,
+        create_index=service.create_index,
+        modify_index=service.modify_index,
+    )
+
+
+def summary(checks: Iterable[Check]) -> str:
+    """Returns the worst status of checks, where `maintenance` is worse than `critical`."""
+    found = {"maintenance" if check.type == "maintenance" else check.status for check in checks}
+    return next((s for s in ("maintenance", "critical", "warning") if s in found), "passing")

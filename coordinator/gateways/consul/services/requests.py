@@ -1,0 +1,163 @@
+"""The bodies of requests that register services, nodes and checks."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from coordinator.gateways.consul.documents import Document
+from coordinator.gateways.consul.durations import Duration
+from coordinator.gateways.consul.errors import ConsulError
+
+_NONE = Duration(0)
+
+
+class Check(Document):
+    """A check that a caller declares for a service or for its node."""
+
+    id: str = ""
+    check_id: str = ""
+    service_id: str = ""
+    name: str = ""
+    notes: str = ""
+    status: str = ""
+    interval: Duration = _NONE
+    timeout: Duration = _NONE
+    deregister_critical_service_after: Duration = _NONE
+    success_before_passing: int = 0
+    failures_before_critical: int = 0
+    ttl: Duration = _NONE
+    http: str = ""
+    method: str = ""
+    header: dict[str, list[str]] = {}
+    body: str = ""
+    disable_redirects: bool = False
+    tls_skip_verify: bool = False
+    tcp: str = ""
+    grpc: str = ""
+    grpc_use_tls: bool = False
+    alias_service: str = ""
+    alias_node: str = ""
+    # These are refused.
+    args: list[str] = []
+    script_args: list[str] = []
+    script: str = ""
+    docker_container_id: str = ""
+    udp: str = ""
+    h2ping: str = ""
+    os_service: str = ""
+    # These have no effect.
+    failures_before_warning: int = 0
+    h2ping_use_tls: bool = False
+    output_max_size: int = 0
+    shell: str = ""
+    tcp_use_tls: bool = False
+    tls_server_name: str = ""
+
+
+class ServiceCheck(Check, forbid_unknown_fields=True):
+    """A check in the registration of a service, where Consul refuses unknown fields."""
+
+
+class Weights(Document):
+    passing: int = 0
+    warning: int = 0
+
+
+class Address(Document):
+    address: str = ""
+    port: int = 0
+
+
+class Connect(Document):
+    native: bool = False
+    sidecar_service: Any = None
+
+
+class _Service(Document):
+    id: str = ""
+    address: str = ""
+    port: int = 0
+    tags: list[str] = []
+    meta: dict[str, str] = {}
+    tagged_addresses: dict[str, Address] = {}
+    weights: Weights | None = None
+    enable_tag_override: bool = False
+    kind: str = ""
+    connect: Connect | None = None
+
+    def validate(self) -> None:
+        """Raises ConsulError for what Consul refuses, and for the service mesh."""
+        connect = self.connect or Connect()
+        if self.kind not in ("", "typical") or connect.sidecar_service is not None:
+            raise ConsulError(501, "The service mesh (Connect) is not supported")
+        if self.address in ("0.0.0.0", "::", "[::]"):
+            raise ConsulError(400, "Invalid service address")
+        if self.weights is not None and self.weights.passing < 1:
+            raise ConsulError(400, "Invalid Weights: Passing must be greater than 0")
+        if self.weights is not None and not 0 <= self.weights.warning <= 65_535:
+            raise ConsulError(400, "Invalid Weights: Warning must be between 0 and 65535")
+
+
+class AgentService(_Service, forbid_unknown_fields=True):
+    """The body of `agent/service/register`."""
+
+    name: str = ""
+    check: ServiceCheck | None = None
+    checks: list[ServiceCheck] = []
+    # These have no effect.
+    locality: Any = None
+    namespace: str = ""
+    partition: str = ""
+    proxy: Any = None
+    socket_path: str = ""
+    token: str = ""
+
+
+class CatalogService(_Service):
+    service: str = ""
+
+
+class CatalogCheck(Document):
+    """A check whose status the caller sets, and which nobody runs."""
+
+    check_id: str = ""
+    name: str = ""
+    status: str = ""
+    notes: str = ""
+    output: str = ""
+    service_id: str = ""
+    definition: dict[str, Any] = {}
+
+
+class CatalogRegistration(Document):
+    """The body of `catalog/register`."""
+
+    id: str = ""
+    node: str = ""
+    address: str = ""
+    datacenter: str = ""
+    node_meta: dict[str, str] = {}
+    tagged_addresses: dict[str, str] = {}
+    skip_node_update: bool = False
+    service: CatalogService | None = None
+    check: CatalogCheck | None = None
+    checks: list[CatalogCheck] = []
+
+
+class CatalogDeregistration(Document):
+    """The body of `catalog/deregister`."""
+
+    node: str = ""
+    datacenter: str = ""
+    service_id: str = ""
+    check_id: str = ""
+
+
+class CheckUpdate(Document):
+    """The body of `agent/check/update`."""
+
+    status: str = ""
+    output: str = ""
+
+
+Service = AgentService | CatalogService

@@ -1,0 +1,100 @@
+"""The same catalog below Consul's domain, with the names and the negative answers that Consul has.
+
+[<tag>.]<service>.service[.<datacenter>[.dc]]
+_<service>._<tag or tcp>[.service[.<datacenter>[.dc]]]
+<node>.node[.<datacenter>[.dc]]
+<hex>.addr[.<datacenter>[.dc]]
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+
+from msgspec.structs import replace
+
+from coordinator.catalog.instances import NODES, Instance, pack_address
+from coordinator.catalog.interface import CheckedServices
+from coordinator.gateways.consul.services.records import SERVERS, own_of, weights_of
+from coordinator.gateways.dns import records as render
+from coordinator.gateways.dns.messages import Answer
+from coordinator.gateways.dns.names import Kind, Labels, ParsedName, read_name, write_name
+from coordinator.gateways.dns.queries import AAAA, NXDOMAIN, SERVFAIL, TXT, A, Query
+from coordinator.gateways.dns.zone import Zone, usable
+
+_KINDS = (b"service", b"node", b"addr")
+
+
+class ConsulZone(Zone):
+    """Answers queries about Consul's domain, and passes all others on."""
+
+    def __init__(
+        self,
+        others: Zone,
+        catalog: CheckedServices,
+        domain: Labels,
+        datacenter: str,
+        ttl_s: int,
+        negative_ttl_s: int,
+        server_addresses: Callable[[], Sequence[bytes]],
+    ) -> None:
+        super().__init__(catalog, domain, ttl_s, negative_ttl_s, server_addresses)
+        self._others = others
+        self._on_node = catalog.on_node
+        self._datacenter = datacenter.encode()
+        self._addresses_name = write_name((b"addr", self._datacenter, *domain))
+
+    def answer(self, query: Query) -> Answer | None:
+        labels, domain, other = query.labels, self._domain, self._others.domain
+        nearer = len(other) > len(domain) and labels[-len(other) :] == other
+        if nearer or labels[-len(domain) :] != domain:
+            return self._others.answer(query)
+        labels, datacenter = _without_datacenter(labels[: -len(domain)])
+        if datacenter not in (b"", self._datacenter):
+            return Answer(SERVFAIL, own=False)
+        if len(labels) == 2 and all(label.startswith(b"_") for label in labels):
+            labels = (*labels, b"service")
+        if len(labels) > 1 and labels[-1] == b"node":
+            return self._node(query, b".".join(labels[:-1]).decode(errors="replace"))
+        if labels in ((b"node",), (self._datacenter,), (b"dc",), (self._datacenter, b"dc")):
+            # Resolvers that ask for one label after the other would stop at NXDOMAIN.
+            return self._positive(query, ())
+        named = read_name((*labels, *domain), domain)
+        if named.service == NODES:
+            return self._negative(NXDOMAIN)
+        if named == ParsedName(Kind.SERVICE, SERVERS) and not self._catalog.revision_of(SERVERS):
+            named = ParsedName(Kind.NAMESERVER)
+        return self._answer_name(query, named)
+
+    def _node(self, query: Query, name: str) -> Answer:
+        present = self._on_node(name)
+        if not present:
+            return self._negative(NXDOMAIN)
+        record = next((instance for instance in present if instance.service == NODES), None)
+        if query.type == TXT:
+            pairs = () if record is None else record.metadata.items()
+            return self._positive(query, [render.write_text({k: v}, self._ttl) for k, v in pairs])
+        instance = record or present[0]
+        address = instance.address if (own := own_of(instance)) is None else own.node_address
+        packed = pack_address(address)
+        if not packed and query.type in (A, AAAA) and address.isascii():
+            return self._hosts([replace(instance, address=address)])
+        return self._positive(query, self._addresses(query, (packed,)))
+
+    def _instances_of(self, named: ParsedName, revision: int) -> Sequence[Instance] | None:
+        found = super()._instances_of(named, revision)
+        key = (named.service, named.tag, named.port, named.protocol)
+        # Consul says NXDOMAIN if no instance is healthy.
+        return found and (self._chosen.get(key, revision, lambda: usable(found)) or None)
+
+    def _weight_of(self, instance: Instance) -> int | None:
+        passing, warning = weights_of(instance, own_of(instance))
+        return warning if instance.state.status == "warning" else passing
+
+
+def _without_datacenter(labels: Labels) -> tuple[Labels, bytes]:
+    """Returns a name without the labels that name the datacenter, and that; empty: there are none."""
+    if len(labels) >= 3 and labels[-1] == b"dc" and labels[-3] in _KINDS:
+        return labels[:-2], labels[-2]
+    if len(labels) >= 2 and labels[-1] not in _KINDS and labels[-2] in _KINDS:
+        return labels[:-1], labels[-1]
+    return labels, b""
