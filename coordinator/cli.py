@@ -174,6 +174,6 @@ def _force_once(settings: Settings) -> None:
             data_dir=settings.data_dir,
         )
         return
-    reborn = new_cluster.force_new_cluster(folder, settings.peer_address, name=settings.name)
+    reborn = new_cluster.force_new_cluster(folder, settings.address_for_peers, name=settings.name)
     for line in new_cluster_lines(reborn, settings.data_dir):
         log.warning(line)

@@ -523,6 +523,10 @@ class UserNode:
         return self._node.term
 
     @property
+    def cut_off(self) -> asyncio.Event:
+        return self._node.cut_off
+
+    @property
     def leader_client_address(self) -> str:
         return self._node.leader_client_address
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+from typing import Any
 
 from coordinator.api import render
 from coordinator.api.convert import INT64_MAX, Converter
@@ -23,6 +24,9 @@ from coordinator.node.watches import (
 from coordinator_client.pb import watch_pb2
 
 WatchStream = Stream[watch_pb2.WatchRequest, Message]
+
+CUT_OFF = "this member is cut off from a majority of its cluster"
+CUT_OFF_PAUSE_S = 1.0
 
 _CANCELS = {
     Status.INVALID_ARGUMENT: watch_pb2.WatchCanceled.REASON_INVALID,
@@ -214,6 +218,8 @@ class _StreamHandler:
                 "with_snapshot and start_revision exclude each other",
             )
         deadline = asyncio.get_running_loop().time() + node.timing.request_timeout_ms_default / 1000
+        if create.require_leader and node.cut_off.is_set():
+            raise RequestError(Status.UNAVAILABLE, "NO_LEADER", CUT_OFF)
         await self._check_history(create, deadline)
         # A linearizable read is only needed if the server chooses where the watch begins.
         local = create.local or create.start_revision > 0
@@ -246,7 +252,7 @@ class _StreamHandler:
                 )
             )
 
-    async def _cancel(self, watch_id: int) -> None:
+    async def _cancel(self, watch_id: int, **why: Any) -> None:
         async with self._writing:
             if not self._forget(watch_id):
                 return
@@ -254,7 +260,7 @@ class _StreamHandler:
             if task is not None:
                 task.cancel()
             self._watches.cancel(watch_id)
-            await self._send(watch_id, canceled=watch_pb2.WatchCanceled())
+            await self._send(watch_id, canceled=watch_pb2.WatchCanceled(**why))
 
     # --- events -------------------------------------------------------------------------------------
 
@@ -352,10 +358,23 @@ class _StreamHandler:
         )
 
     async def tick(self) -> None:
-        """Sends progress messages to idle watches that asked for them."""
+        """Sends progress messages to idle watches that asked for them, and cancels those that need a leader."""
+        loop, cut_off = asyncio.get_running_loop(), self._node.cut_off
+        period_s = self._node.timing.watch_progress_ms / 1000
+        progress_at = loop.time() + period_s
         while True:
-            await asyncio.sleep(self._node.timing.watch_progress_ms / 1000)
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout_at(progress_at):
+                    await cut_off.wait()
+            if cut_off.is_set():
+                for watch_id in [id for id, each in self._creates.items() if each.require_leader]:
+                    reason = watch_pb2.WatchCanceled.REASON_UNAVAILABLE
+                    await self._cancel(watch_id, reason=reason, message=CUT_OFF)
+                await asyncio.sleep(CUT_OFF_PAUSE_S)
+                if loop.time() < progress_at:
+                    continue
             await self._progress(requested=False)
+            progress_at = loop.time() + period_s
 
     async def _progress(self, *, requested: bool, only: int = 0) -> None:
         async with self._writing:

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import ipaddress
 import re
+import socket
 
 NAME_PATTERN = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,62}")
 NAME_RULE = "1 to 63 letters, digits, dots, dashes and underscores, the first a letter or a digit"
@@ -28,6 +30,27 @@ def split_address(address: str) -> tuple[str, int]:
             f"the port in {address[:ADDRESS_LENGTH_MAX]!r} must be a number from 1 to 65535"
         )
     return plain, int(port)
+
+
+def is_wildcard(host: str) -> bool:
+    """Returns whether a host stands for all interfaces, as 0.0.0.0 does."""
+    try:
+        return ipaddress.ip_address(host).is_unspecified
+    except ValueError:
+        return False
+
+
+def reachable(bound: str, known: str = "") -> str:
+    """Returns the address to give others for one that a node binds.
+
+    In place of all interfaces it has the host of `known`, another address of the node, or else the machine's name.
+    """
+    host, port = split_address(bound)
+    if not is_wildcard(host):
+        return bound
+    if known and not is_wildcard(split_address(known)[0]):
+        return f"{known.rpartition(':')[0]}:{port}"
+    return f"{socket.gethostname()}:{port}"
 
 
 def _may_be_host(host: str) -> bool:

@@ -168,6 +168,11 @@ class Node(Protocol):
         ...
 
     @property
+    def cut_off(self) -> asyncio.Event:
+        """Set while this member has known no leader for longer than elections take."""
+        ...
+
+    @property
     def leader_changes(self) -> int:
         """How often this member learned of a leader since it started."""
         ...

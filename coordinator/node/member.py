@@ -32,6 +32,7 @@ from coordinator.node.expiry import ExpiryPolicy, KeepNothing
 from coordinator.node.freed_memory import return_freed_memory
 from coordinator.node.integrity import Integrity
 from coordinator.node.interface import Alarm, MemberStatus
+from coordinator.node.isolation import Isolation
 from coordinator.node.keepalives import KeepAlives
 from coordinator.node.messages import (
     NOT_ATTACHED,
@@ -137,6 +138,8 @@ class MemberNode:
         self._stopping = False
         self._failed = False
         self.leader_changes = 0
+        self._isolation = Isolation(timing.election_timeout_ms_max)
+        self.cut_off = self._isolation.cut_off
         self._accounts_callbacks: list[Callable[[], None]] = []
         self._disk_free = disk_free
         self._data_dir = data_dir
@@ -240,6 +243,7 @@ class MemberNode:
     async def start(self) -> None:
         """Recovers from disk and joins the cluster. Raises what `Consensus.start` raises."""
         await self._consensus.start()
+        self._isolation.leader_known(self._consensus.status.leader is not None)
         await self._space.start()
         self._scrubbing.start()
         self._check_regularly()
@@ -275,6 +279,7 @@ class MemberNode:
         if self._timer is not None:
             self._timer.cancel()
         self.give_up()
+        self._isolation.stop()
         self._scrubbing.stop()
         await self._space.stop()
         await self._keep_alives.stop()
@@ -581,6 +586,7 @@ class MemberNode:
         if leader is not None:
             self.leader_changes += 1
             self._barriers.leader_known()
+        self._isolation.leader_known(status.leader is not None)
         self._expirer.leadership_changed(status)
         self._proposals.leadership_changed(status)
         self._keep_alives.leadership_changed()

@@ -82,7 +82,7 @@ async def find_initial_cluster(settings: Settings) -> InitialCluster:
 
 def first_members(settings: Settings) -> InitialCluster:
     """Returns the initial cluster that the configuration lists."""
-    members = settings.cluster or (Member(settings.name, settings.peer_address),)
+    members = settings.cluster or (Member(settings.name, settings.address_for_peers),)
     first = (
         Peer(member_id(settings.cluster_token, m.name), m.name, m.peer_address)
         for m in sorted(members, key=lambda m: m.name)
@@ -152,7 +152,12 @@ def _secured(settings: Settings) -> Secured | None:
     """Returns the TLS settings for connections to other members; None if this node has no TLS. Raises ConfigError."""
     if not settings.tls_cert_file:
         return None
-    authorities = settings.tls_join_ca_file or settings.tls_client_ca_file or None
+    authorities = (
+        settings.tls_join_ca_file
+        or settings.tls_client_ca_file
+        or settings.peer_tls_ca_file
+        or None
+    )
     try:
         return secured(Tls(authorities, settings.tls_cert_file, settings.tls_key_file))
     except InvalidArgument as error:
@@ -187,7 +192,7 @@ async def _ask(
     if code is grpc.StatusCode.NOT_FOUND:
         raise ConfigError(
             f"join: the cluster at {address} has no member {settings.name}: add it first, with "
-            f"`coordctl member add {settings.name} {settings.peer_address}`"
+            f"`coordctl member add {settings.name} {settings.address_for_peers}`"
         )
     if code is grpc.StatusCode.UNIMPLEMENTED:
         raise ConfigError(f"join: the server at {address} is not a member of a Coordinator cluster")
@@ -201,10 +206,10 @@ def _joined(settings: Settings, reply: cluster_pb2.JoinResponse) -> InitialClust
     own = next((p for p in peers if (p.id, p.name) == (reply.member_id, settings.name)), None)
     if own is None or own.voter:
         raise ConfigError("join: the cluster's reply does not include this member")
-    if own.address != settings.peer_address:
+    if own.address != settings.address_for_peers:
         log.warning(
             "the other members have another address for this one; correct it with `coordctl member update-address`",
             known=own.address,
-            peer_address=settings.peer_address,
+            peer_address=settings.address_for_peers,
         )
     return InitialCluster(reply.cluster_key, settings.name, peers)

@@ -110,9 +110,10 @@ class Server:
         self._measures = Measures()
         self._workers = Workers()
         self._stalls = StallMonitor(self._measures)
+        advertised = settings.address_for_clients(initial.this.address)
         self.node = MemberNode(
             initial.this,
-            settings.client_address,
+            advertised,
             limits,
             timing,
             initial.cluster_key,
@@ -129,7 +130,7 @@ class Server:
                 cluster_key=initial.cluster_key,
                 data_dir=Path(settings.data_dir),
                 bind_address=settings.peer_address,
-                client_address=settings.client_address,
+                client_address=advertised,
                 tls=peer_tls_of(settings),
                 heartbeat_ms=timing.heartbeat_ms,
                 election_timeout_ms_min=timing.election_timeout_ms_min,

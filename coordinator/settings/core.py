@@ -6,7 +6,7 @@ from dataclasses import dataclass, field, replace
 from typing import TypeVar
 
 from coordinator.errors import ConfigError
-from coordinator.net.naming import NAME_PATTERN, NAME_RULE
+from coordinator.net.naming import NAME_PATTERN, NAME_RULE, reachable
 from coordinator.settings.fields import (
     Section,
     Setting,
@@ -17,6 +17,7 @@ from coordinator.settings.fields import (
     items,
     limit,
     parse_address,
+    remote_address,
     switch,
     text,
     timing,
@@ -348,6 +349,14 @@ class Settings(Section):
     peer_address: str = address(
         "Where the node listens for other nodes.", "127.0.0.1:2380", tls=False, local_port=1
     )
+    advertised_client_address: str = remote_address(
+        "Where clients reach this node, if that is not `client_address`, as behind NAT or in a container. Empty: "
+        "`client_address`; if that names all interfaces, its port at the host by which other nodes know this one."
+    )
+    advertised_peer_address: str = remote_address(
+        "Where other nodes reach this one, if `cluster` does not say so. Empty: `peer_address`; if that names all "
+        "interfaces, its port at this machine's host name."
+    )
     cluster: tuple[Member, ...] = declare(
         (),
         Setting(
@@ -382,7 +391,7 @@ class Settings(Section):
     )
     tls_join_ca_file: str = file(
         "Certificate authorities that signed the certificates of the nodes at `join`; empty: those of "
-        "`tls_client_ca_file`, or the public ones if that is empty too."
+        "`tls_client_ca_file`, or else of `peer_tls_ca_file`, or the public ones."
     )
     tls_optional: bool = switch(
         "Only if `grpc_host` is `front`: also accept clients without TLS, while a running cluster changes to it."
@@ -405,7 +414,7 @@ class Settings(Section):
         "Allow listening on addresses that other machines can reach, without encryption or authentication. Addresses "
         "for clients need it unless these must use TLS, and `tls_client_ca_file` or `login_required` is set; "
         "`peer_address` needs it unless nodes must use TLS. Addresses that are never encrypted, such as "
-        "`http_address` and `dns_address`, always need it."
+        "`dns_address`, need it; `http_address` does not if it serves only metrics and health."
     )
     grpc_host: str = choice(
         ("front", "grpcio"),
@@ -440,6 +449,16 @@ class Settings(Section):
     def sections(self) -> tuple[Section, ...]:
         """All sections, beginning with those of the core."""
         return (self, self.limits, self.timing, *self.further)
+
+    @property
+    def address_for_peers(self) -> str:
+        """Where other nodes reach this one, as far as the settings say."""
+        listed = next((m.peer_address for m in self.cluster if m.name == self.name), "")
+        return listed or self.advertised_peer_address or reachable(self.peer_address)
+
+    def address_for_clients(self, address_for_peers: str) -> str:
+        """Returns where clients reach this node, given its address in the member set."""
+        return self.advertised_client_address or reachable(self.client_address, address_for_peers)
 
     def of(self, kind: type[SectionT]) -> SectionT:
         """Returns a section; its defaults if none was given."""
@@ -487,6 +506,13 @@ class Settings(Section):
             if not NAME_PATTERN.fullmatch(member.name):
                 raise ConfigError(f"cluster: {member.name!r} is not a valid name")
             parse_address("cluster", member.peer_address)
+            if member.name == self.name and self.advertised_peer_address not in (
+                "",
+                member.peer_address,
+            ):
+                raise ConfigError(
+                    f"cluster has {member.peer_address} for this node, and advertised_peer_address another address"
+                )
         if len(set(names)) != len(names):
             raise ConfigError("cluster: a name occurs twice")
         if len({m.peer_address for m in self.cluster}) != len(names):

@@ -19,7 +19,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, TypeVar
 
 from coordinator.errors import ConfigError
-from coordinator.net.naming import split_address
+from coordinator.net.naming import is_wildcard, split_address
 
 if TYPE_CHECKING:
     from coordinator.settings.core import Settings
@@ -172,6 +172,20 @@ def items(
         return found
 
     return declare((), Setting(help, parse, f"{example},..."))
+
+
+def remote_address(help: str) -> str:
+    """Declares a `host:port` that others connect to, by default none."""
+
+    def parse(name: str, value: object) -> str:
+        found = _text(name, value)
+        if found and is_wildcard(parse_address(name, found)[0]):
+            raise ConfigError(
+                f"{name}: nobody can connect to {found}; give this machine's name or address"
+            )
+        return found
+
+    return declare("", Setting(help, parse, "HOST:PORT"))
 
 
 def networks(help: str) -> tuple[str, ...]:

@@ -153,6 +153,8 @@ def _danger(settings: Settings, name: str, listening: Listening) -> str:
         if settings.peer_tls_optional:
             return "with peer_tls_optional members need no certificate; leave it out"
         return ""
+    if name == "http_address" and settings.tls_cert_file and not settings.tls_optional:
+        return ""  # It serves only metrics and health.
     return "connections are not encrypted; leave it out"
 
 

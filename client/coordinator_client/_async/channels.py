@@ -32,6 +32,8 @@ REFUSALS_MAX = 2
 """Refusals because of a log-in that has expired, before the error is raised."""
 TOO_SLOW = "SUBSCRIBER_TOO_SLOW"
 
+_Stream = io.Stream[channel_pb2.SubscribeRequest, channel_pb2.SubscribeResponse]
+
 _log = logging.getLogger("coordinator_client")
 
 
@@ -48,14 +50,13 @@ class Subscription(io.LoopBound):
     ) -> None:
         self._connection = connection
         self._request = channel_pb2.SubscribeRequest(channels=channels, patterns=patterns)
-        self._stream: (
-            io.Stream[channel_pb2.SubscribeRequest, channel_pb2.SubscribeResponse] | None
-        ) = None
+        self._stream: _Stream | None = None
         """None while it looks for a node."""
         self._confirmed = False
         """Whether the node has subscribed."""
         self._patience = Patience(0.0, 0.0)
         """How long the node may still take to subscribe before another one is tried."""
+        self._liveness = connection.liveness()
         self._messages: deque[ChannelMessage] = deque()
         self._backoff = Backoff(len(connection.endpoints))
         self._login_number = 0
@@ -156,16 +157,14 @@ class Subscription(io.LoopBound):
             if not connection.login.ready and self._stream is None:
                 await connection.log_in(endpoint, self._confirm_timeout_s)
             stream = self._stream or self._subscribe()
-            timeout_s = deadline.left_s()
-            if not self._confirmed:
-                timeout_s = deadline.limit_s(self._patience.wait_s(io.now_s()))
-            response = await stream.next(timeout_s)
+            response = await stream.next(deadline.limit_s(self._wait_s(stream)))
         except TimeoutError:
-            if not self._confirmed and not self._patience.wait_s(io.now_s()):
+            if self._stream is not None and not self._wait_s(self._stream):
                 await self._leave(endpoint, deadline)
             return not deadline.passed
         except CallFailed as failed:
             return await self._handle_failure(endpoint, failed, deadline)
+        self._liveness.heard(io.now_s())
         if response.HasField("header"):
             self._confirmed = True
             self._refusals = 0
@@ -173,13 +172,19 @@ class Subscription(io.LoopBound):
         self._messages.extend(read_messages(response))
         return True
 
+    def _wait_s(self, stream: _Stream) -> float:
+        """Returns how long to wait for the node before asking again; 0: it does not answer."""
+        if not self._confirmed:
+            return self._patience.wait_s(io.now_s())
+        return self._liveness.wait_s(
+            io.now_s(), lambda: stream.send(channel_pb2.SubscribeRequest())
+        )
+
     @property
     def _confirm_timeout_s(self) -> float:
         return max(CONFIRM_TIMEOUT_S, self._connection.timeout_s * 0.4)
 
-    def _subscribe(
-        self,
-    ) -> io.Stream[channel_pb2.SubscribeRequest, channel_pb2.SubscribeResponse]:
+    def _subscribe(self) -> _Stream:
         self._login_number = self._connection.login.number
         stream = self._stream = self._connection.open_stream(calls.SUBSCRIBE)
         if self._closed.is_set():
@@ -211,8 +216,9 @@ class Subscription(io.LoopBound):
 
     async def _leave(self, endpoint: str, deadline: Deadline) -> None:
         """Prepares to subscribe on the next node."""
+        began_s = io.now_s() if self._stream is None else self._stream.opened_s
         self._drop_stream()
-        self._connection.leave(endpoint)
+        self._connection.leave(endpoint, began_s)
         await self._closed.wait(deadline.limit_s(self._backoff.next_s()))
 
     def _drop_stream(self) -> None:

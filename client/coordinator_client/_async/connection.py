@@ -19,6 +19,7 @@ from coordinator_client._model import calls
 from coordinator_client._model.calls import Method, Reply, Request
 from coordinator_client._model.keepalive_schedule import Lifetime
 from coordinator_client._process import forks
+from coordinator_client._process.clock import Liveness
 from coordinator_client._shared import validation
 from coordinator_client._shared.grpc_options import MESSAGE_SIZE_BYTES_MAX
 from coordinator_client._shared.tls import Tls, explain, is_distrust, is_unclear, secured
@@ -36,7 +37,10 @@ from coordinator_client._transport.failures import (
     attempt_timeout_s,
     decide,
     error_of,
+    is_busy,
 )
+from coordinator_client._transport.reconnects import Reconnects
+from coordinator_client._transport.sockets import CONNECT_TIMEOUT_S
 from coordinator_client._transport.tls_probe import find_tls_fault
 
 FIND_LEADER_TIMEOUT_S = 0.5
@@ -45,7 +49,12 @@ FIND_CLUSTER_TIMEOUT_S = 1.0
 """How long a node may take to answer which cluster it serves."""
 CLOSE_TIMEOUT_S = 1.0
 LEADER_PAUSE_S = 2.0
-"""After the leader's endpoint has failed, calls go to other endpoints for this time."""
+"""After the leader's endpoint has failed, it is probed after this time."""
+SILENCE_S = 12.0
+"""How long a stream may be silent before its node gets a probe; longer than the period of progress messages."""
+SILENCE_S_ONE_ENDPOINT = 1.5
+"""The same for a client with one endpoint, which probably is a load balancer."""
+PROBE_ANSWER_S = 2.0
 
 
 def _unless_gone(method: Callable[[str], None]) -> Callable[[str], None]:
@@ -90,12 +99,14 @@ class Connection:
         self._leader: str | None = None
         """The leader's endpoint, which answers calls fastest; None: not known, or not one of the endpoints."""
         self._failed: dict[str, float] = {}
-        """Endpoints that failed, and until when calls avoid them even if they are the leader's."""
+        """Endpoints that failed and have not answered since, and when they may be probed if they are the leader's."""
+        self._reconnects = Reconnects(self.endpoints)
         self._links: dict[str, io.Link] = {}
         self._watch_streams: dict[str, WatchStream] = {}
         """The newest stream for watches to each endpoint."""
         self._keep_alives: list[KeepAlive] = []
         self._leader_search = SingleFlight()
+        self._leader_probe = SingleFlight()
         self.cluster = ClusterIdentity(self)
         self._mutex = io.Mutex()
         self._closed = io.Flag()
@@ -116,13 +127,33 @@ class Connection:
     def endpoint(self) -> str:
         """The endpoint that the next call goes to."""
         leader = self._leader
-        if leader is not None and not self._avoids(leader):
-            return leader
+        if leader is not None:
+            probe_at_s = self._failed.get(leader)
+            if probe_at_s is None:
+                return leader
+            if probe_at_s <= io.now_s() and leader != self.endpoints[self._current]:
+                self._probe_leader(leader)
         return self.endpoints[self._current]
 
-    def _avoids(self, endpoint: str) -> bool:
-        until_s = self._failed.get(endpoint)
-        return until_s is not None and until_s > io.now_s()
+    def _probe_leader(self, leader: str) -> None:
+        """Lets calls go to the leader again once it answers. No call waits for that, as it may be out of reach."""
+        if self._closed.is_set() or not self._leader_probe.begin():
+            return
+
+        async def probe() -> None:
+            try:
+                cluster_id = await self.find_cluster(leader)
+                with self._mutex:
+                    if cluster_id and cluster_id == self.cluster.id:
+                        self._failed.pop(leader, None)
+                    else:
+                        self._failed[leader] = io.now_s() + LEADER_PAUSE_S
+            except errors.Closed:
+                pass
+            finally:
+                self._leader_probe.finish()
+
+        io.Worker(probe, "coordinator-probe-leader")
 
     @property
     def stream_endpoint(self) -> str:
@@ -166,12 +197,29 @@ class Connection:
         """Whether `close` was called."""
         return self._closed.is_set()
 
-    def leave(self, endpoint: str) -> None:
-        """Called when an endpoint has failed: if it is still the one in use, the next one is used from now on."""
+    def leave(self, endpoint: str, began_s: float | None = None, timeout_s: float = 0.0) -> None:
+        """Called when an endpoint has failed: if it is still the one in use, the next one is used from now on.
+
+        `began_s`: when the call or stream began that failed; None: a new connection would not help. `timeout_s`: that
+        of the call, if it is longer than the client's.
+        """
         with self._mutex:
-            self._failed[endpoint] = io.now_s() + LEADER_PAUSE_S
+            now_s = io.now_s()
+            self._failed[endpoint] = now_s + LEADER_PAUSE_S
             if self.endpoints[self._current] == endpoint:
                 self._current = (self._current + 1) % len(self.endpoints)
+            link = self._links.get(endpoint)
+            if began_s is None or link is None or self.closed:
+                return
+            if connect_s := self._reconnects.failed(endpoint, began_s, now_s):
+                self._watch_streams.pop(endpoint, None)
+        if connect_s:
+            link.reconnect(min(connect_s, max(timeout_s, self.timeout_s, CONNECT_TIMEOUT_S)))
+
+    def liveness(self) -> Liveness:
+        """Returns when a stream's node gets a probe: a proxy answers PINGs for a node that hangs."""
+        silence_s = SILENCE_S if len(self.endpoints) > 1 else SILENCE_S_ONE_ENDPOINT
+        return Liveness(silence_s, PROBE_ANSWER_S, io.now_s())
 
     def shun(self, endpoint: str) -> None:
         """Like `leave`, for an endpoint of another cluster, whose leader is not the client's."""
@@ -308,9 +356,7 @@ class Connection:
         while True:
             sent_s = io.now_s()
             endpoint = self.endpoint
-            share_s = attempt_timeout_s(
-                deadline_s - sent_s, timeout_s, safe=safe, endpoint_count=len(self.endpoints)
-            )
+            share_s = attempt_timeout_s(deadline_s - sent_s, timeout_s, safe=safe)
             try:
                 return await self.attempt(endpoint, method, request, share_s, safe=safe), sent_s
             except CallFailed as failed:
@@ -325,7 +371,7 @@ class Connection:
             attempts += 1
             decision = decide(failure, safe=safe)
             if decision is not Decision.RAISE:
-                self.leave(endpoint)
+                self.leave(endpoint, None if is_busy(failure) else sent_s, timeout_s)
             if decision in (Decision.RAISE, Decision.LEAVE) or (
                 decision is Decision.RETRY_FEW and attempts >= DEFECT_ATTEMPTS_MAX
             ):
@@ -417,7 +463,7 @@ class Connection:
             stream = self._watch_streams.get(endpoint)
             subscription = None if stream is None else stream.subscribe()
             if subscription is None:
-                stream = WatchStream(link.open_stream(calls.WATCH))
+                stream = WatchStream(link.open_stream(calls.WATCH), self.liveness())
                 self._watch_streams[endpoint] = stream
                 subscription = stream.subscribe()
                 assert subscription is not None  # a new stream has room

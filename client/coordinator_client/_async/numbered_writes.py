@@ -233,14 +233,13 @@ class NumberedWrites(Writes):
         connection = self._connection
         while True:
             self._mark(request, numbering, number)
-            left_s = write.deadline_s - io.now_s()
+            sent_s = io.now_s()
+            left_s = write.deadline_s - sent_s
             if left_s <= 0:
                 kind = errors.OutcomeUnknown if write.uncertain else errors.Unavailable
                 raise kind(write.timeout_message)
             endpoint = connection.endpoint
-            share_s = failures.attempt_timeout_s(
-                left_s, write.timeout_s, safe=True, endpoint_count=len(connection.endpoints)
-            )
+            share_s = failures.attempt_timeout_s(left_s, write.timeout_s, safe=True)
             try:
                 return await connection.attempt(endpoint, method, request, share_s, safe=True)
             except CallFailed as failed:
@@ -264,7 +263,9 @@ class NumberedWrites(Writes):
             if decision is NumberedDecision.NUMBER_AGAIN:
                 return failure
             if decision is not NumberedDecision.RAISE:
-                connection.leave(endpoint)
+                connection.leave(
+                    endpoint, None if failures.is_busy(failure) else sent_s, write.timeout_s
+                )
             if decision in (
                 NumberedDecision.RAISE,
                 NumberedDecision.LEAVE,

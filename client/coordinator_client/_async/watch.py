@@ -357,8 +357,9 @@ class Watch(io.LoopBound):
         return not deadline.passed
 
     def _leave_node(self, endpoint: str) -> None:
+        began_s = io.now_s() if self._subscription is None else self._subscription.opened_s
         self._drop_subscription()
-        self._connection.leave(endpoint)
+        self._connection.leave(endpoint, began_s)
         if self._search is None:
             self._search = Deadline(self._connection.timeout_s)
         elif self._search.passed and self.on_error is not None:

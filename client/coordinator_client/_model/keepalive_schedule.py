@@ -133,6 +133,11 @@ class KeepAliveSchedule:
     def __len__(self) -> int:
         return len(self._entries)
 
+    @property
+    def unanswered(self) -> bool:
+        """Whether a message is not answered yet."""
+        return bool(self._requests)
+
     def ids(self) -> list[int]:
         """Returns the ids of all sessions."""
         return list(self._entries)

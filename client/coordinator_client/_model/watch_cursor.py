@@ -143,6 +143,7 @@ class WatchCursor:
             min_revision=self._min_revision(),
             local=spec.local,
             readable_only=spec.readable_only,
+            require_leader=not spec.local,
             cluster_id=self._cluster_id,
             seen_revision=self._seen_revision,
         )

@@ -7,6 +7,7 @@ its timers are overdue, although the answers that they wait for may only have to
 from __future__ import annotations
 
 import time
+from collections.abc import Callable
 
 LAST_LOOK_S = 0.05
 """How long a wait goes on if its time ran out during a pause, so that what has arrived is read."""
@@ -51,3 +52,29 @@ class Patience:
         if self._left_s < self.RESOLUTION_S and paused and had_time and not self._extended:
             self._left_s, self._extended = LAST_LOOK_S, True
         return 0.0 if self._left_s < self.RESOLUTION_S else min(self._left_s, self._part_s)
+
+
+class Liveness:
+    """When to probe a silent node, and when to give it up. All times are in seconds, on one clock."""
+
+    __slots__ = ("_answer", "_answer_s", "_heard_s", "_silence_s")
+
+    def __init__(self, silence_s: float, answer_s: float, now_s: float) -> None:
+        """`silence_s`: how long it may be silent before a probe. `answer_s`: how long it may then take to answer."""
+        self._silence_s, self._answer_s = silence_s, answer_s
+        self._heard_s = now_s
+        self._answer: Patience | None = None
+        """Set while a probe is not answered."""
+
+    def heard(self, now_s: float) -> None:
+        """Called when the node has sent something."""
+        self._heard_s, self._answer = now_s, None
+
+    def wait_s(self, now_s: float, probe: Callable[[], None]) -> float:
+        """Calls `probe` if that is due. Returns how long to wait before asking again; 0: the node does not answer."""
+        if self._answer is None:
+            if (left_s := self._heard_s + self._silence_s - now_s) >= Patience.RESOLUTION_S:
+                return left_s
+            self._answer = Patience(self._answer_s, now_s)
+            probe()
+        return self._answer.wait_s(now_s)

@@ -23,3 +23,17 @@ CHANNEL_OPTIONS: tuple[tuple[str, int], ...] = (
     ("grpc.use_local_subchannel_pool", 1),
     ("grpc.enable_http_proxy", 0),
 )
+
+LEFT_CHANNELS_MAX = 4
+"""Channels that were replaced and may still have streams; with more, the oldest is closed."""
+
+
+def for_reconnect(
+    options: tuple[tuple[str, int | str], ...], connect_s: float
+) -> tuple[tuple[str, int | str], ...]:
+    """Returns the options of a channel that replaces another one: it has more time, and picks any address of a name."""
+    changed: dict[str, int | str] = {
+        "grpc.min_reconnect_backoff_ms": round(connect_s * 1000),
+        "grpc.service_config": '{"loadBalancingConfig": [{"pick_first": {"shuffleAddressList": true}}]}',
+    }
+    return tuple((dict(options) | changed).items())

@@ -152,12 +152,12 @@ class Administration(io.LoopBound):
                 first = stream.next(timeout_s)
                 return self._receive(stream, first, target, progress, timeout_s)
             except CallFailed as failed:
-                self._connection.leave(endpoint)
+                self._connection.leave(stream.endpoint, stream.opened_s)
                 last = attempt == len(self._connection.endpoints) - 1
                 if last or decide(failed.failure, safe=True) is Decision.RAISE:
                     raise error_of(failed.failure, safe=True) from failed
             except TimeoutError as error:
-                self._connection.leave(endpoint)
+                self._connection.leave(stream.endpoint, stream.opened_s)
                 raise errors.DeadlineExceeded(
                     f"{endpoint} sent no part of the snapshot within {timeout_s:g} s"
                 ) from error

@@ -138,7 +138,7 @@ class CheckReporter:
                 stream.send(session_pb2.SessionKeepAliveRequest(ids=[self._session]))
                 reply = _answer_of(stream, min(left_s, ANSWER_TIMEOUT_S))
             except (CallFailed, TimeoutError):
-                connection.leave(stream.endpoint)
+                connection.leave(stream.endpoint, stream.opened_s)
                 connection.pause(min(backoff.next_s(), max(0.0, deadline_s - io.now_s())))
                 continue
             finally:

@@ -55,7 +55,7 @@ class Nodes(Protocol):
     def log_in_again(self, endpoint: str, failure: Failure, number: int) -> Failure:
         """Logs in again if a stream failed because that is necessary."""
 
-    def leave(self, endpoint: str) -> None:
+    def leave(self, endpoint: str, began_s: float | None = None) -> None:
         """Uses another node from now on, as this one failed."""
 
     def shun(self, endpoint: str) -> None:
@@ -219,6 +219,9 @@ class KeepAlive:
         self._confirm(stream)
         with self._mutex:
             ended = self._schedule.answered(message.results, now_s)
+            renew = stream.long and not self._schedule.unanswered
+        if renew:
+            self._drop_stream()
         self._lose(ended, "it expired or was closed by someone else")
 
     def _receive_late(
@@ -245,7 +248,7 @@ class KeepAlive:
     def _leave_node(self, now_s: float) -> None:
         stream = self._stream
         if stream is not None:
-            self._nodes.leave(stream.endpoint)
+            self._nodes.leave(stream.endpoint, None if self._refusal else stream.opened_s)
         self._drop_stream()
         with self._mutex:
             self._schedule.failed(now_s)

@@ -6,8 +6,9 @@ from __future__ import annotations
 import itertools
 
 from coordinator_client._model.watch_cursor import Update, read_updates
+from coordinator_client._process.clock import Liveness
 from coordinator_client._transport import io_sync as io
-from coordinator_client._transport.failures import CallFailed, Failure
+from coordinator_client._transport.failures import UNANSWERED, CallFailed, Failure
 from coordinator_client.pb import watch_pb2
 
 SUBSCRIPTIONS_MAX = 1_000
@@ -17,6 +18,11 @@ PENDING_SIZE_BYTES_MAX = 4 * 1024 * 1024
 """How much a slow reader may leave waiting, approximately; with more, its watch is canceled, and starts again where the
 reader is.
 """
+
+_PROBE = watch_pb2.WatchRequest(
+    create=watch_pb2.WatchCreate(watch_id=1 << 62, start_revision=-1, local=True, grouped=True)
+)
+"""Nodes of all releases refuse this watch at once, and the stream continues."""
 
 
 class Lagged(Exception):
@@ -39,6 +45,11 @@ class Subscription:
     def endpoint(self) -> str:
         """The node's address."""
         return self._stream.endpoint
+
+    @property
+    def opened_s(self) -> float:
+        """When its stream was opened."""
+        return self._stream.opened_s
 
     def begin(self, create: watch_pb2.WatchCreate) -> None:
         """Asks the node to start the watch."""
@@ -103,8 +114,12 @@ def _counted_bytes(update: Update) -> int:
 class WatchStream:
     """One stream and the watches that share it. It ends with its last watch."""
 
-    def __init__(self, stream: io.Stream[watch_pb2.WatchRequest, watch_pb2.WatchResponse]) -> None:
+    def __init__(
+        self, stream: io.Stream[watch_pb2.WatchRequest, watch_pb2.WatchResponse], liveness: Liveness
+    ) -> None:
         self._stream = stream
+        self.opened_s = stream.opened_s
+        self._liveness = liveness
         self._mutex = io.Mutex()
         self._subscriptions: dict[int, Subscription] = {}
         """By watch id."""
@@ -122,7 +137,7 @@ class WatchStream:
     def subscribe(self) -> Subscription | None:
         """Returns a subscription for a new watch; None if the stream has ended, is full, or accepts no more watches."""
         with self._mutex:
-            full = len(self._subscriptions) >= SUBSCRIPTIONS_MAX
+            full = len(self._subscriptions) >= SUBSCRIPTIONS_MAX or self._stream.long
             if self._ended is not None or self._refuses_others or full:
                 return None
             watch_id = next(self._watch_ids)
@@ -155,8 +170,15 @@ class WatchStream:
 
     def _run(self) -> None:
         try:
-            while True:
-                self._distribute(self._stream.next())
+            while wait_s := self._liveness.wait_s(io.now_s(), lambda: self.send(_PROBE)):
+                try:
+                    message = self._stream.next(wait_s)
+                except TimeoutError:
+                    continue
+                self._liveness.heard(io.now_s())
+                self._distribute(message)
+            self._stream.cancel()
+            raise CallFailed(UNANSWERED)
         except CallFailed as failed:
             with self._mutex:
                 self._ended = failed.failure

@@ -11,7 +11,12 @@ from coordinator_client._shared.tls import Secured
 from coordinator_client._transport import grpc_connection
 from coordinator_client._transport.failures import Failure
 from coordinator_client._transport.request_heads import RequestHeads
-from coordinator_client._transport.sockets import connect, not_connected, reason_of
+from coordinator_client._transport.sockets import (
+    CONNECT_TIMEOUT_S,
+    connect,
+    not_connected,
+    reason_of,
+)
 
 ADDRESSES_MAX = 64
 """How many addresses with lost connections are remembered."""
@@ -30,6 +35,8 @@ class Destination:
         self.heads = RequestHeads(name or endpoint, secured is not None)
         self.silence_s = grpc_connection.SILENCE_S
         """How long the node may be silent before it gets a PING."""
+        self.connect_s = CONNECT_TIMEOUT_S
+        """How long the next connection may take."""
         self._failed_at: dict[object, float] = {}
         """When connections to addresses of the name were lost last."""
 
@@ -40,19 +47,27 @@ class Destination:
     def connect(self) -> socket.socket:
         """Returns a connected socket that does not block; raises NotConnected."""
         try:
-            return connect(self.endpoint, self._failed_at)
+            return connect(self.endpoint, self._failed_at, self.connect_s)
         except OSError as error:  # This process has too many open files.
             raise not_connected(self.endpoint, reason_of(error)) from None
+
+    def reached(self) -> None:
+        """Called when a node has sent its SETTINGS."""
+        self.connect_s = CONNECT_TIMEOUT_S
+
+    def avoid(self, address: object) -> None:
+        """Makes the next connection prefer other addresses of the name. None: no address."""
+        if address is not None:
+            if len(self._failed_at) >= ADDRESSES_MAX:
+                self._failed_at.clear()
+            self._failed_at[address] = time.monotonic()
 
     def lost(self, why: str, address: object, *, ready: bool) -> Failure:
         """Returns the failure of calls whose connection was lost; the next one prefers other addresses of the name.
 
         `address`: that of the connection; None: there was none yet. `ready`: calls may have been sent before.
         """
-        if address is not None:
-            if len(self._failed_at) >= ADDRESSES_MAX:
-                self._failed_at.clear()
-            self._failed_at[address] = time.monotonic()
+        self.avoid(address)
         if ready:
             return Failure(grpc.StatusCode.UNAVAILABLE, why)
         return not_connected(self.endpoint, why).failure

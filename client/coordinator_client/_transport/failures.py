@@ -116,6 +116,7 @@ class Failure:
 
 
 CANCELED = Failure(grpc.StatusCode.CANCELLED, "canceled by this client")
+UNANSWERED = Failure(grpc.StatusCode.UNAVAILABLE, "the node does not answer")
 
 
 class CallFailed(Exception):
@@ -149,6 +150,11 @@ def _error_info(packed: bytes) -> error_details_pb2.ErrorInfo | None:
     except DecodeError:
         pass
     return None
+
+
+def is_busy(failure: Failure) -> bool:
+    """Whether the node works, but has too much to do."""
+    return failure.reason in _BUSY_REASONS or failure.reason == _WINDOW_REASON
 
 
 class Decision(enum.Enum):
@@ -305,15 +311,13 @@ class Backoff:
         return pause * random.uniform(0.5, 1.0)
 
 
-def attempt_timeout_s(
-    remaining_s: float, timeout_s: float, *, safe: bool, endpoint_count: int
-) -> float:
+def attempt_timeout_s(remaining_s: float, timeout_s: float, *, safe: bool) -> float:
     """Returns how long one attempt may take.
 
-    A call that can be repeated stops waiting for a node early enough to try another one. A write does not: it would
-    only turn a slow success into an unknown outcome.
+    A call that can be repeated stops waiting for a node early enough to try another one, which may be behind the
+    same endpoint. A write does not: it would only turn a slow success into an unknown outcome.
     """
     share = max(1.0, timeout_s * 0.4)
-    if not safe or endpoint_count == 1 or remaining_s < 2 * share:
+    if not safe or remaining_s < 2 * share:
         return remaining_s
     return share

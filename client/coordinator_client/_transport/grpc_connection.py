@@ -7,7 +7,7 @@ from typing import Final, Protocol
 
 import grpc
 
-from coordinator_client._process.clock import Patience
+from coordinator_client._process.clock import Liveness
 from coordinator_client._shared.grpc_options import MESSAGE_SIZE_BYTES_MAX
 from coordinator_client._shared.http2 import (
     ClientConnection,
@@ -54,6 +54,8 @@ SILENCE_S = 4.0
 ANSWER_S = 3.0
 """How long the node may then take to send anything."""
 PING = b"are-you?"
+CONNECTIONS_MAX = 16
+"""Up to so many connections are opened to an endpoint that allows too few streams on one, as proxies do."""
 ATTEMPTS_MAX = 3
 """How often a unary call is made if nodes or proxies refuse it because they close their connections."""
 INCOMPLETE = Failure(grpc.StatusCode.INTERNAL, "the node ended the call within a message")
@@ -174,10 +176,24 @@ class GrpcConnection:
         """Streams that were writable and will be again."""
         self.pings_unwanted = False
         """Whether the node has ended the connection because it gets too many PINGs."""
-        self._silence_s = silence_s
-        self._heard_at = now
-        self._ping: Patience | None = None
-        """Set while a PING is not answered."""
+        self.left = False
+        """Whether the client makes its new calls on another connection; set by its owner."""
+        self._liveness = Liveness(silence_s, ANSWER_S, now)
+
+    @property
+    def usable(self) -> bool:
+        """Whether it accepts more calls."""
+        return self.http2.usable and not self.left
+
+    @property
+    def spent(self) -> bool:
+        """Whether it has no calls and will get none, so that it can be closed."""
+        return not self.usable and self.idle
+
+    @property
+    def full(self) -> bool:
+        """Whether a new call would have to wait for another one to end."""
+        return self.http2.settings_received and self.http2.full
 
     @property
     def idle(self) -> bool:
@@ -250,8 +266,7 @@ class GrpcConnection:
 
     def receive(self, data: bytes, now: float) -> list[Delivery]:
         """Handles received bytes."""
-        self._heard_at = now
-        self._ping = None
+        self._liveness.heard(now)
         deliveries: list[Delivery] = []
         calls = self._calls
         for event in self.http2.receive(data, now):
@@ -353,10 +368,5 @@ class GrpcConnection:
 
     def check(self, now: float) -> float | None:
         """Sends a PING if the node is silent. Returns when to check again; None: it did not answer the last one."""
-        if self._ping is None:
-            if now < self._heard_at + self._silence_s:
-                return self._heard_at + self._silence_s
-            self._ping = Patience(ANSWER_S, now)
-            self.http2.ping(PING)
-        wait_s = self._ping.wait_s(now)
+        wait_s = self._liveness.wait_s(now, lambda: self.http2.ping(PING))
         return now + wait_s if wait_s else None

@@ -3,13 +3,18 @@
 from __future__ import annotations
 
 import asyncio
+from collections import deque
 from typing import Any
 
 import grpc
 import grpc.aio
 
 from coordinator_client._process import grpc_start
-from coordinator_client._shared.grpc_options import CHANNEL_OPTIONS
+from coordinator_client._shared.grpc_options import (
+    CHANNEL_OPTIONS,
+    LEFT_CHANNELS_MAX,
+    for_reconnect,
+)
 from coordinator_client._shared.tls import Secured
 from coordinator_client._transport.failures import CANCELED, CallFailed, Failure, failure_from
 from coordinator_client._transport.interface import Metadata, Receiver
@@ -31,13 +36,32 @@ class GrpcioTransport:
     def __init__(self, endpoint: str, secured: Secured | None) -> None:
         """`secured`: None for no encryption."""
         grpc_start.prepare_aio()
-        if secured is None:
-            self._channel = grpc.aio.insecure_channel(endpoint, options=CHANNEL_OPTIONS)
-        else:
-            self._channel = grpc.aio.secure_channel(endpoint, secured.credentials, secured.options)
+        self._endpoint, self._secured = endpoint, secured
+        self._options = CHANNEL_OPTIONS if secured is None else secured.options
+        self._channel = self._open_channel(self._options)
+        self._left: deque[grpc.aio.Channel] = deque()
+        """Channels that were replaced."""
         self._unary: dict[str, Any] = {}
         self._streams: dict[str, Any] = {}
+        self._closing: set[asyncio.Future[None]] = set()
         self._closed = False
+
+    def _open_channel(self, options: tuple[tuple[str, int | str], ...]) -> grpc.aio.Channel:
+        if self._secured is None:
+            return grpc.aio.insecure_channel(self._endpoint, options)
+        return grpc.aio.secure_channel(self._endpoint, self._secured.credentials, options)
+
+    def reconnect(self, connect_s: float) -> None:
+        """Makes new calls use a new connection, which may take `connect_s` seconds."""
+        if self._closed:
+            return
+        self._left.append(self._channel)
+        self._channel = self._open_channel(for_reconnect(self._options, connect_s))
+        self._unary, self._streams = {}, {}
+        if len(self._left) > LEFT_CHANNELS_MAX:
+            closing = asyncio.ensure_future(self._left.popleft().close())
+            self._closing.add(closing)
+            closing.add_done_callback(self._closing.discard)
 
     def open(self, path: str, metadata: Metadata, receiver: Receiver) -> GrpcioStream:
         """Opens a stream of messages; raises CallFailed."""
@@ -64,14 +88,16 @@ class GrpcioTransport:
         except asyncio.CancelledError as error:
             # Either this task was cancelled, or the channel was closed during the call.
             task = asyncio.current_task()
-            if not self._closed or (task is not None and task.cancelling()):
+            if task is None or task.cancelling():
                 raise
             raise CallFailed(CANCELED) from error
 
     async def close(self) -> None:
         """Ends all calls and streams."""
         self._closed = True
-        await self._channel.close()
+        await asyncio.gather(
+            *(each.close() for each in (self._channel, *self._left)), *self._closing
+        )
         await asyncio.sleep(LAST_EVENTS_S)
 
 

@@ -5,13 +5,18 @@ from __future__ import annotations
 import contextlib
 import queue
 import threading
+from collections import deque
 from collections.abc import Iterator
 from typing import Any
 
 import grpc
 
 from coordinator_client._process import grpc_start
-from coordinator_client._shared.grpc_options import CHANNEL_OPTIONS
+from coordinator_client._shared.grpc_options import (
+    CHANNEL_OPTIONS,
+    LEFT_CHANNELS_MAX,
+    for_reconnect,
+)
 from coordinator_client._shared.tls import Secured
 from coordinator_client._transport.failures import CANCELED, CallFailed, Failure, failure_from
 from coordinator_client._transport.interface import Metadata, Receiver
@@ -32,11 +37,31 @@ class GrpcioTransport:
     def __init__(self, endpoint: str, secured: Secured | None) -> None:
         """`secured`: None for no encryption."""
         grpc_start.prepare()
-        if secured is None:
-            self._channel = grpc.insecure_channel(endpoint, options=CHANNEL_OPTIONS)
-        else:
-            self._channel = grpc.secure_channel(endpoint, secured.credentials, secured.options)
+        self._endpoint, self._secured = endpoint, secured
+        self._options = CHANNEL_OPTIONS if secured is None else secured.options
+        self._channel = self._open_channel(self._options)
+        self._left: deque[grpc.Channel] = deque()
+        """Channels that were replaced."""
         self._unary: dict[str, Any] = {}
+        self._lock = threading.Lock()
+        self._closed = False
+
+    def _open_channel(self, options: tuple[tuple[str, int | str], ...]) -> grpc.Channel:
+        if self._secured is None:
+            return grpc.insecure_channel(self._endpoint, options)
+        return grpc.secure_channel(self._endpoint, self._secured.credentials, options)
+
+    def reconnect(self, connect_s: float) -> None:
+        """Makes new calls use a new connection, which may take `connect_s` seconds."""
+        with self._lock:
+            if self._closed:
+                return
+            self._left.append(self._channel)
+            self._channel = self._open_channel(for_reconnect(self._options, connect_s))
+            self._unary = {}
+            oldest = self._left.popleft() if len(self._left) > LEFT_CHANNELS_MAX else None
+        if oldest is not None:
+            oldest.close()
 
     def open(self, path: str, metadata: Metadata, receiver: Receiver) -> GrpcioStream:
         """Opens a stream of messages; raises CallFailed."""
@@ -44,9 +69,10 @@ class GrpcioTransport:
 
     def call(self, path: str, request: bytes, timeout_s: float, metadata: Metadata) -> bytes:
         """Makes a unary call; raises CallFailed."""
-        invoke = self._unary.get(path)
+        unary = self._unary
+        invoke = unary.get(path)
         if invoke is None:
-            invoke = self._unary[path] = self._channel.unary_unary(path)
+            invoke = unary[path] = self._channel.unary_unary(path)
         try:
             reply: bytes = invoke(request, timeout=timeout_s, metadata=metadata)
         except grpc.RpcError as error:
@@ -58,7 +84,10 @@ class GrpcioTransport:
 
     def close(self) -> None:
         """Ends all calls and streams."""
-        self._channel.close()
+        with self._lock:
+            self._closed = True
+        for channel in (self._channel, *self._left):
+            channel.close()
 
 
 class GrpcioStream:

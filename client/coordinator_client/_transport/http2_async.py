@@ -17,6 +17,7 @@ from coordinator_client._transport.destination import Destination
 from coordinator_client._transport.failures import CANCELED, CallFailed, Failure
 from coordinator_client._transport.grpc_connection import (
     ATTEMPTS_MAX,
+    CONNECTIONS_MAX,
     GrpcCall,
     GrpcConnection,
     deliver,
@@ -24,7 +25,6 @@ from coordinator_client._transport.grpc_connection import (
 from coordinator_client._transport.interface import Metadata, Receiver
 from coordinator_client._transport.outcomes import LATE, NEVER_SENT, NO_REPLY, REFUSED, check_size
 from coordinator_client._transport.sockets import (
-    CONNECT_TIMEOUT_S,
     TIMED_OUT,
     NotConnected,
     broken_rules,
@@ -62,7 +62,7 @@ class Wire(asyncio.Protocol):
     @property
     def usable(self) -> bool:
         """Whether it accepts more calls."""
-        return self._failure is None and self.grpc.http2.usable
+        return self._failure is None and self.grpc.usable
 
     # --- its beginning --------------------------------------------------------------------------
 
@@ -74,7 +74,7 @@ class Wire(asyncio.Protocol):
             self._end(error.failure)
             return
         self._address = peer_of(connected)
-        self._await_settings(Patience(CONNECT_TIMEOUT_S, self._loop.time()))
+        self._await_settings(Patience(self._destination.connect_s, self._loop.time()))
         try:
             if secured is None:
                 await self._loop.create_connection(lambda: self, sock=connected)
@@ -119,12 +119,13 @@ class Wire(asyncio.Protocol):
         deliver(conversation.receive(data, self._loop.time()))
         if not self._ready and conversation.http2.settings_received and not conversation.broken:
             self._ready = True
+            self._destination.reached()
             self._stop_timer()
             self._watch()
         self.write()
         if conversation.broken:
             self._end(self._lost(broken_rules(data, conversation.broken)))
-        elif not conversation.http2.usable and conversation.idle:
+        elif conversation.spent:
             self._end(REFUSED)
 
     def _watch(self) -> None:
@@ -152,6 +153,9 @@ class Wire(asyncio.Protocol):
     def cancel(self, call: GrpcCall) -> None:
         self.grpc.cancel(call)
         self.write_soon()
+        if self.grpc.spent:
+            self.write()
+            self._end(REFUSED)
 
     def pause(self, call: GrpcCall) -> None:
         self.grpc.pause(call)
@@ -182,6 +186,14 @@ class Wire(asyncio.Protocol):
         self.write()
 
     # --- its end --------------------------------------------------------------------------------
+
+    def leave(self) -> None:
+        """Accepts no more calls, and ends with the last one. A connection that is still being made stays in use."""
+        if self._ready and self.usable:
+            self.grpc.left = True
+            self._destination.avoid(self._address)
+            if self.grpc.spent:
+                self._end(REFUSED)
 
     def connection_lost(self, error: Exception | None) -> None:
         if self._failure is None:
@@ -309,14 +321,28 @@ class Http2Transport:
     def start(self, call: GrpcCall) -> None:
         """Starts a call, on a new connection if necessary; raises CallFailed after `close`."""
         wire = self._wire
-        if wire is None or not wire.usable:
-            if self._closed:
-                raise CallFailed(CANCELED)
-            wire = self._wire = Wire(self._destination, self)
-            self._wires[wire] = None
+        if wire is None or not wire.usable or wire.grpc.full:
+            wire = self._wire = self._find_room()
         call.wire = wire
         wire.grpc.start(call)
         wire.write_soon()
+
+    def _find_room(self) -> Wire:
+        """Returns a connection for one more call."""
+        if self._closed:
+            raise CallFailed(CANCELED)
+        usable = [wire for wire in self._wires if wire.usable]
+        wire = next((wire for wire in usable if not wire.grpc.full), None)
+        if wire is None and len(usable) < CONNECTIONS_MAX:
+            wire = Wire(self._destination, self)
+            self._wires[wire] = None
+        return wire or usable[0]
+
+    def reconnect(self, connect_s: float) -> None:
+        """Makes new calls use a new connection, which may take `connect_s` seconds."""
+        self._destination.connect_s = connect_s
+        for wire in list(self._wires):
+            wire.leave()
 
     def forget(self, wire: Wire) -> None:
         """Called when a connection has ended."""

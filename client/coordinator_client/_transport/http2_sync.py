@@ -17,6 +17,7 @@ from coordinator_client._transport.destination import Destination
 from coordinator_client._transport.failures import CANCELED, CallFailed, Failure
 from coordinator_client._transport.grpc_connection import (
     ATTEMPTS_MAX,
+    CONNECTIONS_MAX,
     GrpcCall,
     GrpcConnection,
     deliver,
@@ -96,10 +97,20 @@ class Wire:
 
     # --- calls ----------------------------------------------------------------------------------
 
+    @property
+    def usable(self) -> bool:
+        """Whether it accepts more calls."""
+        return self._failure is None and self._grpc.usable
+
+    @property
+    def full(self) -> bool:
+        """Whether a new call would have to wait for another one to end."""
+        return self._grpc.full
+
     def start(self, call: GrpcCall) -> bool:
         """Starts a call; returns False if the connection accepts no more."""
         with self._lock:
-            if self._failure is not None or not self._grpc.http2.usable:
+            if not self.usable:
                 return False
             call.wire = self
             self._grpc.start(call)
@@ -142,6 +153,19 @@ class Wire:
         with self._lock:
             self._grpc.cancel(call)
             self._write()
+            self._close_if_spent()
+
+    def leave(self) -> None:
+        """Accepts no more calls, and ends with the last one. A connection that is still being made stays in use."""
+        with self._lock:
+            if self._ready and self.usable:
+                self._grpc.left = True
+                self._destination.avoid(self._address)
+                self._close_if_spent()
+
+    def _close_if_spent(self) -> None:
+        if self._grpc.spent:
+            self.drop()
 
     def pause(self, call: GrpcCall) -> None:
         with self._lock:
@@ -228,7 +252,7 @@ class Wire:
         except NotConnected as error:
             self._end(error.failure)
             return
-        patience = Patience(CONNECT_TIMEOUT_S, time.monotonic())
+        patience = Patience(self._destination.connect_s, time.monotonic())
         try:
             poller = poller_for(connected)
         except OSError as error:  # This process has too many open files.
@@ -298,7 +322,8 @@ class Wire:
             if not self._ready and conversation.http2.settings_received:
                 self._ready = not conversation.broken
                 self._check_at = 0.0
-            left = not conversation.http2.usable and conversation.idle
+                self._destination.reached()
+            left = conversation.spent
         deliver(deliveries)
         if conversation.broken:
             self._end(self._lost(broken_rules(data, conversation.broken)))
@@ -473,14 +498,31 @@ class Http2Transport:
     def start(self, call: GrpcCall) -> None:
         """Starts a call, on a new connection if necessary; raises CallFailed after `close`."""
         wire = self._wire
-        while wire is None or not wire.start(call):
-            with self._lock:
-                if self._closed:
-                    raise CallFailed(CANCELED)
-                if self._wire is wire:
-                    self._wire = Wire(self._destination, self)
-                    self._wires[self._wire] = None
-                wire = self._wire
+        if wire is None or wire.full:
+            wire = self._find_room()
+        while not wire.start(call):
+            wire = self._find_room()
+
+    def _find_room(self) -> Wire:
+        """Returns a connection for one more call."""
+        with self._lock:
+            if self._closed:
+                raise CallFailed(CANCELED)
+            usable = [wire for wire in self._wires if wire.usable]
+            wire = next((wire for wire in usable if not wire.full), None)
+            if wire is None and len(usable) < CONNECTIONS_MAX:
+                wire = Wire(self._destination, self)
+                self._wires[wire] = None
+            self._wire = wire or usable[0]
+            return self._wire
+
+    def reconnect(self, connect_s: float) -> None:
+        """Makes new calls use a new connection, which may take `connect_s` seconds."""
+        self._destination.connect_s = connect_s
+        with self._lock:
+            wires = list(self._wires)
+        for wire in wires:
+            wire.leave()
 
     def forget(self, wire: Wire) -> None:
         """Called when a connection has ended."""

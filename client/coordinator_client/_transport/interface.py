@@ -6,6 +6,9 @@ from typing import Protocol
 
 from coordinator_client._transport.failures import Failure
 
+STREAM_SIZE_BYTES = 700 * 1024
+"""After the client has sent so much on a stream, it opens another one: nginx limits the body of a request to 1 MiB."""
+
 Metadata = tuple[tuple[str, str], ...] | None
 
 

@@ -11,13 +11,15 @@ import grpc
 
 from coordinator_client._model import calls
 from coordinator_client._model.calls import Method, Reply, Request
+from coordinator_client._process.clock import now_s
+from coordinator_client._shared.http2.messages import PREFIX_BYTES
 from coordinator_client._shared.tls import Secured
 from coordinator_client._transport import pipelining
 from coordinator_client._transport.choice import HTTP2, choose
 from coordinator_client._transport.failures import CANCELED, CallFailed, Failure
 from coordinator_client._transport.grpcio_async import GrpcioTransport
 from coordinator_client._transport.http2_async import Http2Transport
-from coordinator_client._transport.interface import ByteStream, Receiver
+from coordinator_client._transport.interface import STREAM_SIZE_BYTES, ByteStream, Receiver
 from coordinator_client._transport.pipeline_async import Pipeline
 
 STREAM_MESSAGES_MAX = 4
@@ -53,6 +55,8 @@ class Link:
         self._transport: Http2Transport | GrpcioTransport = kind(endpoint, secured)
         self._pipeline: Pipeline | None = None
         self._pipeline_token = ""
+        self._pipeline_room = 0
+        """How many more bytes the pipeline may send."""
         self._unary_until_s = 0.0
 
     async def call(
@@ -62,15 +66,17 @@ class Link:
 
         `safe`: the call can be repeated on another node, so it fails when `give_up` is called.
         """
-        if method.kind and request.ByteSize() <= pipelining.CALL_SIZE_BYTES_MAX:
+        if method.kind and (size := request.ByteSize()) <= pipelining.CALL_SIZE_BYTES_MAX:
             pipeline = self._pipeline
             if (
                 pipeline is None
                 or pipeline.failure is not None
                 or self._pipeline_token != self._find_token()
+                or self._pipeline_room <= 0
             ):
                 pipeline = self._next_pipeline(pipeline)
             if pipeline is not None:
+                self._pipeline_room -= size + pipelining.CALL_OVERHEAD_BYTES
                 try:
                     return cast(
                         Reply, await pipeline.call(method.kind, request, timeout_s, safe=safe)
@@ -83,17 +89,18 @@ class Link:
     def _next_pipeline(self, ended: Pipeline | None) -> Pipeline | None:
         """Returns a new pipeline; None if the node does not support them.
 
-        `ended`: the previous one, which has ended or belongs to an earlier log-in.
+        `ended`: the previous one, which has ended, has sent enough, or belongs to an earlier log-in.
         """
-        now_s = asyncio.get_running_loop().time()
+        now = asyncio.get_running_loop().time()
         if ended is not None and pipelining.unsupported(ended.failure, ended.failure):
             self._pipeline = None
-            self._unary_until_s = now_s + pipelining.UNKNOWN_PAUSE_S
-        if now_s < self._unary_until_s:
+            self._unary_until_s = now + pipelining.UNKNOWN_PAUSE_S
+        if now < self._unary_until_s:
             return None
         if ended is not None:
             ended.retire()
         token = self._pipeline_token = self._find_token()
+        self._pipeline_room = STREAM_SIZE_BYTES
         self._pipeline = Pipeline(
             lambda pipeline: self._transport.open(
                 pipelining.PATH, calls.token_metadata(token), pipeline
@@ -117,6 +124,13 @@ class Link:
         """Lets all waiting calls fail that can be repeated on another node."""
         if self._pipeline is not None:
             self._pipeline.give_up()
+
+    def reconnect(self, connect_s: float) -> None:
+        """Makes new calls and streams use a new connection, which may take `connect_s` seconds."""
+        if self._pipeline is not None and self._pipeline.failure is None:
+            self._pipeline.retire()
+            self._pipeline = None
+        self._transport.reconnect(connect_s)
 
     async def _call_unary(
         self, method: Method[Request, Reply], request: Request, timeout_s: float
@@ -161,6 +175,8 @@ class Stream(Generic[Request, Reply]):
         open_stream: Callable[[Receiver], ByteStream],
     ) -> None:
         self.endpoint = endpoint
+        self.opened_s = now_s()
+        self._sent_bytes = 0
         self._method = method
         self._mailbox: asyncio.Queue[Reply | Failure] = asyncio.Queue()
         self._outgoing: deque[Request] = deque()
@@ -204,6 +220,11 @@ class Stream(Generic[Request, Reply]):
 
     # --- for its user ---------------------------------------------------------------------------
 
+    @property
+    def long(self) -> bool:
+        """Whether so much was sent that its user should continue on another stream."""
+        return self._sent_bytes >= STREAM_SIZE_BYTES
+
     def _break(self, failure: Failure) -> None:
         """Ends the stream; `next` raises `failure` after the messages that have arrived."""
         self.end(failure)
@@ -211,7 +232,9 @@ class Stream(Generic[Request, Reply]):
 
     def _send(self, message: Request) -> None:
         try:
-            self._stream.send(self._method.encode(message))
+            encoded = self._method.encode(message)
+            self._sent_bytes += PREFIX_BYTES + len(encoded)
+            self._stream.send(encoded)
         except Exception as error:
             self._break(Failure(grpc.StatusCode.INTERNAL, f"a message can't be sent: {error!r}"))
 

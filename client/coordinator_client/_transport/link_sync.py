@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import threading
 from collections import deque
 from collections.abc import Callable
@@ -12,14 +13,15 @@ import grpc
 from coordinator_client._model import calls
 from coordinator_client._model.calls import Method, Reply, Request
 from coordinator_client._process.clock import now_s
+from coordinator_client._shared.http2.messages import PREFIX_BYTES
 from coordinator_client._shared.tls import Secured
 from coordinator_client._transport import pipelining
 from coordinator_client._transport.choice import HTTP2, choose
 from coordinator_client._transport.failures import CANCELED, CallFailed, Failure
 from coordinator_client._transport.grpcio_sync import GrpcioTransport
 from coordinator_client._transport.http2_sync import Http2Transport
-from coordinator_client._transport.interface import ByteStream, Receiver
-from coordinator_client._transport.pipeline_sync import Pipeline
+from coordinator_client._transport.interface import STREAM_SIZE_BYTES, ByteStream, Receiver
+from coordinator_client._transport.pipeline_sync import Pipeline, Retired
 
 STREAM_MESSAGES_MAX = 4
 """How many messages of a stream wait for a slow reader; after that, the sender has to wait."""
@@ -59,6 +61,8 @@ class Link:
         self._under_way = 0
         self._pipeline: Pipeline | None = None
         self._pipeline_token = ""
+        self._pipeline_room = 0
+        """How many more bytes the pipeline may send."""
         self._unary_until_s = 0.0
 
     def call(
@@ -68,17 +72,20 @@ class Link:
 
         `safe`: the call can be repeated on another node, so it fails when `give_up` is called.
         """
-        if not method.kind or request.ByteSize() > pipelining.CALL_SIZE_BYTES_MAX:
+        if not method.kind or (size := request.ByteSize()) > pipelining.CALL_SIZE_BYTES_MAX:
             return self._call_unary(method, request, timeout_s)
         with self._lock:
             # Where streams need threads, a single call is faster without a pipeline.
             alone = not self._under_way and self._transport.streams_need_threads
             pipeline = None if alone else self._usable_pipeline()
+            self._pipeline_room -= size + pipelining.CALL_OVERHEAD_BYTES
             self._under_way += 1
         try:
             if pipeline is not None:
                 try:
                     return cast(Reply, pipeline.call(method.kind, request, timeout_s, safe=safe))
+                except Retired:
+                    pass  # Another thread has just replaced the pipeline.
                 except CallFailed as failed:
                     if not pipelining.unsupported(pipeline.failure, failed.failure):
                         raise
@@ -91,7 +98,7 @@ class Link:
         """Returns the pipeline, or a new one; None if the node does not support them. The caller holds the lock."""
         pipeline = self._pipeline
         if pipeline is not None and pipeline.failure is None:
-            if self._pipeline_token == self._find_token():
+            if self._pipeline_token == self._find_token() and self._pipeline_room > 0:
                 return pipeline
             pipeline.retire()
         if pipeline is not None and pipelining.unsupported(pipeline.failure, pipeline.failure):
@@ -100,6 +107,7 @@ class Link:
         if now_s() < self._unary_until_s:
             return None
         token = self._pipeline_token = self._find_token()
+        self._pipeline_room = STREAM_SIZE_BYTES
         self._pipeline = Pipeline(
             lambda pipeline: self._transport.open(
                 pipelining.PATH, calls.token_metadata(token), pipeline
@@ -116,7 +124,8 @@ class Link:
             pipeline = self._usable_pipeline()
         if pipeline is None:
             return ""
-        pipeline.call(calls.TXN.kind, calls.LOCAL_PROBE, timeout_s)
+        with contextlib.suppress(Retired):
+            pipeline.call(calls.TXN.kind, calls.LOCAL_PROBE, timeout_s)
         return pipeline.leader
 
     def give_up(self) -> None:
@@ -125,6 +134,14 @@ class Link:
             pipeline = self._pipeline
         if pipeline is not None:
             pipeline.give_up()
+
+    def reconnect(self, connect_s: float) -> None:
+        """Makes new calls and streams use a new connection, which may take `connect_s` seconds."""
+        with self._lock:
+            if self._pipeline is not None and self._pipeline.failure is None:
+                self._pipeline.retire()
+                self._pipeline = None
+            self._transport.reconnect(connect_s)
 
     def _call_unary(
         self, method: Method[Request, Reply], request: Request, timeout_s: float
@@ -169,6 +186,8 @@ class Stream(Generic[Request, Reply]):
         open_stream: Callable[[Receiver], ByteStream],
     ) -> None:
         self.endpoint = endpoint
+        self.opened_s = now_s()
+        self._sent_bytes = 0
         self._method = method
         self._changed = threading.Condition()
         """Held while the following attributes are used; notified when there is something for `next`."""
@@ -215,6 +234,11 @@ class Stream(Generic[Request, Reply]):
 
     # --- for its user ---------------------------------------------------------------------------
 
+    @property
+    def long(self) -> bool:
+        """Whether so much was sent that its user should continue on another stream."""
+        return self._sent_bytes >= STREAM_SIZE_BYTES
+
     def _break(self, failure: Failure) -> None:
         """Ends the stream; `next` raises `failure` after the messages that have arrived."""
         self.end(failure)
@@ -222,7 +246,9 @@ class Stream(Generic[Request, Reply]):
 
     def _send(self, message: Request) -> None:
         try:
-            self._stream.send(self._method.encode(message))
+            encoded = self._method.encode(message)
+            self._sent_bytes += PREFIX_BYTES + len(encoded)
+            self._stream.send(encoded)
         except Exception as error:
             self._break(Failure(grpc.StatusCode.INTERNAL, f"a message can't be sent: {error!r}"))
 

@@ -20,7 +20,9 @@ from coordinator_client._transport.pipelining import (
     unreadable,
 )
 
-RETIRED = Failure(grpc.StatusCode.UNAVAILABLE, "the client has logged in again")
+
+class Retired(Exception):
+    """The pipeline accepts no more calls."""
 
 
 class _Waiter:
@@ -73,13 +75,15 @@ class Pipeline:
         return self._calls.leader
 
     def call(self, kind: str, request: Message, timeout_s: float, *, safe: bool = False) -> Message:
-        """Makes a call; raises CallFailed. `safe`: it can be repeated on another node, so `give_up` ends it."""
+        """Makes a call; raises CallFailed and Retired. `safe`: it can be repeated elsewhere, so `give_up` ends it."""
         waiter = _Waiter()
         now_s = self._now_s()
         call = PipelinedCall(kind, request, now_s + timeout_s, waiter, safe=safe)
         with self._lock:
-            if self.failure is not None or self._retired:
-                raise CallFailed(call.lost(self.failure or RETIRED))
+            if self._retired:
+                raise Retired
+            if self.failure is not None:
+                raise CallFailed(call.lost(self.failure))
             self._calls.add(call, now_s)
             alone = len(self._calls) == 1
         if alone:

@@ -19,6 +19,8 @@ MESSAGE_SIZE_BYTES_MAX = 512 * 1024
 """The approximate size up to which calls are combined in one message."""
 CALL_SIZE_BYTES_MAX = 256 * 1024
 """A larger request is sent as a unary call, so that small ones do not wait behind it."""
+CALL_OVERHEAD_BYTES = 32
+"""At most so many bytes are sent for a call besides its request."""
 CALLS_TOGETHER = 32
 """So many calls are sent at once, without waiting for those that other tasks make in the same turn of the event loop.
 Then the node works on them while the program makes the others.

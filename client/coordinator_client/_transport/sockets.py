@@ -18,7 +18,7 @@ from coordinator_client._process.clock import Patience
 from coordinator_client._transport.failures import Failure
 
 CONNECT_TIMEOUT_S = 1.0
-"""How long a connection may take, until the node has sent its SETTINGS."""
+"""How long connecting may take at first, and then waiting for the node's SETTINGS; see `reconnects`."""
 NEXT_ADDRESS_S = 0.25
 """How long to wait for an address of a name before the next one is tried as well (RFC 8305, section 5)."""
 TIMED_OUT = "connection attempt timed out before receiving SETTINGS frame"
@@ -71,7 +71,9 @@ def broken_rules(data: bytes, reason: str) -> str:
     return f"Failed parsing HTTP/2 ({reason})"
 
 
-def connect(endpoint: str, failed_at: Mapping[object, float]) -> socket.socket:
+def connect(
+    endpoint: str, failed_at: Mapping[object, float], timeout_s: float = CONNECT_TIMEOUT_S
+) -> socket.socket:
     """Returns a socket that is connected to an address of host:port, and does not block. Raises NotConnected.
 
     `failed_at`: times, by address. Of several addresses, those that failed last are tried last.
@@ -84,7 +86,7 @@ def connect(endpoint: str, failed_at: Mapping[object, float]) -> socket.socket:
         text = f"DNS resolution failed for {endpoint}: {reason}"
         raise NotConnected(Failure(grpc.StatusCode.UNAVAILABLE, text)) from None
     found.sort(key=lambda entry: failed_at.get(entry[4], 0.0))
-    with _Race() as race:
+    with _Race(timeout_s) as race:
         for family, kind, protocol, _, address in found:
             if race.start(family, kind, protocol, address) or race.wait(NEXT_ADDRESS_S):
                 break
@@ -102,8 +104,8 @@ def peer_of(connected: socket.socket) -> object:
 class _Race:
     """Attempts to connect to several addresses, of which the fastest counts."""
 
-    def __init__(self) -> None:
-        self._patience = Patience(CONNECT_TIMEOUT_S, time.monotonic())
+    def __init__(self, timeout_s: float) -> None:
+        self._patience = Patience(timeout_s, time.monotonic())
         self._selector = selectors.DefaultSelector()
         self._open: dict[socket.socket, str] = {}
         """Attempts in progress, with their addresses."""

@@ -19,7 +19,7 @@ class WatchRequest(_message.Message):
     def __init__(self, create: _Optional[_Union[WatchCreate, _Mapping]] = ..., cancel: _Optional[_Union[WatchCancel, _Mapping]] = ..., progress: _Optional[_Union[WatchProgress, _Mapping]] = ...) -> None: ...
 
 class WatchCreate(_message.Message):
-    __slots__ = ("watch_id", "selector", "start_revision", "with_snapshot", "prev_kv", "no_put", "no_delete", "progress_notify", "min_revision", "local", "cluster_id", "grouped", "seen_revision", "readable_only")
+    __slots__ = ("watch_id", "selector", "start_revision", "with_snapshot", "prev_kv", "no_put", "no_delete", "progress_notify", "min_revision", "local", "cluster_id", "grouped", "seen_revision", "readable_only", "require_leader")
     WATCH_ID_FIELD_NUMBER: _ClassVar[int]
     SELECTOR_FIELD_NUMBER: _ClassVar[int]
     START_REVISION_FIELD_NUMBER: _ClassVar[int]
@@ -34,6 +34,7 @@ class WatchCreate(_message.Message):
     GROUPED_FIELD_NUMBER: _ClassVar[int]
     SEEN_REVISION_FIELD_NUMBER: _ClassVar[int]
     READABLE_ONLY_FIELD_NUMBER: _ClassVar[int]
+    REQUIRE_LEADER_FIELD_NUMBER: _ClassVar[int]
     watch_id: int
     selector: _common_pb2.Selector
     start_revision: int
@@ -48,7 +49,8 @@ class WatchCreate(_message.Message):
     grouped: bool
     seen_revision: int
     readable_only: bool
-    def __init__(self, watch_id: _Optional[int] = ..., selector: _Optional[_Union[_common_pb2.Selector, _Mapping]] = ..., start_revision: _Optional[int] = ..., with_snapshot: bool = ..., prev_kv: bool = ..., no_put: bool = ..., no_delete: bool = ..., progress_notify: bool = ..., min_revision: _Optional[int] = ..., local: bool = ..., cluster_id: _Optional[int] = ..., grouped: bool = ..., seen_revision: _Optional[int] = ..., readable_only: bool = ...) -> None: ...
+    require_leader: bool
+    def __init__(self, watch_id: _Optional[int] = ..., selector: _Optional[_Union[_common_pb2.Selector, _Mapping]] = ..., start_revision: _Optional[int] = ..., with_snapshot: bool = ..., prev_kv: bool = ..., no_put: bool = ..., no_delete: bool = ..., progress_notify: bool = ..., min_revision: _Optional[int] = ..., local: bool = ..., cluster_id: _Optional[int] = ..., grouped: bool = ..., seen_revision: _Optional[int] = ..., readable_only: bool = ..., require_leader: bool = ...) -> None: ...
 
 class WatchCancel(_message.Message):
     __slots__ = ("watch_id",)

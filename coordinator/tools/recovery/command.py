@@ -86,7 +86,7 @@ def restore_command(snapshot: str, file: str | None, bump_revision: int, **flags
         Path(snapshot),
         Path(settings.data_dir),
         settings.name,
-        settings.cluster or (Member(settings.name, settings.peer_address),),
+        settings.cluster or (Member(settings.name, settings.address_for_peers),),
         token=settings.cluster_token,
         revision_bump=bump_revision,
     )

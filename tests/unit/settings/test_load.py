@@ -79,7 +79,10 @@ def test_a_flag_wins_over_the_environment_over_the_file(tmp_path: Path) -> None:
         ({**TLS, "client_address": "10.1.2.3:80"}, "set it, or login_required"),
         ({"login_required": "yes", "client_address": "10.1.2.3:80"}, "not encrypted"),
         ({**MUTUAL, "peer_address": "10.1.2.3:80"}, "connections are not encrypted"),
-        ({**MUTUAL, "http_address": "10.1.2.3:80"}, "connections are not encrypted"),
+        ({"http_address": "10.1.2.3:80"}, "connections are not encrypted"),
+        ({**TLS, "tls_optional": True, "http_address": "10.1.2.3:80"}, "are not encrypted"),
+        ({"advertised_client_address": "0.0.0.0:80"}, "nobody can connect to 0.0.0.0:80"),
+        ({"advertised_peer_address": "a:1", "cluster": "n1=b:1"}, "cluster has b:1 for this node"),
         (
             {**MUTUAL, "peer_address": "10.1.2.3:80"},
             "set peer_tls_cert_file, peer_tls_key_file and",
@@ -307,3 +310,31 @@ def test_mistakes_in_declarations_are_refused():
 def test_the_ttl_of_the_checks_session_has_bounds(ttl: str) -> None:
     with pytest.raises(ConfigError, match="checks_session_ttl_ms"):
         load({}, {"COORDINATOR_TIMING_CHECKS_SESSION_TTL_MS": ttl})
+
+
+def test_an_address_for_monitoring_needs_no_insecure() -> None:
+    assert load({**MUTUAL, "http_address": "10.1.2.3:80"}, {}).http_address == "10.1.2.3:80"
+
+
+@pytest.mark.parametrize(
+    ("values", "for_peers", "for_clients"),
+    [
+        ({}, "machine:2380", "machine:2379"),
+        ({"cluster": "n1=[fd00::1]:7"}, "[fd00::1]:7", "[fd00::1]:2379"),
+        ({"advertised_peer_address": "inner:7"}, "inner:7", "inner:2379"),
+        ({"advertised_client_address": "outer:443"}, "machine:2380", "outer:443"),
+        (
+            {"client_address": "10.0.0.1:1", "peer_address": "10.0.0.2:2"},
+            "10.0.0.2:2",
+            "10.0.0.1:1",
+        ),
+    ],
+)
+def test_a_node_never_announces_all_interfaces(
+    values: dict[str, str], for_peers: str, for_clients: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("socket.gethostname", lambda: "machine")
+    everywhere = {"client_address": "0.0.0.0:2379", "peer_address": "[::]:2380", "insecure": True}
+    settings = load(everywhere | values, {})
+    assert settings.address_for_peers == for_peers
+    assert settings.address_for_clients(for_peers) == for_clients

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import socket
 from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack
 
@@ -23,16 +24,16 @@ from coordinator_client import (
     Unavailable,
     aio,
 )
-from coordinator_client._async.connection import LEADER_PAUSE_S, Connection
+from coordinator_client._async import connection as asyncio_connection
+from coordinator_client._async.connection import Connection
 from coordinator_client._model import calls
 from coordinator_client._sync import connection as blocking_connection
-from coordinator_client._transport import io_async as io
 from coordinator_client.pb import common_pb2, kv_pb2
 from tests.clocks import now
 from tests.ports import find_free_ports
 from tests.unit.client.scripted import Answer, Context, Scripted, fail, scripted
 from tests.unit.client.stage import Stage
-from tests.waiting import forever
+from tests.waiting import forever, until
 
 
 @pytest.fixture
@@ -357,15 +358,29 @@ def test_calls_go_to_the_leader_and_streams_stay() -> None:
     assert connection.endpoint == "b:2" and connection.stream_endpoint == "b:2"
 
 
-def test_after_a_while_calls_use_the_leader_again(monkeypatch: pytest.MonkeyPatch) -> None:
-    now = io.now_s()
-    monkeypatch.setattr(io, "now_s", lambda: now)
-    connection = Connection(["a:1", "b:2"], 5.0, shuffle=False)
-    connection.leave("b:2")
-    connection.note_leader("b:2")
-    assert connection.endpoint == "a:1"
-    now += LEADER_PAUSE_S
-    assert connection.endpoint == "b:2"
+async def test_calls_use_a_leader_that_failed_again_once_it_answers(
+    pair: tuple[Scripted, Scripted], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(asyncio_connection, "LEADER_PAUSE_S", 0.0)
+    follower, leader = pair
+    reachable = asyncio.Event()
+
+    async def probed(request: object, context: Context) -> kv_pb2.TxnResponse:
+        await reachable.wait()
+        return kv_pb2.TxnResponse(header=common_pb2.ResponseHeader(cluster_id=7))
+
+    leader.on_call(calls.TXN, probed)
+    follower.on_call(calls.PUT, written)
+    async with to(follower, leader) as client:
+        connection = client._connection
+        connection.cluster.id = 7
+        connection.leave(leader.endpoint)
+        connection.note_leader(leader.endpoint)
+        await client.put("/a")
+        await until(lambda: leader.calls)
+        assert connection.endpoint == follower.endpoint and calls.PUT.path not in leader.calls
+        reachable.set()
+        await until(lambda: connection.endpoint == leader.endpoint)
 
 
 def test_no_connection_is_made_while_the_client_closes(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -384,3 +399,26 @@ def test_no_connection_is_made_while_the_client_closes(monkeypatch: pytest.Monke
     with pytest.raises(Closed):
         connection.open_stream(calls.WATCH)
     assert not connection._links
+
+
+async def test_a_node_without_a_leader_does_not_keep_a_name_to_itself(
+    pair: tuple[Scripted, Scripted], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    first, second = pair
+    first.on_call(calls.RANGE, failing(Status.UNAVAILABLE, "NO_LEADER"))
+    second.on_call(calls.RANGE, found)
+    addresses = [
+        (
+            socket.AF_INET,
+            socket.SOCK_STREAM,
+            6,
+            "",
+            ("127.0.0.1", int(each.endpoint.rpartition(":")[2])),
+        )
+        for each in pair
+    ]
+    monkeypatch.setattr(socket, "getaddrinfo", lambda *_, **__: list(addresses))
+    async with aio.connect("nodes.test:1", transport="http2") as client:
+        for _ in range(3):
+            assert await client.get("/a") is not None
+    assert (len(first.calls), len(second.calls)) == (1, 3)

@@ -170,11 +170,10 @@ def test_pauses_start_after_all_endpoints_were_tried_and_grow() -> None:
 
 
 def test_only_repeatable_calls_leave_a_silent_node_early() -> None:
-    assert attempt_timeout_s(5.0, 5.0, safe=True, endpoint_count=3) == 2.0
-    assert attempt_timeout_s(3.0, 5.0, safe=True, endpoint_count=3) == 3.0
-    assert attempt_timeout_s(5.0, 5.0, safe=False, endpoint_count=3) == 5.0
-    assert attempt_timeout_s(5.0, 5.0, safe=True, endpoint_count=1) == 5.0
-    assert attempt_timeout_s(0.5, 0.5, safe=True, endpoint_count=3) == 0.5
+    assert attempt_timeout_s(5.0, 5.0, safe=True) == 2.0
+    assert attempt_timeout_s(3.0, 5.0, safe=True) == 3.0
+    assert attempt_timeout_s(5.0, 5.0, safe=False) == 5.0
+    assert attempt_timeout_s(0.5, 0.5, safe=True) == 0.5
 
 
 # --- numbered writes ------------------------------------------------------------------------------

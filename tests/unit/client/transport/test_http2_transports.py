@@ -26,7 +26,12 @@ from coordinator_client._shared.http2 import (
     ServerConnection,
 )
 from coordinator_client._shared.tls import secured
-from coordinator_client._transport import grpc_connection, http2_async, http2_sync, sockets
+from coordinator_client._transport import (
+    destination,
+    grpc_connection,
+    http2_sync,
+    sockets,
+)
 from coordinator_client._transport.failures import CallFailed, Failure
 from tests.certificates import Authority, needs_openssl
 from tests.unit.client.children import Child
@@ -146,8 +151,7 @@ def test_a_connection_that_breaks(kind: Kind) -> None:
 def test_a_node_that_hangs_does_not_keep_the_name_to_itself(
     kind: Kind, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(http2_async, "CONNECT_TIMEOUT_S", 0.1)
-    monkeypatch.setattr(http2_sync, "CONNECT_TIMEOUT_S", 0.1)
+    monkeypatch.setattr(destination, "CONNECT_TIMEOUT_S", 0.1)
     with socket.create_server(("127.0.0.1", 0)) as hanging, BareNode(answer_all) as node:
         addresses = [
             (socket.AF_INET, socket.SOCK_STREAM, 6, "", address)

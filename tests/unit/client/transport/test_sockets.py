@@ -65,11 +65,10 @@ def full() -> tuple[socket.socket, list[socket.socket]]:
     return server, waiting
 
 
-def test_an_address_that_does_not_answer(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(sockets, "CONNECT_TIMEOUT_S", 0.1)
+def test_an_address_that_does_not_answer() -> None:
     server, waiting = full()
     with pytest.raises(NotConnected, match="timed out"):
-        connect(f"127.0.0.1:{server.getsockname()[1]}", {})
+        connect(f"127.0.0.1:{server.getsockname()[1]}", {}, 0.1)
     for each in (server, *waiting):
         each.close()
 
@@ -77,7 +76,6 @@ def test_an_address_that_does_not_answer(monkeypatch: pytest.MonkeyPatch) -> Non
 def test_the_next_address_is_tried_soon(monkeypatch: pytest.MonkeyPatch) -> None:
     """Before the attempt with the first one has timed out."""
     assert sockets.NEXT_ADDRESS_S < sockets.CONNECT_TIMEOUT_S
-    monkeypatch.setattr(sockets, "CONNECT_TIMEOUT_S", 30.0)
     silent, waiting = full()
     with listening() as server:
         addresses = [
@@ -86,9 +84,9 @@ def test_the_next_address_is_tried_soon(monkeypatch: pytest.MonkeyPatch) -> None
         ]
         monkeypatch.setattr(socket, "getaddrinfo", lambda *_, **__: addresses)
         began_s = time.monotonic()
-        with connect("name:1", {}) as connected:
+        with connect("name:1", {}, 30.0) as connected:
             assert connected.getpeername() == server.getsockname()
-        assert time.monotonic() - began_s < sockets.CONNECT_TIMEOUT_S
+        assert time.monotonic() - began_s < 30.0
     for each in (silent, *waiting):
         each.close()
 

@@ -1,0 +1,46 @@
+"""When a client connects again to an endpoint that failed. Does no input or output.
+
+An endpoint may be a load balancer, or a name with the addresses of several nodes. While other endpoints work, the
+client uses these. When all have failed, a new connection may reach another node. Each gets twice the time of the one
+before, as the link may be slow.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Sequence
+
+from coordinator_client._transport.sockets import CONNECT_TIMEOUT_S
+
+RECENT_S = 30.0
+"""How long a failure counts."""
+QUICK_MAX = 4
+"""So many new connections are made without a pause; then the cluster as a whole is probably in trouble."""
+PAUSE_S = 3.0
+"""The time between further ones."""
+
+
+class Reconnects:
+    """The recent failures of a client's endpoints. All times are in seconds, on one monotonic clock."""
+
+    def __init__(self, endpoints: Sequence[str]) -> None:
+        self._failed_s = dict.fromkeys(endpoints, -math.inf)
+        self._last: dict[str, tuple[float, int]] = {}
+        """By endpoint: when it got a new connection last, and how many it got in a row."""
+
+    def failed(self, endpoint: str, began_s: float, now_s: float) -> float:
+        """Notes that a call or stream failed; returns how long a new connection may take, or 0 if none is due."""
+        if endpoint not in self._failed_s:
+            return 0.0
+        self._failed_s[endpoint] = now_s
+        if min(self._failed_s.values()) < now_s - RECENT_S:
+            return 0.0
+        last_s, count = self._last.get(endpoint, (-math.inf, 0))
+        if began_s < last_s:
+            return 0.0  # It used a connection that has been replaced.
+        if last_s < now_s - RECENT_S:
+            count = 0
+        if count >= QUICK_MAX and now_s < last_s + PAUSE_S:
+            return 0.0
+        self._last[endpoint] = now_s, count + 1
+        return CONNECT_TIMEOUT_S * (1 << min(count, 16))

@@ -1,0 +1,73 @@
+"""Runs nginx and HAProxy in front of a cluster: with their defaults, or with the files of deploy/."""
+
+from __future__ import annotations
+
+import subprocess
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+
+from tests.clients.packages import need
+from tests.cluster.harness import Cluster
+from tests.ports import find_free_ports
+from tests.waiting import wait_until
+
+DEPLOY = Path(__file__).resolve().parents[2] / "deploy"
+LIFETIME_S = 300
+
+NGINX = """
+daemon off; master_process off; pid nginx.pid; error_log stderr;
+events {}
+http { access_log off; client_body_temp_path .; proxy_temp_path .; fastcgi_temp_path .; uwsgi_temp_path .;
+       scgi_temp_path .; %s }
+"""
+NGINX_DEFAULTS = """
+upstream nodes { server 10.0.0.1:2379; server 10.0.0.2:2379; server 10.0.0.3:2379; }
+server { listen 10.0.0.9:2379 http2; location / { grpc_pass grpc://nodes; } }
+"""
+HAPROXY_DEFAULTS = """
+listen nodes
+    mode {mode}
+    timeout connect 5s
+    timeout client 1m
+    timeout server 1m
+    bind 10.0.0.9:2379 {protocol}
+    server n1 10.0.0.1:2379 {protocol}
+    server n2 10.0.0.2:2379 {protocol}
+    server n3 10.0.0.3:2379 {protocol}
+"""
+FILES = {
+    "nginx": NGINX % NGINX_DEFAULTS,
+    "nginx-shipped": NGINX % (DEPLOY / "nginx.conf").read_text(),
+    "haproxy-tcp": HAPROXY_DEFAULTS.format(mode="tcp", protocol=""),
+    "haproxy-http": HAPROXY_DEFAULTS.format(mode="http", protocol="proto h2"),
+    "haproxy-shipped": (DEPLOY / "haproxy.cfg").read_text(),
+}
+
+
+@contextmanager
+def proxy(kind: str, cluster: Cluster, folder: Path) -> Iterator[str]:
+    """Runs one of FILES, and yields its address. It gives its first connection or stream to the first node."""
+    program = kind.partition("-")[0]
+    need(program)
+    (port,) = find_free_ports(1)
+    text = FILES[kind].replace("10.0.0.9:2379", f"127.0.0.1:{port}")
+    for number, node in enumerate(cluster.nodes, 1):
+        bound = f"10.0.0.{number}:2379"
+        text = text.replace(f"{bound} port 2381", f"{bound} port {node.http.rpartition(':')[2]}")
+        text = text.replace(bound, node.client)
+    file = folder / f"{kind}.conf"
+    file.write_text(text)
+    options = ["-p", str(folder), "-e", "stderr", "-c"] if program == "nginx" else ["-db", "-f"]
+    with subprocess.Popen(["timeout", str(LIFETIME_S), program, *options, str(file)]) as process:
+        try:
+            wait_until(lambda: _is_bound(port) or process.poll() is not None)
+            assert process.poll() is None
+            yield f"127.0.0.1:{port}"
+        finally:
+            process.terminate()
+
+
+def _is_bound(port: int) -> bool:
+    """Looks without connecting, which would take the first node's turn."""
+    return f":{port:04X} 00000000:0000 0A" in Path("/proc/net/tcp").read_text()
