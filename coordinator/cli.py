@@ -40,8 +40,10 @@ COMMANDS = {
     "export-etcd": "coordinator.tools.migration.command:export_etcd",
     "force-new-cluster": "coordinator.tools.recovery.command:force_command",
     "import-etcd": "coordinator.tools.migration.command:import_etcd",
+    "init": "coordinator.tools.setup.command:init",
     "inspect": "coordinator.tools.recovery.command:inspect_command",
     "restore": "coordinator.tools.recovery.command:restore_command",
+    "systemd": "coordinator.tools.setup.command:systemd",
 }
 """Commands that are imported when they are used, because most of them take long to import."""
 

@@ -183,12 +183,16 @@ PACKAGES = {
     "net.listening": allow("", ""),
     "server.open_files": allow("settings.core settings.fields", "structlog"),
     "server.bootstrap": allow(
-        "settings.core errors consensus.folder consensus.interface",
+        "settings.core settings.fields errors consensus.folder consensus.interface",
         "structlog grpc coordinator_client.pb coordinator_client._shared.tls coordinator_client.errors",
     ),
     "tools.migration": allow(
         "errors net.naming gateways.etcd.pb",
         "click grpc coordinator_client._shared.tls coordinator_client.errors coordinator_client._shared.printing",
+    ),
+    "tools.setup": allow(
+        "errors net.naming certificates.names server.gateways settings tools.certs tools.recovery",
+        "click coordinator_client._shared.printing",
     ),
     "tools.recovery": allow(
         "errors settings.core server.gateways settings consensus state",

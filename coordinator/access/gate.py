@@ -27,14 +27,17 @@ class Gate:
         audit: AuditLog,
         *,
         login_required: bool = False,
+        auth_from_start: bool = False,
     ) -> None:
-        """`login_required`: see `Settings.login_required`."""
+        """`login_required` and `auth_from_start` are the settings."""
         self._node = node
-        self._login_required = login_required
+        self._login_required = login_required or auth_from_start
         self.audit = audit
         self.shares = node.shares
         self._catalogs = UserCatalogs(node, catalog)
-        self.identify = Identifier(node, audit.record, login_required=login_required)
+        self.identify = Identifier(
+            node, audit.record, login_required=login_required, auth_from_start=auth_from_start
+        )
         self.streams = UserStreams(node, self.identify.seconds_left)
         self.logins = Logins(node, node.limits, node.timing, audit.record)
 

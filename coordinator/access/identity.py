@@ -68,8 +68,10 @@ class Identifier:
         record: Record = lambda event: None,
         *,
         login_required: bool = False,
+        auth_from_start: bool = False,
     ) -> None:
-        """`record`: writes to the audit log. `login_required`: refuse clients elsewhere until authentication is on."""
+        """`record`: writes to the audit log. The others are the settings."""
+        self._auth_from_start = auth_from_start
         self._node = node
         self._login_required = login_required
         self._record = record
@@ -86,6 +88,13 @@ class Identifier:
                     self._record(Event(kind=DENIED, client=client, result=error.reason))
                     raise error
                 return user
+        elif self._auth_from_start:
+            raise RequestError(
+                Status.UNAVAILABLE,
+                "NOT_SET_UP",
+                "this node serves no client until a majority of the nodes runs and has turned authentication on",
+                {"applied": "no"},
+            )
         elif self._login_required and not is_local(host_of(call.peer)):
             raise not_set_up()
         certificate = call.peer_certificate

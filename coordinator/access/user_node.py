@@ -112,7 +112,7 @@ def _always_on() -> RequestError:
     return RequestError(
         Status.FAILED_PRECONDITION,
         "AUTHENTICATION_REQUIRED",
-        "authentication can't be turned off on a node with the setting login_required",
+        "authentication can't be turned off on a node with the setting login_required or auth_from_start",
         {"applied": "no"},
     )
 

@@ -18,6 +18,7 @@ from coordinator.audit.log import AuditLog
 from coordinator.errors import invalid, too_large
 from coordinator.net.rpc import Call, Service, Unary, deadline_of
 from coordinator.node.failures import error_of
+from coordinator.state.accounts import SECRET_BYTES
 from coordinator.state.commands import (
     AccountChange,
     AddRole,
@@ -40,7 +41,6 @@ from coordinator_client.pb import common_pb2
 
 PAGE_NAMES = 1000
 """Names in one reply."""
-SECRET_BYTES = 32
 
 
 class AuthService:

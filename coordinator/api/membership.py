@@ -123,7 +123,8 @@ class MembershipMethods:
             raise RequestError(
                 Status.FAILED_PRECONDITION,
                 "MEMBER_VOTES",
-                f"member {request.name} votes already; if it lost its data, remove it and add it again",
+                f"member {request.name} votes already; if it lost its data, remove it and add it again, with "
+                "`coordctl member replace`",
             )
         if found.client_address:
             # The member has run before. It must not return under the same id without the entries that it acknowledged
@@ -131,7 +132,8 @@ class MembershipMethods:
             raise RequestError(
                 Status.FAILED_PRECONDITION,
                 "MEMBER_RAN",
-                f"member {request.name} ran already; if it lost its data, remove it and add it again",
+                f"member {request.name} ran already; if it lost its data, remove it and add it again, with "
+                "`coordctl member replace`",
             )
         key = self._node.admit(found.peer, request.join_secret, call.peer_certificate)
         return pb.JoinResponse(

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import hashlib
+import itertools
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
@@ -21,6 +22,7 @@ from coordinator.consensus.folder import Identity, read_identity
 from coordinator.consensus.interface import Peer
 from coordinator.errors import ConfigError
 from coordinator.settings.core import Member, Settings
+from coordinator.settings.fields import addresses, parse_address
 from coordinator_client._shared.tls import Secured, Tls, explain, secured
 from coordinator_client.errors import InvalidArgument
 from coordinator_client.pb import cluster_pb2
@@ -68,16 +70,38 @@ def cluster_key(token: str, names: tuple[str, ...]) -> int:
     return int.from_bytes(hashlib.sha256(text.encode()).digest()[:8], "big")
 
 
+async def await_own_names(settings: Settings) -> None:
+    """Waits until the hosts that this node listens on resolve. Raises ConfigError after `resolve_ms`."""
+    loop = asyncio.get_running_loop()
+    deadline = loop.time() + settings.timing.resolve_ms / 1_000
+    for section in settings.sections:
+        for name, address, _ in addresses(section):
+            host, port = parse_address(name, address)
+            for attempt in itertools.count():
+                try:
+                    await loop.getaddrinfo(host, port)
+                    break
+                except (OSError, UnicodeError) as error:
+                    if loop.time() >= deadline or isinstance(error, UnicodeError):
+                        raise ConfigError(
+                            f"{name}: {host} can't be resolved ({error}): give a name or address of this machine"
+                        ) from None
+                if attempt == 0:
+                    log.info("waiting until this node's name resolves", setting=name, host=host)
+                await asyncio.sleep(PAUSE_S)
+
+
 async def find_initial_cluster(settings: Settings) -> InitialCluster:
     """Returns the initial cluster of this member.
 
     Raises ConfigError if the configuration doesn't allow to start, or the data folder belongs to another member, and
     DamageError.
     """
+    await await_own_names(settings)
     identity = read_identity(Path(settings.data_dir))
     if identity is not None:
         return _from_identity(identity, settings)
-    return await join(settings) if settings.join else first_members(settings)
+    return await join(settings) if settings.join_addresses else first_members(settings)
 
 
 def first_members(settings: Settings) -> InitialCluster:
@@ -122,7 +146,7 @@ async def join(settings: Settings) -> InitialCluster:
     logged = False
     encrypted = _secured(settings)
     while True:
-        for address in settings.join:
+        for address in settings.join_addresses:
             reply = await _ask(address, settings, encrypted)
             if isinstance(reply, str):
                 error = reply
@@ -135,7 +159,7 @@ async def join(settings: Settings) -> InitialCluster:
             return _joined(settings, reply)
         if loop.time() > deadline:
             raise ConfigError(
-                f"join: no member of the cluster could answer at {', '.join(settings.join)} within "
+                f"join: no member of the cluster could answer at {', '.join(settings.join_addresses)} within "
                 f"{settings.timing.join_ms / 1_000:g} seconds: {error}"
             )
         if not logged:

@@ -10,6 +10,7 @@ import signal
 import sys
 import threading
 from collections.abc import Iterator, Sequence
+from functools import partial
 from pathlib import Path
 
 import structlog
@@ -37,7 +38,9 @@ from coordinator.net.http.health import register_health
 from coordinator.node.freed_memory import return_freed_memory
 from coordinator.node.member import MemberNode
 from coordinator.schemas.prover import Prover
+from coordinator.server import readiness
 from coordinator.server.bootstrap import InitialCluster, find_initial_cluster
+from coordinator.server.first_steps import promote_itself, turn_authentication_on
 from coordinator.server.garbage_collection import GcFreezer
 from coordinator.server.gateways import GATEWAYS
 from coordinator.server.host import NodeHost
@@ -46,6 +49,7 @@ from coordinator.server.tasks import Supervisor
 from coordinator.settings.core import Settings
 from coordinator.work.stalls import StallMonitor
 from coordinator.work.workers import Workers
+from coordinator.state.model import SYSTEM
 
 HEALTH_PERIOD_S = 0.1
 HAND_OVER_SHARE = 0.5
@@ -151,7 +155,11 @@ class Server:
         self._audit = AuditLog(Path(log_file), limits)
         self._encryption = encryption_of(settings)
         self._gate = Gate(
-            self.node, self._catalog, self._audit, login_required=settings.login_required
+            self.node,
+            self._catalog,
+            self._audit,
+            login_required=settings.login_required,
+            auth_from_start=settings.auth_from_start,
         )
         self._host = NodeHost(
             self._gate, settings, gateways, self._measures, self._workers, self._encryption
@@ -162,6 +170,11 @@ class Server:
         self._following: asyncio.Task[None] | None = None
         self._health = Supervisor(self.node)
         self._health.task("health", self._watch_health)
+        system = self._gate.node_of(SYSTEM)
+        if settings.auth_from_start:
+            self._health.task("authentication", partial(turn_authentication_on, system))
+        if settings.rejoin:
+            self._health.task("promotion", partial(promote_itself, system))
         self._gc_freezer = GcFreezer()
         self._serving = False
         self._stopping = False
@@ -221,6 +234,7 @@ class Server:
         self._serving = True
         self._health.start()
         self._stalls.start()
+        readiness.notify(readiness.READY)
         log.info(
             "serving",
             name=self.settings.name,
@@ -277,6 +291,7 @@ class Server:
         drain_s = self.settings.timing.drain_ms / 1000
         ends_at = loop.time() + drain_s
         self._stopping = True
+        readiness.notify(readiness.STOPPING)
         if self._opening is not None:
             self._opening.cancel()
             await asyncio.wait({self._opening})

@@ -290,6 +290,11 @@ class Timing(Section):
     join_ms: int = timing(
         30_000, "How long a new member tries to reach a running member of the cluster."
     )
+    resolve_ms: int = timing(
+        60_000,
+        "How long a starting node waits until the host names in its own addresses resolve, as in a new pod.",
+        least=0,
+    )
     http_request_ms: int = timing(
         10_000,
         "How long an HTTP client may take to send its first request, and the body of each request that is not a "
@@ -373,6 +378,11 @@ class Settings(Section):
         parse_address,
         JOIN_ADDRESSES_MAX,
     )
+    rejoin: bool = switch(
+        "For a node that takes the place of a member, after `coordctl member replace`: while `data_dir` is empty, join "
+        "the others, and become a voter after catching up. Without `join`, it asks the other hosts in `cluster`, at "
+        "the port of `client_address`."
+    )
     join_secret: str = text(
         "",
         "The secret that `coordctl member add` printed for this node, if the cluster has users.",
@@ -409,6 +419,10 @@ class Settings(Section):
     )
     login_required: bool = switch(
         "Only serve clients on this machine until authentication is on, and refuse to turn authentication off."
+    )
+    auth_from_start: bool = switch(
+        "Serve no client until authentication is on, turn it on, and never off. A new cluster gets the user `root`, "
+        "who needs a certificate with that name, so this requires `tls_client_ca_file`."
     )
     insecure: bool = switch(
         "Allow listening on addresses that other machines can reach, without encryption or authentication. Addresses "
@@ -456,6 +470,15 @@ class Settings(Section):
         listed = next((m.peer_address for m in self.cluster if m.name == self.name), "")
         return listed or self.advertised_peer_address or reachable(self.peer_address)
 
+    @property
+    def join_addresses(self) -> tuple[str, ...]:
+        """Where a node with an empty data folder asks to join; none: it is one of the first members."""
+        if self.join or not self.rejoin:
+            return self.join
+        port = self.client_address.rpartition(":")[2]
+        others = (member for member in self.cluster if member.name != self.name)
+        return tuple(f"{member.peer_address.rpartition(':')[0]}:{port}" for member in others)
+
     def address_for_clients(self, address_for_peers: str) -> str:
         """Returns where clients reach this node, given its address in the member set."""
         return self.advertised_client_address or reachable(self.client_address, address_for_peers)
@@ -488,6 +511,10 @@ class Settings(Section):
                 raise ConfigError(
                     f"{name} is of no use without tls_cert_file and tls_key_file, which turn encryption on"
                 )
+        if self.auth_from_start and (not self.tls_client_ca_file or self.grpc_host != "front"):
+            raise ConfigError(
+                "auth_from_start needs tls_client_ca_file and grpc_host front, as root has only a certificate"
+            )
         if self.tls_optional and not self.tls_cert_file:
             raise ConfigError("tls_optional is of no use without tls_cert_file and tls_key_file")
         if self.tls_optional and self.grpc_host != "front":
@@ -519,7 +546,9 @@ class Settings(Section):
             raise ConfigError("cluster: an address occurs twice")
         if names and self.name not in names:
             raise ConfigError(f"cluster: this node, {self.name}, is not among {', '.join(names)}")
-        if self.join and self.cluster:
+        if self.rejoin and not self.join_addresses:
+            raise ConfigError("rejoin needs the other members, in cluster or in join")
+        if self.join and self.cluster and not self.rejoin:
             raise ConfigError(
                 "join and cluster exclude each other: join is for a new member of a running cluster"
             )

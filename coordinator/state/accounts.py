@@ -47,6 +47,8 @@ from coordinator.state.view import bounds, prefix_end
 
 ROOT = "root"
 """The name of the role that may do everything, and of the user who must have it while authentication is on."""
+SECRET_BYTES = 32
+"""The size of the secret that signs tokens."""
 USERS_MAX = 100_000
 ROLES_MAX = 10_000
 ROLES_PER_USER_MAX = 1_000

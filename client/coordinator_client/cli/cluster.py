@@ -11,6 +11,7 @@ from typing import Any
 import click
 
 from coordinator_client import Client, Member, MemberStatus, errors
+from coordinator_client._model.calls import parse_endpoints
 from coordinator_client.cli import arguments, output
 from coordinator_client.cli.options import (
     EXIT_FAILED,
@@ -147,13 +148,47 @@ def add(name: str, peer_address: str) -> None:
     promote it once it has caught up.
     """
     with options().connect() as client:
-        added = client.add_member(name, peer_address)
+        show_added("added", client.add_member(name, peer_address))
+
+
+@member.command("replace")
+@click.argument("member", type=arguments.text)
+@click.argument("peer_address", type=arguments.text, required=False)
+@shared_options
+def replace(member: str, peer_address: str | None) -> None:
+    """Removes a member that lost its data, and adds a learner with its name.
+
+    PEER_ADDRESS is by default that of the old member. Then start its node with an empty data folder and --rejoin; it
+    becomes a voter when it has caught up.
+    """
+    with options().connect() as client:
+        members = client.members()
+        named = [one for one in members if one.name == member]
+        old = next(iter(named or (one for one in members if str(one.id) == member)), None)
+        if old is None:
+            raise errors.NotFound(f"there is no member {member}: use `coordctl member add`")
+        if old.connected and old.client_address:
+            raise errors.RequestRefused(f"{old.name} runs and is connected: stop its node first")
+        address = peer_address or old.peer_address
+        parse_endpoints(address)
+        client.remove_member(old.id)
+        try:
+            added = client.add_member(old.name, address)
+        except errors.CoordinatorError:
+            print_error(
+                f"{old.name} is removed; go on with `coordctl member add {old.name} {address}`"
+            )
+            raise
+    show_added("replaced", added)
+
+
+def show_added(what: str, added: Member) -> None:
     printer = options().printer
     if printer.as_json:
         secret = {"join_secret": added.join_secret} if added.join_secret else {}
         printer.json({"member": output.member_json(added), **secret})
     else:
-        show_change("added", added)
+        show_change(what, added)
         if added.join_secret:
             printer.line(f"start its node with --join-secret {added.join_secret}")
 

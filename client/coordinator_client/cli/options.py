@@ -20,6 +20,7 @@ from coordinator_client._shared.standard_streams import drop_output
 from coordinator_client._shared.tls import NOT_CONNECTED, VARIABLES
 from coordinator_client._transport.credentials import PASSWORD_VARIABLE, USER_VARIABLE, has_password
 from coordinator_client.cli import arguments
+from coordinator_client.cli.context_file import CONTEXT_VARIABLE, find_context
 from coordinator_client.cli.output import Printer
 from coordinator_client.cli.passwords import read_password
 
@@ -169,17 +170,36 @@ class Options:
         return Printer(as_json=self.output == "json")
 
 
+def given_options() -> dict[str, Any]:
+    """Returns the shared options on the command line, by their names in `Options`, and `context`."""
+    given: dict[str, Any] = click.get_current_context().meta.setdefault(__name__, {})
+    return given
+
+
+def printer() -> Printer:
+    """Returns the printer for commands that need no cluster, and so no valid context."""
+    return Printer(as_json=given_options().get("output") == "json")
+
+
 def options() -> Options:
-    """Returns the options of the current call."""
+    """Returns the options of the current call: from the command line, then the context, then the environment.
+
+    The current context applies only if no endpoints are given, so its certificate and user go to no other cluster.
+    """
     root = click.get_current_context().find_root()
     if not isinstance(root.obj, Options):
-        root.obj = Options(os.environ.get(ENDPOINTS_VARIABLE) or ENDPOINTS_DEFAULT)
+        given = dict(given_options())
+        chosen = given.pop("context", "") or os.environ.get(CONTEXT_VARIABLE, "")
+        endpoints = os.environ.get(ENDPOINTS_VARIABLE)
+        stored = find_context(chosen) if chosen or not (endpoints or "endpoints" in given) else {}
+        root.obj = Options(**{"endpoints": endpoints or ENDPOINTS_DEFAULT, **stored, **given})
     return root.obj
 
 
 def _remember(context: click.Context, parameter: click.Parameter, value: Any) -> None:
     if value is not None and parameter.name is not None:
-        setattr(options(), parameter.name, value)
+        given_options()[parameter.name] = value
+        context.find_root().obj = None
 
 
 def shared_options(command: CommandT) -> CommandT:
@@ -231,7 +251,16 @@ def shared_options(command: CommandT) -> CommandT:
             expose_value=False,
             callback=_remember,
             help="Nodes to connect to, tried in this order.  "
-            f"[default: ${ENDPOINTS_VARIABLE}, or {ENDPOINTS_DEFAULT}]",
+            f"[default: those of the context, ${ENDPOINTS_VARIABLE}, or {ENDPOINTS_DEFAULT}]",
+        ),
+        click.option(
+            "--context",
+            type=arguments.text,
+            metavar="NAME|DIR/",
+            expose_value=False,
+            callback=_remember,
+            help="Endpoints, certificates and user from `coordctl context`, or from the administrator's folder of "
+            f"`coordinator init`.  [default: ${CONTEXT_VARIABLE}, or without other endpoints the current context]",
         ),
     ):
         command = decorate(command)
@@ -265,7 +294,9 @@ class ErrorExits(click.Group):
         try:
             return super().invoke(context)
         except errors.CoordinatorError as error:
-            print_error(error_message(error, options().endpoints))
+            # There are no options if the error is about the context.
+            known = context.obj if isinstance(context.obj, Options) else None
+            print_error(str(error) if known is None else error_message(error, known.endpoints))
             context.exit(exit_code(error))
         except click.NoSuchOption as error:
             command = error.ctx.command_path if error.ctx else "coordctl"

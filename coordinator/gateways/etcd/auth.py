@@ -13,6 +13,7 @@ from coordinator.gateways.etcd import errors, render
 from coordinator.gateways.etcd.errors import EtcdError
 from coordinator.gateways.etcd.pb import auth_pb2 as pb
 from coordinator.net.rpc import Call, Service, Unary, deadline_of
+from coordinator.state.accounts import SECRET_BYTES
 from coordinator.state.commands import (
     AccountChange,
     AddRole,
@@ -31,7 +32,6 @@ from coordinator.state.commands import (
 from coordinator.state.model import Access, Permission
 from coordinator.state.results import Failure
 
-SECRET_BYTES = 32
 FROM_KEY = b"\0"
 
 _ACCESS = {

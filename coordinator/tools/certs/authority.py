@@ -45,6 +45,42 @@ class Issued:
     expires: datetime.datetime
 
 
+@dataclass(frozen=True)
+class Described:
+    """What a certificate says."""
+
+    use: Use | None
+    """None: it is that of an authority, or for none of these uses."""
+    is_authority: bool
+    name: str
+    hosts: tuple[str, ...]
+    expires: datetime.datetime
+    serial_number: int
+
+
+def describe(certificate: bytes) -> Described:
+    """Reads the first certificate in PEM. Raises ValueError."""
+    try:
+        found = x509.load_pem_x509_certificate(certificate)
+        extensions = {type(each.value): each.value for each in found.extensions}
+    except (x509.InvalidVersion, x509.DuplicateExtension, x509.UnsupportedGeneralNameType) as error:
+        raise ValueError(str(error)) from None
+    purposes = set(extensions.get(x509.ExtendedKeyUsage, ()))
+    names = found.subject.get_attributes_for_oid(NameOID.COMMON_NAME)
+    return Described(
+        use=next((use for use in Use if set(use.value) == purposes), None),
+        is_authority=getattr(extensions.get(x509.BasicConstraints), "ca", False),
+        name=str(names[0].value) if names else "",
+        hosts=tuple(
+            str(each.value)
+            for each in extensions.get(x509.SubjectAlternativeName, ())
+            if isinstance(each, x509.DNSName | x509.IPAddress)
+        ),
+        expires=found.not_valid_after_utc,
+        serial_number=found.serial_number,
+    )
+
+
 def create_authority(days: int) -> Issued:
     """Returns the self-signed certificate of a new authority."""
     key = ec.generate_private_key(ec.SECP256R1())
@@ -99,6 +135,12 @@ class Authority:
         if names:
             builder = builder.add_extension(x509.SubjectAlternativeName(names), critical=False)
         return _issued(builder.sign(self._key, _hash_of(self._key)), key)
+
+    def has_revoked(self, certificate: Described, revoked: bytes) -> bool:
+        """Returns whether a list in PEM has a certificate. Raises ValueError if it can't be read."""
+        listed = x509.load_pem_x509_crl(revoked)
+        entry = listed.get_revoked_certificate_by_serial_number(certificate.serial_number)
+        return listed.issuer == self._certificate.subject and entry is not None
 
     def revoke(self, serial_numbers: Iterable[int], before: bytes | None) -> bytes:
         """Returns a list of revoked certificates in PEM.

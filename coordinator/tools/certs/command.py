@@ -6,19 +6,29 @@ import re
 import sys
 from collections.abc import Callable, Sequence
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import click
 
 from coordinator.certificates.names import check_host
 from coordinator.errors import ConfigError
 from coordinator.net.naming import check_name
-from coordinator.tools.certs.folder import AUTHORITY, CertificateFolder
+from coordinator.tools.certs.folder import (
+    AUTHORITY,
+    AUTHORITY_DAYS,
+    CERTIFICATE_DAYS,
+    REVOKED,
+    CertificateFolder,
+    authority_of,
+    certificates_in,
+    read_file,
+)
 from coordinator_client._shared.printing import visible
 
+if TYPE_CHECKING:
+    from coordinator.tools.certs.authority import Described
+
 EXIT_USAGE = 2
-AUTHORITY_DAYS = 3650
-CERTIFICATE_DAYS = 365
 DAYS_MAX = 36_500
 COMMON_NAME_BYTES_MAX = 64
 """RFC 5280, appendix A.1."""
@@ -165,6 +175,84 @@ def service_command(
     instance is a client of the nodes and needs the certificate of a user.
     """
     _issue(folder, "service", name, (name, *hosts), days, force)
+
+
+@certs.command("show")
+@click.argument(
+    "paths", metavar="DIR|FILE...", nargs=-1, required=True, type=click.Path(path_type=Path)
+)
+def show_command(paths: tuple[Path, ...]) -> None:
+    """Describes certificates: whom they name, and until when they are valid.
+
+    For a folder, it shows those that are beside their keys, also in its subfolders.
+    """
+    from coordinator.tools.certs.authority import now
+
+    for path in paths:
+        for file in certificates_in(path) if path.is_dir() else (path,):
+            found = _describe(file)
+            kind = found.use.name.lower() if found.use else "certificate"
+            left = found.expires - now()
+            validity = f"valid until {found.expires:%Y-%m-%d} ({left.days} days)"
+            columns = (
+                str(file),
+                f"{'authority' if found.is_authority else kind} {found.name}",
+                *found.hosts,
+                validity if left.days >= 0 else f"EXPIRED on {found.expires:%Y-%m-%d}",
+            )
+            click.echo(visible("  ".join(columns)))
+
+
+@certs.command("renew")
+@in_folder
+@click.argument("names", metavar="[NAME]...", nargs=-1)
+@click.option(
+    "--add-host",
+    "hosts",
+    multiple=True,
+    metavar="HOST",
+    callback=_checked(check_host),
+    help="One more host for the certificates of nodes and services; may be repeated.",
+)
+@_validity(CERTIFICATE_DAYS)
+def renew_command(folder: Path, names: tuple[str, ...], hosts: tuple[str, ...], days: int) -> None:
+    """Replaces certificates and their keys by new ones, with the same names and hosts.
+
+    DIR is a folder of certificates, or that of `coordinator init`. Without a NAME, all are renewed, except for revoked
+    ones and those of other authorities. The old certificates stay valid until they expire.
+    """
+    from coordinator.tools.certs.authority import Use
+
+    described = {file: _describe(file) for file in certificates_in(folder)}
+    if unknown := set(names) - {found.name for found in described.values() if found.use}:
+        raise ConfigError(f"{folder} has no certificate of {min(unknown)}")
+    place = authority_of(folder)
+    authority, revoked = place.authority(), place.path / REVOKED
+    for file, found in described.items():
+        if found.use is None or (names and found.name not in names):
+            continue
+        try:
+            authority.serial_number_of(read_file(file))
+            if revoked.exists() and authority.has_revoked(found, read_file(revoked)):
+                raise ConfigError("it is revoked")
+        except ConfigError as error:
+            click.echo(visible(f"{file}  not renewed: {error}"))
+            continue
+        except ValueError:
+            raise ConfigError(f"{revoked} is not a revocation list in PEM") from None
+        all_hosts = dict.fromkeys((*found.hosts, *(() if found.use is Use.USER else hosts)))
+        issued = authority.issue(found.use, found.name, tuple(all_hosts), days)
+        CertificateFolder(file.parent).store(file.stem, issued, replace=True)
+        click.echo(visible(f"{file}  valid until {issued.expires:%Y-%m-%d}"))
+
+
+def _describe(file: Path) -> Described:
+    from coordinator.tools.certs.authority import describe
+
+    try:
+        return describe(read_file(file))
+    except ValueError:
+        raise ConfigError(f"{file} is not a certificate in PEM") from None
 
 
 @certs.command("revoke")

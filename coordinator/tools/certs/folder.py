@@ -15,6 +15,10 @@ if TYPE_CHECKING:
     from coordinator.tools.certs.authority import Authority, Issued
 
 AUTHORITY = "ca"
+AUTHORITY_DAYS = 3650
+CERTIFICATE_DAYS = 365
+ADMIN = "admin"
+"""Among the folders of `coordinator init`, the one with the authority."""
 REVOKED = "revoked.pem"
 """The list of revoked certificates. It is no part of `ca.pem`, as etcd's clients can't read that then."""
 
@@ -104,6 +108,28 @@ class CertificateFolder:
             with contextlib.suppress(OSError):
                 draft.unlink()
         return file
+
+
+def certificates_in(folder: Path) -> list[Path]:
+    """Returns the files in a folder and its direct subfolders that are certificates beside their keys."""
+    if not folder.is_dir():
+        raise ConfigError(f"there is no folder {folder}")
+    found = sorted([*folder.glob("*.pem"), *folder.glob("*/*.pem")])
+    return [file for file in found if file.with_suffix(".key").exists()]
+
+
+def authority_of(folder: Path) -> CertificateFolder:
+    """Returns where the authority of a folder is: there, or in the administrator's folder below it."""
+    admin = CertificateFolder(folder / ADMIN)
+    return admin if admin.pair(AUTHORITY).key.exists() else CertificateFolder(folder)
+
+
+def read_file(file: Path) -> bytes:
+    """Returns the content of a file. Raises ConfigError."""
+    try:
+        return file.read_bytes()
+    except OSError as error:
+        raise ConfigError(f"can't read {file}: {error.strerror}") from None
 
 
 def _create(file: Path, content: bytes, mode: int) -> None:

@@ -14,7 +14,6 @@ import click
 import msgspec
 
 from coordinator.server.gateways import SECTIONS
-from coordinator.settings.core import Member
 from coordinator.settings.fields import parse_address
 from coordinator.settings.load import load
 from coordinator.tools.recovery import new_cluster
@@ -82,13 +81,8 @@ def restore_command(snapshot: str, file: str | None, bump_revision: int, **flags
     """
     # `serve` checks whether the node may listen on its addresses; this command does not listen.
     settings = load({**flags, "insecure": True}, file=file, sections=SECTIONS)
-    reborn = new_cluster.restore(
-        Path(snapshot),
-        Path(settings.data_dir),
-        settings.name,
-        settings.cluster or (Member(settings.name, settings.address_for_peers),),
-        token=settings.cluster_token,
-        revision_bump=bump_revision,
+    reborn = new_cluster.restore_as(
+        settings, Path(snapshot), bump_revision, Path(settings.data_dir)
     )
     _print(new_cluster_lines(reborn, settings.data_dir))
 

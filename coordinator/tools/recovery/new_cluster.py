@@ -23,7 +23,7 @@ from coordinator.consensus.journal import NO_OP
 from coordinator.consensus.member_set import member_set_of
 from coordinator.consensus.snapshots import Description
 from coordinator.errors import ConfigError
-from coordinator.settings.core import Member
+from coordinator.settings.core import Member, Settings
 from coordinator.state.machine import StateMachine
 from coordinator.state.new_cluster import as_new_cluster
 from coordinator.tools.recovery.stored_state import MemberData, SnapshotFile, open_snapshot
@@ -92,6 +92,21 @@ def restore(
         raise unusable(data_dir, error) from error
     finally:
         folder.release()
+
+
+def restore_as(
+    settings: Settings, file: Path, revision_bump: int, data_dir: Path
+) -> NewClusterMember:
+    """Like `restore`, for the member and cluster that the settings name."""
+    cluster = settings.cluster or (Member(settings.name, settings.address_for_peers),)
+    return restore(
+        file,
+        data_dir,
+        settings.name,
+        cluster,
+        token=settings.cluster_token,
+        revision_bump=revision_bump,
+    )
 
 
 def force_new_cluster(

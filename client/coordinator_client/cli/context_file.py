@@ -1,0 +1,100 @@
+"""Contexts: the endpoints, certificates and user of a cluster, stored under a name. They hold no password."""
+
+from __future__ import annotations
+
+import json
+import os
+import re
+from pathlib import Path
+from typing import Any
+
+from coordinator_client._shared import validation
+from coordinator_client._shared.files import private
+from coordinator_client.errors import InvalidArgument
+
+CONTEXT_VARIABLE = "COORDINATOR_CONTEXT"
+CONTEXTS_VARIABLE = "COORDINATOR_CONTEXTS"
+"""The path of the file."""
+IN_FOLDER = "context.json"
+"""One context, as `coordinator init` writes it."""
+FILES = ("ca_file", "cert_file", "key_file")
+FIELDS = ("endpoints", "user", *FILES, "server_name")
+SIZE_BYTES_MAX = 1024 * 1024
+VERSION = 1
+NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,62}")
+
+Context = dict[str, str]
+
+
+class ContextFile:
+    """The contexts of this user of the machine. Methods raise InvalidArgument, and OSError."""
+
+    def __init__(self) -> None:
+        self.path = _path()
+        content = _read(self.path) if os.path.exists(self.path) else {"version": VERSION}
+        contexts, current = content.get("contexts", {}), content.get("current", "")
+        if content.get("version") != VERSION or not isinstance(contexts, dict):
+            raise InvalidArgument(f"{self.path} is not a file of contexts that this version knows")
+        self.contexts = {name: _checked(each, self.path) for name, each in contexts.items()}
+        self.current = str(current)
+        """The name of the context that applies if no endpoints are given; empty: none."""
+
+    def find(self, name: str) -> Context:
+        """Returns a context."""
+        if name not in self.contexts:
+            raise InvalidArgument(
+                f"there is no context {validation.shown(name)}: see `coordctl context list`"
+            )
+        return self.contexts[name]
+
+    def save(self) -> None:
+        """Writes the file."""
+        content = {"version": VERSION, "current": self.current, "contexts": self.contexts}
+        self.path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
+        private.replace(self.path.resolve(), json.dumps(content, indent=2).encode() + b"\n")
+
+
+def find_context(chosen: str) -> Context:
+    """Returns the context with a name, or that of a folder if `chosen` is a path. Empty: the current one, if any."""
+    if chosen and not NAME.fullmatch(chosen):
+        file = Path(chosen, IN_FOLDER)
+        return _checked(_read(file), file)
+    stored = ContextFile()
+    return stored.find(name) if (name := chosen or stored.current) else {}
+
+
+def _read(path: Path) -> dict[str, Any]:
+    try:
+        with path.open("rb") as file:
+            content = validation.json_object(
+                file.read(SIZE_BYTES_MAX).removeprefix(b"\xef\xbb\xbf")
+            )
+    except OSError as error:
+        raise InvalidArgument(f"can't read {path}: {error.strerror}") from None
+    if content is None:
+        raise InvalidArgument(f"{path} is not a JSON object")
+    return content
+
+
+def _checked(context: object, file: Path) -> Context:
+    """Returns a context with absolute paths; relative ones begin at the folder of its file."""
+    if (
+        not isinstance(context, dict)
+        or not context.get("endpoints")
+        or not all(name in FIELDS and isinstance(value, str) for name, value in context.items())
+    ):
+        raise InvalidArgument(
+            f"a context in {file} must have endpoints, and only the texts {', '.join(FIELDS)}"
+        )
+    return {
+        name: os.path.abspath(file.parent / value) if name in FILES else value
+        for name, value in context.items()
+        if value
+    }
+
+
+def _path() -> Path:
+    if given := os.environ.get(CONTEXTS_VARIABLE):
+        return Path(given)
+    base = os.environ.get("XDG_CONFIG_HOME") or os.path.expanduser("~/.config")
+    return Path(base, "coordinator", "contexts.json")

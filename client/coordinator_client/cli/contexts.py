@@ -1,0 +1,98 @@
+"""The commands `coordctl context`."""
+
+from __future__ import annotations
+
+import os
+
+import click
+
+from coordinator_client._model.calls import parse_endpoints
+from coordinator_client.cli import arguments
+from coordinator_client.cli.context_file import FIELDS, FILES, NAME, ContextFile, find_context
+from coordinator_client.cli.options import given_options, printer, shared_options
+from coordinator_client.errors import InvalidArgument
+
+
+@click.group()
+def context() -> None:
+    """Stores the endpoints, certificates and user of a cluster under a name, for --context."""
+
+
+@context.command("set")
+@click.argument("name", type=arguments.text)
+@shared_options
+def set_context(name: str) -> None:
+    """Creates the context NAME, or changes it, from the options of this command.
+
+    With --context, it begins as a copy of that one. An empty option removes its value.
+    """
+    if not NAME.fullmatch(name):
+        raise InvalidArgument("a name has 1 to 63 letters, digits, dots, dashes and underscores")
+    stored, given = ContextFile(), given_options()
+    source = given.get("context")
+    values = dict(find_context(source) if source else stored.contexts.get(name, {}))
+    for field in given.keys() & FIELDS:
+        value = given[field]
+        values[field] = os.path.abspath(value) if value and field in FILES else value
+    if not values.get("endpoints"):
+        raise InvalidArgument("a context needs --endpoints")
+    if ":" in values.get("user", ""):
+        raise InvalidArgument(
+            "a context stores no password: give only the user, and use coordctl login"
+        )
+    parse_endpoints(values["endpoints"])
+    stored.contexts[name] = {field: values[field] for field in FIELDS if values.get(field)}
+    stored.save()
+    _report("set", name)
+
+
+@context.command("use")
+@click.argument("name", type=arguments.text, required=False)
+@shared_options
+def use(name: str | None) -> None:
+    """Makes NAME the context of commands that are given no endpoints; without NAME, none."""
+    stored = ContextFile()
+    if name:
+        stored.find(name)
+    stored.current = name or ""
+    stored.save()
+    _report("using", name)
+
+
+@context.command("list")
+@shared_options
+def list_contexts() -> None:
+    """Lists the contexts."""
+    stored, out = ContextFile(), printer()
+    found = sorted(stored.contexts.items())
+    if out.as_json:
+        listed = [{"name": name, "current": name == stored.current, **each} for name, each in found]
+        out.json({"contexts": listed})
+    else:
+        rows = (
+            ("*" * (name == stored.current), name, each["endpoints"], each.get("user", ""))
+            for name, each in found
+        )
+        out.table(("current", "name", "endpoints", "user"), rows)
+
+
+@context.command("delete")
+@click.argument("name", type=arguments.text)
+@shared_options
+def delete(name: str) -> None:
+    """Deletes the context NAME, but not its certificates."""
+    stored = ContextFile()
+    stored.find(name)
+    del stored.contexts[name]
+    if stored.current == name:
+        stored.current = ""
+    stored.save()
+    _report("deleted", name)
+
+
+def _report(what: str, name: str | None) -> None:
+    out = printer()
+    if out.as_json:
+        out.json({"context": name or None})
+    else:
+        out.line(f"{what} {f'context {name}' if name else 'no context'}")

@@ -1,0 +1,1 @@
+"""Sets up a cluster on several machines: `coordinator init` and `coordinator systemd`."""

@@ -1,0 +1,102 @@
+"""The commands `coordinator init` and `coordinator systemd`. They raise ConfigError, which `coordinator.cli` prints."""
+
+from __future__ import annotations
+
+import shlex
+import sys
+from pathlib import Path
+
+import click
+
+from coordinator.certificates.names import check_host
+from coordinator.errors import ConfigError
+from coordinator.tools.certs.folder import ADMIN
+from coordinator.tools.recovery.command import REVISION_BUMP
+from coordinator.tools.setup.folders import machines_of, write_folders
+from coordinator.tools.setup.systemd import Service, read_archive, read_folder
+from coordinator_client._shared.printing import visible
+
+
+@click.command("init")
+@click.argument("hosts", metavar="[NAME=]HOST...", nargs=-1, required=True)
+@click.option(
+    "--dir",
+    "folder",
+    type=click.Path(path_type=Path),
+    default="setup",
+    show_default=True,
+    help="The folder to create.",
+)
+@click.option(
+    "--alias",
+    "aliases",
+    multiple=True,
+    metavar="HOST",
+    help="Another host under which clients reach the nodes, such as a load balancer; may be repeated.",
+)
+def init(hosts: tuple[str, ...], folder: Path, aliases: tuple[str, ...]) -> None:
+    """Prepares a cluster with mutual TLS and authentication, with a node on each HOST.
+
+    Writes a folder for each machine, with its certificate, settings and systemd unit, and one for the administrator.
+    It connects to no machine, overwrites nothing, and prints the remaining steps. Nodes are named n1, n2 and so on.
+    """
+    machines = machines_of(hosts)
+    try:
+        for alias in aliases:
+            check_host(alias)
+    except ValueError as error:
+        raise ConfigError(f"--alias: {error}") from None
+    write_folders(folder, machines, aliases)
+    admin = shlex.quote(str(folder / ADMIN))
+    lines = [f"Wrote {folder}. Keep it in a safe place: {admin}/ca.key can sign any certificate."]
+    if len(machines) % 2 == 0:
+        lines.append(f"{len(machines)} nodes tolerate no more failures than {len(machines) - 1}.")
+    lines += ["", "Start each node:"]
+    lines += [
+        f"  tar -cC {shlex.quote(str(folder / machine.name))} . | ssh root@{machine.host} coordinator systemd install -"
+        for machine in machines
+    ]
+    lines += ["", "Then use the cluster:", f"  coordctl --context {admin} status"]
+    for line in lines:
+        click.echo(visible(line))
+
+
+@click.group("systemd")
+def systemd() -> None:
+    """Runs this machine's node as a service of systemd. Needs root."""
+
+
+@systemd.command("install")
+@click.argument("folder", metavar="DIR")
+@click.option(
+    "--rejoin",
+    is_flag=True,
+    help="After `coordctl member replace`: start with an empty data folder, and join the others.",
+)
+@click.option(
+    "--force", is_flag=True, help="Also replace the settings, the unit and the authority."
+)
+def install(folder: str, rejoin: bool, force: bool) -> None:
+    """Installs and starts the node from this machine's folder of `coordinator init`.
+
+    DIR is that folder, or - for a tar archive of it on standard input. The command creates the user `coordinator`, and
+    writes to /etc/coordinator and /etc/systemd/system. If it is repeated, it replaces only the node's certificate,
+    without a restart.
+    """
+    files = read_archive(sys.stdin.buffer) if folder == "-" else read_folder(Path(folder))
+    for line in Service().install(files, rejoin=rejoin, force=force):
+        click.echo(visible(line))
+
+
+@systemd.command("restore")
+@click.argument("snapshot", metavar="FILE")
+@REVISION_BUMP
+def restore(snapshot: str, bump_revision: int) -> None:
+    """Restarts the installed node with the data of a snapshot FILE; - is standard input.
+
+    Run it on every machine, with the same FILE; the nodes then form a new cluster. The earlier data folder is kept
+    beside the new one.
+    """
+    source = sys.stdin.buffer if snapshot == "-" else Path(snapshot)
+    for line in Service().restore(source, bump_revision):
+        click.echo(visible(line))

@@ -1,0 +1,137 @@
+"""Writes what a new cluster needs: a folder for each machine, and one for the administrator."""
+
+from __future__ import annotations
+
+import json
+import os
+import shutil
+import tempfile
+from collections.abc import Sequence
+from dataclasses import dataclass
+from importlib import resources
+from pathlib import Path
+
+from coordinator.certificates.names import check_host
+from coordinator.errors import ConfigError
+from coordinator.net.naming import check_name, is_wildcard
+from coordinator.tools.certs.authority import Authority, Use, create_authority
+from coordinator.tools.certs.folder import (
+    ADMIN,
+    AUTHORITY,
+    AUTHORITY_DAYS,
+    CERTIFICATE_DAYS,
+    CertificateFolder,
+)
+
+SETTINGS = "coordinator.toml"
+UNIT = "coordinator.service"
+CONTEXT = "context.json"
+SETTINGS_DIR = "/etc/coordinator"
+STATE_DIR = "/var/lib/coordinator"
+CLIENT_PORT, PEER_PORT, HTTP_PORT = 2379, 2380, 2381
+MACHINES_MAX = 9
+
+
+@dataclass(frozen=True)
+class Machine:
+    """A machine, and the name of its node."""
+
+    name: str
+    host: str
+
+    def address(self, port: int) -> str:
+        """Returns `host:port`."""
+        return f"[{self.host}]:{port}" if ":" in self.host else f"{self.host}:{port}"
+
+
+def machines_of(arguments: Sequence[str]) -> list[Machine]:
+    """Returns the machines for arguments like HOST or NAME=HOST. Raises ConfigError."""
+    if len(arguments) > MACHINES_MAX:
+        raise ConfigError(f"give at most {MACHINES_MAX} hosts; three or five are usual")
+    machines: list[Machine] = []
+    for number, argument in enumerate(arguments, 1):
+        name, equals, host = argument.rpartition("=")
+        machine = Machine(name if equals else f"n{number}", host.strip("[]").lower())
+        try:
+            check_name(machine.name)
+            check_host(machine.host)
+        except ValueError as error:
+            raise ConfigError(str(error)) from None
+        if is_wildcard(machine.host) or machine.host.startswith("*"):
+            raise ConfigError(f"nobody can connect to {host}: give the machine's name or address")
+        if machine.name.lower() == ADMIN:
+            raise ConfigError(f"{ADMIN} is the administrator's folder: give the node another name")
+        if any(m.host == machine.host or m.name.lower() == machine.name.lower() for m in machines):
+            raise ConfigError(
+                f"{argument} repeats a host or a name; for several nodes on one machine, use "
+                "`coordinator cluster start`"
+            )
+        machines.append(machine)
+    return machines
+
+
+def write_folders(folder: Path, machines: Sequence[Machine], aliases: Sequence[str]) -> None:
+    """Creates `folder`, whole or not at all. `aliases`: further hosts in all certificates. Raises ConfigError."""
+    try:
+        if os.path.lexists(folder) and (not folder.is_dir() or any(folder.iterdir())):
+            raise ConfigError(
+                f"{folder} exists and may hold the keys of a cluster: name another folder with --dir"
+            )
+        folder = folder.resolve()
+        folder.parent.mkdir(parents=True, exist_ok=True)
+        draft = Path(tempfile.mkdtemp(prefix=f".{folder.name}.", dir=folder.parent))
+        try:
+            _fill(draft, machines, aliases)
+            # Fails if the folder has got content meanwhile.
+            os.rename(draft, folder)
+        finally:
+            shutil.rmtree(draft, ignore_errors=True)
+    except OSError as error:
+        raise ConfigError(f"can't create {folder}: {error.strerror}") from None
+
+
+def _fill(folder: Path, machines: Sequence[Machine], aliases: Sequence[str]) -> None:
+    admin = CertificateFolder(folder / ADMIN)
+    created = create_authority(AUTHORITY_DAYS)
+    trusted = admin.store(AUTHORITY, created).certificate
+    authority = Authority(created.certificate, created.key)
+    root = admin.store("user-root", authority.issue(Use.USER, "root", (), CERTIFICATE_DAYS))
+    context = {
+        "endpoints": ",".join(machine.address(CLIENT_PORT) for machine in machines),
+        "ca_file": trusted.name,
+        "cert_file": root.certificate.name,
+        "key_file": root.key.name,
+    }
+    (admin.path / CONTEXT).write_text(json.dumps(context, indent=2) + "\n")
+    for machine in machines:
+        own = CertificateFolder(folder / machine.name)
+        hosts = tuple(dict.fromkeys((machine.host, *aliases)))
+        issued = authority.issue(Use.NODE, machine.name, hosts, CERTIFICATE_DAYS)
+        own.store(f"node-{machine.name}", issued)
+        shutil.copy(trusted, own.path)
+        (own.path / SETTINGS).write_text(_settings(machine, machines))
+        (own.path / UNIT).write_text(resources.files(__package__).joinpath(UNIT).read_text())
+
+
+def _settings(machine: Machine, machines: Sequence[Machine]) -> str:
+    everywhere = "[::]" if ":" in machine.host else "0.0.0.0"
+    own = f"{SETTINGS_DIR}/node-{machine.name}"
+    cluster = ",".join(f"{each.name}={each.address(PEER_PORT)}" for each in machines)
+    return f"""\
+name = "{machine.name}"
+cluster = "{cluster}"
+data_dir = "{STATE_DIR}/data"
+
+client_address = "{everywhere}:{CLIENT_PORT}"
+peer_address = "{everywhere}:{PEER_PORT}"
+# Only metrics and health, without TLS.
+http_address = "{everywhere}:{HTTP_PORT}"
+
+tls_cert_file = "{own}.pem"
+tls_key_file = "{own}.key"
+tls_client_ca_file = "{SETTINGS_DIR}/ca.pem"
+peer_tls_cert_file = "{own}.pem"
+peer_tls_key_file = "{own}.key"
+peer_tls_ca_file = "{SETTINGS_DIR}/ca.pem"
+auth_from_start = true
+"""
