@@ -30,8 +30,7 @@ export PYTHONDONTWRITEBYTECODE :=
 export PATH := $(CURDIR)/$(BIN):$(PATH)
 
 .DEFAULT_GOAL := help
-.PHONY: help install run demo test test-all test-etcd test-zookeeper test-consul test-compiled etcd zookeeper browser gen docs check fix wheel compiler try-install bench peers clean python
-.PHONY: help install run demo test test-all test-etcd test-consul test-eureka test-compiled etcd browser gen docs check fix wheel compiler try-install bench peers clean python
+.PHONY: help install run demo test test-all test-etcd test-zookeeper test-consul test-eureka test-compiled etcd zookeeper browser gen docs check fix wheel compiler try-install bench peers clean python
 
 help: ## List the targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-14s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)

@@ -47,9 +47,9 @@ from coordinator.server.host import NodeHost
 from coordinator.server.open_files import fit_open_files
 from coordinator.server.tasks import Supervisor
 from coordinator.settings.core import Settings
+from coordinator.state.model import SYSTEM
 from coordinator.work.stalls import StallMonitor
 from coordinator.work.workers import Workers
-from coordinator.state.model import SYSTEM
 
 HEALTH_PERIOD_S = 0.1
 HAND_OVER_SHARE = 0.5

@@ -11,6 +11,7 @@ from coordinator_client import Closed, ClusterMismatch, DeadlineExceeded, aio, c
 from coordinator_client._async import watch as watch_module
 from coordinator_client._async import watch_stream
 from coordinator_client._model import calls
+from coordinator_client._process.clock import Liveness, now_s
 from coordinator_client._sync import watch_stream as blocking_watch_stream
 from coordinator_client._transport.failures import CallFailed, Failure
 from coordinator_client.pb import common_pb2, watch_pb2
@@ -227,12 +228,12 @@ async def test_the_immediate_failure_of_a_stream_reaches_its_watch() -> None:
     class Failed:
         """Like all streams while no node can be reached."""
 
-        endpoint = "127.0.0.1:1"
+        endpoint, opened_s, long = "127.0.0.1:1", 0.0, False
 
-        async def next(self) -> None:
+        async def next(self, timeout_s: float) -> None:
             raise CallFailed(Failure(grpc.StatusCode.UNAVAILABLE))
 
-    shared = watch_stream.WatchStream(Failed())
+    shared = watch_stream.WatchStream(Failed(), Liveness(60, 60, now_s()))
     for _ in range(3):
         await asyncio.sleep(0)
     subscription = shared.subscribe()
