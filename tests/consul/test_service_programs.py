@@ -6,6 +6,7 @@ PROGRAMS sets their number, SEED the first seed. A program with different result
 import json
 import os
 import random
+from functools import partial
 
 import dns.message
 import dns.query
@@ -15,6 +16,7 @@ import pytest
 from coordinator.net.naming import split_address
 from tests.consul.comparison import Pair
 from tests.consul.servers import real_consul
+from tests.waiting import wait_until
 
 pytestmark = [pytest.mark.full, pytest.mark.timeout(3_600)]
 
@@ -91,6 +93,8 @@ class Program:
     def __init__(self, pair, chance):
         self.pair, self.chance, self.pick = pair, chance, chance.choice
         self.seen = {}
+        # An id keeps its service, as Consul would leave the old name in its checks.
+        self.names = {id: self.pick(NAMES) for id in IDS}
         self.operations = {
             self.register: 8,
             self.deregister: 2,
@@ -124,7 +128,8 @@ class Program:
         return {"TTL": "1h"} | self.maybe(Status=self.pick(STATUSES), Notes="notes", **more)
 
     def register(self):
-        body = {"Name": self.pick(NAMES), **self.service()}
+        body = self.service()
+        body["Name"] = self.names[body["ID"]]
         body |= self.pick([{}, {"Check": self.check()}, {"Checks": [self.check(), self.check()]}])
         if self.chance.random() < 0.1:
             body |= self.pick(
@@ -170,7 +175,8 @@ class Program:
         self.put(path, enable=self.pick(["true", "false", "false"]), **self.maybe(reason="why"))
 
     def write_catalog(self):
-        service = {"Service": self.pick(NAMES), **self.service()}
+        service = self.service()
+        service["Service"] = self.names[service["ID"]]
         check = {"CheckID": self.pick(CHECKS[:2]), "Name": "a check"}
         check |= self.maybe(Status=self.pick(STATUSES), Output="out", ServiceID=service["ID"])
         body = {"Node": self.pick(NODES), "Address": self.pick(["10.0.1.1", "10.0.1.2"])}
@@ -225,7 +231,7 @@ class Program:
         id, node = self.pick(IDS), self.pick([OWN_NODE, *NODES])
         if not self.pair.real.get("agent/services").json:
             # A caller without services is no node here.
-            self.put("agent/service/register", {"Name": "web", "ID": id})
+            self.put("agent/service/register", {"Name": self.names[id], "ID": id})
         match self.chance.randrange(4):
             case 0:
                 self.read("agent/services", **self.maybe(filter=self.expression("")))
@@ -255,7 +261,12 @@ class Program:
         )
         kind = "A" if "node" in name else "SRV"
         self.pair.log.append(f"DNS {name} {kind}")
-        assert resolved(self.pair.ours, name, kind) == resolved(self.pair.real, name, kind)
+        wanted, ours = (
+            resolved(self.pair.real, name, kind),
+            partial(resolved, self.pair.ours, name, kind),
+        )
+        # The checks of a node reach its instances a moment later.
+        wait_until(lambda: ours() == wanted, 10, lambda: f"{ours()}, not {wanted}")
 
     def finish(self):
         for id in IDS:

@@ -60,7 +60,7 @@ class Catalog:
             if not call.catalog.shows(EVERY):
                 return listing
             # Every Spring program waits here, and need not wake for the result of a check.
-            return listing._replace(index=call.catalog.defined_at)
+            return listing._replace(revision=call.catalog.defined_at)
 
         def render(listing: Listing) -> object:
             matches, on_node = filter_of(call, replies.ServiceNode), node_meta_of(call)

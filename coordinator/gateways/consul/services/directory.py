@@ -30,7 +30,8 @@ class Listing(NamedTuple):
     instances: Sequence[Instance]
     records: Mapping[str, Instance]
     """Those of their nodes, by name."""
-    index: int
+    revision: int
+    """The index of a reply."""
     keys: tuple[Selector, ...]
 
     def record(self, instance: Instance) -> Instance | None:

@@ -231,6 +231,8 @@ class NodeEdit:
         if id == NODE_CHECK or id.partition(":")[0] in RESERVED_CHECKS:
             raise ConsulError(400, f"Invalid check: the ID {id} is reserved")
         if (other := self.owner(id)) is not None and other is not draft:
+            if check.own.type and other.before is not None:
+                check = check._replace(initial=other.before.checks[check_name(id)])
             other.drop(check_name(id))
         if draft.fields.service == NODES:
             check.fields.pop("deregister_critical_after_ms", None)

@@ -69,6 +69,6 @@ async def query(
 
     def look() -> Answer:
         listing = find(directory_of(call, system))
-        return Answer(render(listing), index=listing.index, keys=listing.keys)
+        return Answer(render(listing), index=listing.revision, keys=listing.keys)
 
     return await call.query(look, catalog=True, cached=True)

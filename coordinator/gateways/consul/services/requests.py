@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from typing import Any
 
+from msgspec import field
+
 from coordinator.gateways.consul.documents import Document
 from coordinator.gateways.consul.durations import Duration
 from coordinator.gateways.consul.errors import ConsulError
@@ -28,7 +30,7 @@ class Check(Document):
     ttl: Duration = _NONE
     http: str = ""
     method: str = ""
-    header: dict[str, list[str]] = {}
+    header: dict[str, list[str]] = field(default_factory=dict)
     body: str = ""
     disable_redirects: bool = False
     tls_skip_verify: bool = False
@@ -38,8 +40,8 @@ class Check(Document):
     alias_service: str = ""
     alias_node: str = ""
     # These are refused.
-    args: list[str] = []
-    script_args: list[str] = []
+    args: list[str] = field(default_factory=list)
+    script_args: list[str] = field(default_factory=list)
     script: str = ""
     docker_container_id: str = ""
     udp: str = ""
@@ -77,9 +79,9 @@ class _Service(Document):
     id: str = ""
     address: str = ""
     port: int = 0
-    tags: list[str] = []
-    meta: dict[str, str] = {}
-    tagged_addresses: dict[str, Address] = {}
+    tags: list[str] = field(default_factory=list)
+    meta: dict[str, str] = field(default_factory=dict)
+    tagged_addresses: dict[str, Address] = field(default_factory=dict)
     weights: Weights | None = None
     enable_tag_override: bool = False
     kind: str = ""
@@ -103,7 +105,7 @@ class AgentService(_Service, forbid_unknown_fields=True):
 
     name: str = ""
     check: ServiceCheck | None = None
-    checks: list[ServiceCheck] = []
+    checks: list[ServiceCheck] = field(default_factory=list)
     # These have no effect.
     locality: Any = None
     namespace: str = ""
@@ -126,7 +128,7 @@ class CatalogCheck(Document):
     notes: str = ""
     output: str = ""
     service_id: str = ""
-    definition: dict[str, Any] = {}
+    definition: dict[str, Any] = field(default_factory=dict)
 
 
 class CatalogRegistration(Document):
@@ -136,12 +138,12 @@ class CatalogRegistration(Document):
     node: str = ""
     address: str = ""
     datacenter: str = ""
-    node_meta: dict[str, str] = {}
-    tagged_addresses: dict[str, str] = {}
+    node_meta: dict[str, str] = field(default_factory=dict)
+    tagged_addresses: dict[str, str] = field(default_factory=dict)
     skip_node_update: bool = False
     service: CatalogService | None = None
     check: CatalogCheck | None = None
-    checks: list[CatalogCheck] = []
+    checks: list[CatalogCheck] = field(default_factory=list)
 
 
 class CatalogDeregistration(Document):
