@@ -332,6 +332,8 @@ async def measure(cluster: Cluster, options: argparse.Namespace) -> bool:
         with ProcessPoolExecutor(1, multiprocessing.get_context("spawn")) as pool:
             greedy = asyncio.wrap_future(pool.submit(run_greedy, addresses, options))
             busy = await quiet.use_until(greedy)
+        removed: int | None
+        elections: int | None
         try:
             removed = len(registered - await instances())
             elections = (await client.status()).term - term

@@ -187,8 +187,8 @@ PACKAGES = {
         "structlog grpc coordinator_client.pb coordinator_client._shared.tls coordinator_client.errors",
     ),
     "tools.migration": allow(
-        "errors net.naming gateways.etcd.pb",
-        "click grpc coordinator_client._shared.tls coordinator_client.errors coordinator_client._shared.printing",
+        "errors net.naming gateways.etcd.pb gateways.zookeeper.protocol gateways.zookeeper.requests",
+        "click grpc kazoo coordinator_client._shared.tls coordinator_client.errors coordinator_client._shared.printing",
     ),
     "tools.setup": allow(
         "errors net.naming certificates.names server.gateways settings tools.certs tools.recovery",

@@ -497,7 +497,7 @@ _Time = Annotated[int, msgspec.Meta(ge=0, lt=1 << 62)]
 
 
 class RestoreZnode(msgspec.Struct, frozen=True, gc=False, array_like=True, tag="zr"):
-    """Creates or replaces a znode with the numbers that it has in another ensemble (`model.Znode`), whatever the ACLs.
+    """Creates or replaces a znode with the numbers that it has in another ensemble (`model.Znode`), for a super user.
 
     `created`: the next sequence number of its children. Its parent must exist, and keeps its own.
     """

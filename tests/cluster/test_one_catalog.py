@@ -11,6 +11,7 @@ from collections.abc import Callable, Iterator
 import dns.message
 import dns.query
 import pytest
+from kazoo.client import KazooClient
 
 from coordinator.tools.localcluster.layout import Node, port_of
 from coordinator_client import connect
@@ -52,6 +53,18 @@ def by_etcd(node: Node, port: int) -> Registered:
     succeed(node.client, "POST", "/v3/kv/put", {"key": key, "value": value, "lease": 7})
     yield
     succeed(node.client, "POST", "/v3/lease/revoke", {"ID": 7})
+
+
+def by_zookeeper(node: Node, port: int) -> Registered:
+    client = KazooClient(node.gateways["zookeeper"])
+    client.start(60)
+    try:
+        data = json.dumps({"name": "shop", "id": "zk", "address": HOST, "port": port}).encode()
+        client.create("/services/shop/zk", data, ephemeral=True, makepath=True)
+        yield
+    finally:
+        client.stop()
+        client.close()
 
 
 def by_consul(node: Node, port: int) -> Registered:
@@ -96,6 +109,7 @@ WRITERS: dict[int, Callable[[Node, int], Registered]] = {
     8003: by_etcd,
     8004: by_consul,
     8005: by_eureka,
+    8006: by_zookeeper,
 }
 """By the port of their instance."""
 READERS = (in_library, in_dns, in_consul, in_eureka)

@@ -157,6 +157,7 @@ class Fleet:
             f"--peer-address={node.peer}",
             f"--join={','.join(self.endpoints[:3])}" if joins else f"--cluster={first}",
             f"--cluster-token={self._token}",
+            *([f"--zookeeper-address={node.gateways['zookeeper']}"] if self._proxied else []),
             *self.options.get(number, ()),
         ]
 

@@ -18,6 +18,8 @@ from tests.faults.observers import Change, KeptSession, Observer
 from tests.faults.plan import Fault, describe, make_plan
 from tests.faults.verdict import judge
 from tests.faults.workload import Trace, Worker
+from tests.faults.znode_workload import PREFIX as ZNODES
+from tests.faults.znode_workload import ZnodeWorker
 from tests.linearizability.checker import check
 from tests.linearizability.models import Counter, Register
 from tests.linearizability.search import Verdict
@@ -25,6 +27,7 @@ from tests.linearizability.search import Verdict
 WORKERS = 8
 WORKERS_USUAL = 3
 """Number of clients that use the library normally, and never wait for a node that is down; see `Worker`."""
+ZNODE_WORKERS = 3
 SESSIONS = 3
 WARM_UP_S = 0.7
 AFTER_S = 1.0
@@ -41,6 +44,8 @@ class Round:
     number: int
     faults: list[str]
     acknowledged: int = 0
+    by_zookeeper: int = 0
+    """Further acknowledged writes, of ZooKeeper's clients."""
     unknown: int = 0
     refused: int = 0
     reads: int = 0
@@ -81,7 +86,16 @@ class Report:
 
     def totals(self) -> str:
         """Summarizes all rounds."""
-        names = ("acknowledged", "unknown", "refused", "reads", "unanswered", "terms", "changes")
+        names = (
+            "acknowledged",
+            "by_zookeeper",
+            "unknown",
+            "refused",
+            "reads",
+            "unanswered",
+            "terms",
+            "changes",
+        )
         sums = {name: sum(getattr(one, name) for one in self.rounds) for name in names}
         gaps = sorted(one.longest_gap_s for one in self.rounds)
         wrong = [one.number for one in self.rounds if one.problems]
@@ -147,7 +161,7 @@ async def run_round(
     one = Round(number, [" + ".join(map(describe, step)) for step in plan])
     began_s = time.monotonic()
     trace = Trace()
-    prefix = f"/r{number}/"
+    prefix = f"{ZNODES}/r{number}/"
     term = await fleet.term()
     try:
         history, observers = await _disturb(fleet, one, plan, prefix, trace, f"{seed}/{number}")
@@ -164,6 +178,7 @@ async def run_round(
     fleet.ended.clear()
     one.acknowledged, one.unknown = trace.acknowledged, trace.unknown
     one.refused, one.reads, one.unanswered = len(trace.refused), trace.reads, trace.unanswered
+    one.by_zookeeper = len(trace.by_zookeeper)
     one.longest_gap_s = trace.longest_gap_s()
     one.terms = await fleet.term() - term
     one.took_s = time.monotonic() - began_s
@@ -202,6 +217,11 @@ async def _disturb(
         workers = [
             Worker(f"c{i}", prefix, fleet.endpoints, trace, f"{seed}/{i}", plain=i >= WORKERS_USUAL)
             for i in range(WORKERS)
+        ]
+        addresses = [node.gateways["zookeeper"] for node in fleet.nodes]
+        workers += [
+            ZnodeWorker(f"z{i}", prefix, addresses, trace, f"{seed}/z{i}")
+            for i in range(ZNODE_WORKERS)
         ]
         working = [asyncio.create_task(worker.run(stop)) for worker in workers]
         try:

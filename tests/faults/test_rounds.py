@@ -17,6 +17,7 @@ async def run(path: Path, nodes: int, rounds: int) -> Report:
     wrong = "\n".join(one.line() for one in report.rounds if one.problems)
     assert not wrong, f"seed {seed} of {nodes} nodes:\n{wrong}"
     assert all(one.acknowledged and one.reads for one in report.rounds)
+    assert any(one.by_zookeeper for one in report.rounds)
     return report
 
 

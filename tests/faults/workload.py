@@ -53,6 +53,8 @@ class Trace:
     """For reads that found a value: key, value, and the revision that wrote it."""
     refused: list[str] = field(default_factory=list)
     """Values whose writes certainly had no effect, according to the replies."""
+    by_zookeeper: list[str] = field(default_factory=list)
+    """Values that were acknowledged to ZooKeeper's clients."""
     acknowledged: int = 0
     unknown: int = 0
     reads: int = 0

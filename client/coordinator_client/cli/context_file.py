@@ -35,7 +35,9 @@ class ContextFile:
         contexts, current = content.get("contexts", {}), content.get("current", "")
         if content.get("version") != VERSION or not isinstance(contexts, dict):
             raise InvalidArgument(f"{self.path} is not a file of contexts that this version knows")
-        self.contexts = {name: _checked(each, self.path) for name, each in contexts.items()}
+        self.contexts: dict[str, Context] = {
+            name: _checked(each, self.path) for name, each in contexts.items()
+        }
         self.current = str(current)
         """The name of the context that applies if no endpoints are given; empty: none."""
 

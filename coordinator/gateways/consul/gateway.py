@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
+from functools import partial
 
 import msgspec
 from aiohttp import web
@@ -13,6 +14,7 @@ from coordinator.gateways.consul.callers import Proxies
 from coordinator.gateways.consul.calls import Call, Frame, Route
 from coordinator.gateways.consul.errors import ConsulError, failure
 from coordinator.gateways.consul.services.routes import service_routes
+from coordinator.gateways.consul.session_checks import end_unhealthy
 from coordinator.gateways.consul.sessions import Sessions
 from coordinator.gateways.consul.settings import ConsulSettings
 from coordinator.gateways.interface import Caller, Host
@@ -31,6 +33,7 @@ def setup(host: Host) -> None:
     queries = Queries(system)
     host.on_stop(queries.close)
     host.task("Consul: blocking queries", queries.run)
+    host.task("Consul: checks of sessions", partial(end_unhealthy, system), leader_only=True)
     routes = [
         *kv.ROUTES,
         *txn.ROUTES,

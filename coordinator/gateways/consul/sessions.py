@@ -15,7 +15,8 @@ from coordinator.gateways.consul.documents import Document, decode
 from coordinator.gateways.consul.durations import SECOND, Duration, format_duration, parse_duration
 from coordinator.gateways.consul.entries import last_deletion, read
 from coordinator.gateways.consul.errors import ConsulError
-from coordinator.gateways.consul.session_checks import NODE_ALIVE, require_healthy
+from coordinator.gateways.consul.services.replies import NODE_ALIVE
+from coordinator.gateways.consul.session_checks import require_healthy
 from coordinator.gateways.consul.session_ids import malformed, session_in, uuid_of
 from coordinator.gateways.interface import User
 from coordinator.node.client_sessions import new_session_id
@@ -56,6 +57,7 @@ class Sessions:
 
     def __init__(self, system: User) -> None:
         """`system`: reads the records, to which users have no rights."""
+        self._system = system
         self._node = system.node
         self.routes = (
             Route("PUT", "session/create", self.create),
@@ -75,7 +77,7 @@ class Sessions:
         if len(stored) > limits.session_metadata_size_bytes_max:
             what = "the size of the session's name and checks in bytes"
             raise too_large(what, len(stored), limits.session_metadata_size_bytes_max)
-        await require_healthy(call, record)
+        await require_healthy(call, self._system, record)
         id = new_session_id()
         await call.propose(ConsulSessionOpen(id, ttl_ms, record=stored))
         return reply({"ID": uuid_of(id)})

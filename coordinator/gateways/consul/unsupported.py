@@ -18,6 +18,7 @@ _REFUSALS = {
     "Consul's policies and roles are not supported: a token acts as a user; see `coordctl user` and `coordctl role`": (
         "acl/*"
     ),
+    "Prepared queries are not supported: use /v1/health/service with `filter`, or DNS": "query query/*",
     "This part of Consul's operator API is not supported: see `coordctl member`": "operator/*",
     "There is one datacenter, without namespaces, partitions or peers": (
         "namespace namespaces namespace/* partition partitions partition/* peerings peering/*"

@@ -317,7 +317,7 @@ class Connection(asyncio.Protocol):
                 return False
             future = client.writer.write(
                 client.caller.node,
-                writes.ops_of(request),
+                writes.ops_of(request, client.session),
                 client.identities,
                 self._loop.time() + client.timeout_s,
                 partial(self._read_early, self._unmade[-1]) if self._unmade else None,

@@ -6,6 +6,7 @@ from functools import partial
 
 from coordinator.gateways.interface import Host
 from coordinator.gateways.zookeeper.connection import Connection
+from coordinator.gateways.zookeeper.instances import Instances
 from coordinator.gateways.zookeeper.metrics import ZooKeeperMetrics
 from coordinator.gateways.zookeeper.service import Service
 from coordinator.gateways.zookeeper.settings import ZooKeeperSettings
@@ -14,9 +15,13 @@ from coordinator.state.model import SYSTEM
 
 def setup(host: Host) -> None:
     """Serves ZooKeeper's clients."""
-    service = Service(host.acting_as(SYSTEM).node, host.settings.of(ZooKeeperSettings))
+    system, settings = host.acting_as(SYSTEM), host.settings.of(ZooKeeperSettings)
+    service = Service(system.node, settings)
     host.tcp("zookeeper_address", partial(Connection, service), limit="zookeeper_connections_max")
     host.task("ZooKeeper: renew sessions", service.sessions.renew)
     host.task("ZooKeeper: send events", service.watches.run)
     host.task("ZooKeeper: check connections", service.check_regularly)
+    if settings.zookeeper_services_path:
+        instances = Instances(system, host.acting_as, settings)
+        host.task("ZooKeeper: list instances", instances.run, leader_only=True)
     host.metrics(ZooKeeperMetrics(service))

@@ -11,6 +11,8 @@ EVENT_XID = -1
 PING_XID = -2
 """In place of the number of a request."""
 PASSWORD_SIZE_BYTES = 16
+IMPORT_SCHEME = "coordinator-import"
+"""With this scheme of `addauth`, `import-zookeeper` asks to pass all ACLs."""
 
 
 class Op(enum.IntEnum):
@@ -45,6 +47,8 @@ class Op(enum.IntEnum):
     SET_WATCHES2 = 105
     ADD_WATCH = 106
     WHO_AM_I = 107
+    RESTORE = 20_001
+    """Our own, for `import-zookeeper`."""
 
 
 class Error(enum.IntEnum):

@@ -7,7 +7,7 @@ from collections.abc import Callable
 
 import msgspec
 
-from coordinator.gateways.zookeeper.jute import Reader
+from coordinator.gateways.zookeeper.jute import INT, Reader, buffer
 from coordinator.gateways.zookeeper.protocol import Op, ProtocolError
 
 MULTI_OPS_MAX = 10_000
@@ -74,6 +74,20 @@ class SetAcl(Request, gc=False):
     path: bytes
     acl: tuple[AclEntry, ...]
     version: int
+
+
+class Restore(Request, gc=False):
+    """Creates or replaces a znode with the numbers that it has in another ensemble; see `RestoreZnode`."""
+
+    path: bytes
+    data: bytes | None
+    acl: tuple[AclEntry, ...]
+    version: int
+    aversion: int
+    ctime: int
+    mtime: int
+    created: int
+    ephemeral: bool
 
 
 class Multi(Request, gc=False):
@@ -170,6 +184,22 @@ def _set_acl(op: int, reader: Reader) -> SetAcl:
     return SetAcl(op, reader.string(), reader.vector(acl_entry), reader.int32())
 
 
+def _restore(op: int, reader: Reader) -> Restore:
+    fields = reader.string(), reader.buffer(), reader.vector(acl_entry)
+    numbers = reader.int32(), reader.int32(), reader.int64(), reader.int64(), reader.int32()
+    if min(numbers) < 0:
+        raise ProtocolError("a version or a time is negative")
+    return Restore(op, *fields, *numbers, reader.boolean())
+
+
+def encode_restore(request: Restore) -> bytes:
+    """Returns the fields of the one request that this program also sends."""
+    acl = [INT.pack(perms) + buffer(scheme) + buffer(id) for perms, scheme, id in request.acl]
+    numbers = request.version, request.aversion, request.ctime, request.mtime, request.created
+    head = buffer(request.path) + buffer(request.data) + INT.pack(len(acl))
+    return head + b"".join(acl) + struct.pack("!iiqqi?", *numbers, request.ephemeral)
+
+
 def _multi(op: int, reader: Reader) -> Multi:
     decoders = _WRITE_PARTS if op == Op.MULTI else _READ_PARTS
     parts: list[Request] = []
@@ -229,6 +259,7 @@ _DECODERS: _Decoders = {
     Op.GET_EPHEMERALS: _path,
     Op.GET_ALL_CHILDREN_NUMBER: _path,
     Op.SET_ACL: _set_acl,
+    Op.RESTORE: _restore,
     Op.MULTI: _multi,
     Op.MULTI_READ: _multi,
     Op.ADD_WATCH: _watch_change,

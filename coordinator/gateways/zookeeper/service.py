@@ -12,9 +12,9 @@ from coordinator.access.user_node import UserNode
 from coordinator.errors import RequestError
 from coordinator.gateways.interface import Caller
 from coordinator.gateways.zookeeper import identities, membership, sasl, words
-from coordinator.gateways.zookeeper.client import Client
+from coordinator.gateways.zookeeper.client import SUPER, Client
 from coordinator.gateways.zookeeper.connection import Connection
-from coordinator.gateways.zookeeper.protocol import Error, Op, Refusal
+from coordinator.gateways.zookeeper.protocol import IMPORT_SCHEME, Error, Op, Refusal
 from coordinator.gateways.zookeeper.reads import Reads
 from coordinator.gateways.zookeeper.requests import Auth, Read, Reconfig, Request, SetWatches
 from coordinator.gateways.zookeeper.sessions import Sessions
@@ -73,6 +73,13 @@ class Service:
 
     async def carry_out(self, client: Client, request: Request) -> bytes:
         """Carries out a request that is neither a read nor a write. Raises Refusal, Expired and RequestError."""
+        if isinstance(request, Auth) and request.scheme == IMPORT_SCHEME.encode():
+            if SUPER not in client.identities:
+                if not (self.settings.zookeeper_import and client.unrestricted):
+                    raise Refusal(Error.AUTH_FAILED)
+                client.proven.append(SUPER)
+                client.update_rights()
+            return b""
         if isinstance(request, Auth):
             body = await identities.authenticate(client, request, self._passwords)
             await self.sessions.attach(client)

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from coordinator.errors import ConfigError
 from coordinator.settings.core import Settings
 from coordinator.settings.fields import Section, address, file, limit, switch, text, timing
-from coordinator.state.znodes.paths import check_prefix
+from coordinator.state.znodes.paths import check_prefix, is_path
 
 MIB = 1 << 20
 
@@ -26,6 +26,15 @@ class ZooKeeperSettings(Section):
         "What the keys of znodes begin with; the same on all nodes. A change takes effect only while there are no "
         "znodes.",
         metavar="KEY",
+    )
+    zookeeper_services_path: str = text(
+        "/services",
+        "The znode below which Curator and Spring Cloud Zookeeper register instances, which the catalog then lists; "
+        "the same on all nodes; empty: none.",
+        metavar="PATH",
+    )
+    zookeeper_import: bool = switch(
+        "While authentication is off, let `coordinator import-zookeeper`, and so any client, bypass the ACLs."
     )
     zookeeper_sasl_file: str = file(
         "A JAAS file whose section `Server` has the passwords for SASL DIGEST-MD5; empty: no SASL."
@@ -56,6 +65,11 @@ class ZooKeeperSettings(Section):
             check_prefix(self.zookeeper_prefix.encode())
         except ValueError as error:
             raise ConfigError(f"zookeeper_prefix: {error}") from None
+        path = self.zookeeper_services_path
+        if path and (path == "/" or not is_path(path.encode())):
+            raise ConfigError(
+                f"zookeeper_services_path must be a path like /services, not {path!r}"
+            )
         if self.zookeeper_session_timeout_ms_min > self.zookeeper_session_timeout_ms_max:
             raise ConfigError(
                 "timing.zookeeper_session_timeout_ms_min is above timing.zookeeper_session_timeout_ms_max"

@@ -10,6 +10,7 @@ from coordinator.gateways.zookeeper.requests import (
     Create,
     Multi,
     Request,
+    Restore,
     SetAcl,
     SetData,
     Versioned,
@@ -18,6 +19,7 @@ from coordinator.state.commands import (
     CheckZnode,
     CreateZnode,
     DeleteZnode,
+    RestoreZnode,
     SetZnodeAcl,
     SetZnodeData,
     ZnodeOp,
@@ -27,15 +29,19 @@ from coordinator.state.results import ZnodeDone, ZnodeResult
 from coordinator.state.znodes.acls import OPEN
 
 _CREATES = frozenset({Op.CREATE, Op.CREATE2, Op.CREATE_CONTAINER, Op.CREATE_TTL})
-OPS = _CREATES | {Op.DELETE, Op.SET_DATA, Op.SET_ACL, Op.CHECK, Op.MULTI}
+OPS = _CREATES | {Op.DELETE, Op.SET_DATA, Op.SET_ACL, Op.CHECK, Op.MULTI, Op.RESTORE}
 ENDING = frozenset[int]({Error.SESSION_EXPIRED, Error.SESSION_MOVED})
 """The errors after which the connection is closed."""
 
 _OPEN_ENTRIES = ((31, b"world", b"anyone"),)
 
 
-def ops_of(request: Request) -> tuple[ZnodeOp, ...]:
-    """Returns the operations of a request."""
+def ops_of(request: Request, session: int) -> tuple[ZnodeOp, ...]:
+    """Returns the operations of a request of a session."""
+    if isinstance(request, Restore):
+        numbers = request.version, request.aversion, request.ctime, request.mtime, request.created
+        owner = session if request.ephemeral else 0
+        return (RestoreZnode(request.path, request.data, _acl(request.acl), *numbers, 0, owner),)
     return tuple(map(_op, request.parts)) if isinstance(request, Multi) else (_op(request),)
 
 

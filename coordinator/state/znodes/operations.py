@@ -25,6 +25,7 @@ from coordinator.state.model import (
     Cause,
     DetailedKeyValue,
     Event,
+    Identity,
     Stamp,
     Znode,
     ZnodeStep,
@@ -227,6 +228,8 @@ class Multi:
 
     def _restore(self, op: RestoreZnode, key: bytes, old: Entry | None) -> ZnodeDone | ZnodeError:
         change = self._change
+        if Identity(acls.SUPER, "") not in self._command.identities:
+            return ZnodeError.NO_AUTH
         acl = acls.to_store(op.acl, ())
         if acl is None:
             return ZnodeError.INVALID_ACL

@@ -5,18 +5,16 @@ from __future__ import annotations
 import asyncio
 import contextlib
 from collections.abc import AsyncIterator, Callable, Iterable, Iterator, Sequence
-from dataclasses import dataclass, field
 from typing import Any
 
 from coordinator.gateways.etcd.pb import kv_pb2, mvcc_pb2
-from coordinator.tools.migration.store import Compacted, Store, StoreError
+from coordinator.tools.migration.report import Difference, Report, StoreError
+from coordinator.tools.migration.store import Compacted, Store
 
 LEASES_PERIOD_S = 1.0
 """How often leases in the target are renewed, while they exist in the source."""
 TTL_S_MIN = 5
 """The shortest TTL in the target. It must be longer than the time between two renewals."""
-DIFFERENCES_MAX = 20
-"""Differences that are reported; all are counted."""
 OPS_MAX = 100
 """Operations in one transaction; etcd's limit is 128."""
 SIZE_BYTES_MAX = 1024 * 1024
@@ -71,17 +69,6 @@ def transactions(ops: Sequence[kv_pb2.RequestOp]) -> Iterator[list[kv_pb2.Reques
         yield group
 
 
-@dataclass(frozen=True)
-class Difference:
-    """A key that differs between the stores."""
-
-    key: bytes
-    what: str
-
-    def __str__(self) -> str:
-        return f"{self.key!r} {self.what}"
-
-
 def compare(
     source: mvcc_pb2.KeyValue | None, target: mvcc_pb2.KeyValue | None
 ) -> Difference | None:
@@ -95,20 +82,6 @@ def compare(
     if bool(source.lease) != bool(target.lease):
         return Difference(source.key, "has a lease in one of them only")
     return None
-
-
-@dataclass
-class Report:
-    """The result."""
-
-    copied: int = 0
-    followed: int = 0
-    """The number of mirrored revisions."""
-    revision: int = 0
-    """The revision of the source that the target is a copy of."""
-    compared: int = 0
-    differences: int = 0
-    shown: list[Difference] = field(default_factory=list)
 
 
 class Mirror:
@@ -225,12 +198,7 @@ class Mirror:
         report = self.report
         _, now = await self._target.count(*self._bounds)
         async for source, target in self._pairs(report.revision, now):
-            report.compared += 1
-            difference = compare(source, target)
-            if difference is not None:
-                report.differences += 1
-                if len(report.shown) < DIFFERENCES_MAX:
-                    report.shown.append(difference)
+            report.count(compare(source, target))
 
     async def _pairs(
         self, revision: int, target_revision: int

@@ -11,6 +11,7 @@ import grpc
 
 from coordinator.errors import CoordinatorError
 from coordinator.gateways.etcd.pb import kv_pb2, lease_pb2, mvcc_pb2, watch_pb2
+from coordinator.tools.migration.report import StoreError
 from coordinator_client._shared.tls import Secured, explain
 
 CALL_S = 10.0
@@ -22,10 +23,6 @@ PAGE_SIZE_BYTES_MAX = 256 * 1024 * 1024
 """The largest reply: etcd may send this much for PAGE_KEYS keys of the largest size."""
 _TEMPORARY = frozenset({grpc.StatusCode.UNAVAILABLE, grpc.StatusCode.DEADLINE_EXCEEDED})
 _NOT_FOUND = frozenset({grpc.StatusCode.NOT_FOUND})
-
-
-class StoreError(CoordinatorError):
-    """A store does not reply, or refuses a call; the message is for users."""
 
 
 class Replaced(StoreError):

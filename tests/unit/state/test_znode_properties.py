@@ -54,7 +54,7 @@ class ZnodeWorkload(Workload):
         if dice < 0.465:
             return ResumeZnodes(session)
         ops = tuple(self._znode_op() for _ in range(self.choice([1, 1, 1, 2, 2, 4])))
-        identities = self.choice([(), (Identity("digest", "ann:x"),)])
+        identities = self.choice([(), (Identity("digest", "ann:x"),), SUPER])
         if dice < 0.85:
             return WriteZnodes(ops, identities)
         self._next[session] += 1

@@ -229,7 +229,8 @@ def test_containers_and_ttl_nodes_are_removed_only_when_due():
 def test_a_restored_znode_keeps_its_numbers():
     tree = Tree()
     parent = RestoreZnode(b"/a", None, ANNS, 7, 2, 11, 12, created=40)
-    tree.multi(parent, RestoreZnode(b"/a/b", b"", OPEN))
+    assert tree.multi(parent).error is ZnodeError.NO_AUTH
+    tree.multi(parent, RestoreZnode(b"/a/b", b"", OPEN), identities=(Identity("super", ""),))
     assert tree.znodes.stat(b"/a") == Stat(2, 2, 11, 12, 7, 79, 2, 0, 0, 1, 2)
     assert tree.multi(create(b"/a/", 2), identities=(ANN,)).done[0].path == b"/a/0000000040"
 

@@ -100,11 +100,6 @@ class Directory:
             instances += self._visible.service(name)
         return self._of_all_services(instances)
 
-    def check_status(self, node: str, check_id: str) -> str | None:
-        """Returns the status of a check of a node or of one of its services; None: there is no such check."""
-        checks = self.node(node).checks()
-        return next((check.status for check in checks if check.check_id == check_id), None)
-
     def _of_all_services(self, instances: list[Instance]) -> Listing:
         visible, records = self._visible, self._records(instances)
         index = visible.revision

@@ -1,0 +1,83 @@
+"""Instances that Curator registers as znodes are in the catalog."""
+
+from __future__ import annotations
+
+import json
+
+import pytest
+
+from coordinator.catalog.instances import parse_object
+from coordinator.gateways.zookeeper.instances import registration_of
+from coordinator.gateways.zookeeper.protocol import Op
+from coordinator.state.commands import (
+    AddRole,
+    AddUser,
+    EnableAuth,
+    GrantPermission,
+    GrantRole,
+    Put,
+    Write,
+)
+from coordinator.state.model import Access, Permission
+from tests.waiting import until
+from tests.zookeeper import messages
+from tests.zookeeper.messages import create, delete, set_data
+
+EPHEMERAL = 1
+
+
+def spring(port=8080, status="UP", **fields) -> bytes:
+    payload = {"@class": "x", "metadata": {"instance_status": status, "n": 1}}
+    return json.dumps({"address": "10.0.0.7", "port": port, "payload": payload, **fields}).encode()
+
+
+def listed(members, key: bytes = b"/services/web/instances/a"):
+    found = members.bus.nodes[0].state.get(key)
+    return found and parse_object(found.value)
+
+
+async def test_an_instance_follows_its_znode_and_ends_with_its_session(members) -> None:
+    talk = await members.connect(1)
+    await talk.do(create(b"/services"), create(b"/services/Web"))
+    await talk.do(create(b"/services/Web/a", spring(), EPHEMERAL))
+    await until(lambda: listed(members))
+    assert listed(members)["interface"] == "zookeeper"
+    await talk.do(set_data(b"/services/Web/a", spring(81, "OUT_OF_SERVICE")))
+    await until(lambda: listed(members)["port"] == 81)
+    assert listed(members, b"/services/web/state/a")["state"] == "maintenance"
+    await talk.do(delete(b"/services/Web/a"))
+    await until(lambda: not listed(members))
+    await talk.do(create(b"/services/Web/a", spring(), EPHEMERAL))
+    await until(lambda: listed(members))
+    await talk.do((Op.CLOSE_SESSION, messages.fields()))
+    state = members.bus.nodes[1].state
+    assert state.get(b"/services/web/instances/a") is state.get(b"/services/web/state/a") is None
+
+
+async def test_an_instance_of_another_interface_is_left_alone(members) -> None:
+    await members.put(b"/services/web/instances/a", b'{"address": "10.0.0.1", "port": 1}')
+    await members.put(b"/zk/services/web/a", spring())
+    await members.put(b"/zk/services/web/b", spring())
+    await until(lambda: listed(members, b"/services/web/instances/b"))
+    assert listed(members)["port"] == 1
+
+
+async def test_the_author_needs_the_right_to_register(members) -> None:
+    await members.change(AddUser("root"), GrantRole("root", "root"), EnableAuth(b"s" * 32))
+    await members.change(AddUser("ann"), AddRole("team"), GrantRole("ann", "team"))
+    for low, high in ((b"/zk/", b"/zk0"), (b"/services/own/", b"/services/own0")):
+        await members.change(GrantPermission("team", Permission(low, high, Access.READ_WRITE)))
+    for key in (b"/zk/services/web/a", b"/zk/services/own/a"):
+        await members.propose(Write(Put(key, spring()), author="ann"))
+    await until(lambda: listed(members, b"/services/own/instances/a"))
+    assert not listed(members)
+
+
+@pytest.mark.parametrize("data", [b"", b"[]", b"{}", b'{"address": 1}', b"[" * 50_000])
+def test_other_data_is_no_instance(data: bytes) -> None:
+    assert registration_of("web", "a", data) is None
+
+
+def test_a_port_for_tls() -> None:
+    found = registration_of("web", "a", spring(None, sslPort=8443))
+    assert (found.port, found.ports["https"].number) == (8443, 8443)
