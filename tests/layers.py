@@ -83,7 +83,7 @@ PACKAGES = {
     ),
     "api": allow(
         "errors settings.core net.rpc net.protobuf net.naming access audit catalog node.expiry node.messages "
-        f"state.past state.view {NODE}",
+        f"state.accounts state.past state.view {NODE}",
         "coordinator_client.pb coordinator_client._shared.service_rules google.protobuf structlog",
     ),
     "net.grpc.front": allow(

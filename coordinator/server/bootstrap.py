@@ -97,7 +97,6 @@ async def find_initial_cluster(settings: Settings) -> InitialCluster:
     Raises ConfigError if the configuration doesn't allow to start, or the data folder belongs to another member, and
     DamageError.
     """
-    await await_own_names(settings)
     identity = read_identity(Path(settings.data_dir))
     if identity is not None:
         return _from_identity(identity, settings)

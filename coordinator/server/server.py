@@ -39,7 +39,7 @@ from coordinator.node.freed_memory import return_freed_memory
 from coordinator.node.member import MemberNode
 from coordinator.schemas.prover import Prover
 from coordinator.server import readiness
-from coordinator.server.bootstrap import InitialCluster, find_initial_cluster
+from coordinator.server.bootstrap import InitialCluster, await_own_names, find_initial_cluster
 from coordinator.server.first_steps import promote_itself, turn_authentication_on
 from coordinator.server.garbage_collection import GcFreezer
 from coordinator.server.gateways import GATEWAYS
@@ -372,7 +372,12 @@ async def serve(settings: Settings) -> None:
     peer_tls_of(settings)
     if settings.audit_log_file:
         check_file(Path(settings.audit_log_file))
-    finding = asyncio.create_task(find_initial_cluster(settings))
+
+    async def find() -> InitialCluster:
+        await await_own_names(settings)
+        return await find_initial_cluster(settings)
+
+    finding = asyncio.create_task(find())
     await asyncio.wait({finding, stopped}, return_when=asyncio.FIRST_COMPLETED)
     if not finding.done():
         finding.cancel()

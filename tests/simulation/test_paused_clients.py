@@ -98,7 +98,7 @@ class World:
     async def log_in_again(self, endpoint, failure, number):
         return failure
 
-    def leave(self, endpoint: str) -> None:
+    def leave(self, endpoint: str, began_s: float | None = None) -> None:
         self.node = (int(endpoint) + 1) % 3
 
     async def start(self) -> None:

@@ -24,7 +24,7 @@ from coordinator.state.commands import (
     SessionOpen,
     Write,
 )
-from coordinator.state.model import SYSTEM, Access, Permission
+from coordinator.state.model import SYSTEM, Access, ApiToken, Permission
 from coordinator_client.pb import (
     auth_pb2,
     cluster_pb2,
@@ -235,6 +235,8 @@ def test_secrets_are_left_out(change: Any) -> None:
     fields = {name: values.get(name, "x") for name in change.__struct_fields__}
     if "permission" in fields:
         fields["permission"] = Permission(b"x", None, Access.READ)
+    if "token" in fields:
+        fields["token"] = ApiToken("x", b"SECRET")
     if "key" in fields:
         fields |= {"key": b"x", "end": None}
     event = describe_command(ChangeAccounts(change(**fields)))

@@ -20,6 +20,7 @@ from coordinator.node.space import grows
 from coordinator.state import accounts, commands, machine
 from coordinator.state.commands import (
     AccountChange,
+    AddUser,
     ChangeAccounts,
     DecodedProposal,
     DigestCheck,
@@ -88,7 +89,8 @@ async def test_not_even_root_may_propose(command, reason, method):
 
 
 def test_every_change_of_accounts_can_be_applied():
-    assert set(accounts._CHANGES) == set(get_args(AccountChange))
+    # `AddUser` also needs the revision of the store, so `Accounts` handles it before the table.
+    assert {*accounts._CHANGES, AddUser} == set(get_args(AccountChange))
 
 
 def test_the_audit_log_refuses_what_it_cannot_describe():
