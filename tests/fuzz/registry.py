@@ -11,6 +11,7 @@ from tests.fuzz import (
     flags,
     frames,
     http_api,
+    consul_filters,
     redis_requests,
     services,
     states,
@@ -31,6 +32,7 @@ TARGETS: list[Target] = [
     *calls.TARGETS,
     *http_api.TARGETS,
     *redis_requests.TARGETS,
+    *consul_filters.TARGETS,
     *eureka.TARGETS,
     *zookeeper_requests.TARGETS,
 ]

@@ -13,6 +13,20 @@ def of_services(name: str, module: str, old: str, new: str, *tests: str) -> Muta
 
 
 MUTATIONS = [
+    Mutation(
+        "the-check-of-a-remote-caller-stays-off-the-loopback",
+        "coordinator/checks/probes.py",
+        "if not check.loopback and address.loopback:",
+        "if False:",
+        "tests/unit/checks/test_consul_features.py",
+    ),
+    Mutation(
+        "the-index-of-a-service-does-not-fall-when-it-is-gone",
+        "coordinator/catalog/index.py",
+        "            self._dropped_at = service.revision\n",
+        "",
+        "tests/unit/gateways/consul/test_services.py",
+    ),
     of_services(
         "a-busy-catalog-does-not-report-a-newer-revision",
         "catalog/catalog",

@@ -1,1 +1,1 @@
-"""Consul's services, nodes and checks, as a view of the catalog. DESIGN.md describes how they are stored."""
+"""Consul's services, nodes and checks, as a view of the catalog. `records.py` describes what is stored for them."""

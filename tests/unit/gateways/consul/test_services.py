@@ -1,0 +1,173 @@
+"""Services and checks: what differs from Consul, whose answers tests/consul/ compares."""
+
+import asyncio
+
+import pytest
+
+from coordinator.catalog.registration import Registration, deregister, register
+from coordinator.gateways.consul.callers import Proxies
+from coordinator.state.model import Access
+from tests.unit.checks.stage import target
+from tests.unit.gateways.consul.conftest import serving
+from tests.waiting import soon, until
+
+REGISTER = "agent/service/register"
+A, B = ({"X_Forwarded_For": address} for address in ("192.0.2.1", "192.0.2.2"))
+WEB = {"Name": "web", "Port": 80}
+
+
+@pytest.fixture
+async def consul():
+    """Behind a proxy, and without the gateway that would run checks."""
+    async with serving(consul_proxies=("127.0.0.1/32",)) as consul:
+        yield consul
+
+
+async def put(consul, path, body=None, **headers):
+    answer = await consul.put(path, body, **headers)
+    assert answer.status == 200, answer.text
+    await consul.hosted.catalog.reach(consul.node.state.revision, soon())
+
+
+def instances(consul, name="web"):
+    return consul.hosted.catalog.service(name)
+
+
+async def test_the_caller_stands_for_its_node(consul):
+    await put(consul, REGISTER, WEB, **A)
+    await put(consul, REGISTER, WEB | {"Port": 81}, **B)
+    assert [(i.full_id, i.address) for i in instances(consul)] == [
+        ("web@ip-192-0-2-1", "192.0.2.1"),
+        ("web@ip-192-0-2-2", "192.0.2.2"),
+    ]
+    assert (await consul.get("agent/services", **B)).json["web"]["Port"] == 81
+    assert (await consul.get("agent/services")).json == {}
+    assert (await consul.get("agent/self", **A)).json["Config"]["NodeName"] == "ip-192-0-2-1"
+    await put(consul, "agent/service/deregister/web", **A)
+    (entry,) = (await consul.get("health/service/WEB")).json
+    assert (entry["Node"]["Address"], entry["Service"]["Address"]) == ("192.0.2.2", "")
+
+
+@pytest.mark.parametrize("host", ["localhost", "a.LOCALHOST.", "127.1", "[::1]", "0.0.0.0", ""])
+async def test_the_loopback_in_a_check_is_the_callers(consul, host):
+    checks = [{"HTTP": f"http://u:p@{host}:80/a b"}, {"TCP": f"{host}:80"}, {"GRPC": f"{host}:80/s"}]
+    await put(consul, REGISTER, WEB | {"Checks": [c | {"Interval": "1s"} for c in checks]}, **A)
+    http, tcp, grpc = instances(consul)[0].check_definitions.values()
+    assert http["url"] == "http://192.0.2.1:80/a%20b"
+    assert http["headers"]["Authorization"] == "Basic dTpw"
+    assert (tcp["host"], grpc["host"], grpc["service"]) == ("192.0.2.1", "192.0.2.1", "s")
+    assert [check["loopback"] for check in (http, tcp, grpc)] == [False] * 3
+
+
+def test_the_loopback_of_a_proxy_is_the_proxy():
+    assert Proxies(["192.0.2.9/32"]).address_of("192.0.2.9", ["127.0.0.1"]) == "192.0.2.9"
+
+
+async def test_a_repeated_report_is_a_keep_alive(consul):
+    body = WEB | {"Check": {"TTL": "1h"}}
+    await put(consul, REGISTER, body)
+    await put(consul, "agent/check/pass/service:web")
+    state = consul.node.state
+    revision = state.revision
+    await put(consul, "agent/check/pass/service:web")
+    await put(consul, REGISTER, body)
+    assert (state.revision, state.session_count) == (revision, 1) and instances(consul)[0].healthy
+    await put(consul, "agent/service/deregister/web")
+    assert (state.key_count, state.session_count) == (0, 0)
+    assert (await consul.put("agent/check/pass/service:web")).status == 404
+
+
+async def test_checks_run_and_count_in_every_interface():
+    async with serving(gateways=["health checks"]) as consul, target() as server:
+
+        async def becomes(status, name="web"):
+            await until(lambda: instances(consul, name)[0].state.status == status, 30)
+
+        check = {"TCP": f"localhost:{server.port}", "Interval": "1s"}
+        await put(consul, REGISTER, WEB | {"Check": check})
+        await put(consul, REGISTER, {"Name": "side", "Check": {"AliasService": "web"}})
+        await becomes("passing", "side")
+        await put(consul, "agent/maintenance?enable=true")
+        assert (await consul.get("health/service/web?passing")).json == []
+        await becomes("critical")
+        await put(consul, "agent/maintenance?enable=false")
+        await becomes("passing")
+        assert instances(consul, "consul-nodes") == ()
+        await put(consul, REGISTER, {"Name": "job", "Check": {"TTL": "1ms", "Status": "passing"}})
+        await becomes("critical", "job")
+        assert (await consul.get("health/checks/job")).json[0]["Output"] == "TTL expired"
+
+
+async def test_instances_of_other_interfaces_are_found_until_they_are_gone(consul):
+    mine = Registration(service="Pay_Out", id="a:1", address="192.0.2.7", port=80, zone="z")
+    await register(consul.node, mine, soon())
+    assert "pay_out" in (await consul.get("catalog/services")).json
+    found = await consul.get("health/service/pay-out?passing")
+    (entry,) = found.json
+    assert (entry["Node"]["Node"], entry["Service"]["ID"]) == ("ip-192-0-2-7", "a:1")
+    assert entry["Service"]["Meta"] == {"zone": "z"}
+    assert [check["CheckID"] for check in entry["Checks"]] == ["serfHealth", "_service_state:a:1"]
+    waiting = asyncio.create_task(consul.get(f"health/service/pay-out?index={found.index}"))
+    await deregister(consul.node, "Pay_Out", "a:1", soon())
+    gone = await waiting
+    assert gone.json == [] and gone.index > found.index
+
+
+async def test_rights(consul):
+    await put(consul, REGISTER, {"Name": "secret"})
+    parts = (f"/services/web/{part}/".encode() for part in ("instances", "state", "checks"))
+    writer = await consul.user("writer", *parts)
+    reader = await consul.user("reader", b"/services/web/", access=Access.READ)
+    await put(consul, REGISTER, WEB | {"Check": {"TTL": "1h"}}, **writer)
+    await put(consul, "agent/check/pass/service:web", **writer)
+    assert [*(await consul.get("agent/services", **writer)).json] == ["web"]
+    assert (await consul.get("catalog/services", **reader)).json == {"web": []}
+    assert (await consul.get("health/service/secret", **reader)).json == []
+    assert (await consul.get("catalog/services")).json == {}
+    assert (await consul.get("agent/services")).json == {}
+    for path, body, user in (
+        (REGISTER, WEB, {}),
+        (REGISTER, WEB, reader),
+        (REGISTER, WEB | {"ID": "secret"}, writer),
+        ("agent/check/pass/service:web", None, reader),
+        ("agent/service/deregister/secret", None, writer),
+        ("agent/maintenance?enable=true", None, writer),
+    ):
+        assert (await consul.put(path, body, **user)).status == 403, path
+
+
+async def test_bad_registrations_write_nothing(consul):
+    for more, status, text in (
+        ({"Check": {"Args": ["true"], "Interval": "1s"}}, 500, "Scripts are disabled"),
+        ({"Check": {"UDP": "localhost:1", "Interval": "1s"}}, 400, "only HTTP"),
+        ({"Check": {"HTTP": "localhost", "Interval": "1s"}}, 400, "not a URL"),
+        ({"Check": {"TCP": "localhost:x", "Interval": "1s"}}, 400, "not host:port"),
+        ({"Check": {"TTL": "25h"}}, 400, "at most 86400s"),
+        ({"Check": {"TTL": "1s", "CheckID": "serfHealth"}}, 400, "reserved"),
+        ({"Checks": [{"TTL": "1s"}] * 32}, 400, "31 checks"),
+        ({"Connect": {"SidecarService": {}}}, 501, "service mesh"),
+        ({"Name": "Consul_Nodes"}, 400, "reserved"),
+        ({"Name": "a/b"}, 400, "service"),
+        ({"Port": 70_000}, 400, "port"),
+        ({"Port": "80"}, 400, "decode failed"),
+        ({"Address": "a b"}, 400, "address"),
+    ):
+        answer = await consul.put(REGISTER, WEB | more)
+        assert answer.status == status and text in answer.text, (more, answer.text)
+    assert (consul.node.state.key_count, consul.node.state.session_count) == (0, 0)
+
+
+async def test_filters_have_limits(consul):
+    await put(consul, REGISTER, WEB | {"Meta": {"a": "x" * 16_000}, "Tags": ["blue"]})
+    for expression, status in (
+        ("blue in Service.Tags and not Service.Port == 81", 200),
+        ("Service.Service matches `(w*)*eb`", 200),
+        ("Service.Meta.a matches `x{200}y`", 400),
+        ("Service.Meta.a matches `(x{999}){999}`", 500),
+        ("(" * 99 + "Service.Port == 80" + ")" * 99, 500),
+    ):
+        # The second request gets the answer that the first has left.
+        for _ in range(2):
+            query = "".join(f"%{byte:02x}" for byte in expression.encode())
+            answer = await consul.get(f"health/service/web?filter={query}")
+            assert answer.status == status and (status != 200 or len(answer.json) == 1), expression

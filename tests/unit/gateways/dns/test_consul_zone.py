@@ -1,0 +1,39 @@
+"""Names below Consul's domain."""
+
+import pytest
+
+from coordinator.gateways.dns.consul_zone import ConsulZone
+from coordinator.gateways.dns.messages import ServerInfo
+from coordinator.gateways.dns.rate_limit import ResponseRateLimit
+from coordinator.gateways.dns.responder import Responder
+from tests.unit.gateways.dns.stage import Stock, ask, code, make_zone, texts
+
+SRV = "SRV 1 1 80 0a000007.addr.dc1.consul."
+
+
+@pytest.mark.parametrize(
+    ("name", "type", "wanted"),
+    [
+        ("web.service.consul.", "SRV", SRV),
+        ("blue.WEB.service.dc1.dc.consul.", "A", "A 10.0.0.7"),
+        ("_web._tcp.consul.", "SRV", SRV),
+        ("_web._blue.service.dc1.consul.", "SRV", SRV),
+        ("0a000007.addr.dc1.consul.", "A", "A 10.0.0.7"),
+        ("ip-10-0-0-7.node.consul.", "A", "A 10.0.0.7"),
+        ("consul.service.consul.", "A", "A 192.0.2.53"),
+        ("web.service.coordinator.", "A", "A 10.0.0.7"),
+        ("dc1.consul.", "A", "NOERROR"),
+        ("down.service.coordinator.", "A", "NOERROR"),
+        ("down.service.consul.", "A", "NXDOMAIN"),
+        ("other.node.consul.", "A", "NXDOMAIN"),
+        ("web.service.dc2.consul.", "A", "SERVFAIL"),
+    ],
+)
+def test_names(name, type, wanted):
+    stock = Stock()
+    stock.add("web", "a", "10.0.0.7", tags=["blue"])
+    stock.add("down", "a", "10.0.0.8", state="critical")
+    servers = [bytes([192, 0, 2, 53])]
+    zone = ConsulZone(make_zone(stock), stock, (b"consul",), "dc1", 0, 0, lambda: servers)
+    answer = ask(Responder(zone, ServerInfo(1232), ResponseRateLimit(1000)), name, type)
+    assert (texts(answer.answer) or [code(answer)]) == [wanted]
