@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from tests.fuzz import (
     calls,
+    consul_filters,
     documents,
     engines,
     eureka,
@@ -11,7 +12,6 @@ from tests.fuzz import (
     flags,
     frames,
     http_api,
-    consul_filters,
     redis_requests,
     services,
     states,

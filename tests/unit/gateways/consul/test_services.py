@@ -1,6 +1,7 @@
 """Services and checks: what differs from Consul, whose answers tests/consul/ compares."""
 
 import asyncio
+from dataclasses import replace
 
 import pytest
 
@@ -50,13 +51,24 @@ async def test_the_caller_stands_for_its_node(consul):
 
 @pytest.mark.parametrize("host", ["localhost", "a.LOCALHOST.", "127.1", "[::1]", "0.0.0.0", ""])
 async def test_the_loopback_in_a_check_is_the_callers(consul, host):
-    checks = [{"HTTP": f"http://u:p@{host}:80/a b"}, {"TCP": f"{host}:80"}, {"GRPC": f"{host}:80/s"}]
+    checks = [
+        {"HTTP": f"http://u:p@{host}:80/a b"},
+        {"TCP": f"{host}:80"},
+        {"GRPC": f"{host}:80/s"},
+    ]
     await put(consul, REGISTER, WEB | {"Checks": [c | {"Interval": "1s"} for c in checks]}, **A)
     http, tcp, grpc = instances(consul)[0].check_definitions.values()
     assert http["url"] == "http://192.0.2.1:80/a%20b"
     assert http["headers"]["Authorization"] == "Basic dTpw"
     assert (tcp["host"], grpc["host"], grpc["service"]) == ("192.0.2.1", "192.0.2.1", "s")
     assert [check["loopback"] for check in (http, tcp, grpc)] == [False] * 3
+
+
+async def test_a_caller_on_the_loopback_has_the_address_of_this_node(consul):
+    consul.node.member = replace(consul.node.member, address="192.0.2.5:2380")
+    await put(consul, REGISTER, WEB | {"Check": {"TCP": "localhost:80", "Interval": "1s"}})
+    (check,) = instances(consul)[0].check_definitions.values()
+    assert (check["host"], check["loopback"]) == ("192.0.2.5", False)
 
 
 def test_the_loopback_of_a_proxy_is_the_proxy():
@@ -79,6 +91,7 @@ async def test_a_repeated_report_is_a_keep_alive(consul):
 
 async def test_checks_run_and_count_in_every_interface():
     async with serving(gateways=["health checks"]) as consul, target() as server:
+        consul.node.member = replace(consul.node.member, address="127.0.0.1:1")
 
         async def becomes(status, name="web"):
             await until(lambda: instances(consul, name)[0].state.status == status, 30)

@@ -1,0 +1,211 @@
+"""Unmodified programs register and find services while nodes are killed."""
+
+import contextlib
+import itertools
+import json
+import shutil
+import subprocess
+import sys
+import time
+import urllib.request
+
+import pytest
+
+from coordinator_client import connect
+from tests.clients import packages
+from tests.consul.servers import Api, environment
+from tests.consul.test_clients import GO_CLIENT, PROGRAMS, address, kill_nodes
+from tests.ports import find_free_ports
+from tests.waiting import wait_until
+
+__all__ = ["address"]
+
+pytestmark = [pytest.mark.full, pytest.mark.timeout(900)]
+
+WAIT_S = 120
+TEMPLATE = "github.com/hashicorp/consul-template@v0.41.1"
+
+SERVER = """
+import http.server, sys
+from coordinator_client import connect
+
+class Handler(http.server.BaseHTTPRequestHandler):
+    def do_GET(self):
+        self.send_response(200)
+        self.end_headers()
+        self.wfile.write(sys.argv[2].encode())
+
+server = http.server.ThreadingHTTPServer(("127.0.0.1", 0), Handler)
+tags = ["traefik.enable=true", 'traefik.http.routers.web.rule=PathPrefix("/") || Host(`a.example`)']
+with connect(sys.argv[1]) as client, client.register("web", "127.0.0.1", server.server_port, tags=tags):
+    server.serve_forever()
+"""
+
+
+@contextlib.contextmanager
+def running(log, *command, **options):
+    with (
+        log.open("w") as output,
+        subprocess.Popen(command, stdout=output, **({"stderr": output} | options)) as process,
+    ):
+        try:
+            yield process
+        finally:
+            process.kill()
+
+
+def fetch(port, path="/"):
+    """Returns the body of a response; empty for any failure."""
+    opener = urllib.request.build_opener(urllib.request.ProxyHandler({}))
+    try:
+        with opener.open(f"http://127.0.0.1:{port}{path}", timeout=10) as response:
+            return response.read().decode()
+    except OSError:
+        return ""
+
+
+def wait_logged(condition, log):
+    wait_until(condition, WAIT_S, lambda: log.read_text()[-3000:])
+
+
+@pytest.fixture
+def client(cluster):
+    with connect(",".join(cluster.endpoints)) as client:
+        yield client
+
+
+def follow_changes(cluster, client, shows, log):
+    """Registers `web` with one port after the other while nodes are killed; `shows` tells whether one is seen alone."""
+
+    def progress():
+        cluster.wait_ready()
+        (port,) = find_free_ports(1)
+        with client.register("web", "127.0.0.1", port):
+            wait_logged(lambda: shows(port), log)
+
+    kill_nodes(cluster, progress)
+
+
+def py_consul():
+    return [packages.python_with("py-consul"), str(PROGRAMS / "services_py_consul.py")]
+
+
+def node_consul():
+    folder = packages.npm("consul@2.0.1", name="node-consul")
+    return ["node", shutil.copy(PROGRAMS / "services.js", folder)]
+
+
+def go_client():
+    return [packages.go(PROGRAMS / "services.go", "go-consul", GO_CLIENT)]
+
+
+@pytest.mark.parametrize("program", [py_consul, node_consul, go_client])
+def test_library(cluster, client, address, program, tmp_path):
+    """Each program reports its check again and again, and prints the number of passing instances."""
+    log, options = tmp_path / "printed", {"stdin": subprocess.PIPE, "stderr": None}
+
+    def progress():
+        wanted = len(log.read_text().split()) + 3
+        wait_logged(
+            lambda: process.poll() is not None or len(log.read_text().split()) > wanted, log
+        )
+        assert process.poll() is None
+
+    with running(log, *program(), env=environment(address), **options) as process:
+        kill_nodes(cluster, progress)
+        (found,) = client.instances("order_service")
+        assert (found.endpoint, found.tags) == ("127.0.0.1:81", ("secure=false",)) and found.passing
+        process.stdin.close()
+        assert process.wait(WAIT_S) == 0
+    assert set(log.read_text().split()) == {"1"} and client.instances("order_service") == ()
+
+
+def test_spring(cluster, client, address, tmp_path):
+    java, *program = packages.java(PROGRAMS.parent / "spring" / "Orders.java", "spring-consul")
+    (port,), log, api = find_free_ports(1), tmp_path / "log", Api(address)
+    api.put("kv/config/application/greeting", b"hello")
+    consul = {"host": "127.0.0.1", "port": address.rpartition(":")[2]}
+    consul |= {"discovery.hostname": "localhost", "discovery.health-check-interval": "1s"}
+    command = [java, "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-Xmx512m", *program]
+    command += ["--server.address=127.0.0.1", f"--server.port={port}"]
+    command += ["--spring.application.name=orders", "--spring.config.import=consul:"]
+    command += [f"--spring.cloud.consul.{name}={value}" for name, value in consul.items()]
+    with running(log, *command) as process:
+        wait_logged(lambda: [i.passing for i in client.instances("orders")] == [True], log)
+        follow_changes(cluster, client, lambda web: fetch(port) == f"hello [{web}]", log)
+        numbers = itertools.count()
+
+        def refreshed():
+            # Spring's watch takes no note of a change before its first answer.
+            api.put("kv/config/application/greeting", b"changed %d" % next(numbers))
+            return fetch(port).startswith("changed")
+
+        wait_until(refreshed, WAIT_S, lambda: log.read_text()[-3000:], poll_s=2)
+        process.terminate()
+        wait_logged(lambda: client.instances("orders") == (), log)
+
+
+def test_traefik(cluster, address, tmp_path):
+    program = packages.conda("traefik=3.7.1", name="traefik") / "traefik"
+    (port, api), log = find_free_ports(2), tmp_path / "log"
+    command = [program, "--global.checkNewVersion=false", "--global.sendAnonymousUsage=false"]
+    command += [f"--entrypoints.web.address=127.0.0.1:{port}", "--api.insecure=true"]
+    command += [f"--entrypoints.traefik.address=127.0.0.1:{api}"]
+    command += ["--providers.providersThrottleDuration=100ms"]
+    provider = (f"endpoint.address={address}", "watch=true", "exposedByDefault=false")
+    command += [f"--providers.consulcatalog.{option}" for option in provider]
+
+    def server(name):
+        endpoints = ",".join(cluster.endpoints)
+        return running(tmp_path / name, sys.executable, "-c", SERVER, endpoints, name)
+
+    def targets():
+        service = json.loads(fetch(api, "/api/http/services/web@consulcatalog") or "{}")
+        return len(service.get("loadBalancer", {}).get("servers", ()))
+
+    def progress():
+        cluster.wait_ready()
+        with server("other"):
+            wait_logged(lambda: {fetch(port), fetch(port)} == {"steady", "other"}, log)
+        crashed_at = time.monotonic()
+        wait_logged(lambda: targets() == 1, log)
+        print(f"Traefik left the instance {time.monotonic() - crashed_at:.2f} s after its crash")
+        assert {fetch(port) for _ in range(4)} == {"steady"}
+
+    with running(log, *command), server("steady"):
+        kill_nodes(cluster, progress)
+
+
+def test_prometheus(cluster, client, address, tmp_path):
+    program = packages.conda("prometheus=2.34.0", name="prometheus") / "prometheus"
+    (port,), log = find_free_ports(1), tmp_path / "log"
+    found = [{"server": address, "refresh_interval": "1s"}]
+    # It is to find targets, not to connect to them.
+    job = {"job_name": "a", "consul_sd_configs": found, "relabel_configs": [{"action": "drop"}]}
+    (tmp_path / "config").write_text(json.dumps({"scrape_configs": [job]}))
+
+    def shows(web):
+        answer = json.loads(fetch(port, "/api/v1/targets") or "{}")
+        labels = [t["discoveredLabels"] for t in answer.get("data", {}).get("droppedTargets", ())]
+        seen = [each["__address__"] for each in labels if each["__meta_consul_service"] == "web"]
+        return seen == [f"127.0.0.1:{web}"]
+
+    options = ("--config.file=config", f"--web.listen-address=127.0.0.1:{port}")
+    with running(log, program, *options, cwd=tmp_path):
+        follow_changes(cluster, client, shows, log)
+
+
+def test_consul_template(cluster, client, address, tmp_path):
+    packages.need("go")
+    folder = packages.CACHE / "consul-template"
+    packages.install(["env", f"GOBIN={folder}", "go", "install", TEMPLATE], into=folder)
+    source, result, log = tmp_path / "in", tmp_path / "out", tmp_path / "log"
+    source.write_text('{{ key "title" }}{{ range service "web" }} {{ .Port }}{{ end }}')
+    Api(address).put("kv/title", b"ports")
+    options = ("-consul-addr", address, "-template", f"{source}:{result}")
+
+    def shows(web):
+        return result.exists() and result.read_text() == f"ports {web}"
+
+    with running(log, folder / "consul-template", *options):
+        follow_changes(cluster, client, shows, log)
