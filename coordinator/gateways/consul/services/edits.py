@@ -127,7 +127,10 @@ class NodeEdit:
         ]
         self._drafts: dict[tuple[str, str], Draft] = {}
         self._record = system.catalog.instance(NODES, portable_id(node.lower()))
-        self.address = address if self._record is None else self._record.address
+        if self._record is not None:
+            address = self._record.address
+        known = (own.node_address for own in map(own_of, self._present) if own is not None)
+        self.address = address or next(known, "")
 
     @property
     def exists(self) -> bool:

@@ -75,6 +75,14 @@ def test_the_loopback_of_a_proxy_is_the_proxy():
     assert Proxies(["192.0.2.9/32"]).address_of("192.0.2.9", ["127.0.0.1"]) == "192.0.2.9"
 
 
+async def test_an_operator_changes_a_callers_node_through_the_catalog(consul):
+    await put(consul, REGISTER, WEB | {"Check": {"TTL": "1h"}}, **A)
+    await put(consul, "catalog/deregister", {"Node": "ip-192-0-2-1", "CheckID": "service:web"})
+    assert [(i.address, i.healthy) for i in instances(consul)] == [("192.0.2.1", True)]
+    await put(consul, "catalog/deregister", {"Node": "IP-192-0-2-1"})
+    assert consul.node.state.key_count == 0
+
+
 async def test_a_repeated_report_is_a_keep_alive(consul):
     body = WEB | {"Check": {"TTL": "1h"}}
     await put(consul, REGISTER, body)
