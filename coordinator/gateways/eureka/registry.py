@@ -222,7 +222,9 @@ class Registry:
         for name in whole:
             async for id, entry in self._paced(services[name].entries.items()):
                 changed.setdefault((name, id), (entry, MODIFIED))
-        return list(changed.values())
+        # Deletions come last. If they emptied an application, Java's client would take the delta's copy of it for the
+        # next instance, with the deleted ones.
+        return sorted(changed.values(), key=lambda listed: listed[1] == DELETED)
 
     async def _applications(self, listed: Listed, format: Format) -> list[Parts]:
         by_name: dict[str, list[tuple[bytes, bytes]]] = {}

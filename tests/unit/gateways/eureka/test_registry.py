@@ -70,6 +70,13 @@ async def test_a_member_that_was_never_asked_has_the_same_delta(eureka: Eureka) 
     assert copy.instances == instances_in(await eureka.get("apps"))
 
 
+async def test_deletions_come_last_in_a_delta(eureka: Eureka) -> None:
+    await eureka.register("WEB", "old")
+    await eureka.status_of("DELETE", "apps/WEB/old")
+    await eureka.register("WEB", "new")
+    assert [*await eureka.listed("actionType", "apps/delta")] == ["new", "old"]
+
+
 async def test_changes_leave_the_delta(eureka: Eureka, monkeypatch) -> None:
     await eureka.register("WEB", "a")
     assert await eureka.listed("app", "apps/delta") == {"a": "WEB"}
