@@ -84,7 +84,7 @@ def by_eureka(node: Node, port: int) -> Registered:
 
 def in_library(node: Node) -> set[int]:
     with connect(node.client) as client:
-        return {instance.port for instance in client.instances("shop", healthy=True)}
+        return {instance.port for instance in client.instances("shop") if instance.healthy}
 
 
 def in_dns(node: Node) -> set[int]:

@@ -54,9 +54,8 @@ def test_targets_follow_the_catalog(cluster: Cluster, tmp_path: Path) -> None:
         reply = poll(web, "/api/v1/targets")
         seen.clear()
         for target in reply.json["data"]["activeTargets"] if reply else ():
-            job, service, at, team = map(
-                target["labels"].get, ("job", "service", "instance", "team")
-            )
+            job, service, team = map(target["labels"].get, ("job", "service", "team"))
+            at = target["discoveredLabels"]["__address__"]
             seen.add((job, target["health"], service.lower(), at, team))
         return seen == {(job, "up", *each) for job in ("eureka", "http") for each in instances}
 
