@@ -6,7 +6,6 @@ PROGRAMS sets their number, SEED the first seed. A program with different result
 import json
 import os
 import random
-from functools import partial
 
 import dns.message
 import dns.query
@@ -261,12 +260,16 @@ class Program:
         )
         kind = "A" if "node" in name else "SRV"
         self.pair.log.append(f"DNS {name} {kind}")
-        wanted, ours = (
-            resolved(self.pair.real, name, kind),
-            partial(resolved, self.pair.ours, name, kind),
-        )
+        code, wanted = resolved(self.pair.real, name, kind)
+
+        def agrees():
+            ours, found = resolved(self.pair.ours, name, kind)
+            # Of instances at the same endpoint with different weights, Consul answers with any one.
+            same = found.keys() == wanted.keys() and all(wanted[e] <= found[e] for e in wanted)
+            return ours == code and same
+
         # The checks of a node reach its instances a moment later.
-        wait_until(lambda: ours() == wanted, 10, lambda: f"{ours()}, not {wanted}")
+        wait_until(agrees, 10, lambda: f"{resolved(self.pair.ours, name, kind)}, not {wanted}")
 
     def finish(self):
         for id in IDS:
@@ -279,14 +282,19 @@ class Program:
 
 
 def resolved(api, name, kind):
-    """Returns the code of the answer, and its records with the addresses of their targets."""
+    """Returns the code of the answer, and its addresses or endpoints with their priorities and weights."""
     host, port = split_address(api.dns)
     answer = dns.query.tcp(dns.message.make_query(name, kind), host, 60, port)
     records = [record for rrset in answer.answer for record in rrset]
-    if kind == "SRV":
-        addresses = {r.name: r[0].address for r in answer.additional if hasattr(r[0], "address")}
-        records = [(r.priority, r.weight, r.port, addresses[r.target]) for r in records]
-    return dns.rcode.to_text(answer.rcode()), set(map(str, records))
+    addresses = {r.name: r[0].address for r in answer.additional if hasattr(r[0], "address")}
+    found = {}
+    for record in records:
+        if kind == "SRV":
+            endpoint = addresses[record.target], record.port
+            found.setdefault(endpoint, set()).add((record.priority, record.weight))
+        else:
+            found[record.address] = set()
+    return dns.rcode.to_text(answer.rcode()), found
 
 
 def test_programs_have_the_same_results(real, ours):

@@ -6,6 +6,7 @@ import asyncio
 import contextlib
 import json
 from collections.abc import AsyncIterator
+from dataclasses import replace
 from typing import Any
 
 import aiohttp
@@ -38,6 +39,8 @@ class Consul:
     def __init__(self, bus: Bus, gateways=(), **settings) -> None:
         self.bus = bus
         self.node = bus.nodes[0]
+        # Callers on the loopback keep their address only if the member is there, too.
+        self.node.member = replace(self.node.member, address="127.0.0.1:1")
         (self.port,) = find_free_ports(1)
         own = ConsulSettings(consul_address=f"127.0.0.1:{self.port}", **settings)
         self.hosted = Hosted(

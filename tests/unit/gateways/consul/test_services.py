@@ -99,7 +99,6 @@ async def test_a_repeated_report_is_a_keep_alive(consul):
 
 async def test_checks_run_and_count_in_every_interface():
     async with serving(gateways=["health checks"]) as consul, target() as server:
-        consul.node.member = replace(consul.node.member, address="127.0.0.1:1")
 
         async def becomes(status, name="web"):
             await until(lambda: instances(consul, name)[0].state.status == status, 30)
