@@ -73,7 +73,10 @@ class Program:
 
     def finish(self) -> str:
         """Ends the input; returns what the program printed after "ok"."""
-        output = self._process.communicate(timeout=WAIT_S)[0]
+        try:
+            output = self._process.communicate(timeout=WAIT_S)[0]
+        except subprocess.TimeoutExpired:
+            output = "nothing"
         assert self._process.returncode == 0 and output.startswith("ok"), self._complaints()
         return output.removeprefix("ok").strip()
 

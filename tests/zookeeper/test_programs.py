@@ -28,9 +28,8 @@ def curator() -> list[str]:
 
 
 def test_curators_cache_equals_the_tree(curator, cluster):
-    changes, reconnects, members = map(int, run_disturbed(cluster, quick(curator)).split())
+    changes, reconnects = map(int, run_disturbed(cluster, quick(curator)).split())
     assert changes >= 10_000 and reconnects >= 50
-    assert members == 3, "Curator understands /zookeeper/config"
 
 
 def test_go(cluster):

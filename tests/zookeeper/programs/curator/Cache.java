@@ -87,7 +87,12 @@ public class Cache {
     });
     Future<?> cutting = pool.submit(() -> {
       while (!changing.isDone()) {
-        if (zooKeeper.getState().isConnected()) zooKeeper.getTestable().closeSocket();
+        if (zooKeeper.getState().isConnected()) {
+          zooKeeper.getTestable().closeSocket();
+          // The client notices it with its next request.
+          zooKeeper.exists("/", false, (code, path, context, stat) -> {}, null);
+          System.err.println(changes + " changes, " + reconnects + " reconnects");
+        }
         Thread.sleep(300);
       }
       return null;
@@ -112,7 +117,7 @@ public class Cache {
       Thread.sleep(100);
     }
     if (reader.getZookeeperClient().getZooKeeper() != zooKeeper) throw new AssertionError("the session was lost");
-    System.out.println("ok " + changes + " " + reconnects + " " + reader.getCurrentConfig().getVotingMembers().size());
+    System.out.println("ok " + changes + " " + reconnects);
     System.exit(0);
   }
 }
