@@ -20,9 +20,13 @@ def test_writes_keep_their_order_while_the_leader_changes(seed, fault):
     async def work(world: World) -> None:
         leader = await world.start()
         host = world.hosts.all[world.followers(leader)[0]]
-        node, deadline = host.node, world.scenario.loop.now + 1000
+        node = host.node
+
+        async def transfer():
+            await leader.node.transfer_leadership(None, asyncio.get_running_loop().time() + 20)
 
         async def pipeline():
+            deadline = asyncio.get_running_loop().time() + 20
             await mount(node, b"/zk", deadline)
             await node.propose(SessionOpen(1, 600_000), deadline)
             writer, futures = await ZnodeWriter.resume(node, 1, deadline), []
@@ -37,7 +41,7 @@ def test_writes_keep_their_order_while_the_leader_changes(seed, fault):
         if fault == "kill":
             world.hosts.kill(leader, power=False)
         else:
-            await leader.life.spawn(leader.node.transfer_leadership(None, deadline))
+            await leader.life.spawn(transfer())
         paths = [result.done[0].path for result in await writing]
         assert paths == [b"/%010d" % number for number in range(WRITES)]
         assert world.scenario.oracle.entry_count - entries < WRITES / 5

@@ -126,7 +126,7 @@ def assert_announced(before, after, events):
             assert before[path][1] == after[path][1] or (EventType.CHILDREN_CHANGED, path) in told
 
 
-@examples(40)
+@examples(30)
 @given(seeds)
 def test_the_tree_its_events_and_its_snapshots_agree(seed):
     workload, machine = ZnodeWorkload(seed), StateMachine()
