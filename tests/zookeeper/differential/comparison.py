@@ -146,9 +146,13 @@ def differences(program: list[Step], theirs: Trace, ours: Trace) -> Iterator[str
         )
         late = any(place > other for place, other in zip(places, their_places, strict=False))
         if late or (events, rest) != (their_events, their_rest):
-            lines = [f"step {number}: {step}"]
-            lines += (f"  theirs: {each}" for each in their)
-            yield "\n".join([*lines, *(f"  ours:   {each}" for each in our)])
+            lines = [f"step {number}: {type(step).__name__}", *getattr(step, "requests", ())]
+            if events != their_events or late:
+                lines += (f"  theirs: {their_events} after {their_places}", f"  ours:   {events} after {places}")
+            for place, (one, other) in enumerate(zip(their_rest, rest, strict=True)):
+                if one != other:
+                    lines += (f"  theirs, reply {place}: {one}", f"  ours,   reply {place}: {other}")
+            yield "\n".join(map(str, lines))
 
 
 def _split(received: list[Any]) -> tuple[list[Event], list[int], list[Any]]:

@@ -19,7 +19,7 @@ NAMES = [
 ]
 ODD_NAMES = [b"/", b"/a/", b"//a", b"/a//a", b"/.", b"/a/..", b"/..a", b"/a\0", b"/\x01", b"/\x7f"]
 ODD_NAMES += ["/\ue000".encode(), "/\U0001f600".encode(), b"/\xff"]
-DATA = [None, b"", b"1", b"two", bytes(range(256))]
+DATA = [None, b"", b"1", b"two", b"\0\xff"]
 
 
 def _digest(secret: bytes) -> bytes:

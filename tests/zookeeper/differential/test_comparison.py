@@ -26,6 +26,7 @@ pytestmark = [pytest.mark.full, pytest.mark.timeout(7_200)]
 PROGRAMS = int(os.environ.get("PROGRAMS") or 100)
 SEED = int(os.environ.get("SEED") or random.SystemRandom().randrange(1 << 20))
 AT_A_TIME = 12
+FAILURES_MAX = 8
 PROGRAM_S = 300
 
 
@@ -93,7 +94,7 @@ def test_the_znodes_that_always_exist_are_the_same(pair):
 
 
 def test_programs_have_the_same_results(pair):
-    seeds = iter(range(SEED, SEED + PROGRAMS))
+    seeds, failures = iter(range(SEED, SEED + PROGRAMS)), []
 
     async def compare(seed):
         for attempt in itertools.count():
@@ -105,14 +106,18 @@ def test_programs_have_the_same_results(pair):
 
     async def work():
         for seed in seeds:
+            if len(failures) >= FAILURES_MAX:
+                return
             try:
                 found = await compare(seed)
             except Exception as error:
                 error.add_note(f"seed {seed}")
                 raise
-            assert not found, f"seed {seed}:\n" + "\n".join(found[:2])
+            failures.extend(f"seed {seed}, {first}" for first in found[:1])
 
     async def run_all():
         await asyncio.gather(*(work() for _ in range(AT_A_TIME)))
 
     asyncio.run(run_all())
+    if failures:
+        pytest.fail("\n".join(failures), pytrace=False)
