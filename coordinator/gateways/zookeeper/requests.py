@@ -165,6 +165,11 @@ def _watched_path(op: int, reader: Reader) -> Read:
     return Read(op, reader.string(), reader.boolean())
 
 
+def _read_part(op: int, reader: Reader) -> Read:
+    """As in ZooKeeper, a part of a `multiRead` sets no watch, whatever it asks for."""
+    return Read(op, _watched_path(op, reader).path)
+
+
 def _create(op: int, reader: Reader) -> Create:
     create = Create(op, reader.string(), reader.buffer(), reader.vector(acl_entry), reader.int32())
     if op == Op.CREATE_TTL:
@@ -248,10 +253,11 @@ _WRITE_PARTS: _Decoders = {
     Op.CHECK: _versioned,
     Op.SET_DATA: _set_data,
 }
-_READ_PARTS: _Decoders = {Op.GET_DATA: _watched_path, Op.GET_CHILDREN: _watched_path}
+_READ_PARTS: _Decoders = {Op.GET_DATA: _read_part, Op.GET_CHILDREN: _read_part}
 _DECODERS: _Decoders = {
     **_WRITE_PARTS,
-    **_READ_PARTS,
+    Op.GET_DATA: _watched_path,
+    Op.GET_CHILDREN: _watched_path,
     Op.EXISTS: _watched_path,
     Op.GET_CHILDREN2: _watched_path,
     Op.GET_ACL: _path,

@@ -148,10 +148,16 @@ def differences(program: list[Step], theirs: Trace, ours: Trace) -> Iterator[str
         if late or (events, rest) != (their_events, their_rest):
             lines = [f"step {number}: {type(step).__name__}", *getattr(step, "requests", ())]
             if events != their_events or late:
-                lines += (f"  theirs: {their_events} after {their_places}", f"  ours:   {events} after {places}")
+                lines += (
+                    f"  theirs: {their_events} after {their_places}",
+                    f"  ours:   {events} after {places}",
+                )
             for place, (one, other) in enumerate(zip(their_rest, rest, strict=True)):
                 if one != other:
-                    lines += (f"  theirs, reply {place}: {one}", f"  ours,   reply {place}: {other}")
+                    lines += (
+                        f"  theirs, reply {place}: {one}",
+                        f"  ours,   reply {place}: {other}",
+                    )
             yield "\n".join(map(str, lines))
 
 

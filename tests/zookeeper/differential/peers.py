@@ -38,6 +38,7 @@ def real_zookeeper(folder: Path, classes: str) -> Iterator[tuple[str, str]]:
     settings = [f"dataDir={folder / 'data'}", f"clientPort={port}", "clientPortAddress=127.0.0.1"]
     settings += ["tickTime=200", f"maxSessionTimeout={SESSION_TIMEOUT_MS_MAX}", "forceSync=no"]
     settings += ["admin.enableServer=false", "maxClientCnxns=0", "extendedTypesEnabled=true"]
+    settings += ["authProvider.1=org.apache.zookeeper.server.auth.SASLAuthenticationProvider"]
     (folder / "zoo.cfg").write_text("\n".join(settings))
     command = ["java", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-Xmx512m", "-cp", classes]
     command += [f"-Dznode.container.checkIntervalMs={NEVER_MS}"]

@@ -112,8 +112,11 @@ class Writer:
         if dice < 0.08 + self._acl_share / 2:
             # ZooKeeper takes this request at once, whatever is in progress.
             return Ask(session, [messages.auth(b"digest", self._choice(SECRETS))])
-        count = self._choice([1, 1, 2, 3, 8])
-        return Ask(session, [self._request() for _ in range(count)])
+        requests = [self._request() for _ in range(self._choice([1, 1, 2, 3, 8]))]
+        if self._chance() < self._acl_share:
+            # Last, because ZooKeeper checks later writes against the old ACL while this one is in progress.
+            requests.append((Op.SET_ACL, fields(self._path(), self._acl(1), self._version())))
+        return Ask(session, requests)
 
     def _request(self) -> Body:
         dice = self._chance()
@@ -121,8 +124,6 @@ class Writer:
             return self._write()
         if dice < 0.52:
             return self._multi()
-        if dice < 0.52 + self._acl_share / 4:
-            return Op.SET_ACL, fields(self._path(), self._acl(1), self._version())
         if dice < 0.86:
             ops = [Op.GET_DATA, Op.GET_CHILDREN, Op.GET_CHILDREN2]
             ops += [Op.EXISTS] * 2 * (self._modern or not self._acl_share)
