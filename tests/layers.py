@@ -150,7 +150,7 @@ PACKAGES = {
     ),
     "server": allow(
         "errors settings.core settings.fields metrics.measures net access gateways.interface shares.connections work "
-        f"{NODE}",
+        f"state.accounts {NODE}",
         "aiohttp prometheus_client structlog",
     ),
     "server.server": allow(

@@ -35,6 +35,7 @@ from benchmarks.comparison.systems import (
 )
 from benchmarks.comparison.unary import ECHO, measure_echo, run_unary, unary_rows
 from benchmarks.comparison.users import measure_users, user_rows
+from benchmarks.comparison.znode_loads import OF_ZOOKEEPER, ZNODE_UNITS, Ensemble, measure_znodes
 
 WARM_UP_CALLERS = 64
 WARM_UP_S_MAX = 3.0
@@ -217,6 +218,11 @@ async def run_lifecycle(system: System, scale: Scale, rows: list[str]) -> Found:
     return found
 
 
+async def run_znodes(system: Ensemble, scale: Scale, rows: list[str]) -> Found:
+    samples = await measure_znodes(system, rows, scale.seconds, scale.quick)
+    return {(row, system.name): [sample] for row, sample in samples.items()}
+
+
 async def run_consul(system: Registry, scale: Scale, rows: list[str]) -> Found:
     samples = await measure_consul(system, rows, scale.seconds, scale.quick)
     return {(row, system.name): [sample] for row, sample in samples.items()}
@@ -254,6 +260,7 @@ def groups(quick: bool, many_keys: int) -> list[Group]:
         Group(sessions, run_sessions),
         Group(dict.fromkeys(OUTAGES, "s"), run_outages),
         Group(lifetime, run_lifecycle),
+        Group(ZNODE_UNITS, run_znodes, OF_ZOOKEEPER),
         Group(CONSUL_UNITS, run_consul, OF_CONSUL),
         Group(eureka_units(quick), run_eureka, OF_EUREKA),
     ]

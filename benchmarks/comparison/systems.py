@@ -145,6 +145,23 @@ class CoordinatorOnGrpcio(Coordinator):
     grpc_host = "grpcio"
 
 
+class CoordinatorAsZooKeeper(Coordinator):
+    """Three nodes of Coordinator, as ZooKeeper's clients reach them."""
+
+    @property
+    def endpoints(self) -> list[str]:
+        return [node.gateways["zookeeper"] for node in self._cluster.nodes]
+
+    async def connect(self, start: int = 0) -> Client:
+        return await until(lambda: self.connect_to(start % MEMBERS))
+
+    async def connect_to(self, member: int) -> Client:
+        return ZooKeeperAdapter(await ZooKeeperClient.connect(self.endpoints[member]))
+
+    def sessions(self, start: int, ttl_s: float) -> Sessions:
+        return ZooKeeperSessions(self.endpoints[start % MEMBERS], ttl_s)
+
+
 class CompiledCoordinator(Coordinator):
     """Three nodes of Coordinator with the compiled modules of `make test-compiled`."""
 

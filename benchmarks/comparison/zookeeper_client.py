@@ -14,7 +14,8 @@ from collections.abc import Callable
 from typing import Any, cast
 
 CREATE, GET_DATA, SET_DATA, CHILDREN, SYNC, PING, ADD_WATCH = 1, 4, 5, 8, 9, 11, 106
-EPHEMERAL = 1
+MULTI = 14
+EPHEMERAL, SEQUENTIAL = 1, 2
 PERSISTENT, PERSISTENT_RECURSIVE = 0, 1
 NODE_DELETED, NODE_CHANGED = 2, 3
 """Types of events."""
@@ -187,6 +188,15 @@ class ZooKeeperClient(asyncio.Protocol):
         reply = await self._ask(SET_DATA, body)
         new: int = struct.unpack_from("!i", reply, VERSION_OFFSET)[0]
         return new
+
+    async def set_all(self, paths: list[str], value: bytes) -> None:
+        """Writes several nodes in one multi. Raises ZooKeeperError."""
+        rest = struct.pack("!i", len(value)) + value + struct.pack("!i", -1)
+        parts = [struct.pack("!i?i", SET_DATA, False, -1) + _text(path) + rest for path in paths]
+        reply = await self._ask(MULTI, b"".join(parts) + struct.pack("!i?i", -1, True, -1))
+        kind, _, code = struct.unpack_from("!i?i", reply)
+        if kind != SET_DATA:
+            raise ZooKeeperError(code)
 
     def check(self) -> None:
         """Raises ConnectionError if the connection is lost."""

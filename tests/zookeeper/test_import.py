@@ -60,6 +60,7 @@ def test_import(tmp_path, monkeypatch) -> None:
         theirs.create("/gone/child/grandchild", makepath=True)
         theirs.create("/alive", ephemeral=True)
         assert "--zookeeper-digest" in refusal(source, target, "--once")
+        ours.create("/old")
         assert "--overwrite" in refusal(source, target, "--once", *DIGEST)
         following = command(source, target, "--overwrite", *DIGEST)
         process = stack.enter_context(

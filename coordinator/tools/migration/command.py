@@ -77,7 +77,7 @@ def options(system: str, part: Callable[[Command], Command]) -> Callable[[Comman
     }
 
     def add(command: Command) -> Command:
-        for option in (
+        added: tuple[Callable[[Command], Command], ...] = (
             *(
                 click.option(
                     option,
@@ -97,7 +97,8 @@ def options(system: str, part: Callable[[Command], Command]) -> Callable[[Comman
                 is_flag=True,
                 help="Replace the keys in the target, and delete those that the source does not have.",
             ),
-        ):
+        )
+        for option in added:
             command = option(command)
         return command
 
@@ -187,7 +188,7 @@ def import_zookeeper(
 
     def ensemble(name: str, option: str, text: str, tls: Tls, *auth: tuple[str, str]) -> Ensemble:
         _, endpoints, encrypted = side(name, option, text, tls)
-        return Ensemble(name, endpoints, encrypted and tls, auth)
+        return Ensemble(name, endpoints, None if encrypted is None else tls, auth)
 
     ours, theirs = take_tls(more)
     log_in = [("digest", f"{user}:{os.environ.get('COORDINATOR_PASSWORD', '')}")] if user else []
@@ -225,7 +226,7 @@ def import_consul(
         _, endpoints, encrypted = side(name, option, text, tls)
         if not (secret.isascii() and secret.strip().isprintable()):
             raise click.UsageError(f"the token for {name} has characters that no token has")
-        context = encrypted and encrypted.context.get()
+        context = None if encrypted is None else encrypted.context.get()
         if context is not None:
             context.set_alpn_protocols(["http/1.1"])
         return Api(name, endpoints, context, secret.strip())

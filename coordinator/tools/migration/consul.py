@@ -119,8 +119,10 @@ def _instances(entries: Iterator[dict[str, Any]], *, copies: bool) -> Instances:
             for each in entry["Checks"]
             if not (copies and each["CheckID"] == AGENT_CHECK)
         ]
-        found[node["Node"].lower(), service["ID"]] = {
-            "Node": node["Node"],
+        # Such names stand for callers here. A copy must not share its node with a program that has moved.
+        name = node["Node"] + "-imported" * (not copies and node["Node"].lower().startswith("ip-"))
+        found[name.lower(), service["ID"]] = {
+            "Node": name,
             "Address": node["Address"],
             "NodeMeta": {**(node.get("Meta") or {}), MARK: "consul"},
             "Service": {name: service[name] for name in SERVICE_FIELDS if service.get(name)},
