@@ -25,7 +25,7 @@ pytestmark = [pytest.mark.full, pytest.mark.timeout(7_200)]
 
 PROGRAMS = int(os.environ.get("PROGRAMS") or 100)
 SEED = int(os.environ.get("SEED") or random.SystemRandom().randrange(1 << 20))
-AT_A_TIME = 12
+AT_A_TIME = 24
 FAILURES_MAX = 8
 PROGRAM_S = 300
 
@@ -114,6 +114,7 @@ def test_programs_have_the_same_results(pair):
                 error.add_note(f"seed {seed}")
                 raise
             failures.extend(f"seed {seed}, {first}" for first in found[:1])
+            print(f"seed {seed}, {found[0]}" if found else f"seed {seed} agrees", flush=True)
 
     async def run_all():
         await asyncio.gather(*(work() for _ in range(AT_A_TIME)))
