@@ -32,7 +32,8 @@ class ContextFile:
     def __init__(self) -> None:
         self.path = _path()
         content = _read(self.path) if os.path.exists(self.path) else {"version": VERSION}
-        contexts, current = content.get("contexts", {}), content.get("current", "")
+        contexts: object = content.get("contexts", {})
+        current = content.get("current", "")
         if content.get("version") != VERSION or not isinstance(contexts, dict):
             raise InvalidArgument(f"{self.path} is not a file of contexts that this version knows")
         self.contexts: dict[str, Context] = {
