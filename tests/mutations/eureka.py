@@ -29,8 +29,15 @@ MUTATIONS = [
     of_eureka(
         "a-delta-is-of-the-revision-of-its-hash",
         "registry",
-        "await self._recent.advance(self._revision, since_ms, now_ms())",
-        "await self._recent.advance(self._catalog.revision, since_ms, now_ms())",
+        "await self._read(revisions[name], instances, services.get(name))",
+        "await self._read(revisions[name], catalog.endpoints(name), services.get(name))",
+        "registry",
+    ),
+    of_eureka(
+        "a-delta-lists-deletions-last",
+        "registry",
+        "listed[1] == DELETED",
+        "0",
         "registry",
     ),
     of_eureka(
