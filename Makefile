@@ -134,7 +134,7 @@ test-compiled: $(INSTALLED) ## Run the tests that are not marked `full` on the c
 try-install: $(INSTALLED) ## Install into an empty environment and use it there (ARGS: for pip install)
 	@$(BIN)/python scripts/try-install $(ARGS)
 
-bench: $(INSTALLED) $(BENCH_INSTALLED) peers ## Compare with etcd and ZooKeeper (ARGS: --quick, or other options of benchmarks/run.py)
+bench: $(INSTALLED) $(BENCH_INSTALLED) peers ## Compare with etcd, ZooKeeper, Consul and Eureka (ARGS: --quick, or other options of benchmarks/run.py)
 	@$(BIN)/python benchmarks/run.py $(ARGS)
 
 # Installs Debian's packages if they are missing. Systems that can't be installed are left out of the comparison.
