@@ -21,6 +21,7 @@ from coordinator.server.callers import Client
 from coordinator.server.ports import TcpEndpoint
 from coordinator.settings.core import Settings
 from coordinator.shares.fairness import STREAMS
+from coordinator.work.steps import before_parsing
 
 if TYPE_CHECKING:
     from coordinator.gateways.interface import ErrorFormat
@@ -186,6 +187,7 @@ class HttpSite:
             raise too_large(
                 "the size of the body in bytes", size, request.client_max_size
             ) from None
+        await before_parsing(client.node.user, content)
         # The client chooses how long this takes.
         client.check()
         return content

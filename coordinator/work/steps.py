@@ -18,6 +18,7 @@ from time import perf_counter
 from coordinator.work.turns import Turns
 
 SLICE_S = 0.002
+SMALL_BYTES_MAX = 1024
 
 _paused: dict[asyncio.AbstractEventLoop, Turns] = {}
 """Has an entry for a loop while `_resume` is scheduled on it."""
@@ -46,6 +47,12 @@ class Pace:
             loop.call_soon(_resume, loop)
         await _paused[loop].join(self._user)
         self._ends_at = perf_counter() + SLICE_S
+
+
+async def before_parsing(user: str, content: bytes) -> None:
+    """Waits for a slice, unless the body of a request is small."""
+    if len(content) > SMALL_BYTES_MAX:
+        await Pace(user).pause()
 
 
 def _resume(loop: asyncio.AbstractEventLoop) -> None:

@@ -11,6 +11,9 @@ from msgspec import inspect
 
 from coordinator.gateways.consul.durations import Duration, parse_duration
 from coordinator.gateways.consul.errors import ConsulError
+from coordinator.work.json_values import has_more_values
+
+VALUES_MAX = 20_000
 
 DocumentT = TypeVar("DocumentT")
 _Fold = Callable[[Any], Any]
@@ -25,6 +28,8 @@ class Document(msgspec.Struct, kw_only=True):
 
 def decode(kind: type[DocumentT], content: bytes) -> DocumentT:
     """Returns the JSON in a request as a `Document`, or a list of them. Raises ConsulError."""
+    if has_more_values(content, VALUES_MAX):
+        raise ConsulError(400, f"Request decode failed: more than {VALUES_MAX} values")
     try:
         if not content.strip():
             raise ValueError("EOF")

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 import re
-from collections import deque
 from collections.abc import Callable, Iterator, Mapping
 from http import HTTPStatus
 from typing import Any
@@ -15,26 +14,43 @@ from google.protobuf.json_format import MessageToDict, ParseDict, ParseError
 from google.protobuf.message import Message
 
 from coordinator.errors import RequestError, Status
+from coordinator.gateways.etcd import errors
 from coordinator.net.http.statuses import CLIENT_CLOSED_REQUEST, HTTP_STATUS
 from coordinator.net.rpc import NestedRequestType
+from coordinator.work.json_values import has_more_values
+from coordinator.work.steps import Pace
 
 BASE64 = re.compile(r"[A-Za-z0-9+/_-]*={0,2}")
 METADATA_PREFIX = "grpc-metadata-"
 """The prefix of HTTP headers that become metadata of the call."""
 TOKEN = "token"
+VALUES_MAX = 256
+"""Values in a message, apart from the operations of a transaction."""
+VALUES_PER_OPERATION = 16
+"""A range with all of its fields has 15."""
+
+_TEXT = rb'(?:[^"\\]++|\\.)*+'
+_IN_TEXT = re.compile(_TEXT, re.DOTALL)
+_IN_OBJECT = re.compile(rb'(?:[^{}"]++|"%b")*+' % _TEXT, re.DOTALL)
+_BETWEEN = re.compile(rb"[ \t\r\n]*+")
 
 
 def invalid(message: str) -> RequestError:
     return RequestError(Status.INVALID_ARGUMENT, "INVALID_JSON", message)
 
 
-def read_message(text: bytes, kind: type[Any] | NestedRequestType) -> Any:
+def read_message(text: bytes, kind: type[Any] | NestedRequestType, operations_max: int = 0) -> Any:
     """Parses a message from JSON; ignores unknown fields. Raises RequestError.
 
-    An empty text and `null` are a message without fields.
+    An empty text and `null` are a message without fields. `operations_max`: those of a transaction.
     """
+    values_max = VALUES_MAX + VALUES_PER_OPERATION * operations_max
+    if has_more_values(text, values_max):
+        if operations_max:
+            raise errors.too_many_ops()
+        raise invalid(f"a message has more than {values_max} values")
     try:
-        fields = json.loads(text) if text.strip() else None
+        fields = json.loads(text.decode("utf-8-sig")) if text.strip() else None
         if fields is None:
             return kind()
         if not isinstance(fields, dict):
@@ -104,7 +120,7 @@ class JsonCall:
 
 
 class ObjectTooLarge(ValueError):
-    """An object exceeds the size limit."""
+    """An object has too many bytes or values."""
 
 
 class InvalidJson(ValueError):
@@ -112,53 +128,51 @@ class InvalidJson(ValueError):
 
 
 class ObjectSplitter:
-    """Splits a stream of bytes into JSON objects. Only finds their ends, and looks at each byte once."""
+    """Splits a stream of bytes into JSON objects. Only finds their ends, and takes a step for each brace."""
 
     def __init__(self, size_bytes_max: int) -> None:
         self._size_max = size_bytes_max
         self._buffer = bytearray()
         self._seen = 0
         self._depth = 0
+        self._opened = 0
         self._in_text = False
-        self._escaped = False
 
     def feed(self, piece: bytes) -> Iterator[bytes]:
         """Yields the objects that are now complete. Raises ObjectTooLarge or InvalidJson."""
-        self._buffer += piece
-        while self._seen < len(self._buffer):
-            byte = self._buffer[self._seen]
+        buffer = self._buffer
+        buffer += piece
+        while True:
+            skip = _IN_TEXT if self._in_text else _IN_OBJECT if self._depth else _BETWEEN
+            skipped = skip.match(buffer, self._seen)
+            assert skipped is not None
+            self._seen = skipped.end()
+            if not self._depth:
+                del buffer[: self._seen]
+                self._seen = 0
+            # An escape may continue in the next piece.
+            if self._seen == len(buffer) or (self._in_text and buffer[self._seen] == ord("\\")):
+                break
             self._seen += 1
-            if self._scan(byte):
-                yield bytes(self._buffer[: self._seen])
-                del self._buffer[: self._seen]
-                self._seen = 0
-            elif not self._depth:
-                del self._buffer[: self._seen]
-                self._seen = 0
-        if len(self._buffer) > self._size_max:
+            if self._scan(buffer[self._seen - 1]):
+                yield bytes(buffer[: self._seen])
+        if len(buffer) > self._size_max:
             raise ObjectTooLarge(f"a message is larger than {self._size_max} bytes")
 
     def _scan(self, byte: int) -> bool:
-        """Processes one byte; returns whether it ends an object."""
-        if self._in_text:
-            if self._escaped:
-                self._escaped = False
-            elif byte == ord("\\"):
-                self._escaped = True
-            elif byte == ord('"'):
-                self._in_text = False
-            return False
+        """Processes a byte that was not skipped; returns whether it ends an object."""
         if byte == ord("{"):
+            self._opened = self._opened + 1 if self._depth else 1
             self._depth += 1
+            if self._opened > VALUES_MAX:
+                raise ObjectTooLarge(f"a message has more than {VALUES_MAX} values")
         elif not self._depth:
-            if byte not in b" \t\r\n":
-                raise InvalidJson("the body is not made of JSON objects")
+            raise InvalidJson("the body is not made of JSON objects")
         elif byte == ord('"'):
-            self._in_text = True
-        elif byte == ord("}"):
+            self._in_text = not self._in_text
+        else:
             self._depth -= 1
-            return not self._depth
-        return False
+        return not self._depth
 
     def end(self) -> None:
         """Called at the end of the stream. Raises InvalidJson if that is within an object."""
@@ -185,29 +199,31 @@ class JsonStream(JsonCall):
         self._size_bytes = 0
         self._request_type, self._response_type = kinds
         self._objects = ObjectSplitter(message_size_bytes_max)
-        self._waiting: deque[bytes] = deque()
+        self._waiting: Iterator[bytes] = iter(())
+        self._pace = Pace(self.peer)
         self._broken: RequestError | None = None
         self._response: web.StreamResponse | None = None
 
     async def receive(self) -> Any:
         """Returns the client's next message; None at the end. Raises RequestError."""
-        while not self._waiting:
-            if self._broken is not None:
-                raise self._broken
-            piece = await self._request.content.readany()
-            self._size_bytes += len(piece)
-            self._admit(self._size_bytes)
+        while self._broken is None:
+            if self._pace.due:
+                await self._pace.pause()
             try:
-                # Objects before an error are still processed.
-                self._waiting.extend(self._objects.feed(piece))
+                if (text := next(self._waiting, None)) is not None:
+                    return read_message(text, self._request_type)
+                piece = await self._request.content.readany()
+                self._size_bytes += len(piece)
+                self._admit(self._size_bytes)
                 if not piece:
                     self._objects.end()
                     return None
+                self._waiting = self._objects.feed(piece)
             except ObjectTooLarge as error:
                 self._broken = RequestError(Status.RESOURCE_EXHAUSTED, "LIMIT_EXCEEDED", str(error))
             except InvalidJson as error:
                 self._broken = invalid(str(error))
-        return read_message(self._waiting.popleft(), self._request_type)
+        raise self._broken
 
     async def send(self, response: Any) -> None:
         """Sends a message; waits while the client reads slowly."""

@@ -26,6 +26,7 @@ from coordinator.net.http.listener import Route, Stopping
 from coordinator.net.rpc import Bidi, Call, Service, Unary
 from coordinator.node.interface import Node
 from coordinator.settings.core import KIB
+from coordinator.work.steps import before_parsing
 
 UNENCRYPTED = RequestError(
     Status.PERMISSION_DENIED,
@@ -146,11 +147,16 @@ class JsonGateway:
         site.open_route("GET", "/health", self._health)
 
     def _unary(self, method: Unary) -> Route:
+        # Compares, and the operations of both branches.
+        operations_max = 3 * self._node.limits.txn_ops_max if method.name == "Txn" else 0
+
         async def answer(request: web.Request) -> web.StreamResponse:
             try:
                 call, body = JsonCall(request), await self._body_of(request)
                 self._admit(call, len(body))
-                response = await method.call(call, read_message(body, method.request))
+                await before_parsing(call.peer, body)
+                message = read_message(body, method.request, operations_max)
+                response = await method.call(call, message)
             except web.HTTPRequestEntityTooLarge:
                 return failure(errors.request_too_large())
             except RequestError as error:

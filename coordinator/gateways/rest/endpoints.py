@@ -22,9 +22,12 @@ from msgspec import inspect
 
 from coordinator.access.user_node import UserNode
 from coordinator.errors import RequestError, invalid
+from coordinator.work.json_values import has_more_values
 from coordinator_client._shared.configuration.text import InvalidDocument, decode
 from coordinator_client._shared.files.json_text import as_utf8
 
+VALUES_MAX = 250_000
+"""In the JSON of a request; above those of the largest flag."""
 PREFIX = "/api/v1"
 
 DocumentT = TypeVar("DocumentT")
@@ -171,6 +174,8 @@ def read_document(kind: Any, content: bytes) -> Any:
     """Returns a JSON document as this type. Raises RequestError."""
     try:
         content = as_utf8(content)
+        if has_more_values(content, VALUES_MAX):
+            raise invalid("the body", f"has more than {VALUES_MAX} values")
         try:
             return msgspec.json.decode(content, type=kind)
         except UnicodeDecodeError:

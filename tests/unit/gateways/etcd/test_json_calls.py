@@ -73,6 +73,20 @@ def test_bytes_in_nested_messages_are_checked() -> None:
         read_message(text, kv_pb2.TxnRequest)
 
 
+def test_too_many_values_are_not_parsed(monkeypatch: pytest.MonkeyPatch) -> None:
+    fields = dict.fromkeys(kv_pb2.RangeRequest.DESCRIPTOR.fields_by_name)
+    largest = json.dumps({"success": [{"request_range": fields}] * 128}).encode()
+    assert len(read_message(largest, kv_pb2.TxnRequest, 128).success) == 128
+    monkeypatch.setattr(json, "loads", None)
+    text = b'{"compare":[' + b"{}," * 100_000 + b"{}]}"
+    with pytest.raises(RequestError, match="too many operations"):
+        read_message(text, kv_pb2.TxnRequest, 128)
+    with pytest.raises(RequestError, match="more than 256 values"):
+        read_message(text, kv_pb2.RangeRequest)
+    with pytest.raises(ObjectTooLarge, match="more than 256 values"):
+        list(ObjectSplitter(1 << 20).feed(text))
+
+
 def test_every_status_has_an_http_status() -> None:
     assert set(HTTP_STATUS) == set(Status)
     # The current mapping of grpc-gateway; Python's HTTPStatus does not contain 499.
