@@ -29,6 +29,7 @@ from tests.mutations import (
     shares,
     storage,
     webhooks,
+    znodes,
     zookeeper_clients,
 )
 from tests.mutations.mutation import ROOT, Mutation, copy_checkout, problem_of, run_mutated
@@ -54,6 +55,7 @@ MUTATIONS = [
     *access.MUTATIONS,
     *http_api.MUTATIONS,
     *host.MUTATIONS,
+    *znodes.MUTATIONS,
     *zookeeper_clients.MUTATIONS,
     *shares.MUTATIONS,
 ]

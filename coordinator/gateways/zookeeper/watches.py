@@ -14,7 +14,7 @@ from coordinator.gateways.zookeeper.protocol import Error, Op, Refusal
 from coordinator.gateways.zookeeper.requests import SetWatches, WatchChange
 from coordinator.node.watches import Filter
 from coordinator.state.commands import Range, Selector
-from coordinator.state.results import Failure
+from coordinator.state.results import Failure, ZnodeError
 from coordinator.state.view import with_prefix
 from coordinator.state.znodes.acls import Permit, allows
 from coordinator.state.znodes.events import EventType, ZnodeEvent
@@ -223,7 +223,8 @@ class Watches:
 
     def _restore(self, client: Client, path: bytes, awaited: EventType, zxid: int) -> None:
         try:
-            stat = client.caller.node.state.znodes.stat(path)
+            znodes = client.caller.node.state.znodes
+            stat = znodes.stat(path)
         except RequestError:
             return  # The user has lost the right to read it.
         children = awaited == EventType.CHILDREN_CHANGED
@@ -236,7 +237,7 @@ class Watches:
             missed = awaited if (stat.pzxid if children else stat.mzxid) > zxid else None
         if missed is None:
             self.add(client, Kind.CHILDREN if children else Kind.DATA, path)
-        else:
+        elif znodes.exists(path, client.identities) is not ZnodeError.NO_AUTH:
             self.events_sent += 1
             client.link.notify(replies.event(NO_ZXID, missed, path))
 

@@ -73,10 +73,10 @@ Step = Ask | Leave | Close | Expire
 
 
 class Writer:
-    """Writes the program of a seed. `modern`: for ZooKeeper 3.9.2 or later, whose behaviour we have.
+    """Writes the program of a seed. `modern`: for ZooKeeper 3.9.6 or later, whose behaviour we have.
 
-    Earlier ones don't check the ACL for `exists`, return no stat for a create in a multi, and keep only one kind of
-    watch for each path and connection.
+    Earlier ones don't check the ACL for `exists` and restored watches, return no stat for a create in a multi, keep
+    only one kind of watch for each path and connection, and find the watches of others in `checkWatches`.
     """
 
     def __init__(self, seed: int, root: bytes, *, modern: bool) -> None:
@@ -104,7 +104,7 @@ class Writer:
         if dice < 0.03:
             return Close(session)
         if dice < 0.08:
-            count = 3 if self._one_shot else 0
+            count = 3 if self._one_shot and (self._modern or not self._acl_share) else 0
             lists = [
                 {self._path(odd=0) for _ in range(self._random.randint(0, count))} for _ in "abc"
             ]
@@ -180,9 +180,12 @@ class Writer:
                 path, mode if self._modern else self._watched.setdefault(path, mode)
             )
         kinds = [1, 2, 3, 4, 5] if self._modern else [3] if self._persistent else [1, 2, 3]
-        return self._choice([Op.CHECK_WATCHES, Op.REMOVE_WATCHES]), fields(
-            path, self._choice(kinds)
+        op = (
+            self._choice([Op.CHECK_WATCHES, Op.REMOVE_WATCHES])
+            if self._modern
+            else Op.REMOVE_WATCHES
         )
+        return op, fields(path, self._choice(kinds))
 
     def _other_read(self) -> Body:
         ops = [Op.GET_ACL, Op.GET_ACL, Op.GET_EPHEMERALS, Op.GET_ALL_CHILDREN_NUMBER]

@@ -64,7 +64,7 @@ def pair(request, tmp_path_factory):
             cluster.start(3)
             cluster.wait_accounts()
             ours = [node.gateways["zookeeper"] for node in cluster.nodes]
-            yield Pair(address, ours, tuple(map(int, version.split("."))) >= (3, 9, 2))
+            yield Pair(address, ours, tuple(map(int, version.split("."))) >= (3, 9, 6))
             cluster.wait_digests_equal()
             for number in (1, 2, 3):
                 assert "Traceback" not in cluster.log(number), cluster.log(number)
