@@ -109,8 +109,9 @@ def _names(frame: Reader) -> list[bytes]:
     return sorted(frame.vector(Reader.string))
 
 
-def _acl(frame: Reader) -> tuple:
-    return frame.vector(lambda entry: (entry.int32(), entry.string(), entry.string()))
+def _acl(frame: Reader) -> list:
+    """Sorted, because ZooKeeper replaces `auth` with identities in no particular order."""
+    return sorted(frame.vector(lambda entry: (entry.int32(), entry.string(), entry.string())))
 
 
 def _identities(frame: Reader) -> list:
