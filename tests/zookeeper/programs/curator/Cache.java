@@ -15,7 +15,7 @@ import org.apache.zookeeper.data.Stat;
  * cache, and with nothing but the events of a recursive watch. See Program in faults.py.
  */
 public class Cache {
-  static final int CHANGES = 10_000, RECONNECTS = 50;
+  static final int CHANGES = 10_000, RECONNECTS = 50, WRITERS = 16;
   static final AtomicInteger changes = new AtomicInteger(), reconnects = new AtomicInteger();
   static volatile boolean inputEnded;
 
@@ -77,12 +77,16 @@ public class Cache {
       thread.setDaemon(true);
       return thread;
     });
-    Future<?> changing = pool.submit(() -> {
-      Random random = new Random(1);
+    Random random = new Random(1);
+    Callable<Void> write = () -> {
       while (!inputEnded || changes.get() < CHANGES || reconnects.get() < RECONNECTS) {
         change(writer, random);
-        if (changes.get() > CHANGES) Thread.sleep(10);
+        if (changes.get() > CHANGES) Thread.sleep(100);
       }
+      return null;
+    };
+    Future<?> changing = pool.submit(() -> {
+      for (var each : pool.invokeAll(Collections.nCopies(WRITERS, write))) each.get();
       return null;
     });
     Future<?> cutting = pool.submit(() -> {
