@@ -21,7 +21,7 @@ from coordinator.server.callers import Client
 from coordinator.server.ports import TcpEndpoint
 from coordinator.settings.core import Settings
 from coordinator.shares.fairness import STREAMS
-from coordinator.work.steps import before_parsing
+from coordinator.work.steps import Pace, before_parsing
 
 if TYPE_CHECKING:
     from coordinator.gateways.interface import ErrorFormat
@@ -117,6 +117,9 @@ class HttpSite:
     ) -> Caller:
         self._check(request, reads=reads)
         client = await self._identify(request, user)
+        if request.body_exists and not client.known:
+            # No share limits these, so a burst of log-ins would run in one iteration of the loop.
+            await Pace("").pause()
         if request.body_exists and not public:
             client.node.require_user()
         _IDENTIFIED.set(client)
