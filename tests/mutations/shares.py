@@ -57,4 +57,11 @@ MUTATIONS = [
         "number",
         HOLDINGS,
     ),
+    of(
+        "json-values-are-counted-before-parsing",
+        "gateways/etcd/json_calls",
+        "if has_more_values(text, values_max):",
+        "if False:",
+        "tests/unit/gateways/etcd/test_json_calls.py",
+    ),
 ]
