@@ -165,7 +165,7 @@ async def join(settings: Settings) -> InitialCluster:
             logged = True
             log.info(
                 "waiting for a member of the cluster to answer",
-                addresses=settings.join,
+                addresses=settings.join_addresses,
                 error=error,
             )
         await asyncio.sleep(PAUSE_S)

@@ -148,7 +148,8 @@ def add(name: str, peer_address: str) -> None:
     promote it once it has caught up.
     """
     with options().connect() as client:
-        show_added("added", client.add_member(name, peer_address))
+        added = client.add_member(name, peer_address)
+    show_added("added", added, "start its node with")
 
 
 @member.command("replace")
@@ -170,7 +171,11 @@ def replace(member: str, peer_address: str | None) -> None:
         if old.connected and old.client_address:
             raise errors.RequestRefused(f"{old.name} runs and is connected: stop its node first")
         address = peer_address or old.peer_address
-        parse_endpoints(address)
+        # What the cluster would refuse only after the removal.
+        if parse_endpoints(address) != (address,):
+            raise errors.InvalidArgument("PEER_ADDRESS must be one host:port")
+        if any(one.peer_address == address and one is not old for one in members):
+            raise errors.InvalidArgument(f"another member has the address {address}")
         client.remove_member(old.id)
         try:
             added = client.add_member(old.name, address)
@@ -179,10 +184,10 @@ def replace(member: str, peer_address: str | None) -> None:
                 f"{old.name} is removed; go on with `coordctl member add {old.name} {address}`"
             )
             raise
-    show_added("replaced", added)
+    show_added("replaced", added, "if the nodes ask for no client certificates, its node needs")
 
 
-def show_added(what: str, added: Member) -> None:
+def show_added(what: str, added: Member, before_secret: str) -> None:
     printer = options().printer
     if printer.as_json:
         secret = {"join_secret": added.join_secret} if added.join_secret else {}
@@ -190,7 +195,7 @@ def show_added(what: str, added: Member) -> None:
     else:
         show_change(what, added)
         if added.join_secret:
-            printer.line(f"start its node with --join-secret {added.join_secret}")
+            printer.line(f"{before_secret} --join-secret {added.join_secret}")
 
 
 @member.command("promote")

@@ -22,7 +22,7 @@ from coordinator.consensus.interface import Peer
 from coordinator.consensus.journal import NO_OP
 from coordinator.consensus.member_set import member_set_of
 from coordinator.consensus.snapshots import Description
-from coordinator.errors import ConfigError
+from coordinator.errors import ConfigError, DamageError
 from coordinator.settings.core import Member, Settings
 from coordinator.state.machine import StateMachine
 from coordinator.state.new_cluster import as_new_cluster
@@ -107,6 +107,15 @@ def restore_as(
         token=settings.cluster_token,
         revision_bump=revision_bump,
     )
+
+
+def cluster_key_in(data_dir: Path) -> int | None:
+    """Returns the key of the cluster that a data folder belongs to; None: to none, or it can't be read."""
+    try:
+        identity = read_identity(data_dir)
+    except (ConfigError, DamageError):
+        return None
+    return None if identity is None else identity.cluster_key
 
 
 def force_new_cluster(

@@ -74,7 +74,9 @@ def systemd() -> None:
     help="After `coordctl member replace`: start with an empty data folder, and join the others.",
 )
 @click.option(
-    "--force", is_flag=True, help="Also replace the settings, the unit and the authority."
+    "--force",
+    is_flag=True,
+    help="Also replace the authority, the settings and the unit; the last two restart the node.",
 )
 def install(folder: str, rejoin: bool, force: bool) -> None:
     """Installs and starts the node from this machine's folder of `coordinator init`.

@@ -78,6 +78,8 @@ def write_folders(folder: Path, machines: Sequence[Machine], aliases: Sequence[s
                 f"{folder} exists and may hold the keys of a cluster: name another folder with --dir"
             )
         folder = folder.resolve()
+        if folder == Path.cwd():
+            raise ConfigError("the current folder can't be replaced: name a new one with --dir")
         folder.parent.mkdir(parents=True, exist_ok=True)
         draft = Path(tempfile.mkdtemp(prefix=f".{folder.name}.", dir=folder.parent))
         try:

@@ -21,7 +21,7 @@ from coordinator.errors import ConfigError
 from coordinator.server.gateways import SECTIONS
 from coordinator.settings.core import Settings
 from coordinator.settings.load import load
-from coordinator.tools.recovery.new_cluster import restore_as
+from coordinator.tools.recovery.new_cluster import cluster_key_in, restore_as
 from coordinator.tools.setup.folders import SETTINGS, SETTINGS_DIR, UNIT
 
 USER = "coordinator"
@@ -92,28 +92,42 @@ class Service:
         )
         if rejoin and _systemctl("is-active", check=False):
             raise ConfigError("the node runs here: stop it first with `systemctl stop coordinator`")
+        wanted = {self.settings_dir / name: files[name] for name in files.keys() - {UNIT}}
+        wanted[self.units_dir / UNIT] = unit.encode()
+        rejoin_file = self.units_dir / f"{UNIT}.d" / "rejoin.conf"
+        restart = rejoin
         with _reported("install the node"):
-            if not force:
+            if force:
+                for earlier in (rejoin_file, *self.settings_dir.glob("node-*.key")):
+                    if earlier not in wanted:
+                        earlier.unlink(missing_ok=True)
+            else:
                 self._check_same_node(files)
-            account = _account()
+            group = _account().pw_gid
             self.settings_dir.mkdir(exist_ok=True)
             self.settings_dir.chmod(0o755)
-            for name, content in files.items():
-                is_unit = name == UNIT
-                file = (self.units_dir if is_unit else self.settings_dir) / name
-                # The operator may have edited the others.
-                if force or _OF_NODE.fullmatch(name) or not file.exists():
-                    if is_unit:
-                        _write(file, unit.encode(), 0o644)
-                    else:
-                        _write(file, content, 0o640, account.pw_gid)
-                elif not is_unit and file.read_bytes() != content:
-                    yield f"kept {file}, which differs; --force replaces it"
+            for file, content in sorted(wanted.items()):
+                # The operator may have edited all but the node's certificate.
+                if not _OF_NODE.fullmatch(file.name) and file.exists():
+                    if file.read_bytes() == content:
+                        continue
+                    if not force:
+                        yield f"kept {file}, which differs; --force replaces it"
+                        continue
+                    restart = restart or file.name != TRUSTED
+                if file.name == UNIT:
+                    _write(file, content, 0o644)
+                else:
+                    _write(file, content, 0o640, group)
             settings = self._settings()
             if rejoin:
-                _write(self.units_dir / f"{UNIT}.d" / "rejoin.conf", _REJOIN.encode(), 0o644)
+                _write(rejoin_file, _REJOIN.encode(), 0o644)
+            _systemctl("daemon-reload")
+            # A node that keeps failing is not active, but systemd is about to start it again.
+            if restart:
+                _systemctl("stop")
+            if rejoin:
                 yield from _move_aside(Path(settings.data_dir))
-        _systemctl("daemon-reload")
         _systemctl("enable", "--now")
         yield f"{settings.name} runs"
 
@@ -145,7 +159,13 @@ class Service:
                         shutil.copyfileobj(snapshot, file)
                     snapshot = received
                 restored = Path(draft, "data")
-                restore_as(settings, snapshot, revision_bump, restored)
+                member = restore_as(settings, snapshot, revision_bump, restored)
+                # It would return as the same member, without its votes and the entries that it has acknowledged.
+                if member.cluster_key == cluster_key_in(data_dir):
+                    raise ConfigError(
+                        "this node was already restored from this snapshot: to go back to it once more, give "
+                        f"--bump-revision {2 * revision_bump} on every machine"
+                    )
                 for path in (restored, *restored.rglob("*")):
                     os.chown(path, account.pw_uid, account.pw_gid)
                 _systemctl("stop")
