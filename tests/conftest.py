@@ -34,6 +34,8 @@ structlog.configure(
 for _name in [name for name in os.environ if name.startswith("COORDINATOR_")]:
     if _name not in ("COORDINATOR_GRPC_HOST", "COORDINATOR_TRANSPORT"):
         del os.environ[_name]
+# Nor must the contexts of the user who runs them. No file can have this path.
+os.environ["COORDINATOR_CONTEXTS"] = os.path.join(os.devnull, "contexts.json")
 
 # Programs such as nohup start the tests with ignored signals, which child processes would inherit.
 for _number, _action in (

@@ -252,6 +252,8 @@ def run_until(command: list[str], variables: dict[str, str], folder: Path, until
             id=str(example[0]),
         )
         for example in find_examples(BLOCKS)
+        # tests/cluster/test_deployment.py runs these.
+        if "ssh" not in example[0].words
     ],
 )
 @pytest.mark.ci

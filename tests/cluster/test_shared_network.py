@@ -246,8 +246,9 @@ def test_a_node_with_login_required_is_set_up_on_its_own_machine(tmp_path: Path)
 @pytest.mark.full
 @pytest.mark.timeout(900)
 def test_the_documented_steps_on_three_machines(tmp_path: Path) -> None:
-    """As docs/operate/deploy.md says, each machine with only the files that it needs."""
-    certificates, start, *further = find_examples(read_blocks(ROOT / "docs/operate/deploy.md"))[0]
+    """By hand, as docs/operate/deploy.md says, each machine with only the files that it needs."""
+    examples = find_examples(read_blocks(ROOT / "docs/operate/deploy.md"))
+    certificates, start, *further = next(each for each in examples if "machines" in each[0].words)
     create, one, use = certificates.text, start.text, script_of(further)
 
     def bash(machine: Machine, folder: Path, script: str) -> subprocess.Popen[str]:
@@ -279,12 +280,13 @@ def test_the_documented_steps_on_three_machines(tmp_path: Path) -> None:
             node = running.enter_context(bash(machine, folder, f"n={n}\n{one}\nwait"))
             running.callback(os.killpg, node.pid, signal.SIGTERM)
         found = reported(machines[0], folders[0], use)
-        assert re.search(r"^2 .* ann +put +12$", found, re.M), found
-        assert re.search(r" denied +ann .* write /payments/fee ", found), found
-        ann = """
+        assert "logged in as root" in found, found
+        elsewhere = """
             export COORDINATOR_ENDPOINTS=10.0.0.1:2379,10.0.0.2:2379,10.0.0.3:2379
             export COORDINATOR_CACERT=certs/ca.pem
-            echo "battery staple" | coordctl login ann >/dev/null
+            coordctl put /shop/price 11 2>/dev/null || echo refused
+            echo "correct horse" | coordctl login root >/dev/null
+            coordctl put /shop/price 12 >/dev/null
             coordctl get /shop/price
         """
-        assert reported(machines[2], folders[2], ann) == "12\n"
+        assert reported(machines[2], folders[2], elsewhere) == "refused\n12\n"

@@ -13,6 +13,13 @@ DELETED = "tests/unit/state/test_deleted_users.py"
 
 MUTATIONS = [
     Mutation(
+        "a-new-cluster-has-no-open-moment",
+        "coordinator/access/identity.py",
+        "elif self._auth_from_start:",
+        "elif False:",
+        "tests/unit/server/test_first_steps.py",
+    ),
+    Mutation(
         "a-wrong-password-suspends-the-shortcut",
         "coordinator/access/logins.py",
         "now + SUSPENDED_S",

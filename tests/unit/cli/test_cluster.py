@@ -195,3 +195,25 @@ def test_errors_have_a_message_and_an_exit_code(coordctl: Coordctl) -> None:
     assert "can't write f: No such" in coordctl.run("snapshot", "save", "f", code=1).stderr
     answers["save_snapshot"] = errors.DeadlineExceeded("it took too long")
     assert "too long" in coordctl.run("snapshot", "save", "f", code=4).stderr
+
+
+@pytest.mark.parametrize(("given", "address"), [(("n2",), "p:2"), (("2", "q:2"), "q:2")])
+def test_replace_removes_and_then_adds(
+    coordctl: Coordctl, given: tuple[str, ...], address: str
+) -> None:
+    coordctl.client.answers |= {"members": MEMBERS, "remove_member": None, "add_member": MEMBERS[1]}
+    assert coordctl.run("member", "replace", *given).stdout.startswith("replaced n2")
+    changes = [call[:2] for call in coordctl.client.calls[1:]]
+    assert changes == [("remove_member", (2,)), ("add_member", ("n2", address))]
+    coordctl.client.answers["add_member"] = Unavailable("no leader")
+    failed = coordctl.run("member", "replace", *given, code=4)
+    assert f"coordctl member add n2 {address}" in failed.stderr
+
+
+@pytest.mark.parametrize(
+    ("given", "code"), [("n1", 1), ("n9", 3), ("n2 q", 2), ("n2 q:1,q:2", 2), ("n2 p:1", 2)]
+)
+def test_a_refused_replacement_removes_nothing(coordctl: Coordctl, given: str, code: int) -> None:
+    coordctl.client.answers["members"] = MEMBERS
+    coordctl.run("member", "replace", *given.split(), code=code)
+    assert [call[0] for call in coordctl.client.calls] == ["members"]

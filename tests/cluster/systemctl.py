@@ -1,0 +1,97 @@
+"""Stands in for `systemctl` on a machine of tests/cluster/servers.py. It knows only what `coordinator systemd` uses.
+
+Like systemd, it runs ExecStart as the unit's user, with the unit's environment, umask and state folder, and waits for
+READY=1. It applies none of the sandboxing, and restarts nothing.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import select
+import shlex
+import shutil
+import signal
+import socket
+import subprocess
+import sys
+from pathlib import Path
+
+UNIT = Path("/etc/systemd/system/coordinator.service")
+LOADED = Path("/run/coordinator.unit")
+PID = Path("/run/coordinator.pid")
+LOG = Path("/var/log/coordinator.log")
+NOTIFY = Path("/run/notify")
+INACTIVE = 3
+
+
+def reload() -> None:
+    files = (UNIT, *sorted(Path(f"{UNIT}.d").glob("*.conf")))
+    LOADED.write_text("".join(file.read_text() for file in files))
+
+
+def running() -> int | None:
+    """Returns a descriptor of the service's process, which is readable when that has ended."""
+    with contextlib.suppress(FileNotFoundError, ProcessLookupError):
+        process = os.pidfd_open(int(PID.read_text()))
+        if not select.select([process], [], [], 0)[0]:
+            return process
+    return None
+
+
+def start() -> None:
+    if running() is not None:
+        return
+    lines = [line.partition("=")[::2] for line in LOADED.read_text().splitlines()]
+    unit = dict(lines)
+    assert unit["Type"] == "notify"
+    state = Path("/var/lib", unit["StateDirectory"])
+    state.mkdir(exist_ok=True)
+    state.chmod(int(unit["StateDirectoryMode"], 8))
+    shutil.chown(state, unit["User"], unit["Group"])
+    variables = dict(value.split("=", 1) for name, value in lines if name == "Environment")
+    NOTIFY.unlink(missing_ok=True)
+    with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as notices, LOG.open("a") as log:
+        notices.bind(str(NOTIFY))
+        NOTIFY.chmod(0o777)
+        service = subprocess.Popen(
+            shlex.split(unit["ExecStart"]),
+            cwd="/",
+            env={**os.environ, **variables, "NOTIFY_SOCKET": str(NOTIFY)},
+            user=unit["User"],
+            group=unit["Group"],
+            extra_groups=[],
+            umask=int(unit["UMask"], 8),
+            stdin=subprocess.DEVNULL,
+            stdout=log,
+            stderr=log,
+            start_new_session=True,
+        )
+        PID.write_text(str(service.pid))
+        ready = select.select([notices, os.pidfd_open(service.pid)], [], [])[0]
+        if notices not in ready or notices.recv(100) != b"READY=1":
+            sys.exit(f"Job for {UNIT.name} failed.")
+
+
+def stop() -> None:
+    if (process := running()) is not None:
+        signal.pidfd_send_signal(process, signal.SIGTERM)
+        select.select([process], [], [])
+
+
+def main(*arguments: str) -> None:
+    match [word for word in arguments if word not in (UNIT.name, UNIT.stem)]:
+        case ["daemon-reload"]:
+            reload()
+        case ["is-active"]:
+            sys.exit(INACTIVE if running() is None else 0)
+        case ["start"] | ["enable", "--now"]:
+            start()
+        case ["stop"]:
+            stop()
+        case _:
+            sys.exit(f"unknown command: {arguments}")
+
+
+if __name__ == "__main__":
+    main(*sys.argv[1:])

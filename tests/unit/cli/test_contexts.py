@@ -1,0 +1,113 @@
+"""`coordctl context` and `--context`."""
+
+from __future__ import annotations
+
+import stat
+
+import pytest
+from click.testing import CliRunner
+
+from coordinator_client.cli.commands import root
+
+
+@pytest.fixture(autouse=True)
+def file(tmp_path, monkeypatch):
+    monkeypatch.setenv("COORDINATOR_CONTEXTS", str(tmp_path / "new/contexts.json"))
+    monkeypatch.chdir(tmp_path)
+    return tmp_path / "new/contexts.json"
+
+
+def used(coordctl, *arguments):
+    coordctl.client.answers["members"] = ()
+    coordctl.run("members", *arguments)
+    return coordctl.client.options
+
+
+@pytest.mark.parametrize(
+    ("variables", "arguments", "endpoints", "user"),
+    [
+        ({}, "", "a:1", "ann"),
+        ({}, "--user eve", "a:1", "eve"),
+        ({}, "--endpoints c:1", "c:1", None),
+        ({}, "--context b", "b:1", "bob"),
+        ({}, "--endpoints c:1 --context b", "c:1", "bob"),
+        ({"ENDPOINTS": "c:1"}, "", "c:1", None),
+        ({"ENDPOINTS": "c:1"}, "--context b", "b:1", "bob"),
+        ({"ENDPOINTS": "c:1", "CONTEXT": "b"}, "", "b:1", "bob"),
+        ({"CONTEXT": "b"}, "--context a", "a:1", "ann"),
+        ({"CONTEXT": "", "ENDPOINTS": ""}, "", "a:1", "ann"),
+    ],
+)
+def test_precedence(coordctl, monkeypatch, variables, arguments, endpoints, user):
+    coordctl.run("context", "set", "a", "--endpoints", "a:1", "--user", "ann")
+    coordctl.run("context", "set", "b", "--endpoints", "b:1", "--user", "bob")
+    coordctl.run("context", "use", "a")
+    for name, value in variables.items():
+        monkeypatch.setenv(f"COORDINATOR_{name}", value)
+    found = used(coordctl, *arguments.split())
+    assert (found.endpoints, found.user) == (endpoints, user)
+
+
+def test_a_context_is_copied_changed_and_deleted(coordctl, file, tmp_path):
+    (tmp_path / "admin").mkdir()
+    (tmp_path / "admin/context.json").write_text('{"endpoints": "a:1", "ca_file": "ca.pem"}')
+    coordctl.run("context", "set", "a", "--context", "admin/", "--user", "ann")
+    coordctl.run("context", "set", "a", "--user", "", "--cert", "own.pem")
+    coordctl.run("context", "use", "a")
+    files = {"ca_file": str(tmp_path / "admin/ca.pem"), "cert_file": str(tmp_path / "own.pem")}
+    assert coordctl.json("context", "list")["contexts"] == [
+        {"name": "a", "current": True, "endpoints": "a:1", **files}
+    ]
+    assert stat.S_IMODE(file.stat().st_mode) == 0o600
+    coordctl.run("context", "delete", "a")
+    assert used(coordctl).endpoints == "127.0.0.1:2379"
+
+
+@pytest.mark.parametrize(
+    "arguments",
+    [
+        "context set a",
+        "context set a --endpoints a",
+        "context set a/b --endpoints a:1",
+        "context set a --endpoints a:1 --user ann:secret",
+        "context use a",
+        "context delete a",
+        "members --context a",
+        "members --context missing/",
+    ],
+)
+def test_wrong_arguments(coordctl, file, arguments):
+    assert len(coordctl.run(*arguments.split(), code=2).stderr.splitlines()) == 1
+    assert not file.exists() and not coordctl.client.calls
+
+
+@pytest.mark.parametrize(
+    "content",
+    [
+        b"",
+        b"\xff",
+        b"[]",
+        b'{"version": 2}',
+        b'{"version": 1, "contexts": []}',
+        b'{"version": 1, "contexts": {"a": {"endpoints": 1}}}',
+        b'{"version": 1, "contexts": {"a": {"endpoints": "a:1", "password": "x"}}}',
+    ],
+)
+def test_a_broken_file_is_named_and_kept(coordctl, file, content):
+    file.parent.mkdir()
+    file.write_bytes(content)
+    for arguments in ("members", "context list", "context set b --endpoints b:1"):
+        assert str(file) in coordctl.run(*arguments.split(), code=2).stderr
+    assert file.read_bytes() == content
+    assert used(coordctl, "--endpoints", "c:1").endpoints == "c:1"
+
+
+def test_a_file_that_cannot_be_written(coordctl, file):
+    file.parent.write_text("")
+    assert "new" in coordctl.run("context", "set", "a", "--endpoints", "a:1", code=1).stderr
+
+
+def test_the_shell_completes_commands():
+    typed = {"COMP_WORDS": "coordctl member rep", "COMP_CWORD": "2"}
+    runner = CliRunner(env={"_COORDCTL_COMPLETE": "bash_complete", **typed})
+    assert runner.invoke(root, prog_name="coordctl").output == "plain,replace\n"

@@ -1,0 +1,113 @@
+"""`coordinator init`, and how `coordinator systemd install` reads its folders. Installing is tested on machines."""
+
+from __future__ import annotations
+
+import io
+import stat
+import tarfile
+
+import pytest
+from click.testing import CliRunner
+
+from coordinator.cli import main
+from coordinator.errors import ConfigError
+from coordinator.server.gateways import SECTIONS
+from coordinator.settings.load import load
+from coordinator.tools.certs.authority import describe
+from coordinator.tools.setup.systemd import read_archive, read_folder
+from coordinator_client.cli.context_file import find_context
+
+
+def init(folder, *arguments, code=0):
+    done = CliRunner().invoke(main, ["init", "--dir", str(folder), *arguments])
+    assert done.exit_code == code, done.output
+    return done.output
+
+
+def content(folder):
+    return {file: file.read_bytes() for file in folder.rglob("*") if file.is_file()}
+
+
+def archive(folder):
+    packed = io.BytesIO()
+    with tarfile.open(fileobj=packed, mode="w") as tar:
+        tar.add(folder, ".")
+    return packed.getvalue()
+
+
+@pytest.fixture(scope="module")
+def setup(tmp_path_factory):
+    folder = tmp_path_factory.mktemp("init") / "setup"
+    init(folder, "10.0.0.1", "east=East.example", "[fd00::3]", "--alias", "all.example")
+    return folder
+
+
+@pytest.mark.parametrize(
+    ("name", "host", "address"),
+    [
+        ("n1", "10.0.0.1", "10.0.0.1:2379"),
+        ("east", "east.example", "east.example:2379"),
+        ("n3", "fd00::3", "[fd00::3]:2379"),
+    ],
+)
+def test_a_machine_gets_secure_settings_and_only_its_own_key(setup, name, host, address):
+    own = setup / name
+    settings = load({}, {}, str(own / "coordinator.toml"), sections=SECTIONS)
+    assert settings.auth_from_start and not settings.insecure
+    assert settings.address_for_clients(settings.address_for_peers) == address
+    assert address in find_context(str(setup / "admin"))["endpoints"].split(",")
+    assert describe((own / f"node-{name}.pem").read_bytes()).hosts == (host, "all.example")
+    assert [file.name for file in own.glob("*.key")] == [f"node-{name}.key"]
+    assert stat.S_IMODE(setup.stat().st_mode) == 0o700
+    rejoining = load({"rejoin": True}, {}, str(own / "coordinator.toml"), sections=SECTIONS)
+    assert len(rejoining.join_addresses) == 2 and address not in rejoining.join_addresses
+
+
+def test_nothing_is_overwritten(setup, tmp_path, monkeypatch):
+    before = content(setup)
+    assert "--dir" in init(setup, "10.0.0.1", code=2)
+    assert "--dir" in init(setup / "admin/ca.key", "10.0.0.1", code=2)
+    assert content(setup) == before
+    monkeypatch.chdir(tmp_path)
+    assert "--dir" in init(".", "10.0.0.1", code=2)
+
+
+@pytest.mark.parametrize(
+    "arguments",
+    [
+        "10.0.0.1:2379",
+        "10.0.0.1,10.0.0.2",
+        "10.0.0.256",
+        "root@a.example",
+        "https://a.example",
+        "a;b",
+        "0.0.0.0",
+        "*.example",
+        "n1=",
+        "=a.example",
+        "..=a.example",
+        "admin=a.example",
+        "a.example A.example",
+        "n2=a.example b.example",
+        "a b c d e f g h i j",
+        "a.example --alias b:1",
+    ],
+)
+def test_a_wrong_host_gets_one_line_and_leaves_nothing(tmp_path, arguments):
+    assert len(init(tmp_path / "setup", *arguments.split(), code=2).splitlines()) == 1
+    assert not list(tmp_path.iterdir())
+
+
+def test_only_the_folder_of_one_machine_can_be_installed(setup):
+    whole = archive(setup / "n1")
+    assert read_archive(io.BytesIO(whole)) == read_folder(setup / "n1")
+    for wrong, message in (
+        (archive(setup), "more than the folder of one machine"),
+        (archive(setup / "admin"), r"coordinator\.toml is missing"),
+        (b"", "not a tar archive"),
+        (whole[: whole.index(b"PRIVATE KEY")], "not a tar archive"),
+    ):
+        with pytest.raises(ConfigError, match=message):
+            read_archive(io.BytesIO(wrong))
+    with pytest.raises(ConfigError, match="can't read"):
+        read_folder(setup / "n9")
