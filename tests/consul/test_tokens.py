@@ -46,9 +46,11 @@ def test_tokens(cluster):
     assert "old" in consul(address, "acl", "token", "read", "-self", f"-token={kept}")
     assert "old" in coordctl("token", "list")
     consul(address, "acl", "token", "delete", f"-token={root}", "-id", fields["AccessorID:"])
-    listed = json.loads(coordctl("token", "list", "--json"))["tokens"]
+    listed = json.loads(coordctl("token", "list", "-o", "json"))["tokens"]
     (id,) = (each["id"] for each in listed if each["user"] == "shop")
     coordctl("token", "revoke", id)
     assert id not in consul(address, "acl", "token", "list", f"-token={root}")
     for token in (kept, fields["SecretID:"]):
         consul(address, "kv", "put", f"-token={token}", "shop/a", "2", status=1)
+    # Digests are compared without a log-in.
+    coordctl("auth", "disable")
