@@ -20,7 +20,8 @@ async function retried(call) {
 async function tryCalls() {
   assert.equal(await consul.kv.get("js/a"), undefined);
   assert.equal(await consul.kv.set({ key: "js/a", value: "1", flags: 7, cas: 0 }), true);
-  assert.equal(await consul.kv.set({ key: "js/a", value: "2", cas: 0 }), false);
+  // The library returns undefined for false, also with Consul.
+  assert.equal(await consul.kv.set({ key: "js/a", value: "2", cas: 0 }), undefined);
   assert.equal((await consul.kv.get("js/a")).Flags, 7);
   await consul.transaction.create([{ KV: { Verb: "set", Key: "js/b/c", Value: "Mw==" } }]);
   assert.deepEqual(await consul.kv.keys({ key: "js/", separator: "/" }), ["js/a", "js/b/"]);
