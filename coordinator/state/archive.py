@@ -25,6 +25,7 @@ from coordinator.state.digest import RECORD_OVERHEAD_BYTES, hash_of
 from coordinator.state.key_containers import untrack
 from coordinator.state.keyspace import FIRST_REVISION, Keyspace
 from coordinator.state.model import Batch, Cause, KeyValue, Stamp, without_details
+from coordinator.state.view import with_prefix
 
 DOCUMENTS = b"/config/"
 FLAGS = b"/flags/"
@@ -144,37 +145,42 @@ class Archive:
     # --- changing -------------------------------------------------------------------------------
 
     def begin(self, keyspace: Keyspace) -> None:
-        """Takes over what history still has, when a cluster begins to use the archive. Takes time for all history."""
+        """Takes over what history still has, when a cluster begins to use the archive.
+
+        Takes time for the archived keys and their changes, not for the history of other keys.
+        """
         self.add_gap(Gap(Scope.ALL, b"", FIRST_REVISION, keyspace.base_revision))
-        for batch in keyspace.retained_batches(keyspace.base_revision + 1, keyspace.history_size):
-            self.record(batch)
+        revisions = {
+            kv.mod_revision
+            for root in ROOTS
+            for key in keyspace.live_or_deleted(root, with_prefix(root).end)
+            for kv in keyspace.versions_of(key)[1:]
+        }
+        batches = (keyspace.retained_batches(revision, 1)[0] for revision in sorted(revisions))
+        self.add(chain.from_iterable(map(_ended_by, batches)))
 
     def record(self, batch: Batch) -> None:
         """Adds the versions that a revision has overwritten or deleted."""
-        ended = []
-        for event in batch.events:
-            if event.prev is not None and event.key.startswith(ROOTS):
-                cause = event.cause if event.kv is None else None
-                ended.append(
-                    OldVersion(without_details(event.prev), batch.revision, batch.stamp, cause)
-                )
-        if ended:
+        if ended := _ended_by(batch):
             self.add(ended)
 
     def add(self, added: Iterable[OldVersion]) -> None:
         """Adds versions, each newer than the others of its key."""
-        growth: dict[bytes, int] = {}
+        by_key: dict[bytes, list[OldVersion]] = {}
         for version in added:
-            key, size = version.kv.key, version.size_bytes
+            by_key.setdefault(version.kv.key, []).append(version)
+        growth: dict[bytes, int] = {}
+        for key, versions in by_key.items():
+            size = sum(version.size_bytes for version in versions)
             group, old = group_of(key), self.versions.get(key)
             if old is None:
-                new = Versions([version], 1, size)
+                new = Versions(versions, len(versions), size)
                 untrack(new.items)
             else:
-                old.items.append(version)
-                new = Versions(old.items, old.count + 1, old.size_bytes + size)
+                old.items.extend(versions)
+                new = Versions(old.items, old.count + len(versions), old.size_bytes + size)
             self._replace(group, key, old, new)
-            self.hash += hash_of(version)
+            self.hash += sum(map(hash_of, versions))
             growth[group] = growth.get(group, 0) + size
         for group, size in growth.items():
             self.size_bytes += size
@@ -282,6 +288,17 @@ class FrozenArchive:
         """Yields pages of the gaps, ascending by their places."""
         for page in self._gaps.pages(self._records_max):
             yield [gap for _, gap in page]
+
+
+def _ended_by(batch: Batch) -> list[OldVersion]:
+    ended = []
+    for event in batch.events:
+        if event.prev is not None and event.key.startswith(ROOTS):
+            cause = event.cause if event.kv is None else None
+            ended.append(
+                OldVersion(without_details(event.prev), batch.revision, batch.stamp, cause)
+            )
+    return ended
 
 
 def _place(scope: Scope, name: bytes) -> bytes:

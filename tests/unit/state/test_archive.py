@@ -9,6 +9,7 @@ import pytest
 from hypothesis import given
 
 from coordinator.state import past
+from coordinator.state.archive import Archive, Gap, Scope
 from coordinator.state.commands import (
     Compact,
     DeleteRange,
@@ -251,3 +252,30 @@ def test_every_answer_is_that_of_complete_history(seed):
     for key in ARCHIVED:
         kept = twin.versions_of(key)[::-1]
         assert kept == whole.versions_of(key)[::-1][: len(kept)] == machine.versions_of(key)[::-1]
+
+
+@given(seeds)
+@examples(20)
+def test_the_archive_begins_with_all_of_history_but_reads_only_its_own(seed):
+    chance, machine = random.Random(seed), StateMachine()
+    for _ in range(60):
+        key = chance.choice([*ARCHIVED, b"/other"])
+        changes = Write(Put(key, b"v")), Write(DeleteRange(Selector(key)))
+        compact = Compact(max(machine.revision - 9, 1))
+        run(machine, chance.choices([*changes, compact], [9, 3, 1])[0])
+    keyspace, expected, found, read = machine._keyspace, Archive(), Archive(), []
+    for batch in keyspace.retained_batches(keyspace.base_revision + 1, keyspace.history_size):
+        expected.record(batch)
+
+    class Counting:
+        def __getattr__(self, name):
+            return getattr(keyspace, name)
+
+        def retained_batches(self, *arguments):
+            read.extend(batches := keyspace.retained_batches(*arguments))
+            return batches
+
+    found.begin(Counting())
+    expected.add_gap(found.gap(Scope.ALL) or Gap(Scope.ALL, b"", 0, 0))
+    assert (found.hash, found.size_bytes) == (expected.hash, expected.size_bytes)
+    assert all(batch.events[0].key != b"/other" for batch in read)
