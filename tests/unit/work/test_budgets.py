@@ -99,6 +99,7 @@ def definition(rule=None, variants=None):
     return json.dumps(document, separators=(",", ":")).encode()
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("kind", RULES)
 @pytest.mark.parametrize("seed", SEEDS)
 def test_rules(kind, seed):
@@ -113,7 +114,7 @@ def test_rules(kind, seed):
 
 def test_large_rules_of_real_flags_fit():
     ids = list(range(100_000, 150_000))
-    countries = [{"==": [{"var": "country"}, f"c{n}"]} for n in range(1000)]
+    countries = [{"==": [{"var": "country"}, f"c{n}"]} for n in range(800)]
     groups = {"some": [{"var": "groups"}, {"in": [{"var": ""}, [f"g{n}" for n in range(1000)]]}]}
     content = definition({"or": [{"in": [USER, ids]}, *countries, groups]}, {"true": 1, "false": 0})
     flag = read_flag("f", content)
@@ -126,6 +127,7 @@ def test_an_evaluation_beyond_its_budget_fails():
     assert "more than 20000 steps" in flag.evaluate("u", {}).message
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("seed", SEEDS)
 def test_values_of_flags(seed):
     chance = random.Random(seed)
@@ -139,6 +141,7 @@ def test_values_of_flags(seed):
         read_flag("f", many)
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("seed", SEEDS)
 def test_files_of_flagd(seed, monkeypatch):
     monkeypatch.setattr(flagd, "RULE_VALUES_MAX", 5000)
@@ -211,6 +214,7 @@ def load(format, text):
         return bind(Merged(find_sources(entries, Request(("a",)))), dict).settings
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("kind", DOCUMENTS)
 @pytest.mark.parametrize("seed", SEEDS)
 def test_documents(kind, seed, monkeypatch):
@@ -253,6 +257,7 @@ def test_what_foreign_parsers_would_take_too_long_for_is_refused():
     assert len(load("toml", texts + "\nf = [" + "1.5, " * 99 + "]")) == 5
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("seed", SEEDS)
 def test_schemas(seed, monkeypatch):
     """What the validator itself takes is limited by the worker process."""

@@ -168,7 +168,8 @@ def read_document(
 
     `as_written`: numbers and booleans come with their text, for `flatten`.
     """
-    spend(len(content))
+    # The readers of these formats are slower.
+    spend(len(content) * (3 if format in TEXT_FORMATS else 1))
     try:
         parts = _READERS[format](content, as_written)
     except ModuleNotFoundError as error:

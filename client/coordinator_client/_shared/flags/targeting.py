@@ -45,7 +45,9 @@ WEIGHTS_MAX = (1 << 31) - 1
 """The sum of the weights of `fractional`, as in flagd."""
 
 SIZE_MAX = 10_000
-"""The steps that it may take to build a rule: one for each operation and constant."""
+"""The steps that it may take to build a rule: a constant takes one."""
+OPERATION_SIZE = 3
+"""The steps for building an operation."""
 STEPS_MAX = 20_000
 """The steps of one evaluation."""
 SEARCHED_PER_STEP = 16
@@ -81,7 +83,9 @@ def build(rule: Any, key: str, variants: Sequence[str]) -> Rule:
     try:
         logic = builder.logic(rule, 0)
     except OverBudget:
-        raise Fault(f"the rule has more than {SIZE_MAX} operations and values") from None
+        raise Fault(
+            f"the rule is too large: it takes more than {SIZE_MAX} steps to prepare"
+        ) from None
     _check_results(rule, frozenset(variants))
     left = STEPS_MAX - builder.steps
     return lambda user, attributes: logic(_Run(user, left), attributes)
@@ -166,6 +170,8 @@ class _Builder:
             return _Constant(_counted(self._size, rule))
         if len(rule) != 1:
             raise Fault(f"{shown(rule)} has {len(rule)} operators instead of one")
+        self._size.spend(OPERATION_SIZE - 1)
+        self._unspent += OPERATION_SIZE - 1
         ((operator, given),) = rule.items()
         arguments = given if isinstance(given, list) else [given]
         if operator == "var":
@@ -252,7 +258,7 @@ class _Builder:
             if name == TIMESTAMP:
                 return lambda run, data: int(time.time())
         if "." in name or self._inner:
-            self._size.spend(name.count("."))
+            self._size.spend(2 * name.count("."))
             path = name.split(".")
             return lambda run, data: count(run, _read_path(name, path, default, data))
 
@@ -538,7 +544,7 @@ def _compare_versions(one: Any, operator: str, other: Any) -> bool | None:
 def _missing(names: Sequence[Any], run: _Run, data: Any) -> list[Any]:
     found = []
     for name in names:
-        run.spend(2 + (written := text(name)).count("."))
+        run.spend(2 + 3 * (written := text(name)).count("."))
         value = run.user if name == USER else _read_path(written, written.split("."), None, data)
         if value is None or value == "":
             found.append(name)

@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+import aiohttp
+
+from coordinator.features.configuration import reading
 from tests.unit.gateways.rest.conftest import Rest
 
 
@@ -46,3 +49,24 @@ async def test_errors_say_where(rest: Rest) -> None:
     assert (await rest.get("/config/orders/merged?profile=")).status == 400
     await rest.put("/keys/config/orders/default.yaml", b"a: ${a}")
     assert "refer to each other" in (await rest.get("/config/orders/merged")).json["error"]
+
+
+async def test_a_worker_process_gives_the_same_answers(rest: Rest, monkeypatch) -> None:
+    await rest.put("/keys/config/orders/default.yaml", b"port: 1\nurl: x:${port}\nhosts: [a]")
+    await rest.put("/keys/config/orders/broken.yaml", b"port: [")
+    await rest.put("/keys/config/orders/default/files/a.txt", b"${url}")
+    paths = [f"/api/v1/config/orders{end}" for end in ("", "/merged", "/merged?profile=broken")]
+    paths += [f"/spring/orders{end}" for end in ("/x", "-x.yml", "/x/main/a.txt", "/x/label")]
+
+    async def answers() -> list[tuple[int, bytes]]:
+        found = []
+        async with aiohttp.ClientSession(f"http://127.0.0.1:{rest.port}") as http:
+            for path in paths:
+                async with http.get(path) as reply:
+                    found.append((reply.status, await reply.read()))
+        return found
+
+    expected = await answers()
+    assert [status for status, _ in expected[3:]] == [200, 200, 200, 404]
+    monkeypatch.setattr(reading, "INLINE_STEPS_MAX", 0)
+    assert await answers() == expected
