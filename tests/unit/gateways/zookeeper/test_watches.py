@@ -9,7 +9,7 @@ from coordinator.state.commands import Compact
 from coordinator.state.znodes.events import EventType
 from tests.unit.gateways.zookeeper.conftest import Event, serving
 from tests.waiting import until
-from tests.zookeeper.messages import create, delete, fields, read, set_data, set_watches
+from tests.zookeeper.messages import create, delete, fields, multi, read, set_data, set_watches
 
 CREATED, DELETED, CHANGED, CHILDREN = map(EventType, (1, 2, 3, 4))
 
@@ -91,6 +91,20 @@ async def test_one_shot_watches_are_restored(members):
         (CREATED, b"/later"),
         (CHILDREN, b"/changed"),
     ]
+
+
+async def test_restored_watches_tell_nothing_of_znodes_that_the_client_may_not_read(members):
+    old, other = await members.connect(), await members.connect()
+    await other.do(create(b"/secret", acl=[(31, b"digest", b"ann:hash")]), create(b"/open"))
+    new = await members.connect(1, old)
+    request = set_watches(0, exists=[b"/secret", b"/open"])
+    assert await restored(new, request) == [(CREATED, b"/open")]
+
+
+async def test_a_multi_of_reads_sets_no_watch(members):
+    talk = await members.connect()
+    await talk.do(create(b"/a"), multi(read(Op.GET_DATA, b"/a", True), op=Op.MULTI_READ))
+    assert members.metric("watches") == 0
 
 
 async def test_persistent_watches_get_what_they_missed_exactly_once(members):
