@@ -25,7 +25,7 @@ from tests.waiting import wait_until
 
 pytestmark = [pytest.mark.full, pytest.mark.timeout(1_800)]
 
-PROGRAMS = int(os.environ.get("PROGRAMS", "20"))
+PROGRAMS = int(os.environ.get("PROGRAMS") or "20")
 STEPS = 60
 STATUSES = ("UP", "UP", "DOWN", "STARTING", "OUT_OF_SERVICE", "UNKNOWN")
 KEYS = ("zone", "management.port", "a_b", "c d", "1st", "e$")
@@ -205,7 +205,7 @@ def real(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
 
 def test_random_programs(real: str, shared_cluster: Cluster) -> None:
     ours = shared_cluster.nodes[0].gateways["eureka"]
-    first = int(os.environ.get("SEED", random.randrange(10**6)))
+    first = int(os.environ.get("SEED") or random.randrange(10**6))
     for seed in range(first, first + PROGRAMS):
         run(Program(seed), real, ours, f"SEED={seed} PROGRAMS=1")
 
