@@ -6,12 +6,8 @@ overlooks fails a test, too.
 
 from __future__ import annotations
 
-import contextlib
 import json
 import random
-import sys
-import tracemalloc
-from dataclasses import dataclass
 
 import pytest
 
@@ -28,38 +24,9 @@ from coordinator_client._shared.flags import definitions, flagd, targeting
 from coordinator_client._shared.flags.evaluation import read_flag
 from coordinator_client._shared.flags.faults import Fault
 from tests.thoroughness import share
+from tests.unit.work.costs import MIB, measured
 
 SEEDS = range(share(10))
-MIB = 1 << 20
-
-
-@dataclass
-class Cost:
-    calls: int = 0
-    """Of functions in Python and in C."""
-    peak_bytes: int = 0
-
-
-@contextlib.contextmanager
-def measured(*errors, calls_max, bytes_max):
-    """Fails a block that makes more calls, or allocates more. It may raise one of `errors`."""
-    cost = Cost()
-
-    def count(frame, event, argument):
-        cost.calls += event in ("call", "c_call")
-        if cost.calls > calls_max:
-            pytest.fail(f"more than {calls_max} calls")
-
-    tracemalloc.start()
-    sys.setprofile(count)
-    try:
-        with contextlib.suppress(*errors):
-            yield cost
-    finally:
-        sys.setprofile(None)
-        cost.peak_bytes = tracemalloc.get_traced_memory()[1]
-        tracemalloc.stop()
-    assert cost.peak_bytes <= bytes_max
 
 
 def nested(value, depth, wrap):

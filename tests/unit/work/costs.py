@@ -1,0 +1,41 @@
+"""Counts the calls and the allocated bytes of a block."""
+
+from __future__ import annotations
+
+import contextlib
+import sys
+import tracemalloc
+from dataclasses import dataclass
+
+import pytest
+
+MIB = 1 << 20
+
+
+@dataclass
+class Cost:
+    calls: int = 0
+    """Of functions in Python and in C."""
+    peak_bytes: int = 0
+
+
+@contextlib.contextmanager
+def measured(*errors, calls_max, bytes_max):
+    """Fails a block that makes more calls, or allocates more. It may raise one of `errors`."""
+    cost = Cost()
+
+    def count(frame, event, argument):
+        cost.calls += event in ("call", "c_call")
+        if cost.calls > calls_max:
+            pytest.fail(f"more than {calls_max} calls")
+
+    tracemalloc.start()
+    sys.setprofile(count)
+    try:
+        with contextlib.suppress(*errors):
+            yield cost
+    finally:
+        sys.setprofile(None)
+        cost.peak_bytes = tracemalloc.get_traced_memory()[1]
+        tracemalloc.stop()
+    assert cost.peak_bytes <= bytes_max
