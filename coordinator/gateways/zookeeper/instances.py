@@ -101,8 +101,14 @@ class Instances:
     async def _listed(self) -> list[bytes]:
         """Returns the keys of the znodes whose instances the catalog has; these znodes may be gone."""
         catalog, pace = self._system.catalog, Pace(self._node.user)
-        await self._node.read(local=False, min_revision=0, deadline=self._deadline())
-        await catalog.reach(self._node.state.revision, self._deadline())
+        while True:
+            try:
+                await self._node.read(local=False, min_revision=0, deadline=self._deadline())
+                await catalog.reach(self._node.state.revision, self._deadline())
+                break
+            except RequestError:
+                # There is no majority now. The task is cancelled if this member has lost its leadership.
+                await asyncio.sleep(RETRY_S)
         keys: list[bytes] = []
         for service in catalog.services():
             found = (each for each in catalog.service(service) if each.interface == INTERFACE)
