@@ -15,7 +15,7 @@ from collections.abc import Mapping
 from importlib.machinery import SourceFileLoader
 from pathlib import Path
 from types import ModuleType, TracebackType
-from typing import Any, Self
+from typing import Any, NoReturn, Self
 
 from coordinator_client._shared.quick_imports import quick_imports
 from scripts.environment import ROOT
@@ -74,6 +74,13 @@ class Python:
         return subprocess.CompletedProcess(order["command"], status, *texts)
 
 
+class UncachedLoader(SourceFileLoader):
+    """Skips the bytecode cache, which takes two programs of the same size and second for one."""
+
+    def path_stats(self, path: str) -> NoReturn:
+        raise OSError
+
+
 def main() -> None:
     """Runs a program for each line of standard input, and prints its exit code."""
     with quick_imports():
@@ -106,7 +113,7 @@ def become(order: dict[str, Any]) -> None:
     module = ModuleType("__main__")
     module.__file__ = file
     sys.modules["__main__"] = module
-    SourceFileLoader("__main__", file).exec_module(module)
+    UncachedLoader("__main__", file).exec_module(module)
 
 
 if __name__ == "__main__":
