@@ -8,7 +8,8 @@ from __future__ import annotations
 
 from bisect import bisect_left
 from collections import Counter
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass
 
 SHORT_S = tuple(0.000125 * 2**step for step in range(17))
 """Bounds from an eighth of a millisecond to 8 seconds: those of etcd's histograms, and three below."""
@@ -36,6 +37,30 @@ class Histogram:
     def count(self) -> int:
         """How many durations were counted."""
         return sum(self.counts)
+
+
+@dataclass(frozen=True)
+class CertificateStatus:
+    """A file of certificates that is in use. Times are in seconds since 1970."""
+
+    setting: str
+    """The setting that names the file, such as `tls_cert_file` or `peer_tls_ca_file`."""
+    expires_s: float
+    warn_s: float
+    """From then on, it should be renewed."""
+    missing_host: str = ""
+    """The host that this node advertises to clients, if the certificate should name it but does not."""
+
+
+@dataclass
+class BackupStatus:
+    """The scheduled backups of this node. Times are in seconds since 1970."""
+
+    interval_s: float
+    newest_s: float = 0.0
+    """When the newest backup in the folder was taken; 0: there is none."""
+    error: str = ""
+    """Why the last attempt failed, and what to do; empty: it did not."""
 
 
 def _counters(*labels: str) -> Counter[str]:
@@ -82,3 +107,7 @@ class Measures:
         self.loop_stalls = 0
         self.loop_delay = Histogram(SHORT_S)
         """How late the event loop runs a timer: everything that this node does waits for so long."""
+        self.certificates: Callable[[], Sequence[CertificateStatus]] = tuple
+        """Returns the files of certificates in use; none without TLS."""
+        self.backups: BackupStatus | None = None
+        """None: this node takes no backups."""
