@@ -531,6 +531,10 @@ class UserNode:
         return self._node.leader_client_address
 
     @property
+    def leader_age_s(self) -> float | None:
+        return self._node.leader_age_s
+
+    @property
     def leader_changes(self) -> int:
         return self._node.leader_changes
 

@@ -173,6 +173,11 @@ class Node(Protocol):
         ...
 
     @property
+    def leader_age_s(self) -> float | None:
+        """How long ago this member last knew a leader; 0: it knows one; None: not since it started."""
+        ...
+
+    @property
     def leader_changes(self) -> int:
         """How often this member learned of a leader since it started."""
         ...

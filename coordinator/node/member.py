@@ -345,6 +345,10 @@ class MemberNode:
     def disk_free_bytes(self) -> int | None:
         return self._space.disk_free_bytes
 
+    @property
+    def leader_age_s(self) -> float | None:
+        return self._isolation.leader_age_s
+
     def alarms(self) -> Sequence[Alarm]:
         return [*self._integrity.alarms(), *self._space.alarms(), *self._raised_alarms.alarms()]
 

@@ -14,6 +14,7 @@ from tests.cluster.conftest import run_cluster
 from tests.cluster.harness import Cluster
 
 BROWSERS = ("chromium", "chromium-browser", "google-chrome")
+PACKAGES = ("playwright", "axe_playwright_python")
 ARGUMENTS = (
     "--disable-background-networking",
     "--disable-component-update",
@@ -46,9 +47,9 @@ def find_browser() -> str | None:
 def browser() -> Iterator[object]:
     """The browser, for the tests of a file: while it runs, this thread can have no other event loop."""
     path = find_browser()
-    if path is None or importlib.util.find_spec("playwright") is None:
+    if path is None or not all(map(importlib.util.find_spec, PACKAGES)):
         give_up = pytest.fail if os.environ.get("BROWSER_REQUIRED") else pytest.skip
-        give_up("a browser or Playwright is missing: run `make browser` to install them")
+        give_up("a browser, Playwright or axe-core is missing: run `make browser` to install them")
     api = importlib.import_module("playwright.sync_api")
     api.expect.set_options(timeout=TIMEOUT_MS)
     with api.sync_playwright() as playwright:
@@ -63,6 +64,13 @@ def nodes(
 ) -> Iterator[Cluster]:
     """Three nodes for all tests of a file, which harm none. They only start if there is a browser."""
     yield from run_cluster(tmp_path_factory.mktemp("dashboard") / "cluster", request)
+
+
+def log_in(page, user: str, password: str = "top") -> None:
+    """Fills in the form for the log-in, and sends it."""
+    page.get_by_label("User", exact=True).fill(user)
+    page.get_by_label("Password").fill(password)
+    page.get_by_role("button", name="Log in").click()
 
 
 class Tab:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from coordinator_client import connect
-from tests.dashboard.conftest import visit
+from tests.dashboard.conftest import log_in, visit
 
 pytestmark = [pytest.mark.full, pytest.mark.xdist_group("dashboard")]
 
@@ -41,12 +41,6 @@ def page(browser, nodes, root):
     with visit(browser, nodes.nodes[0].client) as page:
         page.goto("/#/keys")
         yield page
-
-
-def log_in(page, user, password="top"):
-    page.get_by_label("User").fill(user)
-    page.get_by_label("Password").fill(password)
-    page.get_by_role("button", name="Log in").click()
 
 
 def test_wrong_password(page):

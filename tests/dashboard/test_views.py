@@ -7,15 +7,12 @@ import json
 import pytest
 
 from coordinator_client import connect
-from tests.clients.packages import npm
-from tests.dashboard.conftest import visit
+from tests.dashboard.checks import check_view
 
 pytestmark = [pytest.mark.ci, pytest.mark.xdist_group("dashboard")]
 
 VIEWS = (
     "cluster",
-    "services",
-    "services/web",
     "config/orders",
     "config/orders?show=values",
     "config/orders?show=history",
@@ -29,15 +26,6 @@ VIEWS = (
     "keys?search=blue",
     "events",
 )
-SCREENS = {
-    "desktop": {"viewport": {"width": 1440, "height": 900}, "color_scheme": "light"},
-    "phone": {
-        "viewport": {"width": 390, "height": 844},
-        "color_scheme": "dark",
-        "has_touch": True,
-        "is_mobile": True,
-    },
-}
 
 
 @pytest.fixture(scope="module")
@@ -167,24 +155,11 @@ def test_keyboard_alone(page, client):
 
 
 @pytest.mark.full
-@pytest.mark.parametrize("screen", SCREENS)
-def test_accessible_and_without_overflow(browser, client, nodes, screen):
-    source = (npm("axe-core", name="axe") / "node_modules/axe-core/axe.min.js").read_text()
-    with (
-        client.register("web", "10.0.0.7", 8080, id="web-1"),
-        visit(browser, nodes.nodes[0].client, **SCREENS[screen]) as page,
-    ):
+def test_accessible_and_without_overflow(page, client):
+    with client.register("web", "10.0.0.7", 8080, id="web-1"):
         for number, view in enumerate(VIEWS):
             # Another query, so that the page is loaded anew.
             page.goto(f"/?{number}#/{view}")
+            page.locator("main > *").first.wait_for(state="attached")
             page.locator("main").get_by_text("Loading").first.wait_for(state="detached")
-            page.wait_for_function("document.querySelector('main').childElementCount > 0")
-            page.evaluate(source)
-            found = page.evaluate("axe.run({resultTypes: ['violations']})")
-            serious = [
-                (each["id"], [node["html"][:200] for node in each["nodes"]])
-                for each in found["violations"]
-                if each["impact"] in ("serious", "critical")
-            ]
-            assert not serious, view
-            assert page.evaluate("document.documentElement.scrollWidth <= innerWidth"), view
+            check_view(page, view.replace("/", " "))

@@ -58,7 +58,10 @@ class Me(Struct, kw_only=True):
 
 async def log_in(call: HttpCall, body: Credentials) -> Login:
     """Returns a token for a user name and a password."""
-    token = await call.logins.login_after_read(body.user, body.password, call.deadline_s())
+    call.logins.check_size(body.password)
+    # A token for a password that has changed meanwhile is refused by every node that knows of the change.
+    await call.read(only_reads=True)
+    token = await call.logins.login(body.user, body.password)
     return Login(token=token, expires_in_s=call.node.timing.token_ttl_ms // 1000)
 
 

@@ -7,9 +7,13 @@ from contextlib import AbstractAsyncContextManager
 
 from aiohttp import web
 
+from coordinator.access.browsers import SAFE_METHODS
 from coordinator.access.logins import Logins
 from coordinator.gateways.interface import Caller, Site
 from coordinator.work.workers import Workers
+
+STALE = "X-Coordinator-Stale"
+"""In a request, `allow`: a node without a majority may reply with its last known state. In such a response, `yes`."""
 
 
 class HttpCall:
@@ -25,6 +29,8 @@ class HttpCall:
         self.logins = logins
         self.workers = workers
         self._site = site
+        self.stale = False
+        """Whether the state was read although no majority confirmed it."""
 
     @property
     def peer(self) -> str:
@@ -40,6 +46,25 @@ class HttpCall:
         """Returns the context in which a response waits for events; see `Site.waiting`."""
         return self._site.waiting(self.caller)
 
-    async def read(self, *, local: bool = False) -> None:
-        """Returns when the state can be read, linearizably unless `local`. Raises RequestError."""
+    async def read(self, *, local: bool = False, only_reads: bool = False) -> None:
+        """Returns when the state can be read, linearizably unless `local` or `STALE`. Raises RequestError.
+
+        `only_reads`: the request changes nothing, despite its method. No change is based on a stale state.
+        """
+        only_reads = only_reads or self.request.method in SAFE_METHODS
+        if not local and only_reads and self.request.headers.get(STALE) == "allow":
+            if not self.node.cut_off.is_set() and await self._confirmed():
+                return
+            self.stale = local = True
         await self.node.read(local=local, min_revision=0, deadline=self.deadline_s())
+
+    async def _confirmed(self) -> bool:
+        """Returns whether a majority confirms a read before the node finds that it is cut off. Raises RequestError."""
+        reading = self.node.readable(True, local=False, deadline=self.deadline_s())
+        cut_off = asyncio.ensure_future(self.node.cut_off.wait())
+        try:
+            await asyncio.wait((reading, cut_off), return_when=asyncio.FIRST_COMPLETED)
+            return reading.done() and reading.result()
+        finally:
+            reading.cancel()
+            cut_off.cancel()

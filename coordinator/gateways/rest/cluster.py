@@ -45,6 +45,15 @@ class Alarm(Struct, kw_only=True):
     message: str
 
 
+class Outage(Struct, kw_only=True):
+    """The node has known no leader for longer than elections take, so its state may be outdated."""
+
+    age_s: Annotated[
+        float | None,
+        Meta(description="How long ago it last knew one; null: not since it started."),
+    ]
+
+
 class Cluster(Struct, kw_only=True):
     """The cluster, as the node sees it that replies."""
 
@@ -52,6 +61,7 @@ class Cluster(Struct, kw_only=True):
     revision: int
     term: int
     leader: Annotated[str, Meta(description="Empty while there is none.")]
+    outage: Annotated[Outage | None, Meta(description="null: the node is part of a majority.")]
     members: list[Member]
     alarms: list[Alarm]
     node: Node
@@ -79,11 +89,13 @@ async def describe_cluster(call: HttpCall) -> Cluster:
     lags = await member_lags(node)
     members, state = node.members(), node.state
     names = {member.peer.id: member.peer.name for member in members}
+    age_s = node.leader_age_s
     return Cluster(
         id=str(state.cluster_id),
         revision=state.revision,
         term=node.term,
         leader=next((member.peer.name for member in members if member.leader), ""),
+        outage=Outage(age_s=age_s and round(age_s, 1)) if node.cut_off.is_set() else None,
         members=[
             Member(
                 id=str(member.peer.id),

@@ -26,7 +26,7 @@ from coordinator.gateways.rest import (
     transactions,
     watch,
 )
-from coordinator.gateways.rest.calls import HttpCall
+from coordinator.gateways.rest.calls import STALE, HttpCall
 from coordinator.gateways.rest.endpoints import PREFIX, Endpoint, Reply, read_document, read_query
 from coordinator.gateways.rest.failures import failure
 from coordinator.gateways.rest.live import LiveFigures
@@ -63,6 +63,16 @@ def _api_key(request: web.Request) -> str:
 def _nobody() -> str:
     """The user of public endpoints, whatever credentials the client sends."""
     return ""
+
+
+def _json_response(result: object) -> web.Response:
+    reply = result if isinstance(result, Reply) else Reply(result)
+    return web.Response(
+        body=msgspec.json.encode(reply.document),
+        status=reply.status,
+        headers=reply.headers,
+        content_type="application/json",
+    )
 
 
 class RestGateway:
@@ -113,16 +123,10 @@ class RestGateway:
             body = content if endpoint.body is bytes else read_document(endpoint.body, content)
             arguments["body"] = body
         reply = await endpoint.handler(call, **arguments)
-        if isinstance(reply, web.StreamResponse):
-            return reply
-        if not isinstance(reply, Reply):
-            reply = Reply(reply)
-        return web.Response(
-            body=msgspec.json.encode(reply.document),
-            status=reply.status,
-            headers=reply.headers,
-            content_type="application/json",
-        )
+        response = reply if isinstance(reply, web.StreamResponse) else _json_response(reply)
+        if call.stale and not response.prepared:
+            response.headers[STALE] = "yes"
+        return response
 
     def _find(self, method: str, path: str) -> tuple[Endpoint, dict[str, str]]:
         """Returns the endpoint of a request, and the variables in its path. Raises RequestError."""

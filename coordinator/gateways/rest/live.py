@@ -120,7 +120,7 @@ class LiveFigures:
 
     async def run(self) -> None:
         """Collects until it is cancelled."""
-        while self._node.consensus_status.leader is None:
+        while self._node.consensus_status.leader is None and not self._node.cut_off.is_set():
             # Until then, the node reads what it has on disk.
             await asyncio.sleep(LOOK_S)
         loop = asyncio.get_running_loop()

@@ -3,32 +3,21 @@
 import { h, render } from "./lib/dom.js";
 import { currentRoute } from "./routes.js";
 import { account, identify } from "./server/account.js";
+import { credentials } from "./server/api.js";
 import { connection } from "./server/connection.js";
 import { Shell } from "./shell.js";
 import { listenForShortcuts, setShortcuts } from "./shortcuts.js";
-import { ChannelsView } from "./views/channels.js";
-import { ClusterView } from "./views/cluster.js";
-import { ConfigView } from "./views/config.js";
-import { EventsView } from "./views/events.js";
-import { FlagsView } from "./views/flags.js";
-import { KeysView } from "./views/keys.js";
+import { offeredViews, VIEWS } from "./views/all.js";
 import { LoginView } from "./views/login.js";
-import { ServicesView } from "./views/services.js";
+import { RefusalView } from "./views/refusal.js";
 
-const VIEWS = {
-  cluster: ClusterView,
-  services: ServicesView,
-  config: ConfigView,
-  flags: FlagsView,
-  channels: ChannelsView,
-  keys: KeysView,
-  events: EventsView,
-};
+/** How often the page asks whether the user's rights have changed. */
+const RIGHTS_MS = 15_000;
 const RETRY_MS = 1000;
 
 const main = /** @type {HTMLElement} */ (document.getElementById("main"));
 const shell = new Shell();
-/** @type {{show: (route: import("./routes.js").Route) => void, close: () => void, shortcuts?: any[]} | null} */
+/** @type {import("./views/all.js").View | null} */
 let view = null;
 let kind = /** @type {unknown} */ (null);
 
@@ -36,15 +25,17 @@ function show() {
   const { value: user } = account;
   if (!user) return;
   const route = currentRoute();
-  if (!(route.view in VIEWS)) route.view = "cluster";
-  const Wanted = user.enabled && !user.user ? LoginView : VIEWS[route.view];
+  const entry = VIEWS.find(({ name }) => name === route.view) ?? VIEWS[0];
+  route.view = entry.name;
+  const Offered = offeredViews().includes(entry) ? entry.View : RefusalView;
+  const Wanted = user.enabled && !user.user ? LoginView : Offered;
   shell.select(route.view);
   if (kind !== Wanted) {
     view?.close();
     render(main);
     main.className = route.view;
     // The only view that scrolls as a whole, which needs the focus of the keyboard.
-    main.tabIndex = Wanted === ClusterView ? 0 : -1;
+    main.tabIndex = Wanted === VIEWS[0].View ? 0 : -1;
     main.scrollTop = 0;
     kind = Wanted;
     view = new Wanted(main);
@@ -53,7 +44,7 @@ function show() {
   view?.show(route);
 }
 
-/** Begins again for another user. */
+/** Begins again for another user, or other rights. */
 function restart() {
   view?.close();
   view = kind = null;
@@ -73,17 +64,19 @@ async function start() {
       await new Promise((resolve) => setTimeout(resolve, status === 401 ? 0 : RETRY_MS));
     }
   }
-  const identity = () => `${account.value?.enabled} ${account.value?.user}`;
-  let shown = identity();
-  account.follow(() => {
-    if (identity() === shown) return;
-    shown = identity();
-    restart();
+  // No view is shown before it is known whether it is current.
+  await connection.start();
+  let { state } = connection.value;
+  connection.follow((now) => {
+    if (now.state === state) return;
+    if (now.state === "live" || state === "lost") view?.load?.();
+    state = now.state;
+    view?.draw?.();
   });
-  connection.introduce().catch(() => {});
+  account.follow(restart);
+  setInterval(() => document.hidden || credentials.renew(), RIGHTS_MS);
   window.addEventListener("hashchange", show);
   listenForShortcuts();
-  show();
 }
 
 start();

@@ -1,23 +1,18 @@
 /** What surrounds every view: navigation, the state of the connection, theme, help and the user. */
 
+import { banner } from "./banner.js";
 import { notify } from "./lib/dialog.js";
 import { h, render } from "./lib/dom.js";
 import { icon } from "./lib/icons.js";
-import { clock } from "./lib/text.js";
+import { inLine } from "./lib/text.js";
 import { linkTo } from "./routes.js";
 import { account, logOut } from "./server/account.js";
+import { credentials } from "./server/api.js";
 import { connection } from "./server/connection.js";
 import { showShortcuts } from "./shortcuts.js";
+import { offeredViews, VIEWS } from "./views/all.js";
 
-const VIEWS = /** @type {const} */ ([
-  ["cluster", "Cluster"],
-  ["services", "Services"],
-  ["config", "Config"],
-  ["flags", "Flags"],
-  ["channels", "Channels"],
-  ["keys", "Keys"],
-  ["events", "Events"],
-]);
+const STATES = { connecting: "Connecting", live: "Live", stale: "Outdated", lost: "Reconnecting" };
 const THEMES = /** @type {const} */ (["auto", "light", "dark"]);
 
 const byId = (id) => /** @type {HTMLElement} */ (document.getElementById(id));
@@ -26,18 +21,23 @@ export class Shell {
   constructor() {
     this.view = "";
     account.follow(() => this.draw());
-    connection.follow(() => {
+    connection.follow((now) => {
+      document.body.classList.toggle("outdated", now.state === "stale" || now.state === "lost");
       this.draw();
-      this.drawBanner();
+      render(byId("banner"), banner(now));
     });
   }
 
   /** @param {string} view the current one */
   select(view) {
     this.view = view;
-    const title = VIEWS.find(([name]) => name === view)?.[1];
+    const title = VIEWS.find(({ name }) => name === view)?.title;
     document.title = title ? `${title} – Coordinator` : "Coordinator";
     this.draw();
+    // On phones, not all tabs have room.
+    const nav = /** @type {HTMLElement} */ (byId("top").querySelector("nav"));
+    const tab = /** @type {HTMLElement | null} */ (nav.querySelector("[aria-current]"));
+    if (tab) nav.scrollLeft = tab.offsetLeft - (nav.clientWidth - tab.offsetWidth) / 2;
   }
 
   draw() {
@@ -62,7 +62,7 @@ export class Shell {
       h(
         "nav",
         { "aria-label": "Views" },
-        VIEWS.map(([name, title]) =>
+        offeredViews().map(({ name, title }) =>
           h(
             "a",
             { key: name, href: linkTo(name), "aria-current": name === this.view ? "page" : null },
@@ -77,13 +77,12 @@ export class Shell {
 
   #state() {
     const { state, node } = connection.value;
-    const text = { connecting: "Connecting", live: "Live", lost: "Reconnecting" }[state];
     return h(
       "span",
       { class: `connection ${state}`, title: node && `This page comes from the node ${node}.` },
       h("span", { class: "dot" }),
       node && h("b", null, node),
-      h("span", { class: "state" }, text),
+      h("span", { class: "state" }, STATES[state]),
     );
   }
 
@@ -130,31 +129,11 @@ export class Shell {
       "span",
       { class: "user" },
       icon("user"),
-      h("b", null, user),
-      h("button", { type: "button", class: "link", onclick: leave }, "Log out"),
-    );
-  }
-
-  drawBanner() {
-    const { state, since, node, reachable } = connection.value;
-    const elsewhere = ({ address }) => `${location.protocol}//${address}/${location.hash}`;
-    render(
-      byId("banner"),
-      state === "lost" &&
-        h(
-          "p",
-          null,
-          h("b", null, `${node || "The node"} doesn't respond. `),
-          `You see the state of ${clock(since)}. This page continues by itself when the node is back.`,
-          reachable.length > 0 && [
-            " Continue now on ",
-            reachable.map((member, index) => [
-              index > 0 && ", ",
-              h("a", { href: elsewhere(member) }, member.name),
-            ]),
-            ".",
-          ],
-        ),
+      h("b", null, inLine(user)),
+      // A page can't make the browser stop showing its certificate.
+      credentials.token
+        ? h("button", { type: "button", class: "link", onclick: leave }, "Log out")
+        : h("span", { class: "quiet" }, "certificate"),
     );
   }
 }

@@ -3,6 +3,7 @@
 import { showDialog } from "./lib/dialog.js";
 import { h } from "./lib/dom.js";
 import { go, linkTo } from "./routes.js";
+import { offeredViews } from "./views/all.js";
 
 const OFF = "coordinator.shortcuts-off";
 /** How long the second key of a pair may take. */
@@ -10,15 +11,13 @@ const PAIR_MS = 1000;
 
 /** @typedef {{keys: string, does: string, run: () => void}} Shortcut `keys`: one, or two with a space */
 
-/** @type {Shortcut[]} */
-const EVERYWHERE = [
-  { keys: "g c", does: "Go to Cluster", run: () => go(linkTo("cluster")) },
-  { keys: "g s", does: "Go to Services", run: () => go(linkTo("services")) },
-  { keys: "g o", does: "Go to Config", run: () => go(linkTo("config")) },
-  { keys: "g f", does: "Go to Flags", run: () => go(linkTo("flags")) },
-  { keys: "g h", does: "Go to Channels", run: () => go(linkTo("channels")) },
-  { keys: "g k", does: "Go to Keys", run: () => go(linkTo("keys")) },
-  { keys: "g e", does: "Go to Events", run: () => go(linkTo("events")) },
+/** @returns {Shortcut[]} */
+const everywhere = () => [
+  ...offeredViews().map(({ name, title, keys }) => ({
+    keys,
+    does: `Go to ${title}`,
+    run: () => go(linkTo(name)),
+  })),
   { keys: "?", does: "List shortcuts", run: () => showShortcuts() },
 ];
 
@@ -42,7 +41,7 @@ export function listenForShortcuts() {
     if (localStorage.getItem(OFF) && event.key !== "?") return;
     const keys = first ? `${first} ${event.key}` : event.key;
     first = "";
-    const all = [...EVERYWHERE, ...ofView];
+    const all = [...everywhere(), ...ofView];
     const found = all.find((each) => each.keys === keys);
     if (found) {
       event.preventDefault();
@@ -80,7 +79,7 @@ export function showShortcuts() {
     else localStorage.setItem(OFF, "yes");
   };
   return showDialog("Keyboard shortcuts", () => [
-    h("div", { class: "columns" }, list("Everywhere", EVERYWHERE), list("In this view", ofView)),
+    h("div", { class: "columns" }, list("Everywhere", everywhere()), list("In this view", ofView)),
     h(
       "label",
       { class: "check" },

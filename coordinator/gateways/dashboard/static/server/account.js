@@ -6,7 +6,7 @@ import { change, credentials, read } from "./api.js";
 
 /**
  * @typedef {{start: string, end: string | null}} Range all keys from start to before end
- * @typedef {{user: string | null, enabled: boolean, mayRead: Range[], mayWrite: Range[]}} Account
+ * @typedef {{user: string | null, enabled: boolean, root: boolean, mayRead: Range[], mayWrite: Range[]}} Account
  */
 
 /** @type {Observable<Account | null>} null: not known yet */
@@ -22,12 +22,14 @@ const rangesOf = (documents) =>
 export async function identify() {
   const me = await read("/me");
   credentials.page = me.page_token;
-  account.set({
+  const found = {
     user: me.user,
     enabled: me.users_enabled,
+    root: !me.users_enabled || me.roles.includes("root"),
     mayRead: rangesOf(me.may_read),
     mayWrite: rangesOf(me.may_write),
-  });
+  };
+  if (JSON.stringify(found) !== JSON.stringify(account.value)) account.set(found);
 }
 
 let renewing = /** @type {Promise<void> | null} */ (null);
@@ -77,6 +79,29 @@ const cover = (ranges, start, end) =>
   ranges.some(
     (range) => range.start <= start && (range.end === null || (end !== null && end <= range.end)),
   );
+
+/**
+ * @param {Range[]} ranges
+ * @param {string} prefix
+ */
+function overlap(ranges, prefix) {
+  const end = endOf(prefix);
+  return ranges.some(
+    (range) => (end === null || range.start < end) && (range.end === null || prefix < range.end),
+  );
+}
+
+/** Whether the user may do everything, as everybody may while authentication is off. */
+export const isRoot = () => account.value?.root ?? false;
+
+/** @param {string} key */
+export const mayRead = (key) => cover(account.value?.mayRead ?? [], key, key + "\0");
+
+/** @param {string} prefix */
+export const mayReadSome = (prefix) => overlap(account.value?.mayRead ?? [], prefix);
+
+/** @param {string} prefix */
+export const mayWriteSome = (prefix) => overlap(account.value?.mayWrite ?? [], prefix);
 
 /** @param {string} key */
 export const mayWrite = (key) => cover(account.value?.mayWrite ?? [], key, key + "\0");

@@ -23,6 +23,12 @@ export class Failure extends Error {
   }
 }
 
+/** What responses show about the node, besides their content. */
+export const signs = {
+  /** Called for a response with the last known state of a node without a majority. */
+  stale: () => {},
+};
+
 export const credentials = {
   /** Proof of who the user is; empty: nobody is logged in. */
   token: localStorage.getItem(TOKEN) ?? "",
@@ -64,6 +70,7 @@ export async function send(url, options = {}) {
   const { token } = credentials;
   const headers = {
     "X-Coordinator-Page": credentials.page,
+    "X-Coordinator-Stale": "allow",
     ...(token && { Authorization: `Bearer ${token}` }),
     ...options.headers,
   };
@@ -74,6 +81,7 @@ export async function send(url, options = {}) {
     if (options.signal?.aborted) throw error;
     throw new Failure(0, {});
   }
+  if (response.headers.has("X-Coordinator-Stale")) signs.stale();
   if (response.ok) return response;
   const problem = await response
     .json()
@@ -82,6 +90,8 @@ export async function send(url, options = {}) {
     credentials.keep("");
     credentials.renew();
   }
+  // The user's rights may have changed.
+  if (problem.reason === "PERMISSION_DENIED") credentials.renew();
   if (problem.reason === "PAGE_TOKEN" && !options.renewed) {
     // It is another one since users were turned on.
     await credentials.renew();

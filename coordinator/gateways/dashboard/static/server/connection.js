@@ -1,16 +1,23 @@
-/** Whether the node that served this page responds, and which other members do if it does not. */
+/** Whether the node that served this page responds and is part of a majority, and which other members respond if not. */
 
 import { Observable } from "../lib/observable.js";
-import { read } from "./api.js";
+import { read, signs } from "./api.js";
 
+/** How often the node is asked about the cluster, and how long it may take. */
+const CHECK_MS = 2000;
+const CHECK_MS_MAX = 8000;
 /** A restart that takes less is not worth a word. */
 const PATIENCE_MS = 700;
-const SEARCH_MS = 2000;
 const ANSWER_MS = 1500;
 
 /**
- * @typedef {{name: string, address: string}} Member
- * @typedef {{state: "connecting" | "live" | "lost", since: Date, node: string, reachable: Member[]}} Connection
+ * @typedef {{name: string, address: string, role: string, connected: boolean}} Member
+ * @typedef {object} Connection
+ * @property {"connecting" | "live" | "stale" | "lost"} state `stale`: the node responds, but has no majority
+ * @property {Date | null} since when what the page shows was last known to be current; null: before the node started
+ * @property {string} node its name
+ * @property {any} cluster what it last said about the cluster; null: nothing yet
+ * @property {Member[]} reachable others that respond to this browser, while this node is of little use
  */
 
 class ConnectionState extends Observable {
@@ -20,53 +27,90 @@ class ConnectionState extends Observable {
         state: "connecting",
         since: new Date(),
         node: "",
+        cluster: null,
         reachable: [],
       }),
     );
-    /** @type {Member[]} */
-    this.others = [];
     this.patience = 0;
-    this.searching = 0;
+    this.checking = /** @type {Promise<void> | null} */ (null);
   }
 
-  /** Learns the name of the node, and the addresses of the others. */
-  async introduce() {
-    const cluster = await read("/cluster");
-    this.others = cluster.members.filter(
-      (member) => member.name !== cluster.node.name && member.address,
-    );
-    this.set({ ...this.value, node: cluster.node.name });
+  /** Keeps the state current from now on. Returns when it is known. */
+  start() {
+    const check = () => document.hidden || this.check();
+    setInterval(check, CHECK_MS);
+    document.addEventListener("visibilitychange", check);
+    signs.stale = () => this.value.state === "stale" || this.check();
+    return this.check();
   }
 
-  /** Notes that the node responds. */
-  gain() {
+  /** Asks the node about the cluster. */
+  check() {
+    this.checking ??= this.#check().finally(() => (this.checking = null));
+    return this.checking;
+  }
+
+  async #check() {
+    try {
+      this.#take(await read("/cluster", {}, AbortSignal.timeout(CHECK_MS_MAX)));
+    } catch (error) {
+      // A node that refuses the request still responds.
+      const { status = 0 } = /** @type {import("./api.js").Failure} */ (error);
+      if (status === 0 || status >= 500) this.#doubt();
+    }
+    if (this.value.state === "stale" || this.value.state === "lost") this.#search();
+  }
+
+  #take(cluster) {
     clearTimeout(this.patience);
-    clearInterval(this.searching);
-    this.patience = this.searching = 0;
-    if (this.value.state === "live") return;
-    this.set({ ...this.value, state: "live", since: new Date(), reachable: [] });
-    // Members may have come and gone.
-    this.introduce().catch(() => {});
+    this.patience = 0;
+    const { outage } = cluster;
+    const ageS = outage ? outage.age_s : 0;
+    const state = outage ? "stale" : "live";
+    const same = state === this.value.state;
+    const since = ageS === null ? null : new Date(Date.now() - ageS * 1000);
+    this.set({
+      state,
+      // Computed again, the time would flicker by a second.
+      since: outage && same && isClose(since, this.value.since) ? this.value.since : since,
+      node: cluster.node.name,
+      cluster,
+      reachable: same ? this.value.reachable : [],
+    });
   }
 
-  /** Notes that the node does not respond. */
+  /** Notes that a request got a response. */
+  gain() {
+    if (this.patience || this.value.state === "lost") this.check();
+  }
+
+  /** Notes that a request got no response. */
   lose() {
+    if (this.value.state !== "lost") this.check();
+  }
+
+  #doubt() {
     if (this.value.state === "lost" || this.patience) return;
-    const since = new Date();
     this.patience = setTimeout(() => {
-      this.set({ ...this.value, state: "lost", since });
+      this.patience = 0;
+      this.set({ ...this.value, state: "lost", reachable: [] });
       this.#search();
-      this.searching = setInterval(() => this.#search(), SEARCH_MS);
     }, PATIENCE_MS);
   }
 
-  /** Finds out which other members this browser can reach. */
+  /** Finds out which other members this browser can reach; of a node that responds, only those that it misses. */
   async #search() {
-    const answers = await Promise.all(this.others.map(({ address }) => isReachable(address)));
-    if (this.value.state !== "lost") return;
-    this.set({ ...this.value, reachable: this.others.filter((_, index) => answers[index]) });
+    const { state, node, cluster } = this.value;
+    const others = (cluster?.members ?? []).filter(
+      (each) => each.name !== node && each.address && (state === "lost" || !each.connected),
+    );
+    const answers = await Promise.all(others.map(({ address }) => isReachable(address)));
+    if (this.value.state !== state) return;
+    this.set({ ...this.value, reachable: others.filter((_, index) => answers[index]) });
   }
 }
+
+const isClose = (one, other) => one && other && Math.abs(one - other) < CHECK_MS;
 
 /** @param {string} address */
 async function isReachable(address) {
@@ -74,7 +118,8 @@ async function isReachable(address) {
     // The response of another site is hidden from this page, but not that there is one.
     await fetch(`${location.protocol}//${address}/livez`, {
       mode: "no-cors",
-      credentials: "omit",
+      // Else the browser shows no client certificate.
+      credentials: "include",
       cache: "no-store",
       signal: AbortSignal.timeout(ANSWER_MS),
     });
@@ -85,3 +130,10 @@ async function isReachable(address) {
 }
 
 export const connection = new ConnectionState();
+
+/** Returns why nothing can be changed at the moment; empty: it can. */
+export const hindrance = () =>
+  ({
+    stale: "Nothing can be changed without a majority.",
+    lost: "Nothing can be changed while the node doesn't respond.",
+  })[connection.value.state] ?? "";

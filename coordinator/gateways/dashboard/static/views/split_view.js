@@ -2,7 +2,7 @@
 
 import { h, oncePerFrame, render } from "../lib/dom.js";
 import { icon } from "../lib/icons.js";
-import { inLine } from "../lib/text.js";
+import { counted, inLine } from "../lib/text.js";
 import { go, linkTo } from "../routes.js";
 import { connection } from "../server/connection.js";
 import { Updates } from "../server/updates.js";
@@ -15,6 +15,9 @@ import { Updates } from "../server/updates.js";
  * @property {string} noun for several items
  * @property {boolean} [opensFirst] whether the first item is shown if none was chosen, where both have room
  */
+
+/** Items that are drawn at first, and with each click on "Show more". */
+const PAGE = 200;
 
 const HAS_ROOM = matchMedia("(min-width: 641px)");
 
@@ -31,6 +34,8 @@ export class SplitView {
     /** @type {Record<string, string>} */
     this.parameters = {};
     this.filter = "";
+    this.shownMax = PAGE;
+    this.closed = false;
     /** @type {any[] | null} */
     this.items = null;
     /** What was chosen. */
@@ -43,7 +48,7 @@ export class SplitView {
         run: () => /** @type {HTMLElement | null} */ (main.querySelector("aside input"))?.focus(),
       },
     ];
-    this.draw = oncePerFrame(() => this.#draw());
+    this.draw = oncePerFrame(() => this.closed || this.#draw());
     this.updates = new Updates(() => this.load(), kind);
     // Ages.
     this.ticking = setInterval(this.draw, 10_000);
@@ -104,6 +109,7 @@ export class SplitView {
   }
 
   close() {
+    this.closed = true;
     this.updates.close();
     clearInterval(this.ticking);
   }
@@ -119,6 +125,7 @@ export class SplitView {
     try {
       this.items = await this.readItems();
       connection.gain();
+      if (this.closed) return;
       if (!name && !this.name && this.kind.opensFirst && this.items.length && HAS_ROOM.matches) {
         go(this.linkTo(this.items[0].name), { replace: true });
         return;
@@ -151,7 +158,13 @@ export class SplitView {
 
   #list() {
     const { noun } = this.kind;
-    const shown = this.items?.filter((item) => item.name.includes(this.filter));
+    const filter = this.filter.toLowerCase();
+    const found = this.items?.filter((item) => item.name.toLowerCase().includes(filter)) ?? [];
+    const shown = this.items && found.slice(0, this.shownMax);
+    const showMore = () => {
+      this.shownMax += PAGE;
+      this.draw();
+    };
     return [
       h(
         "div",
@@ -164,6 +177,7 @@ export class SplitView {
           value: this.filter,
           oninput: (event) => {
             this.filter = event.target.value.trim();
+            this.shownMax = PAGE;
             this.draw();
           },
           onkeydown: (event) => {
@@ -194,6 +208,13 @@ export class SplitView {
             ),
           );
         }),
+        found.length > this.shownMax &&
+          h(
+            "li",
+            { key: "\nmore", class: "cut" },
+            `${this.shownMax} of ${counted(found.length, noun, noun)}. `,
+            h("button", { type: "button", class: "link", onclick: showMore }, "Show more"),
+          ),
       ),
       this.creation(),
     ];

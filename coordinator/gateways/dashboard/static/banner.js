@@ -1,0 +1,79 @@
+/** Says above every view when what it shows may be outdated: why, since when, and what to do. */
+
+import { h } from "./lib/dom.js";
+import { clock, duration } from "./lib/text.js";
+
+/** @typedef {import("./server/connection.js").Connection} Connection */
+
+const names = new Intl.ListFormat("en");
+const list = (members) => names.format(members.map((member) => member.name));
+
+/** @param {Connection} connection */
+export function banner(connection) {
+  if (connection.state === "stale") return withoutMajority(connection);
+  if (connection.state !== "lost") return null;
+  return h(
+    "p",
+    null,
+    h("b", null, `${connection.node || "The node"} doesn't respond. `),
+    age(connection),
+    " This page continues by itself when the node is back.",
+    connection.reachable.length > 0 && [" Continue now on ", links(connection.reachable), "."],
+  );
+}
+
+/** @param {Connection} connection */
+function withoutMajority(connection) {
+  const { node, cluster, reachable } = connection;
+  const voters = cluster.members.filter((member) => member.role !== "learner");
+  const missing = voters.filter((member) => !member.connected);
+  const lacking = Math.floor(voters.length / 2) + 1 - (voters.length - missing.length);
+  const cause =
+    lacking > 0
+      ? [h("b", null, "No majority: "), `${node} can't reach ${list(missing)}. `]
+      : [
+          h("b", null, "No leader: "),
+          `${node} reaches a majority`,
+          missing.length > 0 && ` without ${list(missing)}`,
+          ", but no election succeeds. ",
+        ];
+  return h(
+    "div",
+    { class: "outage" },
+    h("p", null, cause, age(connection), " Nothing can be changed here."),
+    h("p", null, lacking > 0 ? remedy(missing, lacking, reachable) : "See the logs of the nodes."),
+  );
+}
+
+/** Returns what brings a majority back. `lacking`: how many of the missing members it needs. */
+function remedy(missing, lacking, reachable) {
+  if (reachable.length) {
+    return [
+      "Your browser reaches ",
+      links(reachable),
+      ", where there may be a majority. Check the network between the nodes.",
+    ];
+  }
+  return [
+    `Start ${lacking < missing.length ? `${lacking} of ` : ""}${list(missing)}, or repair the network. `,
+    "Only if they are lost for good, use ",
+    h("code", null, "coordinator force-new-cluster"),
+    ".",
+  ];
+}
+
+/** @param {Connection} connection */
+function age({ since, node }) {
+  if (!since) return `You see what ${node} had on disk when it started, of unknown age.`;
+  const seconds = (Date.now() - since.getTime()) / 1000;
+  // Screen readers would repeat the banner whenever this changes.
+  const old = h("b", { "aria-live": "off" }, `${duration(seconds)} old`);
+  return [`You see the state of ${clock(since)}, `, old, "."];
+}
+
+/** Returns links to the same view on other members. */
+const links = (members) =>
+  members.map(({ name, address }, index) => [
+    index > 0 && ", ",
+    h("a", { href: `${location.protocol}//${address}/${location.hash}` }, name),
+  ]);

@@ -1,0 +1,41 @@
+/** All views, in the order of their tabs. */
+
+import { mayReadSome } from "../server/account.js";
+import { ChannelsView } from "./channels.js";
+import { ClusterView } from "./cluster.js";
+import { ConfigView } from "./config.js";
+import { EventsView } from "./events.js";
+import { FlagsView } from "./flags.js";
+import { KeysView } from "./keys.js";
+import { ServicesView } from "./services.js";
+
+/**
+ * @typedef {object} View
+ * @property {(route: import("../routes.js").Route) => void} show
+ * @property {() => void} close
+ * @property {() => void} [draw] called when the state of the connection has changed
+ * @property {() => unknown} [load] reads everything again; called when the node or the majority is back
+ * @property {import("../shortcuts.js").Shortcut[]} [shortcuts]
+ *
+ * @typedef {object} Entry
+ * @property {Parameters<typeof import("../lib/icons.js").icon>[0]} name in addresses, and of its icon
+ * @property {string} title
+ * @property {string} keys its shortcut
+ * @property {new (main: HTMLElement) => View} View
+ * @property {() => boolean} [offered] whether there is anything in it for this user
+ */
+
+const reads = (prefix) => () => mayReadSome(prefix);
+
+/** @type {Entry[]} */
+export const VIEWS = [
+  { name: "cluster", title: "Cluster", keys: "g c", View: ClusterView },
+  { name: "services", title: "Services", keys: "g s", View: ServicesView },
+  { name: "config", title: "Config", keys: "g o", View: ConfigView, offered: reads("/config/") },
+  { name: "flags", title: "Flags", keys: "g f", View: FlagsView, offered: reads("/flags/") },
+  { name: "channels", title: "Channels", keys: "g h", View: ChannelsView },
+  { name: "keys", title: "Keys", keys: "g k", View: KeysView, offered: reads("") },
+  { name: "events", title: "Events", keys: "g e", View: EventsView, offered: reads("") },
+];
+
+export const offeredViews = () => VIEWS.filter((entry) => entry.offered?.() ?? true);

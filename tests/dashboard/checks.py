@@ -1,0 +1,78 @@
+"""What every view must satisfy: accessible in light and dark colours, and complete at each width."""
+
+from __future__ import annotations
+
+import base64
+import os
+from functools import cache
+from importlib.resources import files
+from pathlib import Path
+
+SIZES = ((1360, 800), (800, 800), (390, 800))
+
+AUDIT = """async (runOnly) => {
+  const { violations } = await axe.run({ resultTypes: ["violations"], ...(runOnly && { runOnly }) });
+  return violations
+    .filter(({ impact }) => impact === "serious" || impact === "critical")
+    .flatMap(({ id, nodes }) => nodes.map((node) => `${id}: ${node.html.slice(0, 200)} ${node.failureSummary}`));
+}"""
+OUT_OF_SIGHT = """() => {
+  const isBeyond = (element) => {
+    const { left, right, width } = element.getBoundingClientRect();
+    const edge = element.closest(".scrolling, dialog")?.getBoundingClientRect().right ?? innerWidth;
+    return width > 0 && (left < 0 || right > Math.min(edge, innerWidth) + 1);
+  };
+  const all = (selector) => [...document.querySelectorAll(selector)];
+  return [
+    ...all("html, main, .detail, dialog").filter((each) => each.scrollWidth > each.clientWidth),
+    ...all("button, .button, input, select").filter(isBeyond),
+  ].map((element) => element.outerHTML.slice(0, 200));
+}"""
+SETTLED = """async () => {
+  await new Promise((resolve) => requestAnimationFrame(() => requestAnimationFrame(resolve)));
+  for (const animation of document.getAnimations()) animation.finish();
+}"""
+
+
+@cache
+def _axe() -> str:
+    return (files("axe_playwright_python") / "axe.min.js").read_text(encoding="utf-8")
+
+
+def check_view(page, name: str) -> None:
+    """Fails for a serious finding of axe-core, and for what is out of sight at one of the widths.
+
+    If the variable DASHBOARD_SHEETS names a folder, it gets a picture of the view in all widths and colours.
+    """
+    folder, before = os.environ.get("DASHBOARD_SHEETS"), page.viewport_size
+    pictures = {"light": [], "dark": []}
+    faults = []
+    if not page.evaluate("'axe' in window"):
+        page.evaluate(_axe())
+    for width, height in SIZES:
+        page.set_viewport_size({"width": width, "height": height})
+        widest = width == SIZES[0][0]
+        for colours in pictures if widest or folder else ("light",):
+            page.emulate_media(color_scheme=colours)
+            page.evaluate(SETTLED)
+            if folder:
+                pictures[colours].append(page.screenshot())
+            if widest:
+                faults += page.evaluate(AUDIT, ["color-contrast"] if colours == "dark" else None)
+        faults += [f"at {width} px: {each}" for each in page.evaluate(OUT_OF_SIGHT)]
+    page.set_viewport_size(before)
+    page.emulate_media(color_scheme="light")
+    if folder:
+        _save_sheet(page.context, pictures.values(), Path(folder) / f"{name}.png")
+    assert not faults, "\n".join((name, *faults))
+
+
+def _save_sheet(context, rows, path: Path) -> None:
+    def image(picture: bytes) -> str:
+        return f'<img height=600 src="data:image/png;base64,{base64.b64encode(picture).decode()}">'
+
+    lines = "".join(f"<div>{' '.join(map(image, row))}</div>" for row in rows)
+    sheet = context.new_page()
+    sheet.set_content(f'<body style="margin: 0; background: grey; white-space: nowrap">{lines}')
+    sheet.screenshot(path=path, full_page=True)
+    sheet.close()
