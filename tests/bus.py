@@ -190,8 +190,12 @@ class Bus:
         timing: Timing | None = None,
         version: int = VERSION,
         prove: Any = None,
+        holding: str = "",
     ) -> None:
-        """`version` is the initial version of the state; members raise it automatically after a while."""
+        """`version` is the initial version of the state; members raise it automatically after a while.
+
+        `holding`: the members with the setting `hold_format`.
+        """
         self._version = version
         self.log: list[tuple[int, bytes]] = []
         # The version that members must support to read each proposed entry.
@@ -230,6 +234,7 @@ class Bus:
                 timing or Timing(),
                 disk_free=partial(self.disk_free_bytes.__getitem__, number),
                 prove=prove,
+                hold_format=name in holding,
             )
             consensus = BusConsensus(self, peer)
             consensus.application = node

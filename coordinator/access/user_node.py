@@ -488,6 +488,11 @@ class UserNode:
         with self._recorded(change("move leader", **wanted)):
             return await self._node.transfer_leadership(target, deadline)
 
+    async def finalize_upgrade(self, deadline: float) -> None:
+        self.require_root()
+        with self._recorded(change("finalize upgrade")):
+            await self._node.finalize_upgrade(deadline)
+
     def _member_names(self) -> dict[int, str]:
         return {member.peer.id: member.peer.name for member in self._node.members()}
 
@@ -557,6 +562,10 @@ class UserNode:
     @property
     def disk_free_bytes(self) -> int | None:
         return self._node.disk_free_bytes
+
+    @property
+    def hold_format(self) -> bool:
+        return self._node.hold_format
 
     def alarms(self) -> Sequence[Alarm]:
         return self._node.alarms()
@@ -666,6 +675,10 @@ class UserState:
     @property
     def compacted_revision(self) -> int:
         return self._node.state.compacted_revision
+
+    @property
+    def version(self) -> int:
+        return self._node.state.version
 
     @property
     def cluster_id(self) -> int:

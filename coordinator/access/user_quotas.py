@@ -128,7 +128,8 @@ class UserQuotas:
             raise RequestError(
                 Status.FAILED_PRECONDITION,
                 "OLD_VERSION",
-                "quotas can be used when all members run a release that knows them; some do not, or are not running",
+                "quotas can be used when all members run a release that knows them, and the upgrade is finalized: see "
+                "`coordctl status`",
                 {"applied": "no"},
             )
         if user and state.accounts.user(user) is None:

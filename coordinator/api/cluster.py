@@ -9,6 +9,7 @@ from coordinator.consensus.interface import ConsensusStatus, Role
 from coordinator.net.rpc import Bidi, Call, Service, Stream, Unary, deadline_of, send_in_time
 from coordinator.node.interface import AlarmKind, Node
 from coordinator.node.progress import member_lags
+from coordinator.state.model import VERSION
 from coordinator_client.pb import cluster_pb2
 
 CHUNK_SIZE_BYTES = 256 * 1024
@@ -91,6 +92,9 @@ class ClusterService:
             history_size_bytes=state.history_size_bytes,
             state_size_bytes_max=node.limits.state_size_bytes_max,
             disk_free_bytes=node.disk_free_bytes,
+            format=state.version,
+            format_max=VERSION,
+            format_held=node.hold_format and state.version < VERSION,
             alarms=[
                 cluster_pb2.Alarm(
                     kind=_ALARMS[alarm.kind], member_id=alarm.member, message=alarm.message

@@ -1,4 +1,4 @@
-"""The methods of `coordinator.v1.Cluster` that change members, transfer leadership, and let a new member join."""
+"""The methods of `coordinator.v1.Cluster` that change members, transfer leadership, and finalize upgrades."""
 
 from __future__ import annotations
 
@@ -53,6 +53,12 @@ class MembershipMethods:
                 pb.TransferLeadershipResponse,
                 self.transfer,
             ),
+            Unary(
+                "FinalizeUpgrade",
+                pb.FinalizeUpgradeRequest,
+                pb.FinalizeUpgradeResponse,
+                self.finalize,
+            ),
             Unary("Join", pb.JoinRequest, pb.JoinResponse, self.join),
         )
 
@@ -105,6 +111,13 @@ class MembershipMethods:
         return pb.TransferLeadershipResponse(
             header=self._header(), leader_id=leader, leader_name=names.get(leader, "")
         )
+
+    async def finalize(
+        self, call: Call, request: pb.FinalizeUpgradeRequest
+    ) -> pb.FinalizeUpgradeResponse:
+        """Switches to the newest format."""
+        await self._node.finalize_upgrade(self._deadline(call))
+        return pb.FinalizeUpgradeResponse(header=self._header(), format=self._node.state.version)
 
     async def join(self, call: Call, request: pb.JoinRequest) -> pb.JoinResponse:
         """Returns to a new member its id, the cluster's key and the members."""

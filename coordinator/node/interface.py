@@ -78,6 +78,9 @@ class State(Protocol):
     def cluster_id(self) -> int: ...
 
     @property
+    def version(self) -> int: ...
+
+    @property
     def accounts(self) -> Accounts: ...
 
     @property
@@ -201,6 +204,11 @@ class Node(Protocol):
     @property
     def disk_free_bytes(self) -> int | None:
         """Free bytes on the file system of the data folder; None: not known."""
+        ...
+
+    @property
+    def hold_format(self) -> bool:
+        """The setting."""
         ...
 
     def alarms(self) -> Sequence[Alarm]:
@@ -343,6 +351,13 @@ class Node(Protocol):
         """Transfers leadership to a voter; None: to the most up-to-date one. Returns the id of the new leader.
 
         Writes wait meanwhile. Raises RequestError.
+        """
+        ...
+
+    async def finalize_upgrade(self, deadline: float) -> None:
+        """Switches to the newest version of the state, even if it is held; returns once this member has. Idempotent.
+
+        Raises RequestError if a member is down or does not know that version, or OutcomeUnknown.
         """
         ...
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import sys
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager
 from functools import partial
@@ -45,6 +46,7 @@ from coordinator.node.messages import (
     DigestReport,
     DiskReport,
     Figures,
+    Finalize,
     Forward,
     KeepAlive,
     KeepAliveReply,
@@ -112,12 +114,17 @@ class MemberNode:
         data_dir: Path | None = None,
         measures: Measures | None = None,
         prove: Callable[[Write, schemas.Get, Rights], Awaitable[Write]] | None = None,
+        hold_format: bool = False,
+        founder: bool = False,
     ) -> None:
         """`disk_free` returns the free bytes on the disk of the data folder, on another thread; None: no checks.
 
         `data_dir`: for files that exist while a client downloads them; None: the default folder for these.
         `prove`: see `proposals.Prove`; it also gets a function that returns a key, and the author's rights.
+        `hold_format`: the setting. `founder`: this process starts a new cluster.
         """
+        self.hold_format = hold_format
+        self._founder = founder
         self._prove = prove
         self.member = member
         self.cluster_key = cluster_key
@@ -148,6 +155,8 @@ class MemberNode:
         self._scrubbing = Scrubbing(self.state, limits, timing, self._fail)
         self._timer: asyncio.TimerHandle | None = None
         self._check_due = 0.0
+        self._recovered_index = sys.maxsize
+        """Entries up to this one were on disk at the start, so what they change is no news."""
         self._consensus: Consensus
         self._barriers: Barriers
         self._proposals: Proposals
@@ -195,8 +204,10 @@ class MemberNode:
         self._keep_alives = KeepAlives(consensus, self._expirer)
         self._attachments = Attachments(consensus, state, self._expirer)
         self._administration = Administration(consensus, me, timing)
-        self._progress = ProgressReports(consensus, me, self._figures)
-        self._state_version = StateVersion(consensus, state, me)
+        self._progress = ProgressReports(consensus, me, self._figures, hold_format=self.hold_format)
+        self._state_version = StateVersion(
+            consensus, state, me, self._progress, founder=self._founder
+        )
         self._snapshot_downloads = SnapshotDownloads(
             consensus, state, limits, self._data_dir, lambda: self.disk_free_bytes
         )
@@ -212,6 +223,7 @@ class MemberNode:
             AdministrationReply: self._administration.answered,
             ProgressQuestion: self._progress.asked,
             Progress: self._progress_reported,
+            Finalize: lambda *_: self._state_version.finalize_asked(),
             DigestReport: self._integrity.received,
             DiskReport: self._space.received,
             Published: channels.received,
@@ -243,6 +255,7 @@ class MemberNode:
     async def start(self) -> None:
         """Recovers from disk and joins the cluster. Raises what `Consensus.start` raises."""
         await self._consensus.start()
+        self._recovered_index = self._consensus.status.last_index
         self._isolation.leader_known(self._consensus.status.leader is not None)
         await self._space.start()
         self._scrubbing.start()
@@ -449,6 +462,10 @@ class MemberNode:
     async def transfer_leadership(self, target: int | None, deadline: float) -> int:
         return await self._administration.transfer_leadership(target, deadline)
 
+    async def finalize_upgrade(self, deadline: float) -> None:
+        await self.read(local=False, min_revision=0, deadline=deadline)
+        await self._state_version.finalize(deadline)
+
     async def progress(self, timeout_s: float) -> Mapping[int, int]:
         return await self._progress.ask(timeout_s)
 
@@ -517,12 +534,16 @@ class MemberNode:
 
     def apply(self, index: int, term: int, entry: bytes) -> None:
         compacted, accounts = self.state.compacted_revision, self.state.accounts.revision
+        version = self.state.version
         applied = self.state.apply(entry)
+        if self.state.version != version:
+            self._log_format(version, index)
         if self.state.accounts.revision != accounts:
             self._accounts_changed()
         if applied.elected is not None:
             self._expirer.term_opened(applied.elected)
             self._attachments.term_opened()
+            self._state_version.term_opened(applied.elected)
             self._barriers.leader_known()
         if applied.opened or applied.ended:
             self.measures.sessions_opened += len(applied.opened)
@@ -539,6 +560,10 @@ class MemberNode:
             self._revisions.wake()
         if self.state.compacted_revision != compacted:
             self._schedule_tidy()
+
+    def _log_format(self, before: int, index: int) -> None:
+        if self.state.version != before and index > self._recovered_index:
+            log.info("format switched", before=before, format=self.state.version, index=index)
 
     def _schedule_tidy(self) -> None:
         if not self._tidying:
@@ -570,7 +595,9 @@ class MemberNode:
 
     def restore(self, index: int, term: int, prepared: object) -> None:
         assert isinstance(prepared, Prepared)
+        version = self.state.version
         self.state.restore(prepared)
+        self._log_format(version, index)
         self._snapshot_downloads.note(index)
         self._schedule_tidy()
         self._expirer.state_replaced()
@@ -636,6 +663,7 @@ def _refuse_too_early(command: Command, version: int) -> None:
         raise RequestError(
             Status.FAILED_PRECONDITION,
             "OLD_VERSION",
-            "schemas can be used when all members run a release that knows them; some do not, or are not running",
+            "schemas can be used when all members run a release that knows them, and the upgrade is finalized: see "
+            "`coordctl status`",
             {"applied": "no"},
         )

@@ -10,7 +10,8 @@ MESSAGES_VERSION = 3
 """The version of these messages, which members exchange in `Progress`.
 
 A member must not get messages of a newer version than its own.
-1: those up to `DiskReport`; 2: those for channels, from `Published` on; 3: shard channels in these.
+1: those up to `DiskReport`; 2: those for channels, from `Published` on; 3: shard channels in these, and
+`Finalize`.
 """
 
 
@@ -146,6 +147,12 @@ class Progress(msgspec.Struct, frozen=True, array_like=True, tag="g"):
     figures: Figures | None = None
     messages_version: int = 1
     """See `MESSAGES_VERSION`."""
+    holds_format: bool = False
+    """Whether the sender has the setting `hold_format`."""
+
+
+class Finalize(msgspec.Struct, frozen=True, array_like=True, tag="z"):
+    """Asks the leader to switch to the newest version of the state, although it is held."""
 
 
 class DigestReport(msgspec.Struct, frozen=True, array_like=True, tag="i"):
@@ -225,6 +232,7 @@ Message = (
     | AdministrationReply
     | ProgressQuestion
     | Progress
+    | Finalize
     | DigestReport
     | DiskReport
     | Published

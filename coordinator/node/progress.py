@@ -20,6 +20,7 @@ from coordinator.state.model import VERSION
 
 PROGRESS_TIMEOUT_S = 0.25
 """How long a list of members waits for members that do not report their progress."""
+_PLAIN = ProgressQuestion(0)
 
 
 async def member_lags(node: Node) -> dict[int, int]:
@@ -33,9 +34,15 @@ class ProgressReports:
     """Sends the questions to other members, and replies to theirs."""
 
     def __init__(
-        self, consensus: Consensus, member_id: int, figures: Callable[[], Figures]
+        self,
+        consensus: Consensus,
+        member_id: int,
+        figures: Callable[[], Figures],
+        *,
+        hold_format: bool = False,
     ) -> None:
-        """`figures`: returns those of this member."""
+        """`figures`: returns those of this member. `hold_format`: the setting."""
+        self._hold_format = hold_format
         self._figures = figures
         self._consensus = consensus
         self._member_id = member_id
@@ -46,9 +53,13 @@ class ProgressReports:
 
     async def ask(self, timeout_s: float) -> Mapping[int, int]:
         """Returns the applied index of this member, and of all others that reply in time."""
-        found = await self._ask(timeout_s, figures=False)
-        others = {member: progress.applied_index for member, progress in found.items()}
-        return {self._member_id: self._consensus.status.applied_index, **others}
+        found = await self.replies(timeout_s)
+        return {member: progress.applied_index for member, progress in found.items()}
+
+    async def replies(self, timeout_s: float) -> Mapping[int, Progress]:
+        """Returns the progress of this member, and of all others that reply in time."""
+        others = await self._ask(timeout_s, figures=False)
+        return {self._member_id: self.own(), **others}
 
     async def ask_for_figures(self, timeout_s: float) -> Mapping[int, Figures]:
         """Returns the figures of this member, and of all others that reply in time and know them."""
@@ -80,10 +91,18 @@ class ProgressReports:
 
     def asked(self, member: int, message: ProgressQuestion) -> None:
         """Replies to the question of another member."""
-        applied_index = self._consensus.status.applied_index
-        figures = self._figures() if message.figures else None
-        reply = Progress(message.number, applied_index, VERSION, figures, MESSAGES_VERSION)
-        self._consensus.send(member, encode_message(reply))
+        self._consensus.send(member, encode_message(self.own(message)))
+
+    def own(self, question: ProgressQuestion = _PLAIN) -> Progress:
+        """Returns the progress of this member."""
+        return Progress(
+            question.number,
+            self._consensus.status.applied_index,
+            VERSION,
+            self._figures() if question.figures else None,
+            MESSAGES_VERSION,
+            self._hold_format,
+        )
 
     def answered(self, member: int, message: Progress) -> None:
         """Takes the reply of another member."""

@@ -10,7 +10,7 @@ from __future__ import annotations
 import asyncio
 import hashlib
 import itertools
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
@@ -47,6 +47,8 @@ class InitialCluster:
     name: str
     peers: tuple[Peer, ...]
     """All members, including this one."""
+    founded: bool = field(default=False, compare=False)
+    """Whether this start is the first one of one of the first members."""
 
     @property
     def this(self) -> Peer:
@@ -111,7 +113,7 @@ def first_members(settings: Settings) -> InitialCluster:
         for m in sorted(members, key=lambda m: m.name)
     )
     key = cluster_key(settings.cluster_token, tuple(m.name for m in members))
-    return InitialCluster(key, settings.name, tuple(first))
+    return InitialCluster(key, settings.name, tuple(first), founded=True)
 
 
 def _from_identity(identity: Identity, settings: Settings) -> InitialCluster:

@@ -126,6 +126,8 @@ class Server:
             data_dir=Path(settings.data_dir),
             measures=self._measures,
             prove=Prover(self._workers).prove,
+            hold_format=settings.hold_format,
+            founder=initial.founded,
         )
         self._engine = Engine(
             EngineSettings(

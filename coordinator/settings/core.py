@@ -392,6 +392,10 @@ class Settings(Section):
         "coordinator",
         "Separates clusters whose nodes have the same names; must be the same on all initial nodes.",
     )
+    hold_format: bool = switch(
+        "After an upgrade, keep the format of the previous release until `coordctl upgrade finalize`, so that nodes "
+        "can go back to it. Without this on any member, the format switches when the last one is upgraded."
+    )
     tls_cert_file: str = file(
         "Certificate of this node, or a chain, in PEM. With a certificate and key, clients must use TLS."
     )

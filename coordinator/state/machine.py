@@ -99,11 +99,13 @@ from coordinator.state.znodes.reads import Znodes
 
 OLD_VERSION = Failure(
     Code.OLD_VERSION,
-    "users and roles can be used when all members run a release that knows them; some do not, or are not running",
+    "users and roles can be used when all members run a release that knows them, and the upgrade is finalized: see "
+    "`coordctl status`",
 )
 NEEDS_VERSION_3 = Failure(
     Code.OLD_VERSION,
-    "this can be used when all members run a release that knows it; some do not, or are not running",
+    "this can be used when all members run a release that knows it, and the upgrade is finalized: see "
+    "`coordctl status`",
 )
 """A command with this failure is refused before it enters the log."""
 _SPECIAL = (*ROOTS, schemas.SCHEMAS)

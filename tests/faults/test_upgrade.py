@@ -8,7 +8,14 @@ import pytest
 
 from tests.certificates import needs_openssl
 from tests.faults import releases
-from tests.faults.upgrade import mix, mix_with_equal_digests, reopen, upgrade, upgrade_to_archive
+from tests.faults.upgrade import (
+    hold_and_go_back,
+    mix,
+    mix_with_equal_digests,
+    reopen,
+    upgrade,
+    upgrade_to_archive,
+)
 
 
 def source_of(commit: str, folder: Path) -> Path:
@@ -56,3 +63,9 @@ async def test_members_of_the_second_release_keep_the_same_state(tmp_path: Path)
 @pytest.mark.parametrize("commit", [releases.FIRST, releases.SECOND])
 async def test_folders_and_backups_of_a_release_open_whole(tmp_path: Path, commit: str) -> None:
     await reopen(tmp_path / "fleet", source_of(commit, tmp_path))
+
+
+@pytest.mark.full
+@pytest.mark.timeout(300)
+async def test_a_node_can_go_back_while_the_format_is_held(tmp_path: Path) -> None:
+    await hold_and_go_back(tmp_path / "fleet", source_of(releases.SECOND, tmp_path))

@@ -21,6 +21,7 @@ import grpc
 import grpc.aio
 import pytest
 
+from coordinator import __version__
 from coordinator_client import aio
 from coordinator_client.pb import auth_pb2, kv_pb2
 from tests.certificates import Authority, MemberFiles
@@ -309,6 +310,95 @@ async def mix_with_equal_digests(folder: Path, old: Path) -> None:
             await fleet.wait_digests_equal()
 
 
+async def switch(fleet: Fleet, number: int, source: Path | None) -> None:
+    """Restarts a node with the release in `source`, or with this one."""
+    await fleet.stop(number)
+    fleet.sources.pop(number, None)
+    fleet.sources |= {} if source is None else {number: source}
+    await fleet.start(number)
+    await fleet.wait_leader()
+
+
+async def hold_and_go_back(folder: Path, old: Path) -> None:
+    """While the format is held, the second release reads all that this one has written; afterwards it refuses."""
+    environment = SMALL_JOURNAL | {"COORDINATOR_HOLD_FORMAT": "true"}
+    async with (
+        Fleet(folder, 3, proxied=False, environment=environment) as fleet,
+        aio.connect(fleet.endpoints, timeout_s=TIMEOUT_S) as client,
+    ):
+        fleet.sources = dict.fromkeys(fleet.numbers, old)
+        await fleet.start()
+        await fleet.wait_leader()
+        async with asyncio.timeout(TIMEOUT_S):
+            while await add_user(fleet.endpoints[0], "ann"):  # until the format is 2
+                await asyncio.sleep(0.1)
+        for number in fleet.numbers:
+            for endpoint in fleet.endpoints:
+                async with aio.connect(endpoint, timeout_s=TIMEOUT_S) as one:
+                    with pytest.raises(aio.RequestRefused, match="runs an older release"):
+                        await one.finalize_upgrade()
+            await switch(fleet, number, None)
+        await fleet.wait_until(
+            lambda: any("format is held" in fleet.log_path(n).read_text() for n in fleet.numbers),
+            TIMEOUT_S,
+            "no leader holds the format",
+        )
+
+        assert not await add_user(fleet.endpoints[0], "bob")
+        with pytest.raises(aio.RequestRefused, match="upgrade is finalized"):
+            await client.set_quota(prefix="/team/", keys=1)
+        async with client.register("web", "127.0.0.1", 8000), client.lock("job"):
+            for number in range(4):
+                await client.put(DOCUMENT, str(number))
+                await client.put(f"/large/{number}", b"x" * 600_000)
+
+            async def all_have_snapshots() -> bool:
+                return sum(s.snapshot_index > 0 for s in (await fleet.statuses()).values()) == 3
+
+            await fleet.wait_until(all_have_snapshots, TIMEOUT_S, "there are no snapshots")
+            await fill(fleet)
+            statuses = (await fleet.statuses()).values()
+            assert {(s.version, s.format, s.format_held) for s in statuses} == {
+                (__version__, 2, True)
+            }
+            await client.save_snapshot(folder / "held.backup")
+            await switch(fleet, 1, old)
+            await lead(fleet, 1)
+            assert (await client.status(fleet.endpoints[0])).version == "0.1.0"
+            assert [each.port for each in await client.instances("web")] == [8000]
+        await check_data_equal(fleet)
+        await fleet.wait_digests_equal()
+        place = (
+            "--data-dir",
+            folder / "restored",
+            "--name",
+            "r",
+            "--peer-address",
+            fleet.nodes[0].peer,
+        )
+        await run("-m", "coordinator", "restore", folder / "held.backup", *place, source=old)
+
+        await switch(fleet, 1, None)
+        await run(
+            "-c",
+            COORDCTL,
+            "--endpoints",
+            fleet.endpoints[0],
+            "--timeout",
+            TIMEOUT_S,
+            "upgrade",
+            "finalize",
+        )
+        await client.set_quota(prefix="/team/", keys=1)
+        await fleet.wait_digests_equal()
+        for number in fleet.numbers:
+            assert re.search("format switched .*format=3", fleet.log_path(number).read_text())
+        assert not fleet.ended
+        await fleet.stop(3)
+        fleet.sources[3] = old
+        assert "start the version of the program that wrote it" in await refused(fleet, 3)
+
+
 async def run(*arguments: object, source: Path | None = None) -> None:
     """Runs Python with the programs of this release, or of the one in `source`."""
     environment = os.environ | ({} if source is None else releases.environment(source))
@@ -371,6 +461,7 @@ def main() -> int:
         asyncio.run(mix(Path(folder) / "mixed", old))
         failures += asyncio.run(upgrade_to_archive(Path(folder) / "archived", second))
         asyncio.run(mix_with_equal_digests(Path(folder) / "equal", second))
+        asyncio.run(hold_and_go_back(Path(folder) / "held", second))
     for failure in failures[:20]:
         print(f"  {failure}")
     return int(bool(failures))

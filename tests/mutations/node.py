@@ -6,6 +6,20 @@ from tests.mutations.mutation import of_node, of_state
 
 PROPOSALS = [
     of_node(
+        "a-held-format-stays",
+        "state_version",
+        "if holding and not self._finalizing and not self._is_new():",
+        "if False:",
+        "state_version",
+    ),
+    of_node(
+        "a-state-before-its-replay-is-not-new",
+        "state_version",
+        "if state.version > 1 or not self._caught_up():",
+        "if state.version > 1:",
+        "state_version",
+    ),
+    of_node(
         "older-members-never-get-the-new-version",
         "state_version",
         "self._consensus.propose(entry, version)",

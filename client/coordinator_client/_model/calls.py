@@ -154,6 +154,11 @@ TRANSFER_LEADERSHIP = Method(
     cluster_pb2.TransferLeadershipRequest,
     cluster_pb2.TransferLeadershipResponse,
 )
+FINALIZE_UPGRADE = Method(
+    "/coordinator.v1.Cluster/FinalizeUpgrade",
+    cluster_pb2.FinalizeUpgradeRequest,
+    cluster_pb2.FinalizeUpgradeResponse,
+)
 SNAPSHOT_SAVE = Method(
     "/coordinator.v1.Cluster/SnapshotSave",
     cluster_pb2.SnapshotSaveRequest,
@@ -510,6 +515,9 @@ def member_status(reply: cluster_pb2.StatusResponse, endpoint: str) -> model.Mem
             for alarm in reply.alarms
         ),
         endpoint=endpoint,
+        format=reply.format or None,
+        format_max=reply.format_max or None,
+        format_held=reply.format_held,
     )
 
 

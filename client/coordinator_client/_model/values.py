@@ -337,6 +337,12 @@ class MemberStatus:
     alarms: tuple[Alarm, ...] = ()
     endpoint: str = field(default="", compare=False)
     """The endpoint that was called."""
+    format: int | None = None
+    """The format of the state and the journal that is in use; None: the member runs 0.1.0, which does not say."""
+    format_max: int | None = None
+    """The newest format that the member knows."""
+    format_held: bool = False
+    """Whether the member holds back the switch to that format; see `Client.finalize_upgrade`."""
 
 
 class Access(enum.Enum):

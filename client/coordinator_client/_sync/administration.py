@@ -123,6 +123,25 @@ class Administration(io.LoopBound):
         )
         return reply.leader_name
 
+    def finalize_upgrade(self, *, timeout_s: float | None = None) -> int:
+        """Switches the cluster to the newest format, which the setting `hold_format` held back; returns its number.
+
+        Earlier releases refuse the data folders from then on. Raises RequestRefused with the reason OLD_VERSION while a
+        member is down or not upgraded.
+        """
+        request = cluster_pb2.FinalizeUpgradeRequest()
+        try:
+            reply = self._connection.call(
+                calls.FINALIZE_UPGRADE, request, safe=True, timeout_s=timeout_s
+            )
+        except errors.RequestRefused as error:
+            if error.reason:
+                raise
+            # The node does not know the method.
+            message = f"{self._connection.endpoint} runs an older release: upgrade it, then finalize the upgrade"
+            raise errors.RequestRefused(message, "OLD_VERSION") from error
+        return reply.format
+
     def save_snapshot(
         self,
         path: str | os.PathLike[str],

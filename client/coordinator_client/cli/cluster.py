@@ -260,6 +260,27 @@ def move_leader(target: str | None) -> None:
         printer.line(f"leader {leader}")
 
 
+@click.group()
+def upgrade() -> None:
+    """Completes an upgrade during which the setting hold_format has kept the old format."""
+
+
+@upgrade.command("finalize")
+@shared_options
+def finalize() -> None:
+    """Switches the cluster to the newest format. No node can go back to an earlier release afterwards.
+
+    Fails, and changes nothing, while a member is down or not upgraded.
+    """
+    with options().connect() as client:
+        format = client.finalize_upgrade()
+    printer = options().printer
+    if printer.as_json:
+        printer.json({"format": format})
+    else:
+        printer.line(f"the cluster uses format {format}")
+
+
 PROGRESS_PERIOD_S = 0.5
 MIB = 1024 * 1024
 

@@ -74,6 +74,7 @@ for command in (
     cluster.members,
     cluster.member,
     cluster.move_leader,
+    cluster.upgrade,
     cluster.snapshot,
     audit.audit,
 ):

@@ -358,6 +358,9 @@ STATUS_FIELDS = (
     "history_size_bytes",
     "state_size_bytes_max",
     "disk_free_bytes",
+    "format",
+    "format_max",
+    "format_held",
 )
 
 

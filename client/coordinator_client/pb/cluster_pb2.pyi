@@ -15,7 +15,7 @@ class StatusRequest(_message.Message):
     def __init__(self, digest: bool = ...) -> None: ...
 
 class StatusResponse(_message.Message):
-    __slots__ = ("header", "name", "version", "role", "leader_id", "leader_name", "term", "commit_index", "applied_index", "revision", "compacted_revision", "snapshot_index", "journal_size_bytes", "snapshot_size_bytes", "key_count", "session_count", "watch_count", "digest", "uptime_s", "state_size_bytes", "history_size_bytes", "state_size_bytes_max", "disk_free_bytes", "alarms")
+    __slots__ = ("header", "name", "version", "role", "leader_id", "leader_name", "term", "commit_index", "applied_index", "revision", "compacted_revision", "snapshot_index", "journal_size_bytes", "snapshot_size_bytes", "key_count", "session_count", "watch_count", "digest", "uptime_s", "state_size_bytes", "history_size_bytes", "state_size_bytes_max", "disk_free_bytes", "alarms", "format", "format_max", "format_held", "certificate_expiry_ms", "backup_time_ms")
     class Role(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
         __slots__ = ()
         ROLE_UNSPECIFIED: _ClassVar[StatusResponse.Role]
@@ -52,6 +52,11 @@ class StatusResponse(_message.Message):
     STATE_SIZE_BYTES_MAX_FIELD_NUMBER: _ClassVar[int]
     DISK_FREE_BYTES_FIELD_NUMBER: _ClassVar[int]
     ALARMS_FIELD_NUMBER: _ClassVar[int]
+    FORMAT_FIELD_NUMBER: _ClassVar[int]
+    FORMAT_MAX_FIELD_NUMBER: _ClassVar[int]
+    FORMAT_HELD_FIELD_NUMBER: _ClassVar[int]
+    CERTIFICATE_EXPIRY_MS_FIELD_NUMBER: _ClassVar[int]
+    BACKUP_TIME_MS_FIELD_NUMBER: _ClassVar[int]
     header: _common_pb2.ResponseHeader
     name: str
     version: str
@@ -76,7 +81,12 @@ class StatusResponse(_message.Message):
     state_size_bytes_max: int
     disk_free_bytes: int
     alarms: _containers.RepeatedCompositeFieldContainer[Alarm]
-    def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., name: _Optional[str] = ..., version: _Optional[str] = ..., role: _Optional[_Union[StatusResponse.Role, str]] = ..., leader_id: _Optional[int] = ..., leader_name: _Optional[str] = ..., term: _Optional[int] = ..., commit_index: _Optional[int] = ..., applied_index: _Optional[int] = ..., revision: _Optional[int] = ..., compacted_revision: _Optional[int] = ..., snapshot_index: _Optional[int] = ..., journal_size_bytes: _Optional[int] = ..., snapshot_size_bytes: _Optional[int] = ..., key_count: _Optional[int] = ..., session_count: _Optional[int] = ..., watch_count: _Optional[int] = ..., digest: _Optional[str] = ..., uptime_s: _Optional[float] = ..., state_size_bytes: _Optional[int] = ..., history_size_bytes: _Optional[int] = ..., state_size_bytes_max: _Optional[int] = ..., disk_free_bytes: _Optional[int] = ..., alarms: _Optional[_Iterable[_Union[Alarm, _Mapping]]] = ...) -> None: ...
+    format: int
+    format_max: int
+    format_held: bool
+    certificate_expiry_ms: int
+    backup_time_ms: int
+    def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., name: _Optional[str] = ..., version: _Optional[str] = ..., role: _Optional[_Union[StatusResponse.Role, str]] = ..., leader_id: _Optional[int] = ..., leader_name: _Optional[str] = ..., term: _Optional[int] = ..., commit_index: _Optional[int] = ..., applied_index: _Optional[int] = ..., revision: _Optional[int] = ..., compacted_revision: _Optional[int] = ..., snapshot_index: _Optional[int] = ..., journal_size_bytes: _Optional[int] = ..., snapshot_size_bytes: _Optional[int] = ..., key_count: _Optional[int] = ..., session_count: _Optional[int] = ..., watch_count: _Optional[int] = ..., digest: _Optional[str] = ..., uptime_s: _Optional[float] = ..., state_size_bytes: _Optional[int] = ..., history_size_bytes: _Optional[int] = ..., state_size_bytes_max: _Optional[int] = ..., disk_free_bytes: _Optional[int] = ..., alarms: _Optional[_Iterable[_Union[Alarm, _Mapping]]] = ..., format: _Optional[int] = ..., format_max: _Optional[int] = ..., format_held: bool = ..., certificate_expiry_ms: _Optional[int] = ..., backup_time_ms: _Optional[int] = ...) -> None: ...
 
 class Alarm(_message.Message):
     __slots__ = ("kind", "member_id", "message")
@@ -217,6 +227,18 @@ class TransferLeadershipResponse(_message.Message):
     leader_id: int
     leader_name: str
     def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., leader_id: _Optional[int] = ..., leader_name: _Optional[str] = ...) -> None: ...
+
+class FinalizeUpgradeRequest(_message.Message):
+    __slots__ = ()
+    def __init__(self) -> None: ...
+
+class FinalizeUpgradeResponse(_message.Message):
+    __slots__ = ("header", "format")
+    HEADER_FIELD_NUMBER: _ClassVar[int]
+    FORMAT_FIELD_NUMBER: _ClassVar[int]
+    header: _common_pb2.ResponseHeader
+    format: int
+    def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., format: _Optional[int] = ...) -> None: ...
 
 class JoinRequest(_message.Message):
     __slots__ = ("name", "join_secret")

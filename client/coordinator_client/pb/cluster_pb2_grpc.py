@@ -70,6 +70,11 @@ class ClusterStub(object):
                 request_serializer=coordinator__client_dot_pb_dot_cluster__pb2.TransferLeadershipRequest.SerializeToString,
                 response_deserializer=coordinator__client_dot_pb_dot_cluster__pb2.TransferLeadershipResponse.FromString,
                 _registered_method=True)
+        self.FinalizeUpgrade = channel.unary_unary(
+                '/coordinator.v1.Cluster/FinalizeUpgrade',
+                request_serializer=coordinator__client_dot_pb_dot_cluster__pb2.FinalizeUpgradeRequest.SerializeToString,
+                response_deserializer=coordinator__client_dot_pb_dot_cluster__pb2.FinalizeUpgradeResponse.FromString,
+                _registered_method=True)
         self.SnapshotSave = channel.unary_stream(
                 '/coordinator.v1.Cluster/SnapshotSave',
                 request_serializer=coordinator__client_dot_pb_dot_cluster__pb2.SnapshotSaveRequest.SerializeToString,
@@ -136,6 +141,14 @@ class ClusterServicer(object):
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def FinalizeUpgrade(self, request, context):
+        """Switches the cluster to the newest format, although the setting `hold_format` holds it back. Earlier releases refuse
+        the data folders from then on. Refused while a member is down or not upgraded; safe to repeat.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
     def SnapshotSave(self, request, context):
         """Returns the state of the member that receives the request as a snapshot file. It includes everything that was
         committed before the call.
@@ -188,6 +201,11 @@ def add_ClusterServicer_to_server(servicer, server):
                     servicer.TransferLeadership,
                     request_deserializer=coordinator__client_dot_pb_dot_cluster__pb2.TransferLeadershipRequest.FromString,
                     response_serializer=coordinator__client_dot_pb_dot_cluster__pb2.TransferLeadershipResponse.SerializeToString,
+            ),
+            'FinalizeUpgrade': grpc.unary_unary_rpc_method_handler(
+                    servicer.FinalizeUpgrade,
+                    request_deserializer=coordinator__client_dot_pb_dot_cluster__pb2.FinalizeUpgradeRequest.FromString,
+                    response_serializer=coordinator__client_dot_pb_dot_cluster__pb2.FinalizeUpgradeResponse.SerializeToString,
             ),
             'SnapshotSave': grpc.unary_stream_rpc_method_handler(
                     servicer.SnapshotSave,
@@ -390,6 +408,33 @@ class Cluster(object):
             '/coordinator.v1.Cluster/TransferLeadership',
             coordinator__client_dot_pb_dot_cluster__pb2.TransferLeadershipRequest.SerializeToString,
             coordinator__client_dot_pb_dot_cluster__pb2.TransferLeadershipResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def FinalizeUpgrade(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/coordinator.v1.Cluster/FinalizeUpgrade',
+            coordinator__client_dot_pb_dot_cluster__pb2.FinalizeUpgradeRequest.SerializeToString,
+            coordinator__client_dot_pb_dot_cluster__pb2.FinalizeUpgradeResponse.FromString,
             options,
             channel_credentials,
             insecure,

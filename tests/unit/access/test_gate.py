@@ -67,6 +67,7 @@ NATIVE = {
     ),
     "deregister": ("Registry/Deregister", registry_pb2.DeregisterRequest(service="db", id="1")),
     "leadership": ("Cluster/TransferLeadership", cluster_pb2.TransferLeadershipRequest()),
+    "finalize": ("Cluster/FinalizeUpgrade", cluster_pb2.FinalizeUpgradeRequest()),
     "member": ("Cluster/MemberRemove", cluster_pb2.MemberRemoveRequest(id=2)),
     "add user": ("Auth/AddUser", auth_pb2.AddUserRequest(name="x", password="y")),
     "disable": ("Auth/Disable", auth_pb2.AuthDisableRequest()),

@@ -16,12 +16,12 @@ def test_all_commands_exist_and_have_help(coordctl: Coordctl) -> None:
     promised = (
         "put get ls del watch txn session register services status members member move-leader"
         " snapshot drain maintenance deregister proxies history config flag login logout user role auth audit"
-        " publish subscribe channels quota top token context"
+        " publish subscribe channels quota top token context upgrade"
     )
     assert set(root.commands) == set(promised.split())
     for name in root.commands:
         assert "--help" in coordctl.run(name, "--help").stdout
-    assert "0.1.0" in coordctl.run("--version").stdout
+    assert "0.2.0" in coordctl.run("--version").stdout
 
 
 @pytest.mark.parametrize("missing", ["click", "rich"])

@@ -5,7 +5,9 @@ from __future__ import annotations
 import asyncio
 
 import pytest
+from structlog.testing import capture_logs
 
+from coordinator.errors import OutcomeUnknown, RequestError
 from coordinator.node import messages, state_version
 from coordinator.node.member import MemberNode
 from coordinator.node.messages import Progress
@@ -60,3 +62,71 @@ async def test_the_version_is_not_raised_while_a_member_is_old(
         assert {node.state.version for node in bus.nodes} == {1}
         old._receivers[messages.ProgressQuestion] = reply
         await until(lambda: all(node.state.version >= VERSION for node in bus.nodes))
+
+
+def soon() -> float:
+    return asyncio.get_running_loop().time() + 5
+
+
+def versions(bus: Bus) -> set[int]:
+    return {node.state.version for node in bus.nodes}
+
+
+@pytest.mark.parametrize("holding", ["a", "c"])
+@pytest.mark.parametrize("asked", [0, 1])
+async def test_one_member_holds_the_format_until_it_is_finalized(holding: str, asked: int) -> None:
+    with capture_logs() as logs:
+        async with Bus(version=2, holding=holding) as bus:
+            await asyncio.sleep(3)
+            assert versions(bus) == {2} and max(bus.versions) <= 2
+            await bus.nodes[asked].finalize_upgrade(soon())
+            assert versions(bus) == {VERSION}
+            entries = len(bus.log)
+            await bus.nodes[asked].finalize_upgrade(soon())
+            assert len(bus.log) == entries
+    assert [line["held_by"] for line in logs if "held_by" in line] == [[holding]]
+    switches = [line for line in logs if line["event"] == "format switched" and line["before"] == 2]
+    assert [line["format"] for line in switches] == [VERSION] * 3
+
+
+async def test_a_new_cluster_is_not_held() -> None:
+    async with Bus(version=1, holding="abc") as bus, asyncio.timeout(10):
+        await until(lambda: versions(bus) == {VERSION})
+
+
+async def test_a_leader_does_not_take_its_cluster_for_new_before_it_has_replayed_the_log() -> None:
+    bus = Bus(version=1, holding="abc")
+    bus.behind = {1}
+    async with bus:
+        await put(bus.nodes[1])
+        await asyncio.sleep(3)
+        bus.behind.clear()
+        bus.commit()
+        await asyncio.sleep(3)
+        assert versions(bus) == {1}
+
+
+async def test_finalizing_names_the_member_that_is_down_or_old() -> None:
+    async with Bus(version=2, holding="a") as bus:
+        bus.cut.add((2, 3))
+        with pytest.raises(RequestError, match="c does not answer: start it or remove it"):
+            await bus.nodes[1].finalize_upgrade(soon())
+        bus.cut.clear()
+        old = bus.nodes[2]
+        old._receivers[messages.ProgressQuestion] = lambda member, question: old._consensus.send(
+            member, messages.encode_message(Progress(question.number, 1, 2))
+        )
+        with pytest.raises(RequestError, match="c runs an older release: upgrade it"):
+            await bus.nodes[1].finalize_upgrade(soon())
+        assert versions(bus) == {2}
+
+
+async def test_a_request_to_finalize_that_failed_has_no_effect_later() -> None:
+    async with Bus(version=2, holding="a") as bus:
+        bus.cut.add((1, 3))
+        with pytest.raises(OutcomeUnknown):
+            await bus.nodes[1].finalize_upgrade(soon())
+        await asyncio.sleep(state_version.REPLY_S + 1)
+        bus.cut.clear()
+        await asyncio.sleep(3)
+        assert versions(bus) == {2}
