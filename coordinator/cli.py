@@ -13,7 +13,7 @@ from typing import Any
 import click
 
 from coordinator import __version__
-from coordinator.errors import ConfigError, FatalError
+from coordinator.errors import ConfigError, FatalError, NotYet
 from coordinator.server.gateways import GATEWAYS, SECTIONS
 from coordinator.settings.core import Settings
 from coordinator.settings.load import all_settings, load
@@ -69,7 +69,7 @@ class Program(click.Group):
             return super().invoke(ctx)
         except ConfigError as error:
             click.echo(f"coordinator: {visible(str(error))}", err=True)
-            sys.exit(EXIT_USAGE)
+            sys.exit(EXIT_FAILED if isinstance(error, NotYet) else EXIT_USAGE)
         except FatalError as error:
             stopped = "this node must stop: " if ctx.invoked_subcommand == "serve" else ""
             click.echo(f"coordinator: {stopped}{visible(str(error))}", err=True)

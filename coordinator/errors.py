@@ -2,6 +2,7 @@
 
 CoordinatorError
 ├── ConfigError           the configuration is invalid; the message says what to change
+│   └── NotYet            the network is not as the configuration says, but may become so
 ├── FatalError            this node must stop: continuing could break a guarantee
 │   ├── DamageError       data on disk is damaged
 │   ├── MemberRemoved     this node was removed from its cluster
@@ -13,6 +14,8 @@ CoordinatorError
 from __future__ import annotations
 
 import enum
+import errno
+import socket
 from collections.abc import Callable, Mapping
 
 
@@ -43,6 +46,16 @@ class CoordinatorError(Exception):
 
 class ConfigError(CoordinatorError):
     """The configuration is invalid; the message is for the operator."""
+
+
+class NotYet(ConfigError):
+    """A name, an address or the cluster is not there. That may pass, so the node should be started again."""
+
+
+def listen_error(message: str, cause: Exception) -> ConfigError:
+    """Returns the error for an address that can't be bound. A machine that boots may get its address later."""
+    missing = isinstance(cause, OSError) and cause.errno == errno.EADDRNOTAVAIL
+    return (NotYet if missing or isinstance(cause, socket.gaierror) else ConfigError)(message)
 
 
 class FatalError(CoordinatorError):

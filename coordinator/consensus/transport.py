@@ -30,7 +30,7 @@ from coordinator.consensus.dialing import Dialer
 from coordinator.consensus.encryption import PeerTls
 from coordinator.consensus.interface import Peer
 from coordinator.consensus.settings import EngineSettings, split_address
-from coordinator.errors import ConfigError
+from coordinator.errors import NotYet, listen_error
 
 _log = logging.getLogger(__name__)
 
@@ -116,10 +116,10 @@ class TcpTransport:
         try:
             self._server = await loop.create_server(lambda: Connection(self, None), host, port)
         except socket.gaierror as error:
-            raise ConfigError(f"the peer address {address} can't be resolved: {error}") from None
+            raise NotYet(f"the peer address {address} can't be resolved: {error}") from None
         except OSError as error:
             reason = error.strerror or str(error)
-            raise ConfigError(f"can't listen for peers on {address}: {reason}") from None
+            raise listen_error(f"can't listen for peers on {address}: {reason}", error) from None
         self._keeping_alive = loop.create_task(self._keep_alive())
         if settings.tls is not None:
             self._renewing = loop.create_task(self._renew(settings.tls))

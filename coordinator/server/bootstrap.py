@@ -20,7 +20,7 @@ import structlog
 
 from coordinator.consensus.folder import Identity, read_identity
 from coordinator.consensus.interface import Peer
-from coordinator.errors import ConfigError
+from coordinator.errors import ConfigError, NotYet
 from coordinator.settings.core import Member, Settings
 from coordinator.settings.fields import addresses, parse_address
 from coordinator_client._shared.tls import Secured, Tls, explain, secured
@@ -73,7 +73,7 @@ def cluster_key(token: str, names: tuple[str, ...]) -> int:
 
 
 async def await_own_names(settings: Settings) -> None:
-    """Waits until the hosts that this node listens on resolve. Raises ConfigError after `resolve_ms`."""
+    """Waits until the hosts that this node listens on resolve. Raises NotYet after `resolve_ms`, or ConfigError."""
     loop = asyncio.get_running_loop()
     deadline = loop.time() + settings.timing.resolve_ms / 1_000
     for section in settings.sections:
@@ -84,8 +84,9 @@ async def await_own_names(settings: Settings) -> None:
                     await loop.getaddrinfo(host, port)
                     break
                 except (OSError, UnicodeError) as error:
-                    if loop.time() >= deadline or isinstance(error, UnicodeError):
-                        raise ConfigError(
+                    malformed = isinstance(error, UnicodeError)
+                    if malformed or loop.time() >= deadline:
+                        raise (ConfigError if malformed else NotYet)(
                             f"{name}: {host} can't be resolved ({error}): give a name or address of this machine"
                         ) from None
                 if attempt == 0:
@@ -159,7 +160,7 @@ async def join(settings: Settings) -> InitialCluster:
                 reply = reply if isinstance(confirmed, str) else confirmed
             return _joined(settings, reply)
         if loop.time() > deadline:
-            raise ConfigError(
+            raise NotYet(
                 f"join: no member of the cluster could answer at {', '.join(settings.join_addresses)} within "
                 f"{settings.timing.join_ms / 1_000:g} seconds: {error}"
             )

@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from typing import cast
 
 from coordinator.access.gate import Gate
-from coordinator.errors import ConfigError, RequestError
+from coordinator.errors import RequestError, listen_error
 from coordinator.gateways.interface import Caller
 from coordinator.net.encryption import Encryption
 from coordinator.net.listening import listen
@@ -37,7 +37,7 @@ def _bind(purpose: str, address: str, kind: socket.SocketKind) -> list[socket.so
         return listen(*split_address(address), kind, backlog=BACKLOG)[0]
     except OSError as error:
         reason = error.strerror or str(error)
-        raise ConfigError(f"can't listen for {purpose} on {address}: {reason}") from None
+        raise listen_error(f"can't listen for {purpose} on {address}: {reason}", error) from None
 
 
 class UdpPort:

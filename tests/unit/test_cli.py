@@ -150,11 +150,27 @@ def test_an_unreadable_certificate_is_a_short_error(run: Run, tmp_path: Path) ->
         assert "/nonexistent/c.pem" in refused.stderr and refused.stderr.count("\n") == 1
 
 
+def restarted(code: int) -> bool:
+    """Returns whether the shipped unit starts a node again that has exited with a code."""
+    lines = (Path(__file__).parents[2] / "deploy/coordinator.service").read_text().splitlines()
+    unit = dict(line.partition("=")[::2] for line in lines)
+    assert unit["Restart"] == "on-failure"
+    return str(code) not in ("0", *unit["RestartPreventExitStatus"].split())
+
+
+def test_a_node_is_restarted_until_its_machine_has_its_address(tmp_path: Path, run: Run) -> None:
+    # Reserved for documentation (RFC 5737), and only bound.
+    refused = run(*arguments(tmp_path / "d", "--insecure", "--client-address=203.0.113.1:2379"))
+    assert "can't listen for clients" in refused.stderr
+    # grpcio does not tell the reason.
+    assert restarted(refused.returncode) or os.environ.get("COORDINATOR_GRPC_HOST") == "grpcio"
+
+
 def test_joining_an_unreachable_cluster_is_a_short_error(tmp_path: Path) -> None:
     command = arguments(tmp_path / "d", f"--join=127.0.0.1:{free_port()}")
     environment = {**os.environ, "COORDINATOR_TIMING_JOIN_MS": "1"}
     refused = subprocess.run(command, capture_output=True, text=True, timeout=30, env=environment)
-    assert refused.returncode == 2, refused.stderr
+    assert restarted(refused.returncode), refused.stderr
     assert "no member of the cluster could answer" in refused.stderr
     assert "Traceback" not in refused.stderr
 

@@ -7,7 +7,7 @@ import socket
 
 import pytest
 
-from coordinator.errors import ConfigError
+from coordinator.errors import NotYet
 from coordinator.server.bootstrap import await_own_names
 from coordinator.settings.core import Settings
 
@@ -36,5 +36,5 @@ async def test_a_name_that_appears_later(monkeypatch):
 
 async def test_a_name_that_does_not_appear_in_time(monkeypatch):
     resolve_after(SETTINGS.timing.resolve_ms / 1000 + 1, monkeypatch)
-    with pytest.raises(ConfigError, match=r"peer_address: pod\.example can't be resolved"):
+    with pytest.raises(NotYet, match=r"peer_address: pod\.example can't be resolved"):
         await await_own_names(SETTINGS)

@@ -9,7 +9,7 @@ from collections.abc import Sequence
 import structlog
 from grpc_health.v1 import health_pb2
 
-from coordinator.errors import ConfigError
+from coordinator.errors import listen_error
 from coordinator.net.encryption import Encryption
 from coordinator.net.grpc import health, reflection
 from coordinator.net.grpc.common import STOP_EXCESS_S
@@ -78,10 +78,11 @@ class FrontServer:
                 name.strip("[]"), int(number), socket.SOCK_STREAM, backlog=BACKLOG
             )
         except (ValueError, socket.gaierror) as error:
-            raise ConfigError(f"can't listen for clients on {address}: {error}") from None
+            raise listen_error(f"can't listen for clients on {address}: {error}", error) from None
         except OSError as error:
-            raise ConfigError(
-                f"can't listen for clients on {address}: the address is in use or not of this machine"
+            raise listen_error(
+                f"can't listen for clients on {address}: the address is in use or not of this machine",
+                error,
             ) from error
         return port
 
