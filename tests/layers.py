@@ -139,8 +139,8 @@ PACKAGES = {
         f"metrics.families shares.quotas gateways.rest {GATEWAY}", "msgspec prometheus_client"
     ),
     "features.webhooks": allow(
-        f"metrics net.outbound access audit.entries checks gateways.rest {GATEWAY}",
-        "aiohttp msgspec prometheus_client structlog yarl",
+        f"metrics net.outbound net.rpc access api.render audit.entries checks gateways.rest {GATEWAY}",
+        "aiohttp msgspec prometheus_client structlog yarl coordinator_client.pb",
     ),
     "gateways": allow(GATEWAY, "aiohttp msgspec prometheus_client structlog"),
     "features": allow(f"gateways.rest {GATEWAY}", "aiohttp msgspec prometheus_client structlog"),

@@ -31,6 +31,7 @@ from coordinator_client._model.values import (
     TxnResult,
     User,
 )
+from coordinator_client._model.webhooks import Webhook, WebhookDelivery
 from coordinator_client._recipes.leaders import Leader
 from coordinator_client._recipes.queue_items import QueueItem
 from coordinator_client._recipes.topic_messages import TopicMessage
@@ -217,6 +218,8 @@ __all__ = [
     "Usage",
     "User",
     "Watch",
+    "Webhook",
+    "WebhookDelivery",
     "Weighted",
     "ZoneFirst",
     "connect",

@@ -55,6 +55,7 @@ from coordinator_client._model.values import (
     TxnResult,
     User,
 )
+from coordinator_client._model.webhooks import Webhook, WebhookDelivery
 from coordinator_client._recipes.leaders import Leader
 from coordinator_client._recipes.queue_items import QueueItem
 from coordinator_client._recipes.topic_messages import TopicMessage
@@ -224,6 +225,8 @@ __all__ = [
     "Usage",
     "User",
     "Watch",
+    "Webhook",
+    "WebhookDelivery",
     "Weighted",
     "ZoneFirst",
     "connect",

@@ -144,7 +144,14 @@ groups:
         for: 15m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $value }} webhooks can't be delivered: GET /api/v1/webhooks says why"
+          summary: "{{ $value }} webhooks can't be delivered: `coordctl webhook list` says why"
+
+      - alert: CoordinatorWebhooksGone
+        expr: max by (job) (coordinator_webhooks_gone) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value }} webhooks are paused, as their targets answered 410: resume or remove them"
 
       - alert: CoordinatorOpenFiles
         expr: process_open_fds{job=~"coordinator.*"} / process_max_fds > 0.8

@@ -15,6 +15,7 @@ from tests.fuzz import (
     redis_requests,
     services,
     states,
+    webhooks,
     wire,
     zookeeper_requests,
 )
@@ -33,6 +34,7 @@ TARGETS: list[Target] = [
     *http_api.TARGETS,
     *redis_requests.TARGETS,
     *consul_filters.TARGETS,
+    *webhooks.TARGETS,
     *eureka.TARGETS,
     *zookeeper_requests.TARGETS,
 ]

@@ -59,6 +59,27 @@ MUTATIONS = [
         "delivery",
     ),
     of_webhooks(
+        "a-wait-of-a-webhook-survives-its-node",
+        "delivery",
+        "progress.retry_ms_of(webhook) / 1000",
+        "0",
+        "answers",
+    ),
+    of_webhooks(
+        "a-target-can-not-ask-for-any-pause",
+        "delivery",
+        "min(pause_s, self._settings.webhook_retry_after_ms_max / 1000)",
+        "pause_s",
+        "answers",
+    ),
+    of_webhooks(
+        "a-paused-webhook-keeps-its-owner",
+        "definitions",
+        "owner=self.owner, **changes",
+        "**changes",
+        "answers",
+    ),
+    of_webhooks(
         "secrets-of-webhooks-are-not-delivered",
         "requests",
         "if event.key.startswith(ROOT):",

@@ -30,6 +30,7 @@ from coordinator_client._async.registration import Registration, write_state
 from coordinator_client._async.session import Session, open_request
 from coordinator_client._async.topics import Topic
 from coordinator_client._async.view_saver import ViewSaver
+from coordinator_client._async.webhooks import Webhooks
 from coordinator_client._async.writes import Writes
 from coordinator_client._model import calls, channel_messages
 from coordinator_client._model import values as model
@@ -52,7 +53,7 @@ from coordinator_client._transport.credentials import Credentials, find_credenti
 from coordinator_client.pb import channel_pb2, cluster_pb2, registry_pb2, session_pb2
 
 
-class Client(Coordination, Configuration, Administration, Accounts, Quotas, io.Awaited):
+class Client(Coordination, Configuration, Administration, Accounts, Quotas, Webhooks, io.Awaited):
     """A client of one cluster; made by `connect`.
 
     Use it as a context manager, or call `close`. It uses one endpoint as long as that works, and then the next one;

@@ -47,13 +47,14 @@ from coordinator_client._sync.registration import Registration, write_state
 from coordinator_client._sync.session import Session, open_request
 from coordinator_client._sync.topics import Topic
 from coordinator_client._sync.view_saver import ViewSaver
+from coordinator_client._sync.webhooks import Webhooks
 from coordinator_client._sync.writes import Writes
 from coordinator_client._transport import io_sync as io
 from coordinator_client._transport.credentials import Credentials, find_credentials
 from coordinator_client.pb import channel_pb2, cluster_pb2, registry_pb2, session_pb2
 
 
-class Client(Coordination, Configuration, Administration, Accounts, Quotas, io.Awaited):
+class Client(Coordination, Configuration, Administration, Accounts, Quotas, Webhooks, io.Awaited):
     """A client of one cluster; made by `connect`.
 
     Use it as a context manager, or call `close`. It uses one endpoint as long as that works, and then the next one;

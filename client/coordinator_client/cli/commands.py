@@ -19,6 +19,7 @@ from coordinator_client.cli import (
     services,
     sessions,
     tokens,
+    webhooks,
 )
 from coordinator_client.cli.config_files.commands import pull, push
 from coordinator_client.cli.options import ErrorExits, prefer_own, shared_options
@@ -54,6 +55,7 @@ for command in (
     channels.subscribe,
     channels.list_channels,
     flags.flag,
+    webhooks.webhook,
     sessions.session,
     services.register,
     services.services,

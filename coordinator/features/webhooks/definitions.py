@@ -10,6 +10,7 @@ import base64
 import binascii
 import secrets
 from collections.abc import Iterator
+from typing import Annotated
 
 import msgspec
 
@@ -19,7 +20,7 @@ from coordinator.gateways.rest.selection import select
 from coordinator.node.interface import State
 from coordinator.node.slots import slot_of
 from coordinator.settings.core import Limits
-from coordinator.state.commands import Range, Selector
+from coordinator.state.commands import Put, Range, Selector
 from coordinator.state.model import SYSTEM, KeyValue
 from coordinator.state.results import RangeResult
 
@@ -32,6 +33,12 @@ PROGRESS = ROOT + b"progress/"
 
 SECRET_PREFIX = "whsec_"
 SECRET_BYTES = 32
+DELIVERIES_MAX = 10
+"""How many of a webhook's last requests are kept."""
+
+# With bounds, as clients may write these keys, too.
+Count = Annotated[int, msgspec.Meta(ge=0, lt=1 << 62)]
+TimeMs = Annotated[int, msgspec.Meta(ge=0, lt=1 << 47)]
 
 
 class Definition(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -44,21 +51,46 @@ class Definition(msgspec.Struct, frozen=True, omit_defaults=True):
     prefix: bytes | None = None
     key: bytes | None = None
     service: str | None = None
-    start: int | None = None
+    start: Count | None = None
     """The first revision to deliver; None: the one after its creation."""
     paused: bool = False
+    gone: bool = False
+    """Whether it was paused because its target answered 410."""
+
+
+class Sent(msgspec.Struct, frozen=True, array_like=True):
+    """A request, and the result of its last attempt."""
+
+    time_ms: TimeMs
+    revision: Count
+    attempts: Count
+    duration_ms: Count
+    status: Count
+    """0: there was no answer."""
+    error: str
+    """Empty: it was accepted."""
 
 
 class Progress(msgspec.Struct, frozen=True, omit_defaults=True):
     """How far a webhook has come. Written by the node that delivers it."""
 
-    revision: int
+    revision: Annotated[int, msgspec.Meta(ge=-1, lt=1 << 62)]
     """Everything up to it is delivered."""
     waiting: bool = False
     """Whether there was more to deliver at that moment."""
     error: str = ""
     """Why the last request failed; empty: it did not."""
-    failing_since_ms: int = 0
+    failing_since_ms: TimeMs = 0
+    retry_ms: TimeMs = 0
+    """The target has asked for no request before this time."""
+    retry_of: int = 0
+    """The `Webhook.changed` for which `retry_ms` holds: any change of the webhook ends the wait."""
+    deliveries: Annotated[tuple[Sent, ...], msgspec.Meta(max_length=DELIVERIES_MAX)] = ()
+    """The last requests, newest first."""
+
+    def retry_ms_of(self, webhook: Webhook) -> int:
+        """Returns the time before which no request may be sent; 0: there is none."""
+        return self.retry_ms if self.retry_of == webhook.changed else 0
 
 
 class Webhook(msgspec.Struct, frozen=True):
@@ -81,6 +113,11 @@ class Webhook(msgspec.Struct, frozen=True):
     def slot(self) -> int:
         """The node that holds this slot delivers the webhook."""
         return slot_of("webhooks", self.id)
+
+    def having(self, **changes: object) -> Put:
+        """Returns the write with which a member changes fields of the definition. The owner stays."""
+        definition = msgspec.structs.replace(self.definition, owner=self.owner, **changes)
+        return Put(definition_key(self.id), msgspec.json.encode(definition))
 
 
 def new_secret() -> str:

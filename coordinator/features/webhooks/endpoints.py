@@ -1,69 +1,20 @@
-"""The endpoints for webhooks: create, list, show, change and delete.
-
-Users see and change their own webhooks, and the role root all of them. The keys are written by the member, so nobody
-else needs access to them.
-"""
+"""The endpoints for webhooks in the HTTP API."""
 
 from __future__ import annotations
 
-import asyncio
-import contextlib
-import secrets
-from typing import Annotated, Literal
+from typing import Annotated, Literal, TypeVar
 
 import msgspec
 from msgspec import UNSET, Meta, Struct, UnsetType
 
-from coordinator.access.changes import change
-from coordinator.access.user_node import UserNode
 from coordinator.audit.entries import format_time
-from coordinator.catalog.check_definitions import InvalidCheck
-from coordinator.errors import RequestError, Status, invalid
-from coordinator.features.webhooks.definitions import (
-    ALL_DEFINITIONS,
-    Definition,
-    Webhook,
-    definition_key,
-    new_secret,
-    parse_url,
-    progress_key,
-    read_progress,
-    read_webhook,
-    read_webhooks,
-)
-from coordinator.features.webhooks.settings import WebhookSettings
-from coordinator.gateways.interface import Host
+from coordinator.features.webhooks.definitions import DELIVERIES_MAX, Sent
+from coordinator.features.webhooks.management import Client, Report, WebhookManager
 from coordinator.gateways.rest.calls import HttpCall
 from coordinator.gateways.rest.endpoints import Endpoint
-from coordinator.gateways.rest.selection import select
-from coordinator.gateways.rest.values import (
-    Base64Key,
-    Revision,
-    TextKey,
-    bytes_of,
-    text_of,
-)
-from coordinator.net.outbound.resolver import Outside, Resolver, Unreachable
-from coordinator.node.failures import error_of
-from coordinator.node.feed import compacted
-from coordinator.node.slots import unchanged
-from coordinator.state.commands import (
-    Compare,
-    DeleteRange,
-    Operator,
-    Put,
-    Range,
-    Selector,
-    Target,
-    Txn,
-    Write,
-)
-from coordinator.state.model import SYSTEM
-from coordinator.state.results import Failure, RangeResult, TxnResult
+from coordinator.gateways.rest.values import Base64Key, Revision, TextKey, bytes_of, text_of
 
-ATTEMPTS_MAX = 10
-"""How often a change is tried again because somebody else made one at the same time."""
-LOOKUP_S = 2.0
+T = TypeVar("T")
 
 Url = Annotated[
     str, Meta(description="`http://…` or `https://…`, in a network that the operator allows.")
@@ -90,6 +41,18 @@ class NewWebhook(Struct, kw_only=True, forbid_unknown_fields=True):
     ) = msgspec.field(name="from", default=UNSET)
 
 
+class WebhookDelivery(Struct, kw_only=True):
+    """A request to the target, and the result of its last attempt."""
+
+    time: str
+    revision: Annotated[int, Meta(description="It has the changes up to this revision.")]
+    accepted: bool
+    attempts: int
+    duration_ms: int
+    status: Annotated[int, Meta(description="That of the answer, if any.")] | UnsetType = UNSET
+    error: Annotated[str, Meta(description="Why it was not accepted.")] | UnsetType = UNSET
+
+
 class WebhookReply(Struct, kw_only=True):
     """A webhook."""
 
@@ -107,6 +70,10 @@ class WebhookReply(Struct, kw_only=True):
         Literal["active", "failing", "paused"],
         Meta(description="`failing`: the last request failed, and is sent again."),
     ]
+    gone: (
+        Annotated[bool, Meta(description="It is paused because its target answered 410.")]
+        | UnsetType
+    ) = UNSET
     revision: Annotated[
         int,
         Meta(description="Everything up to it is delivered; possibly more, for about a second."),
@@ -116,6 +83,14 @@ class WebhookReply(Struct, kw_only=True):
     ]
     error: Annotated[str, Meta(description="Why the last request failed.")] | UnsetType = UNSET
     since: Annotated[str, Meta(description="When requests began to fail.")] | UnsetType = UNSET
+    retry: (
+        Annotated[str, Meta(description="Until when it waits because of `Retry-After`.")]
+        | UnsetType
+    ) = UNSET
+    deliveries: Annotated[
+        list[WebhookDelivery],
+        Meta(description=f"The last {DELIVERIES_MAX} requests, newest first."),
+    ]
 
 
 class CreatedWebhook(WebhookReply, kw_only=True):
@@ -154,13 +129,8 @@ class Deleted(Struct, kw_only=True):
 class WebhookApi:
     """The handlers of the endpoints."""
 
-    def __init__(self, host: Host, resolver: Resolver) -> None:
-        self._audit = host.audit
-        self._node = host.acting_as(SYSTEM).node
-        self._resolver = resolver
-        self._limits = host.settings.limits
-        self._settings = host.settings.of(WebhookSettings)
-        self._enabled = bool(self._settings.webhook_networks)
+    def __init__(self, manager: WebhookManager) -> None:
+        self._manager = manager
 
     def endpoints(self) -> tuple[Endpoint, ...]:
         """Returns the endpoints."""
@@ -170,179 +140,88 @@ class WebhookApi:
             Endpoint("GET", "/webhooks/{id}", self.show_webhook),
             Endpoint("PATCH", "/webhooks/{id}", self.change_webhook),
             Endpoint("DELETE", "/webhooks/{id}", self.delete_webhook),
+            Endpoint("POST", "/webhooks/{id}/test", self.test_webhook),
         )
 
     async def list_webhooks(self, call: HttpCall) -> Webhooks:
         """Returns the user's webhooks; with the role root, all."""
-        call.node.require_user()
-        await call.read()
-        found = read_webhooks(self._node.state, self._limits, self._settings.webhooks_max)
-        return Webhooks(webhooks=[self._reply(each) for each in found if _may_see(call.node, each)])
+        return Webhooks(webhooks=list(map(_reply, await self._manager.list_all(_client(call)))))
 
     async def show_webhook(self, call: HttpCall, query: WebhookPath) -> WebhookReply:
         """Returns a webhook, and whether its target accepts requests."""
-        await call.read()
-        return self._reply(self._find(call, query.id))
+        return _reply(await self._manager.show(_client(call), query.id))
 
     async def create_webhook(self, call: HttpCall, body: NewWebhook) -> CreatedWebhook:
         """Begins to send changes to a URL. Only this reply contains the secret of the signatures."""
-        prefix = _optional("prefix", body.prefix, body.prefix_base64)
-        key = _optional("key", body.key, body.key_base64)
-        service = None if isinstance(body.service, UnsetType) else body.service
-        selector = select(self._limits, prefix, key, service)
-        call.node.require(Range(selector))
-        await self._check_url(body.url)
-        await call.read()
-        definition = Definition(
-            url=body.url,
-            secret=new_secret(),
-            owner=call.node.user,
-            prefix=prefix,
-            key=key,
-            service=service,
-            start=self._start(body.start),
+        report = await self._manager.create(
+            _client(call),
+            body.url,
+            _optional("prefix", body.prefix, body.prefix_base64),
+            _optional("key", body.key, body.key_base64),
+            _given(body.service),
+            _given(body.start),
         )
-        id = secrets.token_hex(8)
-        for _ in range(ATTEMPTS_MAX):
-            # The member writes it, so nothing else notices if the user was deleted meanwhile.
-            call.caller.check()
-            if await self._create(call, id, definition):
-                self._record(call, "create webhook", id, definition)
-                reply = msgspec.structs.asdict(self._reply(self._find(call, id)))
-                return CreatedWebhook(**reply, secret=definition.secret)
-        raise _busy()
+        reply = msgspec.structs.asdict(_reply(report))
+        return CreatedWebhook(**reply, secret=report.webhook.definition.secret)
 
     async def change_webhook(
         self, call: HttpCall, query: WebhookPath, body: WebhookChange
     ) -> WebhookReply:
         """Pauses a webhook, lets it continue where it was, or gives it another URL."""
-        if not isinstance(body.url, UnsetType):
-            await self._check_url(body.url)
-        await call.read()
-        for _ in range(ATTEMPTS_MAX):
-            webhook = self._find(call, query.id)
-            definition = msgspec.structs.replace(webhook.definition, owner=webhook.owner)
-            for name in ("paused", "url"):
-                if (value := getattr(body, name)) is not UNSET:
-                    definition = msgspec.structs.replace(definition, **{name: value})
-            put = Put(definition_key(webhook.id), msgspec.json.encode(definition))
-            condition = unchanged(put.key, webhook.changed)
-            if (await self._run(call, Txn((condition,), (put,)))).succeeded:
-                self._record(call, "change webhook", webhook.id, definition)
-                return self._reply(self._find(call, query.id))
-        raise _busy()
+        paused, url = _given(body.paused), _given(body.url)
+        return _reply(await self._manager.change(_client(call), query.id, paused, url))
 
     async def delete_webhook(self, call: HttpCall, query: WebhookPath) -> Deleted:
         """Ends a webhook. A request that is under way may still arrive."""
-        await call.read()
-        webhook = self._find(call, query.id)
-        keys = definition_key(webhook.id), progress_key(webhook.id)
-        await self._run(call, Txn((), tuple(DeleteRange(Selector(key)) for key in keys)))
-        self._record(call, "delete webhook", webhook.id, webhook.definition)
-        return Deleted(revision=self._node.state.revision)
+        return Deleted(revision=await self._manager.delete(_client(call), query.id))
 
-    # --- parts ------------------------------------------------------------------------------------------
-
-    def _find(self, call: HttpCall, id: str) -> Webhook:
-        """Returns a webhook that the user may see. Raises RequestError."""
-        call.node.require_user()
-        webhook = read_webhook(self._node.state, id, self._limits)
-        if webhook is None or not _may_see(call.node, webhook):
-            raise RequestError(Status.NOT_FOUND, "WEBHOOK_NOT_FOUND", "there is no such webhook")
-        return webhook
-
-    def _reply(self, webhook: Webhook) -> WebhookReply:
-        definition, progress = webhook.definition, read_progress(self._node.state, webhook)
-        reply = WebhookReply(
-            id=webhook.id,
-            url=definition.url,
-            service=definition.service or UNSET,
-            owner=webhook.owner or UNSET,
-            state="paused" if definition.paused else "failing" if progress.error else "active",
-            revision=progress.revision,
-            behind=self._node.state.revision - progress.revision if progress.waiting else 0,
-            error=progress.error or UNSET,
-        )
-        if definition.prefix is not None:
-            reply.prefix, reply.prefix_base64 = text_of(definition.prefix)
-        if definition.key is not None:
-            reply.key, reply.key_base64 = text_of(definition.key)
-        if progress.error:
-            reply.since = format_time(progress.failing_since_ms)
-        return reply
-
-    async def _check_url(self, url: str) -> None:
-        """Raises RequestError if nothing may be sent to a URL. A host that can't be resolved yet is no error."""
-        if not self._enabled:
-            raise RequestError(
-                Status.FAILED_PRECONDITION,
-                "WEBHOOKS_OFF",
-                "webhooks are off: an operator has to allow networks with the setting webhook_networks",
-            )
-        try:
-            target = parse_url(url, self._limits)
-        except InvalidCheck as error:
-            raise invalid("url", str(error).removeprefix("url ")) from None
-        with contextlib.suppress(TimeoutError, Unreachable):
-            async with asyncio.timeout(LOOKUP_S):
-                try:
-                    await self._resolver.resolve(target.host, target.port)
-                except Outside:
-                    raise invalid(
-                        "url", "is outside of the networks that webhooks may connect to"
-                    ) from None
-
-    def _start(self, wanted: int | UnsetType) -> int | None:
-        """Returns the first revision to deliver, if it was given. Raises RequestError."""
-        if isinstance(wanted, UnsetType):
-            return None
-        state = self._node.state
-        if not 0 < wanted <= state.revision + 1:
-            raise invalid("from", f"is not between 1 and {state.revision + 1}")
-        if wanted <= state.compacted_revision:
-            raise compacted(state.compacted_revision)
-        return wanted
-
-    async def _create(self, call: HttpCall, id: str, definition: Definition) -> bool:
-        """Writes a new webhook; returns False if another one was created at the same time. Raises RequestError."""
-        state = self._node.state
-        found = state.range(Range(ALL_DEFINITIONS, count_only=True))
-        assert isinstance(found, RangeResult)
-        if found.count >= self._settings.webhooks_max:
-            raise RequestError(
-                Status.RESOURCE_EXHAUSTED,
-                "TOO_MANY_WEBHOOKS",
-                f"there are {found.count} webhooks already (webhooks_max)",
-                {"limit": str(self._settings.webhooks_max), "applied": "no"},
-            )
-        most = self._settings.webhooks_max
-        owners = (each.owner for each in read_webhooks(state, self._limits, most))
-        call.node.require_share(
-            "webhooks", most, found.count, lambda: sum(name == call.node.user for name in owners)
-        )
-        none_since = Compare(
-            ALL_DEFINITIONS, Operator.LESS, Target.CREATE_REVISION, state.revision + 1
-        )
-        put = Put(definition_key(id), msgspec.json.encode(definition))
-        return (await self._run(call, Txn((none_since,), (put,)))).succeeded
-
-    async def _run(self, call: HttpCall, txn: Txn) -> TxnResult:
-        outcome = await self._node.propose(Write(txn), call.deadline_s())
-        if isinstance(outcome.result, Failure):
-            raise error_of(outcome.result)
-        assert isinstance(outcome.result, TxnResult)
-        return outcome.result
-
-    def _record(self, call: HttpCall, action: str, id: str, definition: Definition) -> None:
-        """Writes to the audit log where changes go. The rest of the URL may be secret."""
-        target = parse_url(definition.url, self._limits).authority
-        event = change(action, webhook=id, target=target, paused=str(definition.paused).lower())
-        self._audit.record(msgspec.structs.replace(event, user=call.node.user, client=call.peer))
+    async def test_webhook(self, call: HttpCall, query: WebhookPath) -> WebhookDelivery:
+        """Sends one request of the type `test`, also while the webhook is paused, and returns the result."""
+        return _delivery(await self._manager.test(_client(call), query.id))
 
 
-def _may_see(node: UserNode, webhook: Webhook) -> bool:
-    owned = node.state.accounts.owns(webhook.owner, webhook.owned_at)
-    return node.rights.root or (owned and node.user == webhook.owner)
+def _client(call: HttpCall) -> Client:
+    return Client(call.node, call.peer, call.deadline_s, call.read, call.caller.check)
+
+
+def _reply(report: Report) -> WebhookReply:
+    webhook, progress = report.webhook, report.progress
+    definition = webhook.definition
+    reply = WebhookReply(
+        id=webhook.id,
+        url=definition.url,
+        service=definition.service or UNSET,
+        owner=webhook.owner or UNSET,
+        state=report.state,
+        gone=definition.gone or UNSET,
+        revision=progress.revision,
+        behind=report.behind,
+        error=progress.error or UNSET,
+        since=format_time(progress.failing_since_ms) if progress.error else UNSET,
+        retry=format_time(report.retry_ms) if report.retry_ms else UNSET,
+        deliveries=list(map(_delivery, progress.deliveries)),
+    )
+    if definition.prefix is not None:
+        reply.prefix, reply.prefix_base64 = text_of(definition.prefix)
+    if definition.key is not None:
+        reply.key, reply.key_base64 = text_of(definition.key)
+    return reply
+
+
+def _delivery(sent: Sent) -> WebhookDelivery:
+    return WebhookDelivery(
+        time=format_time(sent.time_ms),
+        revision=sent.revision,
+        accepted=not sent.error,
+        attempts=sent.attempts,
+        duration_ms=sent.duration_ms,
+        status=sent.status or UNSET,
+        error=sent.error or UNSET,
+    )
+
+
+def _given(value: T | UnsetType) -> T | None:
+    return None if isinstance(value, UnsetType) else value
 
 
 def _optional(field: str, text: str | UnsetType, encoded: str | UnsetType) -> bytes | None:
@@ -350,9 +229,3 @@ def _optional(field: str, text: str | UnsetType, encoded: str | UnsetType) -> by
     if isinstance(text, UnsetType) and isinstance(encoded, UnsetType):
         return None
     return bytes_of(field, text, encoded)
-
-
-def _busy() -> RequestError:
-    return RequestError(
-        Status.ABORTED, "BUSY", "others change webhooks at the same time: try again"
-    )

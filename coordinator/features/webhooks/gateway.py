@@ -1,10 +1,12 @@
-"""Serves the endpoints of webhooks, and delivers them if the operator has allowed some networks."""
+"""Serves the HTTP and gRPC APIs of webhooks, and delivers them if the operator has allowed some networks."""
 
 from __future__ import annotations
 
 from coordinator.features.webhooks.endpoints import WebhookApi
+from coordinator.features.webhooks.management import WebhookManager
 from coordinator.features.webhooks.metrics import WebhookMetrics
 from coordinator.features.webhooks.runner import WebhookRunner
+from coordinator.features.webhooks.service import WebhookService
 from coordinator.features.webhooks.settings import WebhookSettings
 from coordinator.gateways.interface import Host
 from coordinator.gateways.rest.gateway import RestGateway
@@ -18,6 +20,10 @@ def setup(host: Host) -> None:
     resolver, metrics = Resolver(WebhookNetworks(networks), "webhooks"), WebhookMetrics()
     host.on_stop(resolver.close)
     host.metrics(metrics)
-    host.shared(RestGateway).add(WebhookApi(host, resolver).endpoints())
+    manager = WebhookManager(host, resolver)
+    host.shared(RestGateway).add(WebhookApi(manager).endpoints())
+    host.grpc(
+        lambda user: [WebhookService(host, manager, user.node).service()], lambda error: error
+    )
     if networks:
         WebhookRunner(host, resolver, metrics).register(host)

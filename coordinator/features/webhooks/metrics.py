@@ -20,6 +20,8 @@ class WebhookMetrics(Collector):
         self.accepted = Histogram(SHORT_S)
         """How long requests took that were accepted."""
         self.failed = 0
+        self.gone = 0
+        """Of all webhooks of the cluster."""
 
     def collect(self) -> Iterator[Metric]:
         """Yields all metrics."""
@@ -32,6 +34,11 @@ class WebhookMetrics(Collector):
         webhooks.add_metric(["failing"], failing)
         webhooks.add_metric(["active"], len(self.failing) - failing)
         yield webhooks
+        yield GaugeMetricFamily(
+            "coordinator_webhooks_gone",
+            "Webhooks of the whole cluster that are paused because their target answered 410.",
+            value=self.gone,
+        )
         yield CounterMetricFamily(
             "coordinator_webhook_requests_failed",
             "Requests that the target of a webhook did not accept.",

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import hashlib
+import secrets
 from collections.abc import Iterable, Iterator
 from typing import Any, NamedTuple, cast
 
@@ -19,7 +20,7 @@ class Body(msgspec.Struct, kw_only=True):
     """What a target receives."""
 
     type: str
-    """`changes`, or `compacted`: the changes up to `revision` are lost, as history was deleted."""
+    """`changes`; `compacted`: the changes up to `revision` are lost, as history was deleted; or `test`."""
     webhook: str
     revision: int
     """Everything up to it is delivered."""
@@ -71,6 +72,12 @@ def changes_requests(
 def compacted_request(webhook: str, revision: int) -> Request:
     """Returns the request which says that the changes up to a revision are lost."""
     return _request("compacted", webhook, revision, [])
+
+
+def trial_request(webhook: str, revision: int) -> Request:
+    """Returns a request without changes, with which users test a target. `revision`: what is delivered already."""
+    # Targets ignore an id that they have seen.
+    return _request("test", webhook, revision, [])._replace(id=secrets.token_hex(16))
 
 
 def _encode(event: Event, size_max: int) -> bytes:

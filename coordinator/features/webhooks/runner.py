@@ -83,9 +83,10 @@ class WebhookRunner:
         with follow_prefix(self._node, ALL_DEFINITIONS) as definitions:
             while True:
                 await definitions.changed()
-                found = read_webhooks(
-                    self._node.state, self._node.limits, self._settings.webhooks_max
+                found = list(
+                    read_webhooks(self._node.state, self._node.limits, self._settings.webhooks_max)
                 )
+                self._metrics.gone = sum(webhook.definition.gone for webhook in found)
                 self._webhooks = {
                     webhook.id: webhook for webhook in found if not webhook.definition.paused
                 }
@@ -130,24 +131,34 @@ class WebhookRunner:
             self._host.acting_as(webhook.owner).node,
             Sender(webhook.target, webhook.signing_key, self._resolver, timeout_s),
             self._save,
+            self._pause,
             self._assignment.confirmed,
             self._metrics,
             self._settings,
         )
 
     async def _save(self, webhook: Webhook, progress: Progress) -> bool:
-        """Writes how far a webhook has come, unless it is deleted or belongs to another node by now."""
+        """Writes how far a webhook has come, unless it is deleted."""
+        definition = Selector(definition_key(webhook.id))
+        exists = Compare(definition, Operator.EQUAL, Target.CREATE_REVISION, webhook.created)
+        put = Put(progress_key(webhook.id), msgspec.json.encode(progress))
+        return await self._write(webhook, exists, put)
+
+    async def _pause(self, webhook: Webhook) -> bool:
+        """Pauses a webhook whose target is gone, unless it was changed: it may have another target by now."""
+        log.warning("the target of a webhook answered 410, which pauses it", webhook=webhook.id)
+        put = webhook.having(paused=True, gone=True)
+        return await self._write(webhook, unchanged(put.key, webhook.changed), put)
+
+    async def _write(self, webhook: Webhook, condition: Compare, put: Put) -> bool:
+        """Writes on a condition, unless the webhook belongs to another node by now. Returns whether it did."""
         revision = self._assignment.held.get(webhook.slot)
         if revision is None:
             return False
-        definition = Selector(definition_key(webhook.id))
-        conditions = (
-            unchanged(slot_key(webhook.slot, self._assignment.root), revision),
-            Compare(definition, Operator.EQUAL, Target.CREATE_REVISION, webhook.created),
-        )
-        txn = Txn(conditions, (Put(progress_key(webhook.id), msgspec.json.encode(progress)),))
+        held = unchanged(slot_key(webhook.slot, self._assignment.root), revision)
+        write = Write(Txn((held, condition), (put,)))
         try:
-            outcome = await self._node.propose(Write(txn), self._loop.time() + SAVE_TIMEOUT_S)
+            outcome = await self._node.propose(write, self._loop.time() + SAVE_TIMEOUT_S)
         except RequestError:
             return False
         return isinstance(outcome.result, TxnResult) and outcome.result.succeeded

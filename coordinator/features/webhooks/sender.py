@@ -11,6 +11,9 @@ import base64
 import hashlib
 import hmac
 import time
+from collections.abc import Mapping
+from datetime import UTC
+from email.utils import parsedate_to_datetime
 
 import aiohttp
 from yarl import URL
@@ -18,6 +21,8 @@ from yarl import URL
 from coordinator.catalog.check_definitions import HttpTarget
 from coordinator.checks.http_probe import explain
 from coordinator.checks.probes import describe, one_line
+from coordinator.features.webhooks.definitions import Sent
+from coordinator.features.webhooks.requests import Request
 from coordinator.net.outbound.resolver import Address, Resolver, Unreachable
 
 USER_AGENT = "coordinator-webhook"
@@ -29,6 +34,32 @@ KEEP_ALIVE_S = 2.0
 
 class NotDelivered(Exception):
     """The target did not accept a request; the message says why."""
+
+    def __init__(self, message: str, status: int = 0, retry_after_s: float = 0.0) -> None:
+        super().__init__(message)
+        self.status = status
+        """0: there was no answer."""
+        self.retry_after_s = retry_after_s
+        """The pause that the target asked for, which may be infinite."""
+
+
+def retry_after_s(headers: Mapping[str, str]) -> float:
+    """Returns the pause that an answer asks for (RFC 9110, section 10.2.3); 0 if there is no valid one."""
+    value = headers.get("Retry-After", "").strip()
+    if value.isascii() and value.isdigit():
+        return float(value)
+    until = _read_date(value)
+    # By the target's own clock, which may differ from ours.
+    now = _read_date(headers.get("Date", "")) or time.time()
+    return 0.0 if until is None else max(until - now, 0.0)
+
+
+def _read_date(text: str) -> float | None:
+    try:
+        date = parsedate_to_datetime(text)
+        return date.replace(tzinfo=date.tzinfo or UTC).timestamp()
+    except (ValueError, OverflowError, IndexError):
+        return None
 
 
 def sign(key: bytes, id: str, timestamp: int, body: bytes) -> str:
@@ -65,32 +96,41 @@ class Sender:
             )
         return self._session
 
-    async def send(self, id: str, body: bytes) -> None:
-        """Returns once the target has accepted a request. `id`: the same if it is repeated. Raises NotDelivered."""
+    async def attempt(self, request: Request) -> tuple[Sent, float]:
+        """Sends a request once. Returns the result, and the pause that the target asked for."""
+        time_ms, began = time.time_ns() // 1_000_000, time.perf_counter()
+        try:
+            status, error, pause_s = await self.send(request.id, request.body), "", 0.0
+        except NotDelivered as refusal:
+            status, error, pause_s = refusal.status, str(refusal), refusal.retry_after_s
+        duration_ms = round((time.perf_counter() - began) * 1000)
+        return Sent(time_ms, max(request.revision, 0), 1, duration_ms, status, error), pause_s
+
+    async def send(self, id: str, body: bytes) -> int:
+        """Returns the status with which the target accepted a request. Raises NotDelivered.
+
+        `id`: the same if the request is repeated.
+        """
         try:
             async with asyncio.timeout(self._timeout_s):
-                await self._send(id, body)
+                return await self._send(id, body)
         except TimeoutError:
-            raise NotDelivered(f"no answer within {self._timeout_s:g} s") from None
+            raise NotDelivered(f"no answer within {round(self._timeout_s, 2):g} s") from None
         except Unreachable as error:
             raise NotDelivered(one_line(str(error))) from None
 
-    async def _send(self, id: str, body: bytes) -> None:
+    async def _send(self, id: str, body: bytes) -> int:
         failure = ""
         for address in await self._resolver.resolve(self._target.host, self._target.port):
             try:
-                status = await self._post(address, id, body)
+                return await self._post(address, id, body)
             except OSError as error:
                 # Another address of the host may work.
                 failure = f"{address}: {describe(error)}"
-                continue
-            if not 200 <= status < 300:
-                raise NotDelivered(f"status {status}")
-            return
         raise NotDelivered(one_line(failure))
 
     async def _post(self, address: Address, id: str, body: bytes) -> int:
-        """Returns the status of the answer. Raises NotDelivered, or OSError if there was no connection."""
+        """Returns the status of success. Raises NotDelivered, or OSError if there was no connection."""
         target, now = self._target, int(time.time())
         try:
             async with self._open().post(
@@ -106,7 +146,9 @@ class Sender:
                 server_hostname=target.host if target.tls else None,
             ) as response:
                 await _skip(response)
-                return response.status
+                if not 200 <= (status := response.status) < 300:
+                    raise NotDelivered(f"status {status}", status, retry_after_s(response.headers))
+                return status
         except (aiohttp.ClientError, ValueError) as error:
             raise NotDelivered(one_line(f"{address}: {explain(error)}")) from None
 

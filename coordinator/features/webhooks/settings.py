@@ -26,3 +26,6 @@ class WebhookSettings(Section):
     webhook_retry_ms_max: int = timing(
         60_000, "Longest pause between two attempts to reach the target of a webhook."
     )
+    webhook_retry_after_ms_max: int = timing(
+        3_600_000, "Longest pause that the target of a webhook can ask for with `Retry-After`."
+    )

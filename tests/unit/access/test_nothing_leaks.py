@@ -19,7 +19,7 @@ from msgspec.structs import replace
 
 from coordinator.access.user_catalog import UserCatalog
 from coordinator.access.user_node import UserNode, UserState
-from coordinator.features.webhooks import endpoints
+from coordinator.features.webhooks import management
 from coordinator.gateways.etcd import concurrency
 from coordinator.gateways.etcd.pb import watch_pb2 as etcd_watch
 from coordinator.node.watches import WatchStream
@@ -216,7 +216,7 @@ def serial_of_all_services(patch: pytest.MonkeyPatch) -> None:
 
 
 def webhooks_of_others(patch: pytest.MonkeyPatch) -> None:
-    patch.setattr(endpoints, "_may_see", lambda *_: True)
+    patch.setattr(management, "_may_see", lambda *_: True)
 
 
 @pytest.mark.parametrize(

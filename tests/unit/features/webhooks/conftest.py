@@ -16,6 +16,7 @@ from aiohttp import web
 from coordinator.access import tokens
 from coordinator.audit.log import AuditLog
 from coordinator.features.webhooks.endpoints import WebhookApi
+from coordinator.features.webhooks.management import WebhookManager
 from coordinator.features.webhooks.metrics import WebhookMetrics
 from coordinator.features.webhooks.runner import WebhookRunner
 from coordinator.features.webhooks.settings import WebhookSettings
@@ -131,7 +132,8 @@ class Stage:
         )
 
     def _serve_api(self, host: Host) -> None:
-        host.shared(RestGateway).add(WebhookApi(host, self.make_resolver()).endpoints())
+        manager = WebhookManager(host, self.make_resolver())
+        host.shared(RestGateway).add(WebhookApi(manager).endpoints())
 
     def make_runner(self, number: int) -> Runner:
         return Runner(self.hosted[number].host, self.make_resolver(), self.metrics[number])

@@ -1,0 +1,100 @@
+"""Webhooks: their values, and the methods of the API."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field
+from datetime import datetime
+
+from coordinator_client._model.calls import Method, time_of
+from coordinator_client.pb import webhook_pb2 as pb
+
+__all__ = ["Webhook", "WebhookDelivery"]
+
+_SERVICE = "/coordinator.v1.Webhooks"
+CREATE = Method(f"{_SERVICE}/Create", pb.CreateWebhookRequest, pb.WebhookResponse)
+LIST = Method(f"{_SERVICE}/List", pb.ListWebhooksRequest, pb.ListWebhooksResponse)
+GET = Method(f"{_SERVICE}/Get", pb.GetWebhookRequest, pb.WebhookResponse)
+CHANGE = Method(f"{_SERVICE}/Change", pb.ChangeWebhookRequest, pb.WebhookResponse)
+TEST = Method(f"{_SERVICE}/Test", pb.TestWebhookRequest, pb.TestWebhookResponse)
+DELETE = Method(f"{_SERVICE}/Delete", pb.DeleteWebhookRequest, pb.DeleteWebhookResponse)
+
+TARGET_TIMEOUT_S = 10.0
+"""How long nodes wait for a target by default."""
+
+
+@dataclass(frozen=True, slots=True)
+class WebhookDelivery:
+    """A request to the target of a webhook, and the result of its last attempt."""
+
+    time: datetime | None
+    revision: int
+    """It has the changes up to this revision."""
+    attempts: int
+    duration_s: float
+    status: int | None
+    """That of the answer, if there was one."""
+    error: str
+    """Empty: it was accepted."""
+
+
+@dataclass(frozen=True, slots=True)
+class Webhook:
+    """A webhook. Without `prefix`, `key` and `service`, it delivers all changes."""
+
+    id: str
+    url: str
+    prefix: bytes | None
+    key: bytes | None
+    service: str | None
+    owner: str
+    """It delivers what this user may read."""
+    state: str
+    """`active`, `paused`, or `failing`: the last request failed, and is sent again."""
+    gone: bool
+    """Whether it is paused because its target answered 410."""
+    revision: int
+    """Everything up to it is delivered; possibly more, for about a second."""
+    behind: int
+    """How many revisions are newer, if there is something to deliver."""
+    error: str
+    """Why the last request failed."""
+    failing_since: datetime | None
+    retry: datetime | None
+    """Until when it waits because of `Retry-After`."""
+    deliveries: tuple[WebhookDelivery, ...]
+    """The last requests, newest first."""
+    secret: str = field(default="", repr=False)
+    """The key of the signatures; only `Client.create_webhook` returns it."""
+
+
+def delivery_of(message: pb.WebhookDelivery) -> WebhookDelivery:
+    """Converts a delivery."""
+    return WebhookDelivery(
+        time_of(message.time_ms),
+        message.revision,
+        message.attempts,
+        message.duration_ms / 1000,
+        message.status or None,
+        message.error,
+    )
+
+
+def webhook_of(message: pb.Webhook, secret: str = "") -> Webhook:
+    """Converts a webhook."""
+    return Webhook(
+        message.id,
+        message.url,
+        message.prefix if message.HasField("prefix") else None,
+        message.key if message.HasField("key") else None,
+        message.service if message.HasField("service") else None,
+        message.owner,
+        message.state,
+        message.gone,
+        message.revision,
+        message.behind,
+        message.error,
+        time_of(message.failing_since_ms),
+        time_of(message.retry_ms),
+        tuple(map(delivery_of, message.deliveries)),
+        secret,
+    )

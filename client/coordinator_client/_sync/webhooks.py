@@ -1,0 +1,87 @@
+# Generated from coordinator_client/_async/webhooks.py by scripts/unasync.py; edit that file instead.
+"""The part of the client for webhooks."""
+
+from __future__ import annotations
+
+from coordinator_client._model import webhooks
+from coordinator_client._model.webhooks import Webhook, WebhookDelivery
+from coordinator_client._shared import validation
+from coordinator_client._sync.connection import Connection
+from coordinator_client._transport import io_sync as io
+from coordinator_client.pb import webhook_pb2
+
+
+class Webhooks(io.LoopBound):
+    """Operations on webhooks; a part of `Client`."""
+
+    _connection: Connection
+
+    def create_webhook(
+        self,
+        url: str,
+        *,
+        prefix: str | bytes | None = None,
+        key: str | bytes | None = None,
+        service: str | None = None,
+        start_revision: int = 0,
+        timeout_s: float | None = None,
+    ) -> Webhook:
+        """Has the cluster send the changes of a prefix, a key, a service, or else of all keys to a URL.
+
+        `start_revision`: the first one to deliver; by default, the next. Only this result has the `secret`.
+        """
+        request = webhook_pb2.CreateWebhookRequest(
+            url=validation.text(url, "url"),
+            prefix=None if prefix is None else validation.to_bytes(prefix, "prefix"),
+            key=None if key is None else validation.to_bytes(key, "key"),
+            service=None if service is None else validation.text(service, "service"),
+            start_revision=validation.whole(start_revision, "start_revision"),
+        )
+        reply = self._connection.call(webhooks.CREATE, request, safe=False, timeout_s=timeout_s)
+        return webhooks.webhook_of(reply.webhook, reply.secret)
+
+    def webhooks(self, *, timeout_s: float | None = None) -> tuple[Webhook, ...]:
+        """Returns the user's webhooks; with the role root, all."""
+        request = webhook_pb2.ListWebhooksRequest()
+        reply = self._connection.call(webhooks.LIST, request, safe=True, timeout_s=timeout_s)
+        return tuple(map(webhooks.webhook_of, reply.webhooks))
+
+    def webhook(self, id: str, *, timeout_s: float | None = None) -> Webhook:
+        """Returns a webhook. Raises NotFound, also for that of another user."""
+        request = webhook_pb2.GetWebhookRequest(id=validation.text(id, "id"))
+        reply = self._connection.call(webhooks.GET, request, safe=True, timeout_s=timeout_s)
+        return webhooks.webhook_of(reply.webhook)
+
+    def change_webhook(
+        self,
+        id: str,
+        *,
+        paused: bool | None = None,
+        url: str | None = None,
+        timeout_s: float | None = None,
+    ) -> Webhook:
+        """Pauses a webhook, lets it continue where it was, or gives it another URL. Raises NotFound."""
+        request = webhook_pb2.ChangeWebhookRequest(
+            id=validation.text(id, "id"),
+            url=None if url is None else validation.text(url, "url"),
+        )
+        if paused is not None:
+            request.paused = bool(paused)
+        reply = self._connection.call(webhooks.CHANGE, request, safe=True, timeout_s=timeout_s)
+        return webhooks.webhook_of(reply.webhook)
+
+    def test_webhook(self, id: str, *, timeout_s: float | None = None) -> WebhookDelivery:
+        """Sends one request of the type `test` to the target, and returns the result. Raises NotFound.
+
+        By default, it may take 10 seconds longer than other calls.
+        """
+        if timeout_s is None:
+            timeout_s = self._connection.timeout_s + webhooks.TARGET_TIMEOUT_S
+        request = webhook_pb2.TestWebhookRequest(id=validation.text(id, "id"))
+        reply = self._connection.call(webhooks.TEST, request, safe=False, timeout_s=timeout_s)
+        return webhooks.delivery_of(reply.delivery)
+
+    def delete_webhook(self, id: str, *, timeout_s: float | None = None) -> None:
+        """Deletes a webhook. Raises NotFound."""
+        request = webhook_pb2.DeleteWebhookRequest(id=validation.text(id, "id"))
+        self._connection.call(webhooks.DELETE, request, safe=False, timeout_s=timeout_s)

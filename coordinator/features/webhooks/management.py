@@ -1,0 +1,285 @@
+"""Creates, shows, changes, tests and deletes webhooks, for all interfaces.
+
+Users see and change their own webhooks, and the role root all of them. The keys are written by the member, so nobody
+else needs access to them. Methods raise RequestError.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import secrets
+import time
+from collections.abc import Awaitable, Callable
+from typing import Literal, NamedTuple
+
+import msgspec
+
+from coordinator.access.changes import change
+from coordinator.access.user_node import UserNode
+from coordinator.catalog.check_definitions import InvalidCheck
+from coordinator.errors import RequestError, Status, invalid
+from coordinator.features.webhooks.definitions import (
+    ALL_DEFINITIONS,
+    Definition,
+    Progress,
+    Sent,
+    Webhook,
+    definition_key,
+    new_secret,
+    parse_url,
+    progress_key,
+    read_progress,
+    read_webhook,
+    read_webhooks,
+)
+from coordinator.features.webhooks.requests import trial_request
+from coordinator.features.webhooks.sender import Sender
+from coordinator.features.webhooks.settings import WebhookSettings
+from coordinator.gateways.interface import Host
+from coordinator.gateways.rest.selection import select
+from coordinator.net.outbound.resolver import Outside, Resolver, Unreachable
+from coordinator.node.failures import error_of
+from coordinator.node.feed import compacted
+from coordinator.node.slots import unchanged
+from coordinator.state.commands import (
+    Compare,
+    DeleteRange,
+    Operator,
+    Put,
+    Range,
+    Selector,
+    Target,
+    Txn,
+    Write,
+)
+from coordinator.state.model import SYSTEM
+from coordinator.state.results import Failure, RangeResult, TxnResult
+
+ATTEMPTS_MAX = 10
+"""How often a change is tried again because somebody else made one at the same time."""
+LOOKUP_S = 2.0
+_CHANGED = "others change webhooks at the same time"
+
+State = Literal["active", "failing", "paused"]
+
+
+class Client(NamedTuple):
+    """Who asks."""
+
+    node: UserNode
+    address: str
+    deadline_s: Callable[[], float]
+    read: Callable[[], Awaitable[object]]
+    """Returns when the state can be read."""
+    check: Callable[[], None]
+    """Raises RequestError if the client's credentials have become invalid."""
+
+
+class Report(NamedTuple):
+    """A webhook, and how it is doing."""
+
+    webhook: Webhook
+    progress: Progress
+    state: State
+    behind: int
+    """How many revisions are newer, if there is something to deliver."""
+    retry_ms: int
+    """Until when it waits, as its target has asked; 0: it does not."""
+
+
+class WebhookManager:
+    """What users can do with webhooks."""
+
+    def __init__(self, host: Host, resolver: Resolver) -> None:
+        self._audit = host.audit
+        self._node = host.acting_as(SYSTEM).node
+        self._resolver = resolver
+        self._limits = host.settings.limits
+        self._settings = host.settings.of(WebhookSettings)
+        self._testing: set[str] = set()
+
+    async def list_all(self, client: Client) -> list[Report]:
+        """Returns the webhooks that the user may see."""
+        await _read(client)
+        found = read_webhooks(self._node.state, self._limits, self._settings.webhooks_max)
+        return [self._report(each) for each in found if _may_see(client.node, each)]
+
+    async def show(self, client: Client, id: str) -> Report:
+        """Returns a webhook."""
+        await _read(client)
+        return self._report(self._find(client, id))
+
+    async def create(
+        self,
+        client: Client,
+        url: str,
+        prefix: bytes | None,
+        key: bytes | None,
+        service: str | None,
+        start: int | None,
+    ) -> Report:
+        """Creates a webhook. `start`: the first revision to deliver; None: the next one."""
+        client.node.require(Range(select(self._limits, prefix, key, service)))
+        await self._check_url(url)
+        await _read(client)
+        self._check_start(start)
+        definition = Definition(url, new_secret(), client.node.user, prefix, key, service, start)
+        id = secrets.token_hex(8)
+        for _ in range(ATTEMPTS_MAX):
+            # The member writes it, so nothing else notices if the user was deleted meanwhile.
+            client.check()
+            if await self._create(client, id, definition):
+                self._record(client, "create webhook", id, url, paused=False)
+                return self._report(self._find(client, id))
+        raise _busy(_CHANGED)
+
+    async def change(self, client: Client, id: str, paused: bool | None, url: str | None) -> Report:
+        """Changes what is not None. In any case, it ends a wait that the target has asked for."""
+        await _read(client)
+        if url is not None:
+            self._find(client, id)
+            await self._check_url(url)
+        for _ in range(ATTEMPTS_MAX):
+            webhook = self._find(client, id)
+            before = webhook.definition
+            paused_now = before.paused if paused is None else paused
+            url_now = url or before.url
+            gone = before.gone and paused is None and url is None
+            put = webhook.having(paused=paused_now, url=url_now, gone=gone)
+            condition = unchanged(put.key, webhook.changed)
+            if (await self._run(client, Txn((condition,), (put,)))).succeeded:
+                self._record(client, "change webhook", id, url_now, paused=paused_now)
+                return self._report(self._find(client, id))
+        raise _busy(_CHANGED)
+
+    async def test(self, client: Client, id: str, deadline_s: float | None = None) -> Sent:
+        """Sends a request without changes from this node, once. It does not count as a delivery."""
+        await _read(client)
+        webhook = self._find(client, id)
+        self._require_networks()
+        if id in self._testing:
+            raise _busy("the webhook is being tested")
+        timeout_s = self._settings.webhook_request_ms / 1000
+        if deadline_s is not None:
+            timeout_s = max(min(timeout_s, deadline_s - asyncio.get_running_loop().time()), 0)
+        request = trial_request(id, read_progress(self._node.state, webhook).revision)
+        sender = Sender(webhook.target, webhook.signing_key, self._resolver, timeout_s)
+        self._testing.add(id)
+        try:
+            return (await sender.attempt(request))[0]
+        finally:
+            self._testing.discard(id)
+            await sender.close()
+
+    async def delete(self, client: Client, id: str) -> int:
+        """Deletes a webhook; returns the revision."""
+        await _read(client)
+        definition = self._find(client, id).definition
+        keys = definition_key(id), progress_key(id)
+        await self._run(client, Txn((), tuple(DeleteRange(Selector(key)) for key in keys)))
+        self._record(client, "delete webhook", id, definition.url, paused=definition.paused)
+        return self._node.state.revision
+
+    def _find(self, client: Client, id: str) -> Webhook:
+        """Returns a webhook that the user may see."""
+        webhook = read_webhook(self._node.state, id, self._limits)
+        if webhook is None or not _may_see(client.node, webhook):
+            raise RequestError(Status.NOT_FOUND, "WEBHOOK_NOT_FOUND", "there is no such webhook")
+        return webhook
+
+    def _report(self, webhook: Webhook) -> Report:
+        progress = read_progress(self._node.state, webhook)
+        retry_ms = progress.retry_ms_of(webhook)
+        return Report(
+            webhook,
+            progress,
+            "paused" if webhook.definition.paused else "failing" if progress.error else "active",
+            self._node.state.revision - progress.revision if progress.waiting else 0,
+            retry_ms if retry_ms > time.time() * 1000 else 0,
+        )
+
+    def _require_networks(self) -> None:
+        if not self._settings.webhook_networks:
+            raise RequestError(
+                Status.FAILED_PRECONDITION,
+                "WEBHOOKS_OFF",
+                "webhooks are off: an operator has to allow networks with the setting webhook_networks",
+            )
+
+    async def _check_url(self, url: str) -> None:
+        """Raises RequestError if nothing may be sent to a URL. A host that can't be resolved yet is no error."""
+        self._require_networks()
+        try:
+            target = parse_url(url, self._limits)
+        except InvalidCheck as error:
+            raise invalid("url", str(error).removeprefix("url ")) from None
+        with contextlib.suppress(TimeoutError, Unreachable):
+            async with asyncio.timeout(LOOKUP_S):
+                try:
+                    await self._resolver.resolve(target.host, target.port)
+                except Outside:
+                    raise invalid(
+                        "url", "is outside of the networks that webhooks may connect to"
+                    ) from None
+
+    def _check_start(self, wanted: int | None) -> None:
+        if wanted is None:
+            return
+        state = self._node.state
+        if not 0 < wanted <= state.revision + 1:
+            raise invalid("from", f"is not between 1 and {state.revision + 1}")
+        if wanted <= state.compacted_revision:
+            raise compacted(state.compacted_revision)
+
+    async def _create(self, client: Client, id: str, definition: Definition) -> bool:
+        """Writes a new webhook; returns False if another one was created at the same time."""
+        state = self._node.state
+        found = state.range(Range(ALL_DEFINITIONS, count_only=True))
+        assert isinstance(found, RangeResult)
+        if found.count >= self._settings.webhooks_max:
+            raise RequestError(
+                Status.RESOURCE_EXHAUSTED,
+                "TOO_MANY_WEBHOOKS",
+                f"there are {found.count} webhooks already (webhooks_max)",
+                {"limit": str(self._settings.webhooks_max), "applied": "no"},
+            )
+        most = self._settings.webhooks_max
+        owners = (each.owner for each in read_webhooks(state, self._limits, most))
+        client.node.require_share(
+            "webhooks", most, found.count, lambda: sum(name == client.node.user for name in owners)
+        )
+        none_since = Compare(
+            ALL_DEFINITIONS, Operator.LESS, Target.CREATE_REVISION, state.revision + 1
+        )
+        put = Put(definition_key(id), msgspec.json.encode(definition))
+        return (await self._run(client, Txn((none_since,), (put,)))).succeeded
+
+    async def _run(self, client: Client, txn: Txn) -> TxnResult:
+        outcome = await self._node.propose(Write(txn), client.deadline_s())
+        if isinstance(outcome.result, Failure):
+            raise error_of(outcome.result)
+        assert isinstance(outcome.result, TxnResult)
+        return outcome.result
+
+    def _record(self, client: Client, action: str, id: str, url: str, *, paused: bool) -> None:
+        """Writes to the audit log where changes go. The rest of the URL may be secret."""
+        target = parse_url(url, self._limits).authority
+        event = change(action, webhook=id, target=target, paused=str(paused).lower())
+        self._audit.record(
+            msgspec.structs.replace(event, user=client.node.user, client=client.address)
+        )
+
+
+def _may_see(node: UserNode, webhook: Webhook) -> bool:
+    owned = node.state.accounts.owns(webhook.owner, webhook.owned_at)
+    return node.rights.root or (owned and node.user == webhook.owner)
+
+
+async def _read(client: Client) -> None:
+    client.node.require_user()
+    await client.read()
+
+
+def _busy(why: str) -> RequestError:
+    return RequestError(Status.ABORTED, "BUSY", f"{why}: try again", {"applied": "no"})
