@@ -125,3 +125,14 @@ def conda(*packages: str, name: str) -> Path:
     create = ["micromamba", "create", "--yes", "--quiet", "--channel", "conda-forge"]
     install([*create, "--prefix", str(folder / "programs"), *packages], into=folder)
     return folder / "programs" / "bin"
+
+
+def promtool() -> str:
+    """Returns the path of Prometheus's tool. Debian's package is only unpacked, as installing it starts a server."""
+    if found := shutil.which("promtool"):
+        return found
+    need("apt-get")
+    folder = CACHE / "promtool"
+    download = "apt-get download promtool || apt-get download prometheus"
+    install(["sh", "-c", download], ["sh", "-c", "dpkg-deb --extract *.deb ."], into=folder)
+    return str(folder / "usr" / "bin" / "promtool")

@@ -1,29 +1,35 @@
-"""The dashboard and the alerts only use metrics that a node has."""
+"""The dashboard and the alerts only use metrics that a node has, and each alert fires in Prometheus's own tool."""
 
 from __future__ import annotations
 
 import asyncio
 import json
 import re
+import subprocess
 from collections.abc import Iterator
 from pathlib import Path
 
 import httpx
 import pytest
+import yaml
 from prometheus_client.parser import text_string_to_metric_families
 
 from coordinator.server.bootstrap import find_initial_cluster
 from coordinator.server.server import Server
 from coordinator.settings.core import Settings
+from tests.clients import packages
 from tests.ports import find_free_ports
 
 ROOT = Path(__file__).resolve().parents[4]
 MONITORING = ROOT / "examples" / "monitoring"
 NAME = re.compile(r"\b(?:coordinator|etcd|grpc_server|process)_[a-z0-9_]+")
+CASES = MONITORING / "alerts_test.yml"
+GROUPS = yaml.safe_load((MONITORING / "alerts.yml").read_text())["groups"]
+RULES = [rule for group in GROUPS for rule in group["rules"]]
 
 
 async def read_metrics(folder: Path) -> dict[str, str]:
-    """Returns the names of a node's samples, each with that of its metric as users know it."""
+    """Returns the names of a node's samples, each with the description of its metric."""
     client, peer = find_free_ports(2)
     config = Settings(
         data_dir=str(folder),
@@ -40,9 +46,11 @@ async def read_metrics(folder: Path) -> dict[str, str]:
     names = {}
     for family in text_string_to_metric_families(answer.text):
         shown = family.name + ("_total" if family.type == "counter" else "")
-        names[shown] = shown
+        names[shown] = family.documentation
         if family.type == "histogram":
-            names |= {f"{shown}_{part}": shown for part in ("bucket", "count", "sum")}
+            names |= {
+                f"{shown}_{part}": family.documentation for part in ("bucket", "count", "sum")
+            }
     return names
 
 
@@ -57,9 +65,8 @@ def expressions() -> Iterator[tuple[str, str]]:
     for panel in dashboard["panels"]:
         for target in panel.get("targets", ()):
             yield panel["title"], target["expr"]
-    alerts = (MONITORING / "alerts.yml").read_text()
-    for alert in alerts.split("- alert: ")[1:]:
-        yield alert.split()[0], alert.partition("expr:")[2].partition("labels:")[0]
+    for rule in RULES:
+        yield rule["alert"], rule["expr"]
 
 
 def test_every_query_uses_metrics_that_exist(metrics: dict[str, str]) -> None:
@@ -69,3 +76,26 @@ def test_every_query_uses_metrics_that_exist(metrics: dict[str, str]) -> None:
         used = NAME.findall(query)
         assert used or "up{" in query, title
         assert not set(used) - metrics.keys(), title
+
+
+def test_every_alert_has_a_case_with_real_metrics(metrics: dict[str, str]) -> None:
+    fired, silent = set(), set()
+    for case in yaml.safe_load(CASES.read_text())["tests"]:
+        for each in case["alert_rule_test"]:
+            (fired if each.get("exp_alerts") else silent).add(each["alertname"])
+        for each in case["input_series"]:
+            name, _, labels = each["series"].partition("{")
+            assert name in metrics or name == "up", each
+            # A new node has no samples of many metrics, but their descriptions name the labels.
+            for label in set(re.findall(r"(\w+)=", labels)) - {"job", "instance", "le"}:
+                assert f"`{label}`" in metrics[name] or "same labels" in metrics[name], each
+    assert fired == silent == {rule["alert"] for rule in RULES}, f"add a case to {CASES.name}"
+
+
+@pytest.mark.ci
+@pytest.mark.timeout(900)
+def test_promtool_fires_the_alerts() -> None:
+    promtool = packages.promtool()
+    for command in (("check", "rules", MONITORING / "alerts.yml"), ("test", "rules", CASES)):
+        done = subprocess.run([promtool, *command], capture_output=True, text=True)
+        assert done.returncode == 0, done.stdout + done.stderr

@@ -1,0 +1,309 @@
+# Cases for `promtool test rules alerts_test.yml`. Each alert is silent at first, and then fires for the instance a,
+# but not for b, unless it is about the whole cluster.
+rule_files: [alerts.yml]
+evaluation_interval: 15s
+tests:
+  - name: CoordinatorMemberDown
+    interval: 1m
+    input_series:
+      - {series: 'up{job="coordinator", instance="a"}', values: 1 0x5}
+      - {series: 'up{job="coordinator", instance="b"}', values: 1x6}
+      - {series: 'up{job="web", instance="c"}', values: 0x6}
+    alert_rule_test:
+      - {alertname: CoordinatorMemberDown, eval_time: 1m}
+      - alertname: CoordinatorMemberDown
+        eval_time: 2m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: coordinator, instance: a}
+            exp_annotations: {summary: "a does not answer"}
+
+  - name: CoordinatorNoLeader
+    interval: 1m
+    input_series:
+      - {series: 'coordinator_has_leader{job="coordinator", instance="a"}', values: 1 0x5}
+      - {series: 'coordinator_has_leader{job="coordinator", instance="b"}', values: 1x6}
+    alert_rule_test:
+      - {alertname: CoordinatorNoLeader, eval_time: 1m}
+      - alertname: CoordinatorNoLeader
+        eval_time: 1m15s
+        exp_alerts:
+          - exp_labels: {severity: critical, job: coordinator, instance: a}
+            exp_annotations: {summary: "a knows no leader: writes and linearizable reads fail there"}
+
+  - name: CoordinatorAlarm
+    interval: 1m
+    input_series:
+      - {series: 'coordinator_alarms{job="coordinator", instance="a", kind="diverged"}', values: 1x5}
+      - {series: 'coordinator_alarms{job="coordinator", instance="b", kind="diverged"}', values: 0x5}
+    alert_rule_test:
+      - {alertname: CoordinatorAlarm, eval_time: 15s}
+      - alertname: CoordinatorAlarm
+        eval_time: 30s
+        exp_alerts:
+          - exp_labels: {severity: critical, job: coordinator, instance: a, kind: diverged}
+            exp_annotations: {summary: "alarm diverged: `coordctl status` says what to do"}
+
+  - name: CoordinatorLeaderChanges
+    interval: 1m
+    input_series:
+      - {series: 'coordinator_leader_changes_total{job="coordinator", instance="a"}', values: 0x9 1 2 3 4 5x5}
+      - {series: 'coordinator_leader_changes_total{job="coordinator", instance="b"}', values: 0x9 1x9}
+    alert_rule_test:
+      - {alertname: CoordinatorLeaderChanges, eval_time: 12m}
+      - alertname: CoordinatorLeaderChanges
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: coordinator, instance: a}
+            exp_annotations: {summary: "a saw 5 changes of leader in 15 minutes"}
+
+  - name: CoordinatorMemberBehind
+    interval: 1m
+    input_series:
+      - {series: 'coordinator_applied_index{job="coordinator", instance="a"}', values: 100x9}
+      - {series: 'coordinator_applied_index{job="coordinator", instance="b"}', values: 100+10x9}
+    alert_rule_test:
+      - {alertname: CoordinatorMemberBehind, eval_time: 2m}
+      - alertname: CoordinatorMemberBehind
+        eval_time: 3m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: coordinator, instance: a}
+            exp_annotations: {summary: "a is more than a minute behind the others"}
+
+  - name: CoordinatorMembersDisconnected
+    interval: 1m
+    input_series:
+      - {series: 'coordinator_peer_connected{job="coordinator", instance="a", peer="n3"}', values: 0x5}
+      - {series: 'coordinator_peer_connected{job="coordinator", instance="b", peer="n3"}', values: 1x5}
+    alert_rule_test:
+      - {alertname: CoordinatorMembersDisconnected, eval_time: 1m}
+      - alertname: CoordinatorMembersDisconnected
+        eval_time: 2m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: coordinator, instance: a, peer: n3}
+            exp_annotations: {summary: "a has no connection to n3"}
+
+  - name: CoordinatorSlowDisk
+    interval: 1m
+    input_series:
+      - {series: 'coordinator_journal_sync_duration_seconds_bucket{job="coordinator", instance="a", le="0.128"}', values: 0x20}
+      - {series: 'coordinator_journal_sync_duration_seconds_bucket{job="coordinator", instance="a", le="0.256"}', values: 0+100x20}
+      - {series: 'coordinator_journal_sync_duration_seconds_bucket{job="coordinator", instance="a", le="+Inf"}', values: 0+100x20}
+      - {series: 'coordinator_journal_sync_duration_seconds_bucket{job="coordinator", instance="b", le="0.064"}', values: 0+100x20}
+      - {series: 'coordinator_journal_sync_duration_seconds_bucket{job="coordinator", instance="b", le="+Inf"}', values: 0+100x20}
+    alert_rule_test:
+      - {alertname: CoordinatorSlowDisk, eval_time: 9m}
+      - alertname: CoordinatorSlowDisk
+        eval_time: 12m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: coordinator, instance: a}
+            exp_annotations: {summary: "the disk of a takes 254.7ms for an fsync"}
+
+  - name: CoordinatorSlowWrites
+    interval: 1m
+    input_series:
+      - {series: 'coordinator_proposal_duration_seconds_bucket{job="coordinator", instance="a", le="0.512"}', values: 0x20}
+      - {series: 'coordinator_proposal_duration_seconds_bucket{job="coordinator", instance="a", le="1.024"}', values: 0+100x20}
+      - {series: 'coordinator_proposal_duration_seconds_bucket{job="coordinator", instance="a", le="+Inf"}', values: 0+100x20}
+      - {series: 'coordinator_proposal_duration_seconds_bucket{job="coordinator", instance="b", le="0.064"}', values: 0+100x20}
+      - {series: 'coordinator_proposal_duration_seconds_bucket{job="coordinator", instance="b", le="+Inf"}', values: 0+100x20}
+    alert_rule_test:
+      - {alertname: CoordinatorSlowWrites, eval_time: 9m}
+      - alertname: CoordinatorSlowWrites
+        eval_time: 12m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: coordinator, instance: a}
+            exp_annotations: {summary: "writes through a take 1.019s"}
+
+  - name: CoordinatorWritesFail
+    interval: 1m
+    input_series:
+      - {series: 'coordinator_proposals_failed_total{job="coordinator", instance="a", reason="NO_LEADER"}', values: 0+60x9}
+      - {series: 'coordinator_proposals_failed_total{job="coordinator", instance="b", reason="STOPPING"}', values: 0+60x9}
+    alert_rule_test:
+      - {alertname: CoordinatorWritesFail, eval_time: 5m}
+      - alertname: CoordinatorWritesFail
+        eval_time: 8m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: coordinator, instance: a, reason: NO_LEADER}
+            exp_annotations: {summary: "1 writes per second fail on a: NO_LEADER"}
+
+  - name: CoordinatorBusy
+    interval: 1m
+    input_series:
+      - {series: 'coordinator_event_loop_delay_seconds_bucket{job="coordinator", instance="a", le="0.128"}', values: 0x20}
+      - {series: 'coordinator_event_loop_delay_seconds_bucket{job="coordinator", instance="a", le="0.256"}', values: 0+100x20}
+      - {series: 'coordinator_event_loop_delay_seconds_bucket{job="coordinator", instance="a", le="+Inf"}', values: 0+100x20}
+      - {series: 'coordinator_event_loop_delay_seconds_bucket{job="coordinator", instance="b", le="0.064"}', values: 0+100x20}
+      - {series: 'coordinator_event_loop_delay_seconds_bucket{job="coordinator", instance="b", le="+Inf"}', values: 0+100x20}
+    alert_rule_test:
+      - {alertname: CoordinatorBusy, eval_time: 9m}
+      - alertname: CoordinatorBusy
+        eval_time: 12m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: coordinator, instance: a}
+            exp_annotations: {summary: "a is overloaded: its work is delayed by 254.7ms"}
+
+  - name: CoordinatorStalls
+    interval: 1m
+    input_series:
+      - {series: 'coordinator_event_loop_stalls_total{job="coordinator", instance="a"}', values: 0+1x12}
+      - {series: 'coordinator_event_loop_stalls_total{job="coordinator", instance="b"}', values: 0 1x11}
+    alert_rule_test:
+      - {alertname: CoordinatorStalls, eval_time: 4m}
+      - alertname: CoordinatorStalls
+        eval_time: 10m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: coordinator, instance: a}
+            exp_annotations: {summary: "the event loop of a stalls repeatedly; its log names the cause"}
+
+  - name: CoordinatorStateNearlyFull
+    interval: 1m
+    input_series:
+      - {series: 'coordinator_state_size_bytes{job="coordinator", instance="a"}', values: 950x12}
+      - {series: 'coordinator_state_size_bytes{job="coordinator", instance="b"}', values: 850x12}
+      - {series: 'coordinator_state_size_max_bytes{job="coordinator", instance="a"}', values: 1000x12}
+      - {series: 'coordinator_state_size_max_bytes{job="coordinator", instance="b"}', values: 1000x12}
+    alert_rule_test:
+      - {alertname: CoordinatorStateNearlyFull, eval_time: 9m}
+      - alertname: CoordinatorStateNearlyFull
+        eval_time: 10m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: coordinator, instance: a}
+            exp_annotations: {summary: "the state takes 95% of its quota; at 100 % writes are refused"}
+
+  - name: CoordinatorDiskNearlyFull
+    interval: 1m
+    input_series:
+      - {series: 'coordinator_disk_free_bytes{job="coordinator", instance="a"}', values: 524288000x6}
+      - {series: 'coordinator_disk_free_bytes{job="coordinator", instance="b"}', values: 2000000000x6}
+    alert_rule_test:
+      - {alertname: CoordinatorDiskNearlyFull, eval_time: 4m}
+      - alertname: CoordinatorDiskNearlyFull
+        eval_time: 5m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: coordinator, instance: a}
+            exp_annotations: {summary: "500MiB left on the disk of a"}
+
+  - name: CoordinatorSessionsExpire
+    interval: 1m
+    input_series:
+      - {series: 'coordinator_sessions_expired_total{job="coordinator", instance="a"}', values: 0 5 5 5 5 5 5 5 5 45x5}
+      - {series: 'coordinator_sessions_expired_total{job="coordinator", instance="b"}', values: 0x14}
+      - {series: 'coordinator_sessions{job="coordinator", instance="a"}', values: 100x14}
+      - {series: 'coordinator_sessions{job="coordinator", instance="b"}', values: 100x14}
+    alert_rule_test:
+      - {alertname: CoordinatorSessionsExpire, eval_time: 5m}
+      - alertname: CoordinatorSessionsExpire
+        eval_time: 10m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: coordinator}
+            exp_annotations: {summary: "40 sessions expired in 5 minutes: clients crash or can't reach the cluster"}
+
+  - name: CoordinatorSlowWatchers
+    interval: 1m
+    input_series:
+      - {series: 'coordinator_watches_overflowed_total{job="coordinator", instance="a"}', values: 0+1x20}
+      - {series: 'coordinator_watches_overflowed_total{job="coordinator", instance="b"}', values: 0 1x19}
+    alert_rule_test:
+      - {alertname: CoordinatorSlowWatchers, eval_time: 15m}
+      - alertname: CoordinatorSlowWatchers
+        eval_time: 17m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: coordinator, instance: a}
+            exp_annotations: {summary: "clients of a read their watches too slowly"}
+
+  - name: CoordinatorSlowSubscribers
+    interval: 1m
+    input_series:
+      - {series: 'coordinator_channel_subscribers_cut_off_total{job="coordinator", instance="a"}', values: 0+1x20}
+      - {series: 'coordinator_channel_subscribers_cut_off_total{job="coordinator", instance="b"}', values: 0 1x19}
+    alert_rule_test:
+      - {alertname: CoordinatorSlowSubscribers, eval_time: 15m}
+      - alertname: CoordinatorSlowSubscribers
+        eval_time: 17m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: coordinator, instance: a}
+            exp_annotations: {summary: "subscribers of channels on a read too slowly, and miss messages"}
+
+  - name: CoordinatorConnectionsRefused
+    interval: 1m
+    input_series:
+      - {series: 'coordinator_front_connections_total{job="coordinator", instance="a", fate="refused"}', values: 0+1x5}
+      - {series: 'coordinator_front_connections_total{job="coordinator", instance="b", fate="accepted"}', values: 0+9x5}
+    alert_rule_test:
+      - {alertname: CoordinatorConnectionsRefused, eval_time: 1m}
+      - alertname: CoordinatorConnectionsRefused
+        eval_time: 2m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: coordinator, instance: a, fate: refused}
+            exp_annotations: {summary: "a has reached its limit of connections"}
+
+  - name: CoordinatorShareExceeded
+    interval: 1m
+    input_series:
+      - {series: 'coordinator_share_refusals_total{job="coordinator", instance="a", resource="watches"}', values: 0+1x9}
+      - {series: 'coordinator_share_refusals_total{job="coordinator", instance="b", resource="watches"}', values: 3x9}
+    alert_rule_test:
+      - {alertname: CoordinatorShareExceeded, eval_time: 5m}
+      - alertname: CoordinatorShareExceeded
+        eval_time: 7m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: coordinator, instance: a, resource: watches}
+            exp_annotations: {summary: "a caller holds its fair share of the watches: `coordctl top` shows who"}
+
+  - name: CoordinatorQuotaNearlyUsed
+    interval: 1m
+    input_series:
+      - {series: 'coordinator_quota_used{job="coordinator", instance="a", kind="user", name="ann", resource="sessions"}', values: 95x16}
+      - {series: 'coordinator_quota_limit{job="coordinator", instance="a", kind="user", name="ann", resource="sessions"}', values: 100x16}
+      - {series: 'coordinator_quota_used{job="coordinator", instance="a", kind="user", name="bob", resource="sessions"}', values: 1x16}
+      - {series: 'coordinator_quota_limit{job="coordinator", instance="a", kind="user", name="bob", resource="sessions"}', values: 0x16}
+    alert_rule_test:
+      - {alertname: CoordinatorQuotaNearlyUsed, eval_time: 14m}
+      - alertname: CoordinatorQuotaNearlyUsed
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: coordinator, kind: user, name: ann, resource: sessions}
+            exp_annotations: {summary: "the user ann uses 95% of its sessions"}
+
+  - name: CoordinatorWebhooksFail
+    interval: 1m
+    input_series:
+      - {series: 'coordinator_webhooks{job="coordinator", instance="a", state="failing"}', values: 1x16}
+      - {series: 'coordinator_webhooks{job="coordinator", instance="b", state="failing"}', values: 2x16}
+      - {series: 'coordinator_webhooks{job="coordinator", instance="a", state="active"}', values: 5x16}
+    alert_rule_test:
+      - {alertname: CoordinatorWebhooksFail, eval_time: 14m}
+      - alertname: CoordinatorWebhooksFail
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: coordinator}
+            exp_annotations: {summary: "3 webhooks can't be delivered: `coordctl webhook list` says why"}
+
+  - name: CoordinatorWebhooksGone
+    interval: 1m
+    input_series:
+      - {series: 'coordinator_webhooks_gone{job="coordinator", instance="a"}', values: 2x16}
+      - {series: 'coordinator_webhooks_gone{job="coordinator", instance="b"}', values: 2x16}
+    alert_rule_test:
+      - {alertname: CoordinatorWebhooksGone, eval_time: 14m}
+      - alertname: CoordinatorWebhooksGone
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: coordinator}
+            exp_annotations: {summary: "2 webhooks are paused, as their targets answered 410: resume or remove them"}
+
+  - name: CoordinatorOpenFiles
+    interval: 1m
+    input_series:
+      - {series: 'process_open_fds{job="coordinator", instance="a"}', values: 900x6}
+      - {series: 'process_open_fds{job="coordinator", instance="b"}', values: 100x6}
+      - {series: 'process_max_fds{job="coordinator", instance="a"}', values: 1000x6}
+      - {series: 'process_max_fds{job="coordinator", instance="b"}', values: 1000x6}
+    alert_rule_test:
+      - {alertname: CoordinatorOpenFiles, eval_time: 4m}
+      - alertname: CoordinatorOpenFiles
+        eval_time: 5m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: coordinator, instance: a}
+            exp_annotations: {summary: "a uses 90% of its open files"}
