@@ -90,6 +90,10 @@ class Keyspace:
     def count(self, low: bytes, high: bytes | None) -> int:
         return count_within(self._index, low, high)
 
+    def copy_keys(self, low: bytes, high: bytes | None) -> list[bytes]:
+        """Returns the keys within the bounds, in a small part of the time that `scan` takes."""
+        return list(self._index.irange(low, high, (True, False)))
+
     def at(self, revision: int) -> View | Failure:
         """Returns the keys at a revision (0: now), or a Failure if history does not hold it."""
         if revision in (0, self.revision):

@@ -42,6 +42,7 @@ STRANGER_FRAME_BYTES_MAX = 8 << 10
 _FOR_STRANGERS = frozenset({Op.PING, Op.AUTH, Op.SASL, Op.WHO_AM_I, Op.CLOSE_SESSION})
 _NEED_MAJORITY = writes.OPS | {Op.SYNC, Op.RECONFIG}
 _LISTINGS = frozenset({Op.GET_CHILDREN, Op.GET_CHILDREN2, Op.MULTI_READ, Op.GET_EPHEMERALS})
+_LISTING_WEIGHT = OVERTAKEN_MAX // 4
 
 log = structlog.get_logger()
 
@@ -87,7 +88,7 @@ class Connection(asyncio.Protocol):
         self._unmade: deque[_Turn] = deque()
         """The reads that have no reply yet."""
         self._early: deque[_Turn] = deque()
-        """The reads that have a reply, which waits for earlier ones."""
+        """The reads that were made, and whose replies wait for earlier ones or are being encoded."""
         self._task: asyncio.Task[bytes] | None = None
         """A request that is carried out alone."""
         self._pings: list[int] = []
@@ -307,11 +308,16 @@ class Connection(asyncio.Protocol):
             if op == Op.PING and self._ping_waits():
                 self._pings.append(xid)
             elif self._turns:
-                weight = OVERTAKEN_MAX // 4 if op in _LISTINGS else 1
+                weight = _LISTING_WEIGHT if op in _LISTINGS else 1
                 self._unmade.append(self._queue(xid, request, size, None, weight))
             else:
                 self.zxid = self._service.node.state.revision
-                self._send(self._read(xid, request, self.zxid))
+                reply = self._read(xid, request, self.zxid)
+                if isinstance(reply, bytes):
+                    self._send(reply)
+                else:
+                    turn = self._queue(xid, request, size, reply, _LISTING_WEIGHT)
+                    self._keep(turn, reply, self.zxid)
         elif op in writes.OPS and client.writer is not None:
             if self._turns_weight > OVERTAKEN_MAX:
                 return False
@@ -370,12 +376,11 @@ class Connection(asyncio.Protocol):
 
     # --- replies --------------------------------------------------------------------------------------
 
-    def _read(self, xid: int, request: Request, zxid: int) -> bytes:
-        """Makes a read, and returns its reply."""
+    def _read(self, xid: int, request: Request, zxid: int) -> bytes | asyncio.Task[bytes]:
+        """Makes a read. Returns its reply, or the task that encodes the body of a long one."""
         try:
-            return replies.reply(
-                xid, zxid, 0, self._service.reads[request.op](self.client, request)
-            )
+            body = self._service.reads[request.op](self.client, request)
+            return replies.reply(xid, zxid, 0, body) if isinstance(body, bytes) else body
         except Refusal as refusal:
             return replies.reply(xid, zxid, refusal.code)
         except RequestError as error:
@@ -389,11 +394,18 @@ class Connection(asyncio.Protocol):
         zxid = self._service.node.state.revision
         while not last.zxid:
             turn = self._unmade.popleft()
-            turn.reply = self._read(turn.xid, turn.request, zxid)
-            turn.zxid, turn.events = zxid, []
-            turn.size += len(turn.reply)
-            self._turns_size += len(turn.reply)
-            self._early.append(turn)
+            self._keep(turn, self._read(turn.xid, turn.request, zxid), zxid)
+
+    def _keep(self, turn: _Turn, reply: bytes | asyncio.Task[bytes], zxid: int) -> None:
+        """Takes a read that was made, but can't be answered yet. Later events wait for its reply."""
+        turn.zxid, turn.events = zxid, []
+        self._early.append(turn)
+        if isinstance(reply, bytes):
+            turn.reply = reply
+            turn.size += len(reply)
+            self._turns_size += len(reply)
+        else:
+            turn.future = reply
 
     def _answer_turns(self, until: float) -> None:
         """Answers the first requests, as far as they are done."""
@@ -416,10 +428,16 @@ class Connection(asyncio.Protocol):
                 self._answer(turn, future)
             elif turn.reply:
                 self._send(turn.reply)
-                self._out += self._early.popleft().events or ()
             else:
                 self._unmade.popleft().zxid = self.zxid
-                self._send(self._read(turn.xid, turn.request, self.zxid))
+                reply = self._read(turn.xid, turn.request, self.zxid)
+                if not isinstance(reply, bytes):
+                    self._keep(turn, reply, self.zxid)
+                    continue
+                self._send(reply)
+            if turn.events is not None:
+                self._early.popleft()
+                self._out += turn.events
             turns.popleft()
             self._turns_size -= turn.size
             self._turns_weight -= turn.weight

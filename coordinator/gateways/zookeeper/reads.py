@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
-from typing import Any, TypeVar
+import asyncio
+from collections.abc import Callable, Iterator
+from itertools import islice
+from typing import Any, TypeVar, cast
 
 from coordinator.errors import RequestError
 from coordinator.gateways.zookeeper import jute, membership, replies
@@ -15,10 +17,18 @@ from coordinator.gateways.zookeeper.watches import Kind, Watches
 from coordinator.gateways.zookeeper.writes import code_of
 from coordinator.state.results import ZnodeError
 from coordinator.state.znodes.paths import CONFIG
+from coordinator.work.steps import Pace
 
 MULTI_REPLY_SIZE_BYTES_MAX = 4 << 20
+MULTI_CHILDREN_MAX = 10_000
+"""The children that one multi of reads may list."""
+CHILDREN_AT_ONCE = 2_000
+"""More children of a znode are listed in steps."""
+NAMES_PER_STEP = 250
 
-Handler = Callable[[Client, Any], bytes]
+Body = bytes | asyncio.Task[bytes]
+"""A task encodes a long one, which shows the state of the time when the handler was called."""
+Handler = Callable[[Client, Any], Body]
 """Returns the body of the reply to a request. Raises Refusal and RequestError."""
 FoundT = TypeVar("FoundT")
 
@@ -69,27 +79,51 @@ class Reads:
             stat = stat._replace(data_length=len(data))
         return jute.buffer(data) + _stat(*stat)
 
-    def _children(self, client: Client, request: Read) -> bytes:
-        znodes = client.caller.node.state.znodes
-        names, stat = _unless_error(znodes.children(request.path, client.identities))
+    def _children(self, client: Client, request: Read) -> Body:
+        node, path = client.caller.node, request.path
+        found = node.state.znodes.children(path, client.identities, CHILDREN_AT_ONCE)
+        names, stat = _unless_error(found)
         if request.watch:
-            self._watches.add(client, Kind.CHILDREN, request.path)
-        listed = jute.strings(names)
-        return listed + _stat(*stat) if request.op == Op.GET_CHILDREN2 else listed
+            self._watches.add(client, Kind.CHILDREN, path)
+        end = _stat(*stat) if request.op == Op.GET_CHILDREN2 else b""
+        if isinstance(names, list):
+            return jute.strings(names) + end
+        return asyncio.create_task(_list_in_steps(names, end, node.user))
 
     def _multi(self, client: Client, request: Multi) -> bytes:
-        parts, size = [], 0
+        parts, size, children_left = [], 0, MULTI_CHILDREN_MAX
         for part in request.parts:
             try:
-                parts.append(replies.part(part.op, self.handlers[part.op](client, part)))
+                if part.op == Op.GET_DATA:
+                    body = self.data(client, cast("Read", part))
+                else:
+                    znodes, path = client.caller.node.state.znodes, cast("Read", part).path
+                    found = znodes.children(path, client.identities, children_left)
+                    names, stat = _unless_error(found)
+                    children_left -= stat.num_children
+                    body = jute.strings(names) if isinstance(names, list) else b""
+                parts.append(replies.part(part.op, body))
             except Refusal as refusal:
                 parts.append(replies.failed_part(refusal.code))
             except RequestError as error:
                 parts.append(replies.failed_part(code_of(error) or Error.SYSTEM_ERROR))
             size += len(parts[-1])
-            if size > MULTI_REPLY_SIZE_BYTES_MAX:
+            if size > MULTI_REPLY_SIZE_BYTES_MAX or children_left < 0:
                 raise Refusal(Error.BAD_ARGUMENTS)
         return b"".join(parts) + replies.MULTI_END
+
+
+async def _list_in_steps(names: Iterator[bytes], end: bytes, user: str) -> bytes:
+    """Encodes the names that are not empty as a list, followed by `end`."""
+    pace, parts, count = Pace(user), [], 0
+    await pace.pause()
+    while step := list(islice(names, NAMES_PER_STEP)):
+        encoded = [jute.buffer(name) for name in step if name]
+        parts.append(b"".join(encoded))
+        count += len(encoded)
+        if pace.due:
+            await pace.pause()
+    return b"".join([jute.INT.pack(count), *parts, end])
 
 
 def _unless_error(found: FoundT | ZnodeError) -> FoundT:

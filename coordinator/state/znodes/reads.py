@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Sequence
-from itertools import islice
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from itertools import chain, islice
 
 from coordinator.state.commands import Range, Selector
 from coordinator.state.keyspace import Keyspace
@@ -13,7 +13,8 @@ from coordinator.state.view import with_prefix
 from coordinator.state.znodes import acls
 from coordinator.state.znodes.acls import Permit
 from coordinator.state.znodes.events import Changes, EventType, ZnodeEvent, usual_steps
-from coordinator.state.znodes.tree import Entry
+from coordinator.state.znodes.paths import is_path
+from coordinator.state.znodes.tree import INT_MAX, Entry
 
 Identities = Sequence[Identity]
 
@@ -63,14 +64,22 @@ class Znodes:
         return acls.to_show(entry.znode.acl, identities), self._stat(path, entry)
 
     def children(
-        self, path: bytes, identities: Identities
-    ) -> tuple[list[bytes], Stat] | ZnodeError:
-        """Returns the names of the children, in time proportional to their number."""
+        self, path: bytes, identities: Identities, at_once: int = INT_MAX
+    ) -> tuple[list[bytes] | Iterator[bytes], Stat] | ZnodeError:
+        """Returns the names of the children, in time proportional to their number.
+
+        For more than `at_once`, it returns an iterator over the present names, which may be read while the state
+        changes. That yields an empty name for each key that it passes over.
+        """
         below = self._below(path)
         entry = self._permitted(path, Permit.READ, identities)
         if not isinstance(entry, Entry):
             return entry
         stat = self._stat(path, entry)
+        if stat.num_children > at_once:
+            built_in = [key for key in self._tree.built_in[1:] if key.startswith(below.key)]
+            keys = self._keyspace.copy_keys(below.key + b"\0", below.end)
+            return _names_among(chain(built_in, keys), len(self.prefix), len(below.key)), stat
         names = dict.fromkeys(self._names(below.key)) if stat.num_children else ()
         return list(names), stat
 
@@ -163,3 +172,15 @@ class Znodes:
                     yield name
             else:
                 return
+
+
+def _names_among(keys: Iterable[bytes], path_at: int, name_at: int) -> Iterator[bytes]:
+    """Yields for each key below a znode the child that it shows to exist; empty: none, or no new one."""
+    seen: set[bytes] = set()
+    for key in keys:
+        name = key[name_at:].partition(b"/")[0]
+        if name in seen or not is_path(key[path_at:]):
+            yield b""
+        else:
+            seen.add(name)
+            yield name

@@ -85,6 +85,7 @@ def walk(machine):
     znodes, found, paths = machine.znodes, {}, [b"/"]
     for path in paths:
         names, stat = znodes.children(path, SUPER)
+        assert [*filter(None, znodes.children(path, SUPER, at_once=-1)[0])] == names
         assert len(set(names)) == len(names) == stat.num_children
         found[path] = znodes.data(path, SUPER)[0], set(names), stat
         paths += [path.rstrip(b"/") + b"/" + name for name in names]

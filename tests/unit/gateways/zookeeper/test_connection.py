@@ -3,22 +3,29 @@
 from __future__ import annotations
 
 import asyncio
+import math
 
 import pytest
 
-from coordinator.gateways.zookeeper import connection
+from coordinator.gateways.zookeeper import connection, reads
 from coordinator.gateways.zookeeper.protocol import Error, Op
+from coordinator.gateways.zookeeper.replies import STAT
 from coordinator.settings.core import Timing
+from coordinator.state.results import Stat
 from coordinator.state.znodes.events import EventType
 from tests.unit.gateways.zookeeper.conftest import Event, Reply, serving
 from tests.waiting import until
-from tests.zookeeper.messages import create, fields, multi, read, request, set_data
+from tests.zookeeper.messages import create, delete, fields, multi, read, request, set_data
 
 GET = read(Op.GET_DATA, b"/a")
 LARGE = b"x" * 1_000_000
 
 
-async def test_alternating_reads_and_writes_keep_their_order_and_share_entries(members):
+async def test_alternating_reads_and_writes_keep_their_order_and_share_entries(
+    members, monkeypatch
+):
+    # Otherwise the speed of the machine decides how many writes are proposed together.
+    monkeypatch.setattr(connection, "TURN_S", math.inf)
     talk = await members.connect(1)
     await talk.do(create(b"/a"))
     entries = len(members.bus.log)
@@ -164,3 +171,59 @@ async def test_a_connection_without_a_greeting_is_closed():
     timing = Timing(client_greeting_ms=50)
     async with serving(timing=timing, zookeeper_session_timeout_ms_min=500) as members:
         assert await (await members.open()).read() is None
+
+
+@pytest.fixture
+async def crowded(members, monkeypatch):
+    """/a has many children, of each kind. Returns two events: a listing sets the first, and waits for the second."""
+    monkeypatch.setattr(reads, "CHILDREN_AT_ONCE", 2)
+    talk, paused, going = await members.connect(), asyncio.Event(), asyncio.Event()
+    await talk.do(*map(create, (b"/a", b"/a/b", b"/a/b/c", b"/a/b-")))
+    for key in (b"/zk/a/implied/x", b"/zk/a/invalid/\1", b"/zk/a/\1", b"/zk/a0"):
+        await members.put(key)
+
+    class Pace:
+        due = True
+
+        def __init__(self, user): ...
+
+        async def pause(self):
+            paused.set()
+            await going.wait()
+
+    monkeypatch.setattr(reads, "Pace", Pace)
+    monkeypatch.setattr(reads, "NAMES_PER_STEP", 1)
+    return paused, going
+
+
+@pytest.mark.parametrize("before", [[], [set_data(b"/a", b"")]], ids=["alone", "after a write"])
+@pytest.mark.parametrize("after", [[], [create(b"/own")]], ids=["last", "before a write"])
+async def test_many_children_are_listed_in_steps_and_of_one_revision(
+    members, crowded, before, after
+):
+    (paused, going), talk, other = crowded, await members.connect(), await members.connect()
+    talk.send(*before, read(Op.GET_CHILDREN2, b"/a", watch=True), *after, GET)
+    await until(paused.is_set)
+    await other.do(create(b"/a/new"), delete(b"/a/b-"))
+    going.set()
+    for _ in before:
+        assert (await talk.read()).error == 0
+    listing = await talk.read()
+    assert listing.body[: -STAT.size] == fields([b"b", b"b-", b"implied"])
+    assert Stat(*STAT.unpack(listing.body[-STAT.size :])).num_children == 3
+    assert listing.zxid < other.zxid - 1, "it promises no event that follows it"
+    assert await talk.read() == Event(EventType.CHILDREN_CHANGED, b"/a")
+    assert [(await talk.read()).error for _ in (*after, GET)] == [0] * (len(after) + 1)
+
+
+async def test_the_root_lists_its_built_in_child_among_many(members, crowded):
+    crowded[1].set()
+    reply = await (await members.connect()).ask(read(Op.GET_CHILDREN, b"/"))
+    assert reply.body == fields([b"zookeeper", b"a", b"a0"])
+
+
+async def test_a_multi_of_reads_lists_a_bounded_number_of_children(members, monkeypatch):
+    monkeypatch.setattr(reads, "MULTI_CHILDREN_MAX", 4)
+    talk, listing = await members.connect(), read(Op.GET_CHILDREN, b"/")
+    await talk.do(create(b"/a"), multi(listing, listing, op=Op.MULTI_READ))
+    assert (await talk.ask(multi(*[listing] * 3, op=Op.MULTI_READ))).error == Error.BAD_ARGUMENTS
