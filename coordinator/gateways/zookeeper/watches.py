@@ -20,7 +20,7 @@ from coordinator.state.znodes.acls import Permit, allows
 from coordinator.state.znodes.events import EventType, ZnodeEvent
 
 STEPS_PER_TURN = 200
-"""Watches that are restored, or revisions that are replayed, before other tasks have their turn."""
+"""Watches that are restored, or changes that are replayed, before other tasks have their turn."""
 FULL_PAUSE_S = 0.02
 """How often a replay looks whether its client has read."""
 NO_ZXID = -1
@@ -255,15 +255,20 @@ class Watches:
             batches = state.batches(seen + 1, STEPS_PER_TURN)
             if isinstance(batches, Failure) or not batches:
                 return
+            steps = 0
             for batch in batches:
-                for event in state.znodes.events(batch):
+                events = state.znodes.events(batch)
+                for event in events:
                     below = event.type != EventType.CHILDREN_CHANGED and not roots.isdisjoint(
                         _lineage(event.path)
                     )
                     if (below or event.path in exact) and self._may_see(client, event):
                         self.events_sent += 1
                         client.link.notify(replies.event(batch.revision, event.type, event.path))
-            seen = batches[-1].revision
+                seen = batch.revision
+                steps += max(len(batch.events), len(events))
+                if steps >= STEPS_PER_TURN:
+                    break
             if seen < state.revision:
                 await asyncio.sleep(0)
 

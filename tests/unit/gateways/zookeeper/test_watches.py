@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
-from coordinator.gateways.zookeeper import replies
+import asyncio
+
+from coordinator.gateways.zookeeper import replies, watches
 from coordinator.gateways.zookeeper.protocol import Error, Op
 from coordinator.settings.core import Limits
 from coordinator.state.commands import Compact
@@ -134,3 +136,21 @@ async def test_watches_are_limited():
         errors = [(await talk.ask(add_watch(b"/%d" % n, recursive=False))).error for n in range(5)]
         assert errors[0] == 0 and errors[-1] == Error.QUOTA_EXCEEDED
         await talk.do((Op.REMOVE_WATCHES, fields(b"/0", 3)), add_watch(b"/5", recursive=False))
+
+
+async def test_a_replay_of_large_multis_lets_others_work(members, monkeypatch):
+    monkeypatch.setattr(watches, "STEPS_PER_TURN", 10)
+    talk = await members.connect()
+    await talk.do(create(b"/a"), *[multi(*[set_data(b"/a", b"")] * 10)] * 3)
+    in_turn, counts, encode = [], [], replies.event
+
+    def counting(*fields):
+        if not in_turn:
+            asyncio.get_running_loop().call_soon(in_turn.clear)
+        in_turn.append(fields)
+        counts.append(len(in_turn))
+        return encode(*fields)
+
+    monkeypatch.setattr(replies, "event", counting)
+    found = await restored(talk, set_watches(talk.zxid - 3, persistent=[b"/a"]))
+    assert (found, max(counts)) == ([(CHANGED, b"/a")] * 30, 10)
