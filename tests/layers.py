@@ -123,7 +123,7 @@ PACKAGES = {
     "gateways.metrics": allow(f"metrics {GATEWAY}", "aiohttp prometheus_client"),
     "gateways.redis": allow(f"access.changes audit.entries {GATEWAY}", "msgspec structlog"),
     "gateways.zookeeper": allow(
-        f"metrics.families node.znode_writes state.znodes {GATEWAY}",
+        f"access.logins metrics.families node.znode_writes state.znodes {GATEWAY}",
         "msgspec prometheus_client structlog",
     ),
     "gateways.rest": allow(

@@ -25,6 +25,18 @@ MUTATIONS = [
         "        elif False:\n",
     ),
     of(
+        "events-wait-for-a-long-listing-of-children",
+        "connection",
+        "                    self._keep(turn, reply, self.zxid)\n        elif",
+        "        elif",
+    ),
+    of(
+        "sasl-tries-passwords-at-the-rate-of-log-ins",
+        "identities",
+        "await logins.login_with(user, lambda _: bool(last))",
+        "pass",
+    ),
+    of(
         "a-zookeeper-ping-waits-for-the-leader",
         "connection",
         "if op == Op.PING and self._ping_waits():",

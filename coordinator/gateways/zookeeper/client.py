@@ -48,6 +48,8 @@ class Client:
         """What ACLs are checked against."""
         self.unrestricted = False
         """Whether its user may read all keys."""
+        self.imports = False
+        """Whether it was allowed to pass all ACLs for an import."""
         self.sasl: Exchange | None = None
 
         self.session = 0
@@ -76,4 +78,5 @@ class Client:
         node = self.caller.node if self.caller.known else None
         self.unrestricted = node is not None and node.rights.root
         root = node is not None and self.unrestricted and node.state.accounts.enabled
-        self.identities = (*self.proven, SUPER) if root else tuple(self.proven)
+        passes = root or (self.imports and self.unrestricted)
+        self.identities = (*self.proven, SUPER) if passes else tuple(self.proven)

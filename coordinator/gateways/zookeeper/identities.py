@@ -5,9 +5,11 @@ from __future__ import annotations
 import base64
 import hashlib
 import re
+import secrets
 from collections.abc import Mapping
 from typing import Any
 
+from coordinator.access.logins import Logins
 from coordinator.errors import RequestError
 from coordinator.gateways.zookeeper import jute
 from coordinator.gateways.zookeeper.client import Client
@@ -55,28 +57,41 @@ def _attribute(kind: str, value: str) -> str:
     return f"{_ATTRIBUTES.get(kind, kind)}={escaped}"
 
 
-async def authenticate(client: Client, request: Auth, passwords: Mapping[str, str]) -> bytes:
+async def authenticate(
+    client: Client, request: Auth, passwords: Mapping[str, str], logins: Logins
+) -> bytes:
     """Carries out `addauth` or a step of SASL, with these passwords. Raises Refusal and RequestError."""
-    if request.op == Op.SASL:
-        return jute.buffer(await _sasl_step(client, request.secret, passwords))
+    try:
+        if request.op == Op.SASL:
+            return jute.buffer(await _sasl_step(client, request.secret, passwords, logins))
+        await _add_auth(client, request)
+        return b""
+    except RequestError as error:
+        if error.reason in ("LOGIN_FAILED", "LIMIT_EXCEEDED"):
+            raise Refusal(Error.AUTH_FAILED) from None
+        raise
+
+
+async def _add_auth(client: Client, request: Auth) -> None:
     if request.scheme == b"digest":
         name, _, password = request.secret.partition(b":")
         if len(name) > NAME_SIZE_BYTES_MAX:
             raise Refusal(Error.AUTH_FAILED)
         user = name.decode(errors="replace")
+        if not _has_user(client):
+            await client.caller.log_in(user, password.decode(errors="replace"))
         digest = base64.b64encode(hashlib.sha1(request.secret).digest()).decode()
-        await _add(
-            client, Identity("digest", f"{user}:{digest}"), user, password.decode(errors="replace")
-        )
+        _add(client, Identity("digest", f"{user}:{digest}"))
     elif request.scheme != b"ip" and not (
         request.scheme == b"x509" and client.caller.peer_certificate
     ):
         # The address and the certificate need no proof, but clients may ask for them.
         raise Refusal(Error.AUTH_FAILED)
-    return b""
 
 
-async def _sasl_step(client: Client, token: bytes, passwords: Mapping[str, str]) -> bytes:
+async def _sasl_step(
+    client: Client, token: bytes, passwords: Mapping[str, str], logins: Logins
+) -> bytes:
     if not passwords:
         raise Refusal(Error.AUTH_FAILED)
     exchange, client.sasl = client.sasl, None
@@ -84,20 +99,23 @@ async def _sasl_step(client: Client, token: bytes, passwords: Mapping[str, str])
         client.sasl = Exchange(passwords)
         return client.sasl.challenge()
     user, last = exchange.verify(token)
-    await _add(client, Identity("sasl", user), user, passwords[user])
+    # The file has passwords of the cluster's users. So a wrong proof is a failed log-in, with the same limits.
+    accounts = client.caller.node.state.accounts
+    if not _has_user(client):
+        await client.caller.log_in(user, passwords[user] if last else secrets.token_hex())
+    elif accounts.enabled and accounts.user(user) is not None:
+        await logins.login_with(user, lambda _: bool(last))
+    if not last:
+        raise Refusal(Error.AUTH_FAILED)
+    _add(client, Identity("sasl", user))
     return last
 
 
-async def _add(client: Client, identity: Identity, user: str, password: str) -> None:
-    """Adds an identity. A client that is no user of the cluster yet also logs in."""
-    caller = client.caller
-    if not (caller.known and caller.node.user):
-        try:
-            await caller.log_in(user, password)
-        except RequestError as error:
-            if error.reason in ("LOGIN_FAILED", "LIMIT_EXCEEDED"):
-                raise Refusal(Error.AUTH_FAILED) from None
-            raise
+def _has_user(client: Client) -> bool:
+    return client.caller.known and bool(client.caller.node.user)
+
+
+def _add(client: Client, identity: Identity) -> None:
     if identity not in client.proven:
         if len(client.proven) >= IDENTITIES_MAX:
             raise Refusal(Error.AUTH_FAILED)

@@ -60,7 +60,10 @@ class Exchange:
         return form % (REALM, self._nonce)
 
     def verify(self, response: bytes) -> tuple[str, bytes]:
-        """Returns the user, and the last message, which proves that the server knows the password. Raises Refusal."""
+        """Returns the user, and the last message, which proves that the server knows the password.
+
+        That message is empty if the client's proof is wrong. Raises Refusal.
+        """
         fields = _directives(response)
         name = fields.get(b"username", b"")
         user = name.decode("utf-8" if b"charset" in fields else "latin-1", "replace")
@@ -72,7 +75,7 @@ class Exchange:
             or fields.get(b"qop", b"auth") != b"auth"
             or fields.get(b"authzid", name) != name
         ):
-            raise Refusal(Error.AUTH_FAILED)
+            return user, b""
         # The RFC demands Latin-1 where that is possible, but not all clients follow it.
         for encode in (_latin_1_if_possible, str.encode):
             secret = _md5(encode(user), fields.get(b"realm", b""), encode(password))
@@ -80,7 +83,7 @@ class Exchange:
                 _proof(secret, fields, b"AUTHENTICATE"), fields.get(b"response", b"")
             ):
                 return user, b"rspauth=" + _proof(secret, fields, b"")
-        raise Refusal(Error.AUTH_FAILED)
+        return user, b""
 
 
 def _directives(response: bytes) -> dict[bytes, bytes]:

@@ -8,6 +8,7 @@ from dataclasses import replace
 
 import structlog
 
+from coordinator.access.logins import Logins
 from coordinator.access.user_node import UserNode
 from coordinator.errors import RequestError
 from coordinator.gateways.interface import Caller
@@ -35,10 +36,11 @@ log = structlog.get_logger()
 class Service:
     """The gateway of one node."""
 
-    def __init__(self, node: UserNode, settings: ZooKeeperSettings) -> None:
+    def __init__(self, node: UserNode, settings: ZooKeeperSettings, logins: Logins) -> None:
         """`node`: the gateway's own, which may do everything. Raises ConfigError."""
         self.node: UserNode = node
         self.settings = settings
+        self._logins = logins
         self.frame_bytes_max = min(
             settings.zookeeper_request_size_bytes_max, node.limits.request_size_bytes_max
         )
@@ -77,11 +79,11 @@ class Service:
             if SUPER not in client.identities:
                 if not (self.settings.zookeeper_import and client.unrestricted):
                     raise Refusal(Error.AUTH_FAILED)
-                client.proven.append(SUPER)
+                client.imports = True
                 client.update_rights()
             return b""
         if isinstance(request, Auth):
-            body = await identities.authenticate(client, request, self._passwords)
+            body = await identities.authenticate(client, request, self._passwords, self._logins)
             await self.sessions.attach(client)
             return body
         if isinstance(request, SetWatches):

@@ -9,10 +9,11 @@ import argon2
 import pytest
 from puresasl.client import SASLClient
 
+from coordinator.access.login_queue import LoginQueue
 from coordinator.errors import ConfigError
 from coordinator.gateways.zookeeper import sasl
 from coordinator.gateways.zookeeper.identities import IDENTITIES_MAX, subject_of
-from coordinator.gateways.zookeeper.protocol import Error, Op
+from coordinator.gateways.zookeeper.protocol import IMPORT_SCHEME, Error, Op
 from coordinator.state.commands import (
     AddRole,
     AddUser,
@@ -175,3 +176,29 @@ async def test_turning_authentication_on_makes_clients_log_in(members):
     assert await prepared.read() is None
     await (await members.connect(1, prepared)).do(ANN, set_data(b"/a", b""))
     assert (await stranger.ask(GET)).error == Error.NO_AUTH
+
+
+@pytest.mark.parametrize(
+    "before", [[], [auth(b"digest", b"root:secret")]], ids=["stranger", "user"]
+)
+async def test_sasl_tries_passwords_only_through_the_queue_of_log_ins(jaas, monkeypatch, before):
+    async with serving(zookeeper_sasl_file=jaas) as members:
+        await enable_users(members)
+        talks = [await members.connect() for _ in range(2)]
+        for talk in talks:
+            await talk.do(*before)
+        queued, run = [], LoginQueue.run
+        monkeypatch.setattr(LoginQueue, "run", lambda *all: queued.append(all[2]) or run(*all))
+        assert await sasl_error(talks[0], "ann", "wrong") == Error.AUTH_FAILED
+        assert await sasl_error(talks[1], "ann", "secret") == 0
+        assert queued == ["ann", "ann"]
+
+
+async def test_an_import_without_a_user_passes_no_acl_once_authentication_is_on():
+    async with serving(zookeeper_import=True) as members:
+        talk = await members.connect()
+        await talk.do(auth(IMPORT_SCHEME.encode(), b""))
+        await talk.do(create(b"/a", acl=[(31, b"digest", b"other:x")]), GET)
+        await enable_users(members)
+        await talk.do(ANN)
+        assert (await talk.ask(GET)).error == Error.NO_AUTH
