@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 from collections.abc import Mapping, Sequence
 from typing import Any, Protocol
 
@@ -47,10 +46,10 @@ class _Json:
     def instance(self, fields: Mapping[str, Any]) -> bytes:
         # Spring's clients expect the class in place of empty metadata, and drop it.
         metadata = fields["metadata"] or {"@class": "java.util.Collections$EmptyMap"}
-        return _json({**fields, "metadata": metadata})[:-1]
+        return msgspec.json.encode({**fields, "metadata": metadata})[:-1]
 
     def application(self, name: str, instances: Sequence[tuple[bytes, bytes]]) -> Parts:
-        return [b'{"name":%b,"instance":[' % _json(name), *_listed(instances), b"]}"]
+        return [b'{"name":%b,"instance":[' % msgspec.json.encode(name), *_listed(instances), b"]}"]
 
     def applications(self, version: int, hash: str, applications: Sequence[Parts]) -> Parts:
         head = f'{{"applications":{{"versions__delta":"{version}","apps__hashcode":"{hash}","application":['
@@ -58,14 +57,6 @@ class _Json:
 
     def alone(self, kind: str, parts: Parts) -> Parts:
         return [f'{{"{kind}":'.encode(), *parts, b"}"]
-
-
-def _json(value: object) -> bytes:
-    try:
-        return msgspec.json.encode(value)
-    except UnicodeEncodeError:
-        # Half of a surrogate pair, which a definition may contain as an escape.
-        return json.dumps(value).encode()
 
 
 def _listed(items: Sequence[Sequence[bytes]]) -> Parts:

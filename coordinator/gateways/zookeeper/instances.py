@@ -20,8 +20,7 @@ from coordinator.gateways.interface import User
 from coordinator.gateways.zookeeper.settings import ZooKeeperSettings
 from coordinator.node.feed import Reload, follow_prefix
 from coordinator.node.watches import Snapshot
-from coordinator.state.commands import Compare, DeleteRange, Operator, Put, Selector, Target, Txn
-from coordinator.state.model import KeyValue
+from coordinator.state.commands import DeleteRange, Put, Selector, Txn
 from coordinator.state.view import with_prefix
 from coordinator.work.steps import Pace
 
@@ -151,7 +150,7 @@ class Instances:
         znode, old = state.get(key), state.get(listed[0])
         if old is not None and _object(parse_object(old.value)).get("own") != f"{service}/{id}":
             return True  # Another interface, or another znode, has an instance with this id.
-        unchanged = _unchanged(key, znode), _unchanged(listed[0], old)
+        unchanged = writes.unchanged(key, znode), writes.unchanged(listed[0], old)
         wanted = None if znode is None else registration_of(service, id, znode.value)
         if znode is None or wanted is None:
             if old is None:
@@ -166,8 +165,3 @@ class Instances:
             )
             txn = Txn(unchanged, tuple(puts))
         return (await writes.run(node, txn, None, self._deadline())).result.succeeded
-
-
-def _unchanged(key: bytes, kv: KeyValue | None) -> Compare:
-    revision = 0 if kv is None else kv.mod_revision
-    return Compare(Selector(key), Operator.EQUAL, Target.MOD_REVISION, revision)

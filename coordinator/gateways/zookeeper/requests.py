@@ -7,7 +7,8 @@ from collections.abc import Callable
 
 import msgspec
 
-from coordinator.gateways.zookeeper.jute import INT, Reader, buffer
+from coordinator.gateways.zookeeper import replies
+from coordinator.gateways.zookeeper.jute import Reader, buffer
 from coordinator.gateways.zookeeper.protocol import Op, ProtocolError
 
 MULTI_OPS_MAX = 10_000
@@ -199,10 +200,9 @@ def _restore(op: int, reader: Reader) -> Restore:
 
 def encode_restore(request: Restore) -> bytes:
     """Returns the fields of the one request that this program also sends."""
-    acl = [INT.pack(perms) + buffer(scheme) + buffer(id) for perms, scheme, id in request.acl]
     numbers = request.version, request.aversion, request.ctime, request.mtime, request.created
-    head = buffer(request.path) + buffer(request.data) + INT.pack(len(acl))
-    return head + b"".join(acl) + struct.pack("!iiqqi?", *numbers, request.ephemeral)
+    head = buffer(request.path) + buffer(request.data) + replies.acl(request.acl)
+    return head + struct.pack("!iiqqi?", *numbers, request.ephemeral)
 
 
 def _multi(op: int, reader: Reader) -> Multi:
