@@ -9,7 +9,8 @@ from __future__ import annotations
 import asyncio
 import itertools
 import time
-from collections.abc import Callable, Hashable, Iterator, Sequence
+from collections.abc import AsyncIterator, Callable, Hashable, Iterator, Sequence
+from functools import partial
 from typing import Any, NamedTuple
 
 import msgspec
@@ -24,7 +25,11 @@ IDLE_QUERIES_MAX = 1_000
 """Queries that are kept while nobody waits, until their keys change: their clients usually return at once."""
 BODIES_SIZE_BYTES_MAX = 64 * 1024 * 1024
 """Encoded answers that are kept."""
+ITEM_SIZE_BYTES = 64
+"""About what an answer takes for each item that it has not encoded yet."""
 PART_SIZE_BYTES = 256 * 1024
+WHOLE_SIZE_BYTES_MAX = 8 * 1024 * 1024
+"""A longer list is never in memory as JSON: each request encodes it as fast as its client reads."""
 TURN_S = 0.005
 """How long queries are evaluated before other work gets as much time."""
 
@@ -37,11 +42,20 @@ class LongList(NamedTuple):
     document_of: Callable[[Any], object]
     size_bytes: int
     """About that of the JSON."""
+    around: tuple[bytes, bytes] = (b"[", b"]")
 
     def parts(self) -> Iterator[bytes]:
         count = max(len(self.items) * PART_SIZE_BYTES // max(self.size_bytes, 1), 1)
         for start in range(0, len(self.items), count):
             yield encoded([*map(self.document_of, self.items[start : start + count])])[1:-1]
+
+    async def stream(self, pace: Pace) -> AsyncIterator[bytes]:
+        before = self.around[0]
+        for part in self.parts():
+            yield before + part
+            before = b","
+            await pace.pause()
+        yield self.around[1]
 
 
 class Pieces(NamedTuple):
@@ -49,7 +63,6 @@ class Pieces(NamedTuple):
 
     members: Iterator[bytes]
     """Empty ones are left out. It may raise RequestError."""
-    size_bytes: int
     around: tuple[bytes, bytes] = (b"[", b"]")
 
 
@@ -61,9 +74,11 @@ class Answer:
         "_lock",
         "_parts",
         "_rest",
+        "_streamed",
         "body",
         "changed",
         "content_type",
+        "grown",
         "hash",
         "index",
         "keys",
@@ -81,23 +96,29 @@ class Answer:
         hash: str = "",
         content_type: str = "application/json",
         changed: int = 0,
+        items: int = 0,
     ) -> None:
         """`document`: see `encoded`. `keys`: those whose changes can change the answer.
 
         `hash`: for endpoints that block by it instead of the index. `changed`: the revision after which the answer has
-        stayed the same, if the index also rises with other changes.
+        stayed the same, if the index also rises with other changes. `items`: how many `Pieces` are made from.
         """
         self._parts: list[bytes] = []
         self._rest: Pieces | None = None
         self._failure: Exception | None = None
-        if isinstance(document, LongList):
-            document = Pieces(document.parts(), document.size_bytes)
+        self._streamed: LongList | None = None
+        items = len(document.items) if isinstance(document, LongList) else items
+        if isinstance(document, LongList) and document.size_bytes > WHOLE_SIZE_BYTES_MAX:
+            self._streamed, document = document, None
+        elif isinstance(document, LongList):
+            document = Pieces(document.parts(), document.around)
         if isinstance(document, Pieces):
-            self.body, self._rest, self.size_bytes = b"", document, document.size_bytes
-            self._lock = asyncio.Lock()
-        else:
-            self.body = encoded(document)
-            self.size_bytes = len(self.body)
+            self._rest, self._lock, document = document, asyncio.Lock(), None
+        self.body = encoded(document)
+        self.size_bytes = len(self.body) + items * ITEM_SIZE_BYTES
+        """Of what is encoded so far, and of what that is made from."""
+        self.grown: Callable[[Answer], None] = lambda _: None
+        """Called when more is encoded."""
         # With an index of 0, clients would ask again without a pause.
         self.index = max(index, 1)
         self.changed = changed or self.index
@@ -106,26 +127,35 @@ class Answer:
         self.hash = hash
         self.content_type = content_type
 
-    async def finish(self, user: str = "") -> None:
-        """Completes the body of a `LongList` or of `Pieces`, once for all requests. Raises RequestError."""
+    async def finish(self, user: str) -> bytes | AsyncIterator[bytes]:
+        """Returns the body. That of a `LongList` or of `Pieces` is completed once for all requests.
+
+        Raises RequestError.
+        """
+        if self._streamed is not None:
+            return self._streamed.stream(Pace(user))
         if self._rest is not None:
             async with self._lock:
                 if self._rest is not None:
                     await self._encode(self._rest, Pace(user))
         if self._failure is not None:
             raise self._failure.with_traceback(None)
+        return self.body
 
     async def _encode(self, pieces: Pieces, pace: Pace) -> None:
         try:
             # If this request is cancelled, the next one continues.
             for member in pieces.members:
                 self._parts.append(member)
+                self.size_bytes += len(member)
                 if pace.due:
+                    self.grown(self)
                     await pace.pause()
             self.body = b",".join(filter(None, self._parts)).join(pieces.around)
         except Exception as error:
             self._failure = error
         self._parts, self._rest = [], None
+        self.grown(self)
 
 
 def encoded(document: object) -> bytes:
@@ -272,23 +302,29 @@ class Queries:
     def _take(self, query: Query, answer: Answer, revision: int) -> None:
         """Makes an answer the current one, and gives it to those who wait for another."""
         self._unwatch(query)
-        for selector in answer.keys:
+        # `_accounts_changed` needs a watch, and no entry or instance has the empty key.
+        for selector in answer.keys or (Selector(b""),):
             number = next(self._numbers)
             query.watchers.append(self._stream.create(number, Filter(selector), revision + 1))
             self._by_watch[number] = query
         query.outdated = False
         self._outdated.pop(query, None)
         self._forget_body(query)
-        query.answer = answer
-        self._bodies[query] = answer.size_bytes
-        self._size_bytes += answer.size_bytes
-        while self._size_bytes > BODIES_SIZE_BYTES_MAX:
-            self._forget_body(next(iter(self._bodies)))
+        query.answer, answer.grown = answer, partial(self._count, query)
+        self._count(query, answer)
         version = (0, answer.hash) if answer.hash else (answer.changed, "")
         if version != query.version:
             query.version = version
             for waiter in query.waiters:
                 _give(waiter, answer)
+
+    def _count(self, query: Query, answer: Answer) -> None:
+        """Takes note of the size of an answer, if it is still kept."""
+        if query.answer is answer:
+            self._size_bytes += answer.size_bytes - self._bodies.get(query, 0)
+            self._bodies[query] = answer.size_bytes
+            while self._size_bytes > BODIES_SIZE_BYTES_MAX:
+                self._forget_body(next(iter(self._bodies)))
 
     def _rest(self, query: Query) -> None:
         self._idle[query] = None

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import random
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Hashable
 from dataclasses import dataclass
 from typing import NamedTuple
 from urllib.parse import unquote, unquote_to_bytes
@@ -33,7 +33,7 @@ NUMBER_MAX = (1 << 64) - 1
 
 _HOW_TO_ASK = frozenset(("index", "hash", "wait", "token", "stale", "consistent", "pretty"))
 """Parameters that don't change what a query finds."""
-_BOOLEANS = dict.fromkeys(("", "1", "t", "T", "true", "TRUE", "True"), True) | dict.fromkeys(
+BOOLEANS = dict.fromkeys(("", "1", "t", "T", "true", "TRUE", "True"), True) | dict.fromkeys(
     ("0", "f", "F", "false", "FALSE", "False"), False
 )
 
@@ -107,7 +107,7 @@ class Call:
 
     def boolean(self, name: str) -> bool:
         """Returns whether a parameter is there without a value, or with one that means true."""
-        found = _BOOLEANS.get(self._parameters.get(name, "0"))
+        found = BOOLEANS.get(self._parameters.get(name, "0"))
         if found is None:
             raise ConsulError(400, f"Invalid value for ?{name}")
         return found
@@ -169,13 +169,13 @@ class Call:
         *,
         catalog: bool = False,
         cached: bool = False,
-        per_caller: bool = False,
+        variant: Hashable = None,
         local: bool = False,
     ) -> web.Response:
         """Answers a read, which blocks if the client has the current index or hash already.
 
-        `catalog`, `local`: see `read`. `cached`: requests that don't block share the answer, too. `per_caller`: it
-        depends on the caller's address.
+        `catalog`, `local`: see `read`. `cached`: requests that don't block share the answer, too. `variant`: what
+        it depends on besides the request, its user and the keys.
         """
         index, hash = self.number("index") if self.text("index") else 0, self.text("hash")
         wait_s = self._wait_s()
@@ -186,7 +186,7 @@ class Call:
         identity = (
             self.node.user,
             self.request.rel_url.raw_path,
-            per_caller and self.address,
+            variant,
             *(pair for pair in self._parameters.items() if pair[0] not in _HOW_TO_ASK),
         )
         answer = queries.answer(identity, look, revision)
@@ -210,9 +210,14 @@ class Call:
         wait_s = min(wait_s, WAIT_S_MAX) if wait_s > 0 else WAIT_S_DEFAULT
         return wait_s * (1 + JITTER * random.random())
 
+    async def send(self, document: object) -> web.Response:
+        """Like `reply`, for a document that is encoded in steps."""
+        body = await Answer(document).finish(self.node.user)
+        return web.Response(body=body, content_type="application/json")
+
     async def respond(self, answer: Answer) -> web.Response:
         """Returns an answer at once, with the headers of a query."""
-        await answer.finish(self.node.user)
+        body = await answer.finish(self.node.user)
         if answer.hash:
             headers = {"X-Consul-ContentHash": answer.hash}
         else:
@@ -222,9 +227,9 @@ class Call:
                 "X-Consul-KnownLeader": "true" if known else "false",
                 "X-Consul-LastContact": "0",
             }
-        if answer.body:
+        if body:
             headers[hdrs.CONTENT_TYPE] = answer.content_type
-        return web.Response(body=answer.body, status=answer.status, headers=headers)
+        return web.Response(body=body, status=answer.status, headers=headers)
 
 
 def reply(document: object = None, status: int = 200) -> web.Response:

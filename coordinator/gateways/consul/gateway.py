@@ -21,6 +21,8 @@ from coordinator.gateways.interface import Caller, Host
 from coordinator.state.model import SYSTEM
 
 PREFIX = "/v1/"
+PRETTY_SIZE_BYTES_MAX = 1024 * 1024
+"""Larger replies are not indented, which takes one step."""
 
 
 def setup(host: Host) -> None:
@@ -77,8 +79,9 @@ class Router:
             raise ConsulError(500, "No path to datacenter")
         response = await route.handler(call)
         if call.has("pretty") and response.content_type == "application/json":
-            assert isinstance(response, web.Response) and isinstance(response.body, bytes)
-            response.body = msgspec.json.format(response.body, indent=4) + b"\n"
+            assert isinstance(response, web.Response)
+            if isinstance(body := response.body, bytes) and len(body) <= PRETTY_SIZE_BYTES_MAX:
+                response.body = msgspec.json.format(body, indent=4) + b"\n"
         return response
 
     def _find(self, path: str) -> tuple[dict[str, Route], str]:

@@ -7,7 +7,7 @@ from typing import Annotated, Any
 import msgspec
 from aiohttp import web
 
-from coordinator.gateways.consul.blocking import Answer, LongList
+from coordinator.gateways.consul.blocking import LongList
 from coordinator.gateways.consul.calls import NUMBER_MAX, Call, Route, reply
 from coordinator.gateways.consul.documents import Document
 from coordinator.gateways.consul.entries import Entries, checked_size, no_session, quoted
@@ -107,9 +107,9 @@ async def txn(call: Call) -> web.Response:
             found += response.kvs
         else:
             found += (msgspec.structs.replace(kv, value=b"") for kv in response.kvs)
-    results = Answer(LongList(found, lambda kv: {"KV": entries.entry_of(kv)}, checked_size(found)))
-    await results.finish()
-    return reply(b'{"Results":%s,"Errors":null}' % results.body)
+    around = b'{"Results":[', b'],"Errors":null}'
+    results = LongList(found, lambda kv: {"KV": entries.entry_of(kv)}, checked_size(found), around)
+    return await call.send(results)
 
 
 async def _operations(call: Call) -> list[KeyOperation]:

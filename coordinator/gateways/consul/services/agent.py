@@ -71,9 +71,7 @@ class Agent:
         await call.read(catalog=True)
         listing = self._registered(call)
         found = (_service(call, instance) for instance in listing.services())
-        return await _send(
-            call, mapping(((s.id, s) if matches(s) else None for s in found), listing)
-        )
+        return await call.send(mapping((s.id, s) if matches(s) else None for s in found))
 
     async def service(self, call: Call) -> web.Response:
         id = named(call, "service ID")
@@ -87,7 +85,7 @@ class Agent:
             keys = (keys_of(instance.service),)
             return Answer(replace(service, content_hash=hash), hash=hash, keys=keys)
 
-        return await call.query(look, catalog=True, per_caller=True)
+        return await call.query(look, catalog=True, variant=call.address)
 
     async def checks(self, call: Call) -> web.Response:
         matches = filter_of(call, replies.Check)
@@ -95,7 +93,7 @@ class Agent:
         listing = self._registered(call)
         found = (check for check in listing.checks() if check.check_id != replies.NODE_ALIVE)
         pairs = ((check.check_id, check) if matches(check) else None for check in found)
-        return await _send(call, mapping(pairs, listing))
+        return await call.send(mapping(pairs))
 
     async def health_by_id(self, call: Call) -> web.Response:
         id = named(call, "service ID")
@@ -138,12 +136,6 @@ def _as_wanted(call: Call, document: object, text: str, status: int) -> web.Resp
     if call.text("format") == "text" or (not call.has("format") and accepted == "text/plain"):
         return web.Response(text=text, status=status)
     return reply(document, status)
-
-
-async def _send(call: Call, document: object) -> web.Response:
-    answer = Answer(document)
-    await answer.finish(call.node.user)
-    return reply(answer.body)
 
 
 async def describe(call: Call) -> web.Response:

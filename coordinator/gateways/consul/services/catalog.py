@@ -78,7 +78,7 @@ class Catalog:
                     yield None
                 yield from ((name, list(tags[name])) for name in sorted(tags))
 
-            return mapping(pairs(), listing)
+            return mapping(pairs())
 
         return await query(call, self._system, find, render)
 
@@ -90,7 +90,7 @@ class Catalog:
             found = (
                 replies.service_node_of(i, listing.record(i), datacenter) for i in listing.instances
             )
-            return array(found, lambda each: on_node(each.node_meta) and matches(each), listing)
+            return array(found, lambda each: on_node(each.node_meta) and matches(each))
 
         return await query(call, self._system, lambda d: d.service(name, call.texts("tag")), render)
 
@@ -98,7 +98,7 @@ class Catalog:
         def render(listing: Listing) -> object:
             matches, on_node = filter_of(call, replies.Node), node_meta_of(call)
             found = _nodes(call, listing)
-            return array(found, lambda node: on_node(node.meta) and matches(node), listing)
+            return array(found, lambda node: on_node(node.meta) and matches(node))
 
         return await query(call, self._system, Directory.everything, render)
 
@@ -118,7 +118,7 @@ class Catalog:
                     taken.add(key)
                     yield (key, service) if matches(service) else None
 
-            return mapping(pairs(), listing, (_opening(node) + b"{", b"}}"))
+            return mapping(pairs(), (_opening(node) + b"{", b"}}"))
 
         return await query(call, self._system, lambda directory: directory.node(name), render)
 
@@ -129,7 +129,7 @@ class Catalog:
             matches = filter_of(call, replies.Service)
             if (node := next(_nodes(call, listing), None)) is None:
                 return {"Node": None, "Services": None}
-            services = array(_services(call, listing), matches, listing)
+            services = array(_services(call, listing), matches)
             return services._replace(around=(_opening(node) + b"[", b"]}"))
 
         return await query(call, self._system, lambda directory: directory.node(name), render)

@@ -14,14 +14,11 @@ from coordinator.catalog.instances import (
     portable_service,
 )
 from coordinator.catalog.subscriptions import EVERY
+from coordinator.consensus.interface import Peer
 from coordinator.gateways.consul.services import replies
 from coordinator.gateways.consul.services.records import INTERFACE, SERVERS, own_of
 from coordinator.net.naming import split_address
-from coordinator.node.interface import MemberStatus
 from coordinator.state.commands import Selector
-
-ITEM_SIZE_BYTES = 1_500
-"""About what an instance takes in a reply besides its tags and metadata."""
 
 
 class Listing(NamedTuple):
@@ -55,18 +52,12 @@ class Listing(NamedTuple):
         for instance in self.services():
             yield from replies.checks_of(instance, own_of(instance))
 
-    @property
-    def size_bytes(self) -> int:
-        """About that of a reply with all instances."""
-        texts = (sum(map(len, (*i.tags, *i.metadata.values()))) for i in self.instances)
-        return ITEM_SIZE_BYTES * len(self.instances) + 2 * sum(texts)
-
 
 class Directory:
     """The catalog as a user of Consul's API sees it."""
 
     def __init__(
-        self, visible: UserCatalog, system: UserCatalog, members: Sequence[MemberStatus] = ()
+        self, visible: UserCatalog, system: UserCatalog, members: Sequence[Peer] = ()
     ) -> None:
         """`system`: reads the records of nodes, as whoever sees an instance also sees its node."""
         self._visible = visible
@@ -105,7 +96,8 @@ class Directory:
         index = visible.revision
         if not visible.shows(EVERY):
             # The index must not rise with every change of what the user may not see.
-            index = max(map(visible.changed_at, (NODES, *visible.services())))
+            # That of EVERY rises when any service is gone.
+            index = max(map(visible.changed_at, (EVERY, NODES, *visible.services())))
             index = max(index, self._nodes_changed_at(records))
         return Listing(instances, records, index, (keys_of(EVERY),))
 
@@ -123,14 +115,14 @@ class Directory:
         return list(map(_server, self._members)) if self._visible.shows(SERVERS) else []
 
 
-def _server(member: MemberStatus) -> Instance:
-    address, port = split_address(member.peer.address)
+def _server(member: Peer) -> Instance:
+    address, port = split_address(member.address)
     return Instance(
         service=SERVERS,
         name=SERVERS,
         id=SERVERS,
         full_id=SERVERS,
-        node=member.peer.name.lower(),
+        node=member.name.lower(),
         address=address,
         port=port,
         metadata={},

@@ -13,6 +13,7 @@ from typing import Any, NamedTuple
 
 from msgspec import inspect
 
+from coordinator.gateways.consul.calls import BOOLEANS
 from coordinator.gateways.consul.errors import ConsulError
 from coordinator_client._shared.budget import CHARACTERS_PER_STEP, Budget, OverBudget
 
@@ -31,9 +32,6 @@ _TOKEN = re.compile(
     r"""\s*(?:(?P<text>"(?:[^"\\]|\\.)*+"|`[^`]*`)|(?P<sign>==|!=|[()\[\]])"""
     r"""|(?P<word>\.?[A-Za-z0-9_][A-Za-z0-9_/.]*|-[0-9][0-9.]*))""",
     re.DOTALL,
-)
-_BOOLEANS = dict.fromkeys(("1", "t", "T", "true", "TRUE", "True"), True) | dict.fromkeys(
-    ("0", "f", "F", "false", "FALSE", "False"), False
 )
 
 Test = Callable[[Any], bool]
@@ -268,8 +266,8 @@ def _unquoted(text: str) -> str:
 
 
 def _converted(kind: inspect.Type, value: str, selector: str) -> int | bool:
-    if isinstance(kind, inspect.BoolType) and value in _BOOLEANS:
-        return _BOOLEANS[value]
+    if isinstance(kind, inspect.BoolType) and value in BOOLEANS:
+        return BOOLEANS[value]
     if isinstance(kind, inspect.IntType) and re.fullmatch(r"-?[0-9]{1,19}", value):
         return int(value)
     raise _invalid(f'Failed to coerce value "{value[:100]}" for selector "{selector}"')

@@ -44,7 +44,7 @@ class Health:
                 return healthy and on_node(entry.node.meta) and matches(entry)
 
             found = (replies.entry_of(i, listing.record(i), datacenter) for i in listing.instances)
-            return array(found, wanted, listing)
+            return array(found, wanted)
 
         return await query(call, self._system, lambda d: d.service(name, call.texts("tag")), render)
 
@@ -79,6 +79,6 @@ class Health:
                 meta = {} if record is None else record.metadata
                 return status in ("any", check.status) and on_node(meta) and matches(check)
 
-            return array(checks_in(listing), wanted, listing)
+            return array(checks_in(listing), wanted)
 
         return await query(call, self._system, find, render)

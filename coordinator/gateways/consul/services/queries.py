@@ -38,25 +38,18 @@ def node_meta_of(call: Call) -> Callable[[Mapping[str, str]], bool]:
     return lambda meta: all(meta.get(name) == value for name, _, value in pairs)
 
 
-def array(items: Iterable[ItemT], matches: Callable[[ItemT], bool], listing: Listing) -> Pieces:
+def array(items: Iterable[ItemT], matches: Callable[[ItemT], bool]) -> Pieces:
     """Returns a JSON array of the items that match."""
     encoded = (msgspec.json.encode(item) if matches(item) else b"" for item in items)
-    return Pieces(encoded, listing.size_bytes)
+    return Pieces(encoded)
 
 
 def mapping(
-    pairs: Iterable[tuple[str, object] | None],
-    listing: Listing,
-    around: tuple[bytes, bytes] = (b"{", b"}"),
+    pairs: Iterable[tuple[str, object] | None], around: tuple[bytes, bytes] = (b"{", b"}")
 ) -> Pieces:
     """Returns a JSON object; None stands for work that led to no pair."""
     encoded = (msgspec.json.encode(dict([pair]))[1:-1] if pair else b"" for pair in pairs)
-    return Pieces(encoded, listing.size_bytes, around)
-
-
-def directory_of(call: Call, system: User) -> Directory:
-    """Returns the catalog as the caller sees it."""
-    return Directory(call.catalog, system.catalog, call.node.members())
+    return Pieces(encoded, around)
 
 
 async def query(
@@ -67,8 +60,11 @@ async def query(
 ) -> web.Response:
     """Answers a query that may block. Its reply is encoded once for each change of what it finds."""
 
-    def look() -> Answer:
-        listing = find(directory_of(call, system))
-        return Answer(render(listing), index=listing.revision, keys=listing.keys)
+    members = tuple([member.peer for member in call.node.members()])
 
-    return await call.query(look, catalog=True, cached=True)
+    def look() -> Answer:
+        listing = find(Directory(call.catalog, system.catalog, members))
+        items = len(listing.instances)
+        return Answer(render(listing), index=listing.revision, keys=listing.keys, items=items)
+
+    return await call.query(look, catalog=True, cached=True, variant=members)

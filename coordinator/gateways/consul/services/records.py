@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from typing import Any
-
 import msgspec
 
 from coordinator.catalog.instances import Instance, portable_id
@@ -15,6 +13,10 @@ SERVERS = "consul"
 
 NODE_CHECK = "consul.node"
 """The alias by which the checks and the maintenance of a node count for its instances, in every interface."""
+
+
+Definition = dict[str, bool | int | float | str | list[str] | dict[str, list[str] | None] | None]
+"""Of a check that nobody runs. It has no more levels than Consul's."""
 
 
 class TaggedAddress(msgspec.Struct, frozen=True, rename="pascal"):
@@ -32,7 +34,7 @@ class OwnCheck(msgspec.Struct, frozen=True, omit_defaults=True):
     notes: str = ""
     type: str = ""
     """Empty: it was written to the catalog, and nobody runs it."""
-    definition: dict[str, Any] = {}
+    definition: Definition = {}
     """Of such a check, as it was sent."""
 
 

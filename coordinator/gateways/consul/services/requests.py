@@ -9,6 +9,7 @@ from msgspec import field
 from coordinator.gateways.consul.documents import Document
 from coordinator.gateways.consul.durations import Duration
 from coordinator.gateways.consul.errors import ConsulError
+from coordinator.gateways.consul.services.records import Definition
 
 _NONE = Duration(0)
 
@@ -128,7 +129,7 @@ class CatalogCheck(Document):
     notes: str = ""
     output: str = ""
     service_id: str = ""
-    definition: dict[str, Any] = field(default_factory=dict)
+    definition: Definition = field(default_factory=dict)
 
 
 class CatalogRegistration(Document):

@@ -84,9 +84,11 @@ class Consul:
 
 
 @contextlib.asynccontextmanager
-async def serving(limits=None, *, version=VERSION, **settings) -> AsyncIterator[Consul]:
+async def serving(
+    limits=None, *, timing=None, version=VERSION, **settings
+) -> AsyncIterator[Consul]:
     """`gateways`: the names of further ones to run. Other arguments are settings."""
-    async with Bus("ab", limits or Limits(), None, version=version) as bus:
+    async with Bus("ab", limits or Limits(), timing, version=version) as bus:
         consul = Consul(bus, **settings)
         connector = aiohttp.TCPConnector(limit=0)
         async with consul.hosted, aiohttp.ClientSession(connector=connector) as consul.client:

@@ -6,7 +6,7 @@ import pytest
 
 from coordinator.gateways.consul import blocking
 from coordinator.gateways.consul.blocking import Answer, Queries
-from coordinator.state.commands import Compact, Put, RevokeRole, Write
+from coordinator.state.commands import Compact, GrantRole, Put, RevokeRole, Write
 from tests.waiting import idle, until
 
 
@@ -134,3 +134,22 @@ async def test_a_stopping_node_sends_waiters_away(consul, block):
     (task,) = await block("kv/a")
     await consul.hosted.host.send_away()
     assert (await task).status == 500
+
+
+async def test_kept_answers_count_with_their_real_size(consul, answers, monkeypatch):
+    monkeypatch.setattr(blocking, "BODIES_SIZE_BYTES_MAX", 50_000)
+    check = {"TTL": "1h", "Notes": "x" * 30_000}
+    await consul.put("agent/service/register", {"Name": "web", "Check": check})
+    for number, made in ((1, 1), (1, 1), (2, 2), (2, 2), (1, 3)):
+        await consul.get(f"health/service/web?n={number}")
+        assert len(answers) == made
+
+
+async def test_a_wait_without_keys_ends_with_a_change_of_the_accounts(consul, block):
+    ann = await consul.user("ann")
+    await consul.put("kv/a/1", b"1", **await consul.user("root"))
+    (task,) = await block("kv/a/?keys", **ann)
+    await consul.put("kv/a/2", b"1", **await consul.user("root"))
+    await consul.change(GrantRole("ann", "root"))
+    await until(task.done)
+    assert task.result().json == ["a/1", "a/2"]

@@ -5,9 +5,9 @@ import base64
 
 import pytest
 
-from coordinator.gateways.consul import kv
+from coordinator.gateways.consul import blocking, kv
 from coordinator.gateways.consul.session_ids import session_in
-from coordinator.state.commands import Put, Write
+from coordinator.state.commands import AddUser, Put, Write
 from coordinator.state.consul.sessions import DELAYS
 from coordinator.state.machine import StateMachine
 from coordinator.state.model import Access
@@ -172,3 +172,19 @@ async def test_nothing_new_enters_the_log_during_an_upgrade(monkeypatch):
             assert refused.status == 500
             assert "when all members run a release that knows it" in refused.text
         assert (await consul.get("kv/a")).status == 404
+
+
+async def test_very_long_lists_are_sent_while_they_are_encoded(consul, monkeypatch):
+    for number in range(3):
+        await consul.put(f"kv/many/{number}", b"x" * 200_000)
+    requests = [
+        ("GET", "kv/many?recurse&index=1"),
+        ("GET", "kv/many?recurse&pretty"),
+        ("PUT", "txn", steps(("get-tree", "many"))),
+    ]
+    whole = [(await consul.ask(*request)).json for request in requests]
+    await consul.change(AddUser("ann"))  # It drops the kept answer.
+    monkeypatch.setattr(blocking, "WHOLE_SIZE_BYTES_MAX", 500_000)
+    for request, expected in zip(requests * 2, whole * 2, strict=True):
+        reply = await consul.ask(*request)
+        assert (reply.headers.get("Transfer-Encoding"), reply.json) == ("chunked", expected)

@@ -6,6 +6,7 @@ from dataclasses import replace
 import pytest
 
 from coordinator.catalog.registration import Registration, deregister, register
+from coordinator.consensus.interface import AddLearner
 from coordinator.gateways.consul.callers import Proxies
 from coordinator.state.model import Access
 from tests.unit.checks.stage import target
@@ -191,3 +192,28 @@ async def test_filters_have_limits(consul):
             query = "".join(f"%{byte:02x}" for byte in expression.encode())
             answer = await consul.get(f"health/service/web?filter={query}")
             assert answer.status == status and (status != 200 or len(answer.json) == 1), expression
+
+
+async def test_the_definition_of_a_check_is_flat(consul):
+    """Levels would multiply the size of every reply with `pretty`."""
+    flat = {"HTTP": "a", "Header": {"A": ["b"]}, "Interval": 5, "TLSSkipVerify": False, "B": None}
+    for definition, status in ((flat, 200), ({"a": [[[]]]}, 400)):
+        body = {"Node": "n", "Address": "a", "Check": {"Name": "c", "Definition": definition}}
+        assert (await consul.put("catalog/register", body)).status == status
+    assert (await consul.get("health/node/n")).json[0]["Definition"] == flat
+
+
+async def test_the_index_of_a_user_rises_when_its_service_is_gone(consul):
+    await put(consul, "agent/maintenance?enable=true", **B)
+    await put(consul, REGISTER, WEB, **A)
+    ann = await consul.user("ann", b"/services/web/", b"/services/consul-nodes/")
+    before = await consul.get("catalog/services", **ann)
+    await put(consul, "agent/service/deregister/web", **A, **ann)
+    after = await consul.get("catalog/services", **ann)
+    assert after.json == {} and after.index > before.index
+
+
+async def test_the_service_of_the_members_follows_them(consul):
+    assert len((await consul.get("catalog/service/consul")).json) == 2
+    await consul.node.change_members(AddLearner(3, "c", "c:1"), force=False, deadline=soon())
+    assert len((await consul.get("catalog/service/consul")).json) == 3
