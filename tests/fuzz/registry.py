@@ -5,6 +5,7 @@ from __future__ import annotations
 from tests.fuzz import (
     calls,
     consul_filters,
+    consul_requests,
     documents,
     engines,
     eureka,
@@ -35,6 +36,7 @@ TARGETS: list[Target] = [
     *redis_requests.TARGETS,
     *consul_filters.TARGETS,
     *webhooks.TARGETS,
+    *consul_requests.TARGETS,
     *eureka.TARGETS,
     *zookeeper_requests.TARGETS,
 ]

@@ -24,7 +24,14 @@ from tests.thoroughness import share
 from tests.unit.consensus.faults import FaultDisk
 
 ROOT = Path(__file__).resolve().parents[2]
-EXAMPLES = {"engine": 20, "node": 25, "state": 60, "entry": 60, "connection": 60}
+EXAMPLES = {
+    "engine": 20,
+    "node": 25,
+    "consul_request": 25,
+    "state": 60,
+    "entry": 60,
+    "connection": 60,
+}
 SECONDS = int(os.environ.get("FUZZ_SECONDS", "30"))
 """For how many seconds of processor time each target is fuzzed with coverage."""
 TIMEOUT_S = 8 * SECONDS + 60
