@@ -12,6 +12,7 @@ from collections.abc import Iterator, Sequence
 from typing import Any
 
 from coordinator.gateways.zookeeper.protocol import Error, Op
+from coordinator.gateways.zookeeper.sessions import ATTEMPT_S, GIVE_UP_AFTER
 from coordinator.state.results import Stat
 from tests.zookeeper import messages
 from tests.zookeeper.differential.peers import SESSION_TIMEOUT_MS_MAX
@@ -21,6 +22,7 @@ from tests.zookeeper.messages import fields, long
 
 SHORT_TIMEOUT_MS = 4_000
 POLL_S = 0.25
+CLOSED = asyncio.IncompleteReadError, ConnectionError
 SYNC = Op.SYNC, fields(b"/")
 
 Trace = list[list[Any]]
@@ -89,7 +91,15 @@ class Run:
 
     async def _connect(self, session: Session) -> int:
         self._connections += 1
-        return await session.connect(self._addresses[self._connections % len(self._addresses)])
+        address = self._addresses[self._connections % len(self._addresses)]
+        while True:
+            began_s = time.monotonic()
+            try:
+                return await session.connect(address)
+            except CLOSED:
+                # A node closes the connection if its leader has not answered in time.
+                if time.monotonic() - began_s < 0.9 * ATTEMPT_S:
+                    raise
 
     async def _expire(self, step: Expire) -> list[Any]:
         session, observer = (
@@ -102,6 +112,11 @@ class Run:
             received = [await self._connect(session)]
             received += await session.ask(messages.create(sign, flags=1), *step.requests)
             received += await self._catch_up()
+        except CLOSED:
+            # A node disconnects a client before its session can expire.
+            if time.monotonic() - began_s > SHORT_TIMEOUT_MS / 1000 * GIVE_UP_AFTER * 0.9:
+                raise TooSlow from None
+            raise
         finally:
             if time.monotonic() - began_s > SHORT_TIMEOUT_MS / 1000 * 0.9:
                 raise TooSlow
