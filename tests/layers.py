@@ -74,7 +74,7 @@ PACKAGES = {
         "argon2 msgspec",
     ),
     "catalog": allow(
-        f"errors settings.core node.expiry state.machine state.view {NODE}",
+        f"errors settings.core node.expiry state.machine state.past state.view work {NODE}",
         "msgspec structlog coordinator_client._shared.service_rules coordinator_client._shared.validation",
     ),
     "checks": allow(
@@ -127,7 +127,7 @@ PACKAGES = {
         "msgspec prometheus_client structlog",
     ),
     "gateways.rest": allow(
-        f"metrics.measures net.http access audit.entries {GATEWAY}",
+        f"metrics.measures net.http access audit {GATEWAY}",
         "aiohttp msgspec coordinator_client._shared.service_rules "
         "coordinator_client._shared.configuration.text coordinator_client._shared.files.json_text",
     ),

@@ -63,6 +63,9 @@ class UserCatalog:
         names = self._catalog.services()
         return names if self.shows(EVERY) else tuple(filter(self.shows, names))
 
+    def emptied(self) -> list[str]:
+        return list(filter(self.shows, self._catalog.emptied()))
+
     def service(self, name: str) -> tuple[Instance, ...]:
         return self._catalog.service(name) if self.shows(name) else ()
 

@@ -203,6 +203,18 @@ class UserNode:
                     raise self._refusal(denial(self._user, need), _not_own(), CLIENT.get())
             raise self._refusal(denial_of_sessions(self._user, [id]), _not_own(), CLIENT.get())
 
+    def may_use_session(self, id: int) -> bool:
+        """Returns whether the user may end a session, or add keys to it. Unlike a refusal, this is not recorded."""
+        state, rights = self._node.state, self.rights
+        if rights.root or (session := state.session(id)) is None:
+            return True
+        return may_use(rights, self._user, session, state.session_keys(id))
+
+    def readable_keys_of(self, id: int) -> Iterator[bytes]:
+        """Yields those keys of a session that the user may read, ascending."""
+        rights, keys = self.rights, self._node.state.session_keys(id)
+        return (key for key in keys if rights.allow(Need(Access.READ, key, key + b"\0")))
+
     def require_root(self) -> None:
         """Raises RequestError unless the user has the role root, or authentication is off."""
         if not self.rights.root:
@@ -624,9 +636,7 @@ class UserState:
         return self._node.state.session_keys(id)
 
     def session_key_count(self, id: int) -> int:
-        rights = self._user.rights
-        keys = self._node.state.session_keys(id)
-        return sum(rights.allow(Need(Access.READ, key, key + b"\0")) for key in keys)
+        return sum(1 for _ in self._user.readable_keys_of(id))
 
     def batches(self, first_revision: int, limit: int) -> Sequence[Batch] | Failure:
         self._user.require_root()

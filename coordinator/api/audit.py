@@ -7,7 +7,6 @@ from coordinator.api import render
 from coordinator.audit.entries import Entry
 from coordinator.audit.files import Query
 from coordinator.audit.log import AuditLog
-from coordinator.errors import RequestError, Status
 from coordinator.net.rpc import Call
 from coordinator_client.pb import auth_pb2 as pb
 from coordinator_client.pb import common_pb2
@@ -33,11 +32,7 @@ class AuditSearch:
             header=render.header(self._node, local=True), next_position=request.position
         )
         for _ in range(PARTS_MAX):
-            try:
-                page = await self._log.search(query, response.next_position)
-            except OSError as error:
-                reason = f"can't read the audit log: {error.strerror or error}"
-                raise RequestError(Status.INTERNAL, "AUDIT_LOG_UNREADABLE", reason) from None
+            page = await self._log.search(query, response.next_position)
             response.entries.extend(map(entry_message, page.entries))
             response.damaged_lines += page.damaged
             response.next_position = page.position

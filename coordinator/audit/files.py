@@ -7,6 +7,7 @@ harm if an operator moves or deletes it.
 from __future__ import annotations
 
 import contextlib
+import io
 import os
 import re
 import zlib
@@ -45,12 +46,15 @@ class Query(msgspec.Struct, frozen=True):
     prefix: bytes = b""
     """Entries about keys with this prefix; empty: all, also those about no key."""
     since_ms: int = 0
+    kind: str = ""
+    """Entries of this kind of event; empty: of all."""
 
     def matches(self, entry: Entry) -> bool:
         """Returns whether an entry is wanted."""
         event = entry.event
         return (
             entry.time_ms >= self.since_ms
+            and (not self.kind or self.kind == event.kind)
             and (not self.user or self.user == event.user or ("user", self.user) in event.details)
             and (not self.prefix or self._touches(event.key, event.end))
         )
@@ -192,6 +196,33 @@ class AuditFiles:
                         return Page(found, f"{_mark(file)}-{file.tell()}", damaged)
         return Page(found, "", damaged)
 
+    def search_back(self, query: Query, limit: int, position: str = "") -> Page:
+        """Like `search`, but from the end of the log to its beginning, and for at most `limit` entries."""
+        found: list[Entry] = []
+        damaged = 0
+        with contextlib.ExitStack() as stack:
+            files = [stack.enter_context(file) for file in self._files()]
+            for file, end in _back_from(files, position):
+                start = max(end - READ_SIZE_BYTES, 0)
+                lines = io.BytesIO(os.pread(file.fileno(), end - start, start)).readlines()
+                # The first one may be the end of a line, which the next part has whole.
+                for line in reversed(lines[1:] if start and len(lines) > 1 else lines):
+                    try:
+                        entry = decode_entry(line)
+                    except ValueError:
+                        damaged += line != b"\n"
+                    else:
+                        if query.matches(entry):
+                            if len(found) == limit:
+                                return Page(found, f"{_mark(file)}-{end}", damaged)
+                            found.append(entry)
+                    end -= len(line)
+                if start and lines:
+                    return Page(found, f"{_mark(file)}-{end}", damaged)
+                if file is not files[0]:
+                    return Page(found, f"{_mark(file)}-0", damaged)
+        return Page(found, "", damaged)
+
     def _files(self) -> Iterator[BinaryIO]:
         """Opens all files, the oldest first."""
         old = (self._old(number) for number in range(self._files_max - 1, 0, -1))
@@ -218,6 +249,21 @@ def _portions(entries: Sequence[Entry]) -> Iterator[bytes]:
 def _mark(file: BinaryIO) -> int:
     """Returns a number that identifies a file."""
     return zlib.crc32(os.pread(file.fileno(), HEAD_SIZE_BYTES, 0))
+
+
+def _back_from(files: Sequence[BinaryIO], position: str) -> Iterator[tuple[BinaryIO, int]]:
+    """Yields the files with content before a position, the newest first, each with the size of that content.
+
+    If the file of the position was deleted, so were all older ones.
+    """
+    found = _POSITION.fullmatch(position)
+    reached = not position
+    for file in reversed(files):
+        size = os.fstat(file.fileno()).st_size
+        if not reached and found is not None and str(_mark(file)) == found[1]:
+            reached, size = True, min(size, int(found[2]))
+        if reached and size:
+            yield file, size
 
 
 def _from(files: Sequence[BinaryIO], position: str) -> Sequence[BinaryIO]:

@@ -12,12 +12,14 @@ import time
 from collections import defaultdict
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
+from functools import partial
 from pathlib import Path
 
 import msgspec
 
 from coordinator.audit.entries import CHANGE, FURTHER, LOST, Entry, Event
 from coordinator.audit.files import AuditFiles, Page, Query
+from coordinator.errors import RequestError, Status
 from coordinator.settings.core import Limits
 
 PERIOD_S = 60.0
@@ -125,8 +127,24 @@ class AuditLog:
             if self._writing is not None:
                 # When it ends, the rest of the queue is written, and that before the thread begins to search.
                 await asyncio.wait({self._writing})
-        loop = asyncio.get_running_loop()
-        return await loop.run_in_executor(self._thread, self._files.search, query, position)
+        return await self._read(partial(self._files.search, query, position))
+
+    async def search_back(self, query: Query, limit: int, position: str = "") -> Page:
+        """Returns the newest matching entries before a position; see `AuditFiles.search_back`.
+
+        Repeats of this period are missing: a client that polls would otherwise end each period early.
+        """
+        if self._writing is not None:
+            await asyncio.wait({self._writing})
+        return await self._read(partial(self._files.search_back, query, limit, position))
+
+    async def _read(self, search: Callable[[], Page]) -> Page:
+        """Runs a search on the thread. Raises RequestError."""
+        try:
+            return await asyncio.get_running_loop().run_in_executor(self._thread, search)
+        except OSError as error:
+            reason = f"can't read the audit log: {error.strerror or error}"
+            raise RequestError(Status.INTERNAL, "AUDIT_LOG_UNREADABLE", reason) from None
 
     async def close(self) -> None:
         """Writes the remaining entries."""

@@ -87,6 +87,11 @@ class Catalog:
         """Returns the names of all services that have an instance or a proxy, ascending."""
         return self._index.services()
 
+    def emptied(self) -> list[str]:
+        """Returns the services that ceased to exist since compaction and since this node started, ascending."""
+        compacted = self._node.state.compacted_revision
+        return sorted(name for name, at in self._index.emptied.items() if at > compacted)
+
     def service(self, name: str) -> tuple[Instance, ...]:
         """Returns all instances of a service, healthy or not, in order of registration; empty: no such service.
 

@@ -20,6 +20,9 @@ from coordinator.catalog.instances import (
 from coordinator.catalog.service_settings import NO_SETTINGS, ServiceSettings, parse_settings
 from coordinator.state.model import KeyValue
 
+EMPTIED_MAX = 1_000
+"""Services that are remembered after they have lost their last instance."""
+
 
 class _Service:
     """The keys of one service. There may be only states, results or settings; then the service does not exist."""
@@ -56,6 +59,8 @@ class Index:
         self._names: dict[str, None] = {}
         """Services with an instance or a proxy."""
         self._names_listed: tuple[str, ...] | None = None
+        self.emptied: dict[str, int] = {}
+        """The services that ceased to exist last, each with the revision of that; the oldest first."""
         self._addresses: dict[bytes, dict[tuple[str, str], None]] = {}
         self._nodes: dict[str, dict[tuple[str, str], None]] = {}
         self._checked: dict[tuple[str, str], None] = {}
@@ -230,8 +235,12 @@ class Index:
             self._names_listed = None
             if service.present:
                 self._names[name] = None
+                self.emptied.pop(name, None)
             else:
                 del self._names[name]
+                self.emptied[name] = service.revision
+                if len(self.emptied) > EMPTIED_MAX:
+                    del self.emptied[next(iter(self.emptied))]
         needed = service.present or service.states or service.results
         if not needed and service.settings is NO_SETTINGS:
             del self._services[name]

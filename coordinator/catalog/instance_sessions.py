@@ -81,6 +81,11 @@ async def close_if_unused(node: Node, service: str, id: str, session: int, deadl
         await close_session(node, signed_id(found.id), deadline)
 
 
+def is_kept_by_instance(node: Node, service: str, id: str, session: int) -> bool:
+    """Returns whether a session was opened for an instance whose program doesn't hold it; see `session_for`."""
+    return _own_session(node, service, id, session) is not None
+
+
 def _own_session(node: Node, service: str, id: str, session: int) -> Session | None:
     found = node.state.session(session_id(session))
     return found if found is not None and dict(found.metadata) == _metadata(service, id) else None

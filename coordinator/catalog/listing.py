@@ -31,6 +31,9 @@ class InstanceFilter:
     healthy: bool = False
     tag: str = ""
     zone: str = ""
+    status: str = ""
+    text: str = ""
+    """A part of the id or the address, in lower case."""
 
     def __call__(self, instance: Instance | None) -> bool:
         """Returns whether the instance exists and matches."""
@@ -39,6 +42,8 @@ class InstanceFilter:
             and (not self.healthy or instance.healthy)
             and (not self.tag or self.tag in instance.tags)
             and (not self.zone or self.zone == instance.zone)
+            and (not self.status or self.status == instance.state.status)
+            and (not self.text or self.text in f"{instance.full_id} {instance.address}".lower())
         )
 
 
@@ -48,6 +53,7 @@ class Summary(NamedTuple):
     name: str
     instances: int
     healthy: int
+    warning: int
 
 
 @dataclass(frozen=True)
@@ -80,11 +86,12 @@ async def list_services(catalog: Services, limits: Limits, token: str, limit: in
     found = [(name, catalog.service(name)) for name in wanted]
     summaries = []
     for name, instances in found:
-        healthy = 0
+        healthy = warning = 0
         for part in _slices(instances):
             healthy += sum(instance.healthy for instance in part)
+            warning += sum(instance.state.status == "warning" for instance in part)
             await asyncio.sleep(0)
-        summaries.append(Summary(name, len(instances), healthy))
+        summaries.append(Summary(name, len(instances), healthy, warning))
     return Page(revision, summaries, wanted[-1] if start + len(wanted) < len(names) else "")
 
 

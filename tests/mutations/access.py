@@ -55,6 +55,27 @@ MUTATIONS = [
         ORDER,
     ),
     Mutation(
+        "locks-are-listed-only-for-those-who-may-read-them",
+        "coordinator/gateways/rest/locks.py",
+        " or node.rights.missing(read) is not None:",
+        ":",
+        "tests/unit/gateways/rest/test_users.py",
+    ),
+    Mutation(
+        "only-root-reads-the-audit-log-over-http",
+        "coordinator/gateways/rest/audit.py",
+        "        call.node.require_root()\n",
+        "",
+        "tests/unit/gateways/rest/test_users.py",
+    ),
+    Mutation(
+        "only-root-asks-about-the-rights-of-others",
+        "coordinator/gateways/rest/users.py",
+        "if query.user != node.user:",
+        "if False:",
+        "tests/unit/gateways/rest/test_users.py",
+    ),
+    Mutation(
         "the-host-refuses-bodies-of-strangers",
         "coordinator/server/sites.py",
         "if request.body_exists and not public:",

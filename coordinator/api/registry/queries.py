@@ -64,7 +64,7 @@ class RegistryQueries:
             self._catalog, self._node.limits, request.page_token, request.limit
         )
         response = ListResponse(revision=page.revision, next_page_token=page.next)
-        for name, instances, healthy in page.items:
+        for name, instances, healthy, _ in page.items:
             response.services.add(name=name, instances=instances, healthy=healthy)
         return response
 

@@ -24,17 +24,23 @@ from coordinator.gateways.rest import (
     sessions,
     subtrees,
     transactions,
+    users,
     watch,
 )
+from coordinator.gateways.rest.audit import AuditReader
 from coordinator.gateways.rest.calls import STALE, HttpCall
 from coordinator.gateways.rest.endpoints import PREFIX, Endpoint, Reply, read_document, read_query
 from coordinator.gateways.rest.failures import failure
+from coordinator.gateways.rest.instance_details import InstanceReader
 from coordinator.gateways.rest.live import LiveFigures
+from coordinator.gateways.rest.locks import LockReader
 from coordinator.gateways.rest.openapi import Description
 from coordinator.gateways.rest.search import Search
+from coordinator.state.model import SYSTEM
 
 ENDPOINTS = (
     *accounts.ENDPOINTS,
+    *users.ENDPOINTS,
     *keys.ENDPOINTS,
     *ranges.ENDPOINTS,
     *watch.ENDPOINTS,
@@ -87,6 +93,9 @@ class RestGateway:
         host.task("live figures", live.run)
         self._offered: list[Endpoint] = []
         self.add((*ENDPOINTS, *Search().endpoints, *live.endpoints))
+        system = host.acting_as(SYSTEM).node
+        for reader in (InstanceReader(system), LockReader(system), AuditReader(host.audit)):
+            self.add(reader.endpoints)
         # Paths are matched here, as aiohttp decodes them first: then `%2F` and `/` would be the same in names.
         self.site.open_route("*", PREFIX + r"{path:(?:/[\s\S]*)?}", self._answer)
 

@@ -2,14 +2,14 @@
 
 from __future__ import annotations
 
-from typing import Annotated
+from typing import Annotated, Literal
 
-from msgspec import Meta
+from msgspec import UNSET, Meta, Struct, UnsetType
 
 from coordinator.access.user_catalog import keys_of
 from coordinator.catalog.encoding import check_service_field
 from coordinator.errors import invalid
-from coordinator.gateways.rest.values import Revision
+from coordinator.gateways.rest.values import Revision, shown
 from coordinator.node.requests import check_key
 from coordinator.settings.core import Limits
 from coordinator.state.commands import Selector
@@ -24,12 +24,38 @@ AtRevision = Annotated[Revision, Meta(description="Read the state at this revisi
 Local = Annotated[
     bool, Meta(description="Read what this node knows without asking others; may be outdated.")
 ]
+Search = Annotated[
+    str, Meta(max_length=512, description="Only those with this text, whatever its case.")
+]
 Wait = Annotated[
     int, Meta(ge=0, le=WAIT_S_MAX, description="Wait for a change, up to this many seconds.")
 ]
 ValueLimit = Annotated[
     int, Meta(ge=0, description="Cut values that are longer than this many bytes.")
 ]
+
+
+class SelectedKeys(Struct, kw_only=True):
+    """Some keys, for people: bytes that are not UTF-8 are escaped."""
+
+    kind: Annotated[
+        Literal["key", "prefix", "range"],
+        Meta(description="Only `key`, all that begin with it, or all from it on."),
+    ]
+    key: str
+    end: (
+        Annotated[str, Meta(description="The first key after a range; missing: it has no end.")]
+        | UnsetType
+    ) = UNSET
+
+
+def describe_keys(key: bytes, end: bytes | None) -> SelectedKeys:
+    """Returns the keys of a `Selector` with these fields."""
+    if end is None:
+        return SelectedKeys(kind="key", key=shown(key))
+    if end == with_prefix(key).end:
+        return SelectedKeys(kind="prefix", key=shown(key))
+    return SelectedKeys(kind="range", key=shown(key), end=shown(end) or UNSET)
 
 
 def one_key(limits: Limits, name: bytes) -> bytes:

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
-from functools import partial
+from collections import Counter
+from collections.abc import Callable, Sequence
+from functools import cache, partial
 from typing import Annotated
 
 import msgspec
@@ -10,11 +12,11 @@ from aiohttp import web
 from msgspec import UNSET, Meta, Struct, UnsetType
 
 from coordinator.access.user_catalog import keys_of
-from coordinator.catalog import instances, listing
+from coordinator.catalog import instances, listing, past
 from coordinator.catalog.encoding import (
     check_service_field,
+    checks_prefix,
     definition_key,
-    definitions_prefix,
     state_key,
 )
 from coordinator.gateways.kit.long_polls import wait_for_change
@@ -22,12 +24,16 @@ from coordinator.gateways.rest.calls import HttpCall
 from coordinator.gateways.rest.conditions import Conditions
 from coordinator.gateways.rest.endpoints import Endpoint, Reply
 from coordinator.gateways.rest.ranges import HasNext, Limit, Next, position_of, token_of
-from coordinator.gateways.rest.selection import Local, Wait
+from coordinator.gateways.rest.selection import Local, Search, Wait
 from coordinator.gateways.rest.values import Id, signature
+from coordinator.state.commands import DeleteRange, Put, Selector, Txn
 from coordinator.state.model import KeyValue, signed_id
 from coordinator.state.view import with_prefix
+from coordinator.work.steps import Pace
 
-REMOVALS_SHOWN = 10
+VALUES_COUNTED_MAX = 10_000
+"""Different zones, and different tags, that are counted of one service."""
+VALUES_SHOWN = 200
 
 
 class ServicesQuery(Struct, kw_only=True):
@@ -46,6 +52,7 @@ class Summary(Struct, kw_only=True):
     healthy: Annotated[
         int, Meta(description="The number of instances that are passing or warning.")
     ]
+    warning: Annotated[int, Meta(description="How many of these are warning.")]
 
 
 class Services(Struct, kw_only=True):
@@ -53,22 +60,33 @@ class Services(Struct, kw_only=True):
 
     revision: int
     services: list[Summary]
+    emptied: Annotated[
+        list[str],
+        Meta(
+            description="On the first page: services whose last instance was removed since compaction, and since "
+            "this node started; the last 1000."
+        ),
+    ]
     next: HasNext | UnsetType = UNSET
 
 
 async def list_services(call: HttpCall, query: ServicesQuery) -> Services:
     """Returns all services, a page at a time."""
     catalog, token = call.caller.catalog, _page_token(query.next)
-    await listing.catch_up(call.node, catalog, call.deadline_s(), local=query.local)
+    await catch_up(call, local=query.local)
     page = await listing.list_services(catalog, call.node.limits, token, query.limit)
     return Services(
         revision=page.revision,
-        services=[
-            Summary(name=each.name, instances=each.instances, healthy=each.healthy)
-            for each in page.items
-        ],
+        services=[Summary(**each._asdict()) for each in page.items],
+        emptied=[] if token else catalog.emptied(),
         next=_next(page.next),
     )
+
+
+async def catch_up(call: HttpCall, *, local: bool = False) -> None:
+    """Like `HttpCall.read`, for the catalog."""
+    await call.read(local=local)
+    await listing.catch_up(call.node, call.caller.catalog, call.deadline_s(), local=True)
 
 
 def _page_token(next: str | None) -> str:
@@ -122,12 +140,19 @@ class Instance(Struct, kw_only=True):
     registered: Annotated[str | None, Meta(description="When it registered last.")]
     state_set: Annotated[str | None, Meta(description="When its state was set last.")]
     state_author: Annotated[str | None, Meta(description="By which user.")]
+    may_set_state: (
+        Annotated[bool, Meta(description="With `overview`: whether the user may do that.")]
+        | UnsetType
+    ) = UNSET
+    may_remove: Annotated[bool, Meta(description="Likewise.")] | UnsetType = UNSET
 
 
 class Removal(Struct, kw_only=True):
     """An instance that is gone."""
 
     id: str
+    address: str | None
+    port: int | None
     time: str | None
     cause: Annotated[str, Meta(description="Such as `session_expired` or `deregistered`.")]
     author: Annotated[str | None, Meta(description="The user who removed it.")]
@@ -140,10 +165,27 @@ class ServiceQuery(Struct, kw_only=True):
     healthy: Annotated[bool, Meta(description="Only healthy instances.")] = False
     tag: Annotated[str, Meta(description="Only instances with this tag.")] = ""
     zone: Annotated[str, Meta(description="Only instances in this zone.")] = ""
+    state: Annotated[str, Meta(description="Only instances in this state.")] = ""
+    search: Search = ""
+    removed: Annotated[
+        int, Meta(ge=0, le=100, description="Return at most this many removed instances.")
+    ] = 10
+    overview: Annotated[
+        bool, Meta(description="Also count the instances, and say what the user may do with each.")
+    ] = False
     limit: Limit = 500
     next: Next | None = None
     wait: Wait = 0
     local: Local = False
+
+
+class Overview(Struct, kw_only=True):
+    """Numbers of instances. Only `matching` depends on the filters."""
+
+    matching: int
+    states: dict[str, int]
+    zones: Annotated[dict[str, int], Meta(description="The 200 most frequent ones.")]
+    tags: Annotated[dict[str, int], Meta(description="Likewise.")]
 
 
 class Service(Struct, kw_only=True):
@@ -152,11 +194,12 @@ class Service(Struct, kw_only=True):
     revision: int
     instances: list[Instance]
     removed: Annotated[list[Removal], Meta(description="The last ones, the newest first.")]
+    overview: Overview | UnsetType = UNSET
     next: HasNext | UnsetType = UNSET
 
 
 async def read_service(call: HttpCall, query: ServiceQuery) -> Reply[Service] | web.Response:
-    """Returns the instances of a service.
+    """Returns the instances of a service. `search` looks in ids and addresses.
 
     The ETag changes with each change of the service. With `wait` and the last ETag in If-None-Match, the reply comes
     when there is a change.
@@ -164,28 +207,34 @@ async def read_service(call: HttpCall, query: ServiceQuery) -> Reply[Service] | 
     query.service = check_service_field(query.service)
     conditions = Conditions.of(call.request)
     catalog, after = call.caller.catalog, listing.place_of(_page_token(query.next))
-    await listing.catch_up(call.node, catalog, call.deadline_s(), local=query.local)
+    await catch_up(call, local=query.local)
     if query.wait and conditions.known(catalog.revision_of(query.service)):
         await _wait(call, query, conditions)
-        await listing.catch_up(call.node, catalog, call.deadline_s(), local=True)
+        await catch_up(call, local=True)
     revision = catalog.revision_of(query.service)
     headers = {"ETag": f'"{revision}"'}
     if conditions.known(revision):
         return web.Response(status=304, headers=headers)
+    matches = listing.InstanceFilter(
+        query.healthy, query.tag, query.zone, query.state, query.search.lower()
+    )
+    everyone = catalog.service(query.service)
+    may_use = cache(call.node.may_use_session) if query.overview else None
     page = await listing.list_instances(
         catalog,
         call.node.limits,
         query.service,
-        listing.InstanceFilter(query.healthy, query.tag, query.zone),
+        matches,
         after,
         query.limit,
-        convert=partial(_instance, call),
+        convert=partial(describe, call, may_use=may_use),
         size_of=lambda instance: len(msgspec.json.encode(instance)),
     )
     service = Service(
         revision=page.revision,
         instances=page.items,
-        removed=_removals(call, query.service),
+        removed=await _removals(call, query.service, query.removed),
+        overview=await _count(call, everyone, matches) if query.overview else UNSET,
         next=_next(page.next),
     )
     return Reply(service, headers=headers)
@@ -203,11 +252,36 @@ async def _wait(call: HttpCall, query: ServiceQuery, conditions: Conditions) -> 
     await wait_for_change(call.node, keys, start, query.wait, waiting=waiting, is_news=is_news)
 
 
-def _instance(call: HttpCall, found: instances.Instance) -> Instance:
+async def _count(
+    call: HttpCall, everyone: Sequence[instances.Instance], matches: listing.InstanceFilter
+) -> Overview:
+    states, zones, tags = Counter[str](), Counter[str](), Counter[str]()
+    matching, pace = 0, Pace(call.node.user)
+    for instance in everyone:
+        matching += matches(instance)
+        states[instance.state.status] += 1
+        for counts, values in ((zones, (instance.zone,)), (tags, set(instance.tags))):
+            for value in values:
+                if value and (value in counts or len(counts) < VALUES_COUNTED_MAX):
+                    counts[value] += 1
+        if pace.due:
+            await pace.pause()
+    return Overview(
+        matching=matching,
+        states=states,
+        zones=dict(zones.most_common(VALUES_SHOWN)),
+        tags=dict(tags.most_common(VALUES_SHOWN)),
+    )
+
+
+def describe(
+    call: HttpCall, found: instances.Instance, may_use: Callable[[int], bool] | None = None
+) -> Instance:
+    """Returns an instance for a reply. With `may_use`, see `UserNode.may_use_session`: also what the user may do."""
     state = call.node.state
     definition = state.get(definition_key(found.service, found.id))
     author, time = _signature(state.get(state_key(found.service, found.id)))
-    return Instance(
+    described = Instance(
         id=found.full_id,
         address=found.address,
         port=found.port,
@@ -234,6 +308,15 @@ def _instance(call: HttpCall, found: instances.Instance) -> Instance:
         state_set=time,
         state_author=author,
     )
+    if may_use is not None:
+        names, missing = (found.service, found.id), call.node.rights.missing
+        keys = map(Selector, (definition_key(*names), state_key(*names)))
+        removal = tuple(map(DeleteRange, (*keys, with_prefix(checks_prefix(*names)))))
+        described.may_remove = missing(Txn((), removal)) is None
+        # The state belongs to the session of the instance.
+        put = Put(state_key(*names), b"")
+        described.may_set_state = missing(put) is None and may_use(found.session)
+    return described
 
 
 def _signature(kv: KeyValue | None) -> tuple[str | None, str | None]:
@@ -242,13 +325,20 @@ def _signature(kv: KeyValue | None) -> tuple[str | None, str | None]:
     return author or None, time or None
 
 
-def _removals(call: HttpCall, service: str) -> list[Removal]:
-    prefix = definitions_prefix(service)
+async def _removals(call: HttpCall, service: str, limit: int) -> list[Removal]:
     found = []
-    for kv, cause in call.node.state.deletions(with_prefix(prefix), REMOVALS_SHOWN):
+    async for id, last, (kv, cause) in past.removals(call.node, service, limit, call.node.user):
         author, time = _signature(kv)
-        id = kv.key[len(prefix) :].decode(errors="replace")
-        found.append(Removal(id=id, time=time, cause=cause.name.lower(), author=author))
+        found.append(
+            Removal(
+                id=id if last is None else last.full_id,
+                address=None if last is None else last.address,
+                port=None if last is None else last.port,
+                time=time,
+                cause=cause.name.lower(),
+                author=author,
+            )
+        )
     return found
 
 

@@ -2,19 +2,32 @@
 
 from __future__ import annotations
 
+import asyncio
+from itertools import islice
 from typing import Annotated
 
+import msgspec
 from msgspec import UNSET, Meta, Struct, UnsetType
 
 from coordinator.errors import RequestError, Status, invalid
 from coordinator.gateways.rest.calls import HttpCall
 from coordinator.gateways.rest.endpoints import Endpoint, Reply
 from coordinator.gateways.rest.ranges import HasNext, Limit, Next
-from coordinator.gateways.rest.selection import Local
-from coordinator.gateways.rest.values import Id, session_of
+from coordinator.gateways.rest.selection import Local, Search
+from coordinator.gateways.rest.values import Entry, Id, entry, session_of, shown
 from coordinator.node import client_sessions
+from coordinator.node.messages import ONLY_LOOK
 from coordinator.state import model
-from coordinator.state.model import session_id, signed_id
+from coordinator.state.model import SYSTEM, SYSTEM_NAME, session_id, signed_id
+from coordinator.work.steps import Pace
+
+BATCH = 1_000
+"""Sessions that are taken from the state at a time."""
+LEADER_S = 2.0
+"""How long the leader may take to say how long a session has left."""
+KEYS_SHOWN = 100
+SORTED_KEYS_MAX = 1_000
+"""A list names no key of a session with more, as finding the first one means to sort them."""
 
 TtlSeconds = Annotated[float, Meta(gt=0, le=1e9)]
 
@@ -22,6 +35,7 @@ TtlSeconds = Annotated[float, Meta(gt=0, le=1e9)]
 class SessionsQuery(Struct, kw_only=True):
     """Parameters for listing sessions."""
 
+    search: Search = ""
     limit: Limit = 500
     next: Next | None = None
     local: Local = False
@@ -32,8 +46,25 @@ class Session(Struct, kw_only=True):
 
     id: Id
     ttl_s: float
+    user: Annotated[str, Meta(description="Who opened it, if that is known.")] | UnsetType = UNSET
     metadata: dict[str, str]
     keys: Annotated[int, Meta(description="The number of its keys.")]
+    first_key: (
+        Annotated[str, Meta(description="For people; missing if it has none or over 1000.")]
+        | UnsetType
+    ) = UNSET
+
+
+class SessionDetails(Session, kw_only=True):
+    """A session with its keys. Of another user's, only root sees `user`, `metadata` and keys that it may not read."""
+
+    disconnect_grace_s: float | None
+    left_s: Annotated[
+        float | None,
+        Meta(description="Until it expires without a keep-alive; null: no leader has said that."),
+    ]
+    owned: Annotated[list[Entry], Meta(description="Its first 100 keys, without values.")]
+    may_close: Annotated[bool, Meta(description="Whether the user may end it.")]
 
 
 class Sessions(Struct, kw_only=True):
@@ -73,12 +104,33 @@ class Closed(Struct, kw_only=True):
 
 
 async def list_sessions(call: HttpCall, query: SessionsQuery) -> Sessions:
-    """Returns the open sessions, a page at a time."""
+    """Returns the open sessions, a page at a time. `search` looks in ids, users, metadata and first keys."""
     after = 0 if query.next is None else _position(query.next)
     await call.read(local=query.local)
-    sessions, more = client_sessions.list_sessions(call.node, after, query.limit)
-    found = [_session(each, call.node.state.session_key_count(each.id)) for each in sessions]
-    return Sessions(sessions=found, next=found[-1].id if more and found else UNSET)
+    found, text, pace = list[Session](), query.search.lower(), Pace(call.node.user)
+    room = call.node.limits.range_reply_size_bytes_max
+    while True:
+        records, more = client_sessions.list_sessions(call.node, after, BATCH)
+        for record in records:
+            if pace.due:
+                await pace.pause()
+            session = _session(call, record)
+            if text and not _contains(session, text):
+                continue
+            room -= len(msgspec.json.encode(session))
+            if len(found) == query.limit or (found and room < 0):
+                return Sessions(sessions=found, next=found[-1].id)
+            found.append(session)
+        if not more:
+            return Sessions(sessions=found)
+        after = records[-1].id
+
+
+def _contains(session: Session, text: str) -> bool:
+    pairs = (f"{name}={value}" for name, value in session.metadata.items())
+    return (
+        text in "\n".join((session.id, session.user or "", session.first_key or "", *pairs)).lower()
+    )
 
 
 def _position(next: str) -> int:
@@ -88,13 +140,52 @@ def _position(next: str) -> int:
         raise invalid("next", "is not one that an earlier page came with") from None
 
 
-def _session(record: model.Session, key_count: int) -> Session:
+def _session(call: HttpCall, record: model.Session) -> Session:
+    count = call.node.state.session_key_count(record.id)
+    first = next(call.node.readable_keys_of(record.id), None) if count <= SORTED_KEYS_MAX else None
     return Session(
         id=str(signed_id(record.id)),
         ttl_s=record.ttl_ms / 1000,
+        user=_user_of(record) or UNSET,
         metadata=dict(record.metadata),
-        keys=key_count,
+        keys=count,
+        first_key=UNSET if first is None else shown(first),
     )
+
+
+def _user_of(record: model.Session) -> str:
+    return {SYSTEM: SYSTEM_NAME, model.DELETED: ""}.get(record.author, record.author)
+
+
+async def show_session(call: HttpCall, query: WhichSession) -> SessionDetails:
+    """Returns a session, its keys, and how long it has left."""
+    node, id = call.node, session_id(session_of(query.id))
+    node.require_user()
+    await call.read()
+    left_s = await _time_left(call, id)
+    if (record := node.state.session(id)) is None:
+        raise _not_found(signed_id(id))
+    owned = map(node.state.get, islice(node.readable_keys_of(id), KEYS_SHOWN))
+    grace_ms = record.disconnect_grace_ms
+    return SessionDetails(
+        **msgspec.structs.asdict(_session(call, record)),
+        disconnect_grace_s=None if grace_ms is None else grace_ms / 1000,
+        left_s=left_s,
+        owned=[entry(kv, keys_only=True) for kv in owned if kv is not None],
+        may_close=node.may_use_session(id),
+    )
+
+
+async def _time_left(call: HttpCall, id: int) -> float | None:
+    """Asks the leader how long a session has left; None: there is no quick answer."""
+    if call.node.cut_off.is_set():
+        return None
+    deadline = asyncio.get_running_loop().time() + LEADER_S
+    try:
+        (renewal,) = await call.node.keep_alive([id], deadline, [ONLY_LOOK])
+    except RequestError:
+        return None
+    return renewal.left_ms / 1000 if renewal.ttl_ms else None
 
 
 async def open_session(call: HttpCall, body: Opening) -> Reply[Alive]:
@@ -119,13 +210,17 @@ async def renew(call: HttpCall, session: int) -> Alive:
     """Keeps a session alive. Raises RequestError if it has ended."""
     (renewal,) = await call.node.keep_alive([session_id(session)], call.deadline_s())
     if not renewal.ttl_ms:
-        raise RequestError(
-            Status.NOT_FOUND,
-            "SESSION_NOT_FOUND",
-            f"there is no session {session}",
-            {"session": str(session)},
-        )
+        raise _not_found(session)
     return Alive(session=str(session), ttl_s=renewal.ttl_ms / 1000)
+
+
+def _not_found(session: int) -> RequestError:
+    return RequestError(
+        Status.NOT_FOUND,
+        "SESSION_NOT_FOUND",
+        f"there is no session {session}",
+        {"session": str(session)},
+    )
 
 
 def milliseconds(seconds: float) -> int:
@@ -136,6 +231,7 @@ def milliseconds(seconds: float) -> int:
 ENDPOINTS = (
     Endpoint("GET", "/sessions", list_sessions),
     Endpoint("POST", "/sessions", open_session, statuses=(201,)),
+    Endpoint("GET", "/sessions/{id}", show_session),
     Endpoint("POST", "/sessions/{id}/keepalive", keep_session_alive),
     Endpoint("DELETE", "/sessions/{id}", close_session),
 )

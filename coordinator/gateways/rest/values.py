@@ -53,6 +53,11 @@ def text_of(content: bytes) -> tuple[str | UnsetType, str | UnsetType]:
         return UNSET, base64.b64encode(content).decode()
 
 
+def shown(content: bytes) -> str:
+    """Returns bytes as text for people, with escapes for those that are not UTF-8."""
+    return content.decode(errors="backslashreplace")
+
+
 def shorten(value: bytes, size_max: int | None) -> bytes:
     """Returns the beginning of a value that is longer than this. Text is not cut within a character."""
     if size_max is None or len(value) <= size_max:

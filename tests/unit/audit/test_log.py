@@ -13,6 +13,7 @@ from typing import Any
 import pytest
 from structlog.testing import capture_logs
 
+from coordinator.audit import files as files_module
 from coordinator.audit import log as log_module
 from coordinator.audit.entries import (
     CHANGE,
@@ -49,6 +50,18 @@ def numbers(entries: Any) -> list[int]:
 def write(files: AuditFiles, *numbers: int, time_ms: int = 1_000) -> None:
     for number in numbers:
         assert files.write([Entry(change(number), time_ms + number)])
+
+
+def search_all_back(files: AuditFiles, query: Query, limit: int) -> tuple[list[int], int]:
+    """Returns the numbers of the entries, and how many lines are damaged."""
+    found, damaged, position = [], 0, ""
+    while True:
+        page = files.search_back(query, limit, position)
+        assert len(page.entries) <= limit
+        found += numbers(page.entries)
+        damaged, position = damaged + page.damaged, page.position
+        if not position:
+            return found, damaged
 
 
 def search_all(files: AuditFiles, query: Query | None = None) -> list[Entry]:
@@ -326,3 +339,29 @@ async def test_a_slow_disk_delays_nothing(tmp_path: Path, monkeypatch: pytest.Mo
     log.record(change(0))
     await log.close()
     released.set()
+
+
+@pytest.mark.parametrize("part_size", [150, 333, READ_SIZE_BYTES])
+@pytest.mark.parametrize("limit", [1, 7, 1000])
+def test_search_from_the_end(tmp_path: Path, monkeypatch, part_size: int, limit: int) -> None:
+    monkeypatch.setattr(files_module, "READ_SIZE_BYTES", part_size)
+    files = AuditFiles(tmp_path / "audit.log", SMALL)
+    assert search_all_back(files, Query(), limit) == ([], 0)
+    write(files, *range(60))
+    kept = numbers(search_all(files))[::-1]
+    assert 30 < len(kept) < 60 and search_all_back(files, Query(), limit) == (kept, 0)
+    assert search_all_back(files, Query(kind=DENIED), limit) == ([], 0)
+    with files.path.open("ab") as file:
+        file.write(b"x" * 400)
+    found, damaged = search_all_back(files, Query(), limit)
+    assert found == kept and damaged
+
+
+def test_search_from_the_end_continues_after_a_rotation(tmp_path: Path) -> None:
+    files = AuditFiles(tmp_path / "audit.log", SMALL)
+    write(files, *range(10))
+    position = files.search_back(Query(), 3).position
+    write(files, *range(10, 30))
+    assert numbers(files.search_back(Query(), 3, position).entries) == [6, 5, 4]
+    write(files, *range(30, 100))
+    assert files.search_back(Query(), 3, position) == ([], "", 0)

@@ -7,6 +7,8 @@ from typing import Any
 
 from coordinator.catalog import registration
 from coordinator.catalog.instances import parse_object
+from coordinator.gateways.rest import sessions
+from coordinator.state.commands import Compact
 from coordinator_client._services.instances import Instance as ClientInstance
 from tests.unit.gateways.rest.conftest import Rest
 from tests.waiting import until
@@ -31,7 +33,7 @@ async def test_register_keep_alive_drain_and_deregister(rest: Rest) -> None:
     (found,) = (await service(rest))["instances"]
     assert (found["state"], found["note"], found["healthy"]) == ("draining", "update", False)
     assert (await rest.get("/services")).json["services"] == [
-        {"name": "web", "instances": 1, "healthy": 0}
+        {"name": "web", "instances": 1, "healthy": 0, "warning": 0}
     ]
     gone = await rest.ask("DELETE", "/services/web/1")
     after = await service(rest)
@@ -169,10 +171,105 @@ async def test_sessions(rest: Rest) -> None:
     await rest.put(f"/keys/lock?session={id}", b"")
     assert (await rest.get("/keys/lock")).headers["X-Coordinator-Session"] == id
     assert (await rest.get("/sessions")).json["sessions"] == [
-        {"id": id, "ttl_s": 60, "metadata": {"for": "test"}, "keys": 1}
+        {"id": id, "ttl_s": 60, "metadata": {"for": "test"}, "keys": 1, "first_key": "/lock"}
     ]
     assert (await rest.ask("POST", f"/sessions/{id}/keepalive")).status == 200
     assert (await rest.ask("DELETE", f"/sessions/{id}")).json == {"revision": 3, "deleted": 1}
     assert (await rest.ask("POST", f"/sessions/{id}/keepalive")).reason == "SESSION_NOT_FOUND"
     assert (await rest.ask("DELETE", f"/sessions/{id}")).status == 404
     assert (await rest.ask("DELETE", "/sessions/x")).status == 400
+
+
+async def test_overview_and_the_filters_by_state_and_text(rest: Rest) -> None:
+    for id, state, zone in (("A", "warning", "a"), ("b", "up", "a"), ("c", "critical", "")):
+        fields = {"state": state, "zone": zone, "tags": ["all", id, id]}
+        await rest.put(f"/services/web/{id}", WEB | fields)
+    (summary,) = (await rest.get("/services")).json["services"]
+    assert summary == {"name": "web", "instances": 3, "healthy": 2, "warning": 1}
+    found = (await rest.get("/services/web?overview=true&zone=a&limit=1")).json
+    assert found["overview"] == {
+        "matching": 2,
+        "states": {"warning": 1, "passing": 1, "critical": 1},
+        "zones": {"a": 2},
+        "tags": {"all": 3, "A": 1, "b": 1, "c": 1},
+    }
+    for query, ids in (("state=critical", "c"), ("search=a", "A"), ("search=0.0.1", "Abc")):
+        found = (await rest.get(f"/services/web?{query}")).json
+        assert [each["id"] for each in found["instances"]] == list(ids)
+        assert "overview" not in found
+
+
+async def test_a_service_without_instances_is_listed_until_compaction(rest: Rest) -> None:
+    await rest.put("/services/web/host:1", WEB)
+    await rest.ask("DELETE", "/services/web/host:1")
+    assert (await rest.get("/services")).json["emptied"] == ["web"]
+    (removed,) = (await service(rest))["removed"]
+    assert (removed["id"], removed["address"], removed["port"]) == ("host:1", "10.0.0.1", 80)
+    await rest.put("/services/web/2", WEB)
+    assert (await rest.get("/services")).json["emptied"] == []
+    await rest.ask("DELETE", "/services/web/2")
+    assert len((await rest.get("/services/web?removed=1")).json["removed"]) == 1
+    await rest.node.propose(
+        Compact(rest.node.state.revision), asyncio.get_running_loop().time() + 5
+    )
+    assert (await rest.get("/services")).json["emptied"] == []
+    assert (await rest.get("/services/web/2")).reason == "INSTANCE_NOT_FOUND"
+
+
+async def test_an_instance_with_its_checks_and_changes(rest: Rest) -> None:
+    checks = {"db": {"kind": "ttl", "ttl_ms": 5000}, "web": {"kind": "http", "url": "/health"}}
+    await rest.put("/services/web/1", WEB | {"checks": checks})
+    for _ in range(2):
+        await rest.put("/keys/services/web/checks/1/db", {"state": "warning", "note": "slow"})
+    await rest.put("/services/web/1", WEB | {"checks": checks, "port": 81, "tags": ["new"]})
+    await rest.ask("POST", "/services/web/1/state", {"state": "draining", "reason": "update"})
+    found = (await rest.get("/services/web/1")).json
+    assert (found["interface"], found["key"]) == ("http", "/services/web/instances/1")
+    db, web = found["checks"]
+    assert (db["state"], db["output"], db["time"][:2]) == ("warning", "slow", "20")
+    assert (web["target"], web["interval_s"]) == ("http://10.0.0.1:81/health", 10)
+    await rest.ask("DELETE", "/keys/services/web/checks/1/db")
+    await rest.ask("DELETE", "/services/web/1")
+    await rest.put("/keys/services/web/checks/1/db", {"state": "passing", "note": "too late"})
+    found = (await rest.get("/services/web/1")).json
+    assert (found["instance"]["state"], found["instance"]["port"]) == ("removed", 81)
+    assert (found["interface"], found["checks"]) == (None, [])
+    assert "may_remove" not in found["instance"]
+    for change in found["changes"]:
+        del change["time"], change["revision"]
+    assert found["changes"] == [
+        {"kind": "removed", "cause": "deregistered"},
+        {"kind": "check", "check": "db", "state": "critical", "note": "nothing is reported"},
+        {"kind": "state", "state": "draining", "note": "update"},
+        {"kind": "changed", "fields": ["port", "tags"]},
+        {"kind": "check", "check": "db", "state": "warning", "note": "slow"},
+        {"kind": "registered"},
+    ]
+
+
+async def test_an_invalid_definition_is_no_instance(rest: Rest) -> None:
+    await rest.put("/keys/services/web/instances/1", b"\xff")
+    assert (await rest.get("/services/web/1")).status == 404
+    assert (await rest.get("/services/web/%201")).status == 400
+    await rest.ask("DELETE", "/keys/services/web/instances/1")
+    (removed,) = (await service(rest))["removed"]
+    assert (removed["id"], removed["address"]) == ("1", None)
+
+
+async def test_sessions_are_searched_and_shown(rest: Rest, monkeypatch) -> None:
+    monkeypatch.setattr(sessions, "BATCH", 2)
+    ids = []
+    for number in range(7):
+        wanted = {"ttl_s": 60, "metadata": {"Odd": str(number % 2)}}
+        ids.append((await rest.ask("POST", "/sessions", wanted)).json["session"])
+    page = (await rest.get("/sessions?search=odd%3D1&limit=2")).json
+    last = (await rest.get(f"/sessions?search=odd%3D1&limit=2&next={page['next']}")).json
+    assert [each["id"] for each in page["sessions"] + last["sessions"]] == sorted(
+        ids[1::2], key=int
+    )
+    assert "next" not in last
+    await rest.put(f"/keys/a%FF?session={ids[0]}", b"value")
+    found = (await rest.get(f"/sessions/{ids[0]}")).json
+    assert (found["first_key"], found["may_close"]) == ("/a\\xff", True)
+    assert 0 < found["left_s"] <= 60 and [each["size"] for each in found["owned"]] == [5]
+    assert (await rest.get("/sessions/5")).reason == "SESSION_NOT_FOUND"

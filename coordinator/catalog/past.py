@@ -1,0 +1,159 @@
+"""What became of instances, as far as history reaches: which were removed, and how one has changed."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator, Iterable, Iterator
+from heapq import merge
+from itertools import chain, islice, pairwise
+from typing import Literal, NamedTuple
+
+from coordinator.catalog.encoding import (
+    checks_prefix,
+    definition_key,
+    definitions_prefix,
+    state_key,
+)
+from coordinator.catalog.health import NOT_REPORTED, parse_result
+from coordinator.catalog.instances import (
+    PASSING,
+    Instance,
+    InstanceState,
+    parse_instance,
+    parse_state,
+)
+from coordinator.node.interface import Node
+from coordinator.state.commands import Selector
+from coordinator.state.model import Cause, KeyValue
+from coordinator.state.past import Change
+from coordinator.state.results import Failure
+from coordinator.state.view import with_prefix
+from coordinator.work.steps import Pace
+
+VERSIONS_MAX = 1_000
+"""Versions of an instance's keys in which changes are looked for. A write may have changed nothing."""
+
+_FIELDS = {
+    "address": "address",
+    "port": "port",
+    "ports": "ports",
+    "tags": "tags",
+    "metadata": "metadata",
+    "weight": "weight",
+    "zone": "zone",
+    "version": "version",
+    "check_definitions": "checks",
+    "session": "session",
+}
+"""The attributes of `Instance` that a registration may change, with the names that users know."""
+
+Kind = Literal["registered", "changed", "state", "check", "removed"]
+
+
+class InstanceChange(NamedTuple):
+    """Something that happened to an instance."""
+
+    kind: Kind
+    kv: KeyValue
+    """The version of a key that shows it."""
+    cause: Cause = Cause.NONE
+    """Why it was removed."""
+    fields: tuple[str, ...] = ()
+    """Those of the definition that were changed."""
+    check: str = ""
+    state: InstanceState | None = None
+    """The new state, or the new result of the check."""
+
+
+def _versions(node: Node, key: bytes) -> Iterator[Change]:
+    """Yields the versions of a key, the newest first. Must be consumed before the state changes."""
+    found = node.state.changes(Selector(key))
+    assert not isinstance(found, Failure), "that is only for many keys"
+    return found
+
+
+def last_definition(node: Node, service: str, id: str) -> Instance | None:
+    """Returns an instance as it registered last, without its state; None: history has no valid definition."""
+    key = definitions_prefix(service) + id.encode()
+    kv = next((kv for kv, _ in _versions(node, key) if kv.version), None)
+    return None if kv is None else parse_instance(service, id, kv, PASSING)
+
+
+async def removals(
+    node: Node, service: str, limit: int, user: str
+) -> AsyncIterator[tuple[str, Instance | None, Change]]:
+    """Yields the instances that were removed and have not come back, the newest first: id, definition and delete."""
+    prefix, pace = definitions_prefix(service), Pace(user)
+    for change in node.state.deletions(with_prefix(prefix), limit) if limit else ():
+        id = change[0].key[len(prefix) :].decode(errors="replace")
+        yield id, last_definition(node, service, id), change
+        if pace.due:
+            await pace.pause()
+
+
+async def changes_of(node: Node, instance: Instance, limit: int, user: str) -> list[InstanceChange]:
+    """Returns the last changes of an instance and of the checks that it declares now, the newest first."""
+    names = instance.service, instance.id
+    checks = {checks_prefix(*names) + name.encode(): name for name in instance.check_definitions}
+    definition = definition_key(*names)
+    # Within a revision, the definition comes last.
+    steps = (
+        _with_previous(_versions(node, key)) for key in (*checks, state_key(*names), definition)
+    )
+    newest = merge(*steps, key=lambda step: step[0][0].mod_revision, reverse=True)
+    found, pace = list[InstanceChange](), Pace(user)
+    # The next change of the definition tells whether the instance existed before it.
+    exists = node.state.get(definition) is not None
+    for (kv, cause), before in list(islice(newest, VERSIONS_MAX)):
+        if kv.key == definition:
+            change, exists = _of_definition(instance, kv, cause, before), kv.version != 1
+        elif not exists:
+            change = None
+        else:
+            change = _of_state(kv, before, checks.get(kv.key, ""))
+        if change is not None:
+            found.append(change)
+        if len(found) == limit:
+            break
+        if pace.due:
+            await pace.pause()
+    return found
+
+
+def _with_previous(versions: Iterable[Change]) -> Iterator[tuple[Change, KeyValue | None]]:
+    """Yields each version with the one before it; None: the key did not exist, or that version is gone."""
+    for version, before in pairwise(chain(versions, (None,))):
+        assert version is not None
+        yield version, before[0] if before is not None and before[0].version else None
+
+
+def _of_definition(
+    instance: Instance, kv: KeyValue, cause: Cause, before: KeyValue | None
+) -> InstanceChange | None:
+    if not kv.version:
+        return InstanceChange("removed", kv, cause)
+    if before is None:
+        return InstanceChange("registered", kv)
+    if (kv.value, kv.session) == (before.value, before.session):
+        return None
+    new, old = (
+        parse_instance(instance.service, instance.id, each, PASSING) for each in (kv, before)
+    )
+    if new is None or old is None:
+        return InstanceChange("changed", kv)
+    fields = tuple(
+        shown for name, shown in _FIELDS.items() if getattr(new, name) != getattr(old, name)
+    )
+    return InstanceChange("changed", kv, fields=fields) if fields else None
+
+
+def _of_state(kv: KeyValue, before: KeyValue | None, check: str) -> InstanceChange | None:
+    if not kv.version:
+        return InstanceChange("check", kv, check=check, state=NOT_REPORTED) if check else None
+    if before is not None and kv.value == before.value:
+        return None
+    if check:
+        return InstanceChange("check", kv, check=check, state=parse_result(kv).state)
+    state = parse_state(kv.value)
+    return (
+        None if kv.version == 1 and state == PASSING else InstanceChange("state", kv, state=state)
+    )

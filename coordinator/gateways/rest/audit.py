@@ -1,0 +1,95 @@
+"""The audit log of this node, the newest entries first."""
+
+from __future__ import annotations
+
+from typing import Annotated, Literal
+
+from msgspec import UNSET, Meta, Struct, UnsetType
+
+from coordinator.audit import entries
+from coordinator.audit.files import Query
+from coordinator.audit.log import AuditLog
+from coordinator.gateways.rest.calls import HttpCall
+from coordinator.gateways.rest.endpoints import Endpoint
+from coordinator.gateways.rest.ranges import HasNext, Limit, Next
+from coordinator.gateways.rest.selection import SelectedKeys, describe_keys
+
+PARTS_MAX = 16
+"""Parts of the log that one request searches."""
+
+
+class AuditQuery(Struct, kw_only=True):
+    """Parameters for searching the audit log."""
+
+    user: Annotated[str, Meta(description="Only entries of this user, or about it.")] = ""
+    prefix: Annotated[bytes, Meta(description="Only entries about keys with this prefix.")] = b""
+    event: Literal["login", "denied", "change"] | None = None
+    limit: Limit = 100
+    next: Next | None = None
+
+
+class AuditEntry(Struct, kw_only=True):
+    """An entry; docs/operate/security.md explains its fields."""
+
+    time: str
+    event: str
+    user: str
+    client: str
+    action: str
+    keys: SelectedKeys | UnsetType = UNSET
+    details: dict[str, str]
+    result: str
+    count: int
+    since: str | UnsetType = UNSET
+
+
+class AuditEntries(Struct, kw_only=True):
+    """Entries of one node, the newest first. A page may have few or none, although others follow."""
+
+    node: str
+    entries: list[AuditEntry]
+    damaged: Annotated[int, Meta(description="Lines that could not be read.")]
+    next: HasNext | UnsetType = UNSET
+
+
+class AuditReader:
+    """The endpoint for the audit log."""
+
+    def __init__(self, log: AuditLog) -> None:
+        self._log = log
+        self.endpoints = (Endpoint("GET", "/audit", self.search_audit_log),)
+
+    async def search_audit_log(self, call: HttpCall, query: AuditQuery) -> AuditEntries:
+        """Returns log-ins, denials and administrative calls that this node has recorded. Needs the role root.
+
+        Repeats of a log-in or a denial appear up to a minute late.
+        """
+        call.node.require_root()
+        wanted = Query(query.user, query.prefix, kind=query.event or "")
+        reply = AuditEntries(node=call.node.member.name, entries=[], damaged=0)
+        position = query.next or ""
+        for _ in range(PARTS_MAX):
+            page = await self._log.search_back(wanted, query.limit - len(reply.entries), position)
+            reply.entries += map(_entry, page.entries)
+            reply.damaged += page.damaged
+            position = page.position
+            if not position or len(reply.entries) == query.limit:
+                break
+        reply.next = position or UNSET
+        return reply
+
+
+def _entry(entry: entries.Entry) -> AuditEntry:
+    event = entry.event
+    return AuditEntry(
+        time=entries.format_time(entry.time_ms),
+        event=event.kind,
+        user=event.user,
+        client=event.client,
+        action=event.action,
+        keys=UNSET if event.key is None else describe_keys(event.key, event.end),
+        details=dict(event.details),
+        result=event.result,
+        count=entry.count,
+        since=entries.format_time(entry.since_ms) if entry.since_ms else UNSET,
+    )

@@ -1,0 +1,171 @@
+"""One instance with all that is known of it, also after it was removed."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Annotated, Any
+
+from msgspec import UNSET, Meta, Struct, UnsetType
+
+from coordinator.access.user_catalog import keys_of
+from coordinator.catalog import instances, past
+from coordinator.catalog.check_definitions import HttpTarget, InvalidCheck, parse_check
+from coordinator.catalog.encoding import (
+    check_service_field,
+    checks_prefix,
+    definition_key,
+    field_errors,
+)
+from coordinator.catalog.health import is_current
+from coordinator.catalog.instance_sessions import is_kept_by_instance
+from coordinator.errors import RequestError, Status
+from coordinator.gateways.rest.calls import HttpCall
+from coordinator.gateways.rest.endpoints import Endpoint
+from coordinator.gateways.rest.instances import Which
+from coordinator.gateways.rest.services import Instance, catch_up, describe
+from coordinator.gateways.rest.values import signature
+from coordinator.node.interface import Node
+from coordinator.state.commands import Range
+
+CHANGES_SHOWN = 50
+
+Time = Annotated[str, Meta(description="If it is known.")]
+
+
+class CheckDetails(Struct, kw_only=True):
+    """A health check of an instance."""
+
+    name: str
+    kind: str
+    target: Annotated[str, Meta(description="The URL or address that it calls.")] | UnsetType = (
+        UNSET
+    )
+    interval_s: float | UnsetType = UNSET
+    state: str
+    output: Annotated[
+        str, Meta(description="As it was reported last; of a probe, when its state changed last.")
+    ]
+    time: Annotated[str, Meta(description="Of that output.")] | UnsetType = UNSET
+
+
+class InstanceChange(Struct, kw_only=True):
+    """Something that happened to an instance."""
+
+    kind: past.Kind
+    revision: int
+    time: Time | UnsetType = UNSET
+    author: str | UnsetType = UNSET
+    cause: Annotated[str, Meta(description="Why it was removed.")] | UnsetType = UNSET
+    fields: Annotated[list[str], Meta(description="What was changed.")] | UnsetType = UNSET
+    check: str | UnsetType = UNSET
+    state: str | UnsetType = UNSET
+    note: str | UnsetType = UNSET
+
+
+class InstanceDetails(Struct, kw_only=True):
+    """An instance. If it is removed: as it registered last, in the state `removed` and without checks."""
+
+    instance: Instance
+    key: Annotated[str, Meta(description="That of its definition.")]
+    interface: Annotated[
+        str | None,
+        Meta(
+            description="Which one registered it: `native`, `http`, `consul`, `eureka` or `zookeeper`; null: "
+            "`native` or `http`, and its session is gone."
+        ),
+    ]
+    checks: list[CheckDetails]
+    changes: Annotated[
+        list[InstanceChange], Meta(description="The last 50 since compaction, the newest first.")
+    ]
+
+
+class InstanceReader:
+    """The endpoint for one instance."""
+
+    def __init__(self, system: Node) -> None:
+        """`system`: may see the session of every instance."""
+        self._system = system
+        self.endpoints = (Endpoint("GET", "/services/{service}/{instance}", self.read_instance),)
+
+    async def read_instance(self, call: HttpCall, query: Which) -> InstanceDetails:
+        """Returns an instance with its checks and its last changes, also if it was removed since compaction."""
+        node, catalog = call.node, call.caller.catalog
+        service, id = check_service_field(query.service), instances.portable_id(query.instance)
+        with field_errors():
+            key = definition_key(service, query.instance)
+        node.require(Range(keys_of(service)))
+        await catch_up(call)
+        live = catalog.instance(service, id)
+        found = live or past.last_definition(node, service, id)
+        if found is None:
+            raise RequestError(
+                Status.NOT_FOUND,
+                "INSTANCE_NOT_FOUND",
+                f"service {service} has no instance {query.instance}, nor does history have one",
+            )
+        described = describe(call, found, None if live is None else node.may_use_session)
+        if live is None:
+            described.state, described.healthy = "removed", False
+        return InstanceDetails(
+            instance=described,
+            key=key.decode(),
+            interface=self._interface(found),
+            checks=[_check(call, found, name) for name in found.checks],
+            changes=list(
+                map(_change, await past.changes_of(node, found, CHANGES_SHOWN, node.user))
+            ),
+        )
+
+    def _interface(self, found: instances.Instance) -> str | None:
+        if found.interface:
+            return found.interface
+        # Our own interfaces write the same definition, but only the HTTP API keeps a session for the program.
+        if is_kept_by_instance(self._system, found.service, found.id, found.session):
+            return "http"
+        lost = found.session and self._system.state.session(found.session) is None
+        return None if lost or found.state.guarded else "native"
+
+
+def _check(call: HttpCall, instance: instances.Instance, name: str) -> CheckDetails:
+    fields, result = instance.check_definitions[name], instance.checks[name]
+    found = CheckDetails(
+        name=name, kind=str(fields.get("kind", "")), state=result.status, output=result.note
+    )
+    found.target, found.interval_s = _probe(call, instance, fields)
+    stored = call.caller.catalog.result(instance.service, instance.id, name)
+    if stored is not None and is_current(fields, instance, stored):
+        kv = call.node.state.get(checks_prefix(instance.service, instance.id) + name.encode())
+        found.time = signature(None if kv is None else kv.stamp)[1]
+    return found
+
+
+def _probe(
+    call: HttpCall, instance: instances.Instance, fields: Mapping[str, Any]
+) -> tuple[str | UnsetType, float | UnsetType]:
+    """Returns what a check calls, and how often."""
+    try:
+        check = parse_check(fields, instance.address, instance.port, call.node.limits)
+    except InvalidCheck:
+        # Its result says so.
+        return UNSET, UNSET
+    if (target := check.target) is None:
+        return UNSET, UNSET
+    if isinstance(target, HttpTarget):
+        scheme = "https" if target.tls else "http"
+        return f"{scheme}://{target.authority}{target.path}", check.interval_s
+    host = f"[{target.host}]" if ":" in target.host else target.host
+    return f"{host}:{target.port}", check.interval_s
+
+
+def _change(change: past.InstanceChange) -> InstanceChange:
+    found = InstanceChange(kind=change.kind, revision=change.kv.mod_revision)
+    found.author, found.time = signature(change.kv.stamp)
+    found.check = change.check or UNSET
+    if change.kind == "removed":
+        found.cause = change.cause.name.lower()
+    if change.fields:
+        found.fields = list(change.fields)
+    if change.state is not None:
+        found.state, found.note = change.state.status, change.state.note
+    return found

@@ -1,0 +1,104 @@
+"""Recognises locks, semaphores and elections by the keys of their contenders, and tells holders from waiters.
+
+| interface | key of a contender, which always belongs to a session |
+|---|---|
+| native | see docs/reference/keys.md |
+| etcd | `<name>/<its lease in hexadecimal digits>`; a candidate has a value |
+| zookeeper | a sequential znode, named as by the recipes of Curator or kazoo |
+| consul | the key that it has acquired; those who wait have none |
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable, Iterator
+from operator import attrgetter
+from typing import Literal, NamedTuple
+
+from coordinator.state.commands import Selector
+from coordinator.state.model import KeyValue, signed_id
+from coordinator.state.view import with_prefix
+
+Kind = Literal["lock", "election", "semaphore"]
+Interface = Literal["native", "etcd", "zookeeper", "consul"]
+
+_NATIVE = re.compile(rb"/(lock|election|semaphore)s/[^/]+/(write|read|candidate|[0-9]{1,7})-[^/]*")
+_NATIVE_KINDS: dict[bytes, Kind] = {b"lock": "lock", b"election": "election"}
+_ZNODE = re.compile(rb"(lock-|latch-|__READ__|__WRIT__|__r?lock__)-?[0-9]{10}\Z")
+_ZNODE_READERS = (b"__READ__", b"__rlock__")
+_ZNODE_END_BYTES = 24
+"""The end of a key in which `_ZNODE` can match."""
+
+
+class Queue(NamedTuple):
+    """The contenders for one thing."""
+
+    path: bytes
+    """What their keys begin with; for Consul, the one key."""
+    interface: Interface
+    kind: Kind
+
+    @property
+    def keys(self) -> Selector:
+        return Selector(self.path) if self.interface == "consul" else with_prefix(self.path)
+
+    @property
+    def name(self) -> bytes:
+        """What programs call it; the path, where that depends on a prefix of their interface."""
+        if self.interface == "native":
+            return self.path.split(b"/")[2]
+        return self.path if self.interface == "consul" else self.path[:-1]
+
+
+class Place(NamedTuple):
+    """A contender in its queue."""
+
+    kv: KeyValue
+    holds: bool
+    shared: bool
+
+
+def queue_of(kv: KeyValue) -> Queue | None:
+    """Returns the queue in which a key is a contender; None: it is none."""
+    if not kv.session:
+        return None
+    if kv.lock_index:
+        return Queue(kv.key, "consul", "lock")
+    parent, slash, last = kv.key.rpartition(b"/")
+    if not slash:
+        return None
+    path = parent + slash
+    if last == b"%x" % signed_id(kv.session):
+        return Queue(path, "etcd", "election" if kv.value else "lock")
+    if kv.znode is not None:
+        if (found := _ZNODE.search(last[-_ZNODE_END_BYTES:])) is None:
+            return None
+        return Queue(path, "zookeeper", "election" if found[1] == b"latch-" else "lock")
+    if (found := _NATIVE.fullmatch(kv.key)) is not None:
+        return Queue(path, "native", _NATIVE_KINDS.get(found[1], "semaphore"))
+    return None
+
+
+def places(queue: Queue, kvs: Iterable[KeyValue]) -> Iterator[Place]:
+    """Yields the contenders in their order. `kvs`: all of `queue.keys`, at one revision."""
+    # In the other recipes, every key of the prefix holds up later ones, whoever wrote it.
+    if queue.interface in ("zookeeper", "consul"):
+        kvs = (kv for kv in kvs if queue_of(kv) == queue)
+    behind_writer = False
+    for ahead, kv in enumerate(sorted(kvs, key=attrgetter("create_revision"))):
+        last = kv.key[len(queue.path) :]
+        shared = _is_reader(queue, last)
+        if queue.kind == "semaphore":
+            permits = last.partition(b"-")[0]
+            holds = permits.isdigit() and len(permits) < 8 and ahead < int(permits)
+        elif shared:
+            holds = not behind_writer
+        else:
+            holds, behind_writer = not ahead, True
+        yield Place(kv, holds, shared)
+
+
+def _is_reader(queue: Queue, last: bytes) -> bool:
+    if queue.interface == "zookeeper":
+        return any(mark in last for mark in _ZNODE_READERS)
+    return queue.interface == "native" and queue.kind == "lock" and last.startswith(b"read-")

@@ -1,0 +1,193 @@
+"""Locks, semaphores and elections of all interfaces: who holds them, and who waits."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator
+from typing import Annotated
+
+import msgspec
+from msgspec import UNSET, Meta, Struct, UnsetType
+
+from coordinator.gateways.rest import lock_queues
+from coordinator.gateways.rest.calls import HttpCall
+from coordinator.gateways.rest.endpoints import Endpoint
+from coordinator.gateways.rest.lock_queues import Place, Queue
+from coordinator.gateways.rest.ranges import HasNext, Limit, Next, position_of, token_of
+from coordinator.gateways.rest.selection import Search
+from coordinator.gateways.rest.values import Id, session_of, shorten, shown, signature
+from coordinator.node.client_sessions import list_sessions
+from coordinator.node.interface import Node
+from coordinator.state.commands import Range
+from coordinator.state.model import session_id, signed_id
+from coordinator.state.results import RangeResult
+from coordinator.work.steps import Pace
+
+BATCH = 1_000
+"""Sessions that are taken from the state at a time."""
+KEYS_MAX = 10_000
+"""The keys of one session, or of one lock, that are read at once."""
+SEARCHED_KEYS_MAX = 500_000
+"""The keys of all sessions among which one request looks for locks."""
+VALUE_SIZE_BYTES_MAX = 256
+
+
+class LocksQuery(Struct, kw_only=True):
+    """Parameters for listing locks."""
+
+    search: Search = ""
+    path: Annotated[str, Meta(description="Only the one with this `path`.")] = ""
+    session: (
+        Annotated[Id, Meta(description="Only those of this session, and only its contenders.")]
+        | None
+    ) = None
+    contenders: Annotated[
+        int, Meta(ge=0, le=1000, description="Return at most this many for each lock.")
+    ] = 10
+    limit: Limit = 100
+    next: Next | None = None
+
+    def matches(self, path: bytes) -> bool:
+        text = shown(path)
+        return self.path in ("", text) and self.search.lower() in text.lower()
+
+
+class Contender(Struct, kw_only=True):
+    """A program that holds a lock or leads, or waits for that."""
+
+    holds: bool
+    shared: Annotated[bool, Meta(description="Whether it is a reader.")]
+    value: Annotated[
+        str, Meta(description="How it describes itself, or what it proclaims; the first 256 bytes.")
+    ]
+    session: Id | None
+    created: Annotated[int, Meta(description="The revision that created its key.")]
+    time: Annotated[str, Meta(description="When its key was written last.")] | UnsetType = UNSET
+    author: str | UnsetType = UNSET
+
+
+class Lock(Struct, kw_only=True):
+    """A lock, a semaphore or an election. Texts are for people: bytes that are not UTF-8 are escaped."""
+
+    name: str
+    path: Annotated[str, Meta(description="What its keys begin with.")]
+    kind: lock_queues.Kind
+    interface: lock_queues.Interface
+    holders: int
+    waiting: Annotated[int | None, Meta(description="null: not known, as with Consul's locks.")]
+    contenders: Annotated[list[Contender], Meta(description="Holders first, then the queue.")]
+
+
+class Locks(Struct, kw_only=True):
+    """The locks whose keys the user may read, in ascending order of their paths."""
+
+    locks: list[Lock]
+    incomplete: Annotated[
+        bool,
+        Meta(
+            description="Some may be missing: a session or a lock has more than 10,000 keys, or all sessions "
+            "have more than 500,000."
+        ),
+    ]
+    next: HasNext | UnsetType = UNSET
+
+
+class LockReader:
+    """The endpoint for locks."""
+
+    def __init__(self, system: Node) -> None:
+        """`system`: may see all sessions."""
+        self._system = system
+        self.endpoints = (Endpoint("GET", "/locks", self.list_locks),)
+
+    async def list_locks(self, call: HttpCall, query: LocksQuery) -> Locks:
+        """Returns locks, semaphores and elections with their contenders, a page at a time. `search` looks in paths.
+
+        Those of etcd's, ZooKeeper's and Consul's clients are recognised by the form of their keys.
+        """
+        node, after = call.node, position_of(query.next)
+        node.require_user()
+        await call.read()
+        pace = Pace(node.user)
+        queues, incomplete = await self._queues(query.session, pace)
+        reply, last = Locks(locks=[], incomplete=incomplete), b""
+        room = node.limits.range_reply_size_bytes_max
+        for path in sorted(queues):
+            if pace.due:
+                await pace.pause()
+            read = Range(queues[path].keys, limit=KEYS_MAX)
+            if path <= after or not query.matches(path) or node.rights.missing(read) is not None:
+                continue
+            # Read again, and at once: who holds a lock follows only from all its keys at one revision.
+            found = node.state.range(read)
+            assert isinstance(found, RangeResult)
+            reply.incomplete |= found.more
+            places = [] if found.more else list(lock_queues.places(queues[path], found.kvs))
+            if not places:
+                continue
+            lock = _lock(queues[path], places, query)
+            room -= len(msgspec.json.encode(lock))
+            if len(reply.locks) == query.limit or (reply.locks and room < 0):
+                reply.next = token_of(last)
+                break
+            reply.locks.append(lock)
+            last = path
+        return reply
+
+    async def _queues(self, session: str | None, pace: Pace) -> tuple[dict[bytes, Queue], bool]:
+        """Returns the queues in which sessions have keys, by path, and whether some keys were left out."""
+        found: dict[bytes, Queue] = {}
+        left, incomplete = SEARCHED_KEYS_MAX, False
+        async for id in self._sessions(session, pace):
+            state = self._system.state
+            count = state.session_key_count(id)
+            if count > min(left, KEYS_MAX):
+                incomplete = True
+                continue
+            left -= count
+            for kv in map(state.get, state.session_keys(id)):
+                if kv is not None and (queue := lock_queues.queue_of(kv)) is not None:
+                    found[queue.path] = queue
+        return found, incomplete
+
+    async def _sessions(self, only: str | None, pace: Pace) -> AsyncIterator[int]:
+        if only is not None:
+            yield session_id(session_of(only))
+            return
+        after, more = 0, True
+        while more:
+            sessions, more = list_sessions(self._system, after, BATCH)
+            for session in sessions:
+                after = session.id
+                yield after
+                if pace.due:
+                    await pace.pause()
+
+
+def _lock(queue: Queue, places: list[Place], query: LocksQuery) -> Lock:
+    holders = sum(place.holds for place in places)
+    ordered = sorted(places, key=lambda place: not place.holds)
+    if query.session is not None:
+        session = session_id(int(query.session))
+        ordered = [place for place in ordered if place.kv.session == session]
+    return Lock(
+        name=shown(queue.name),
+        path=shown(queue.path),
+        kind=queue.kind,
+        interface=queue.interface,
+        holders=holders,
+        waiting=None if queue.interface == "consul" else len(places) - holders,
+        contenders=list(map(_contender, ordered[: query.contenders])),
+    )
+
+
+def _contender(place: Place) -> Contender:
+    kv = place.kv
+    found = Contender(
+        holds=place.holds,
+        shared=place.shared,
+        value=shown(shorten(kv.value, VALUE_SIZE_BYTES_MAX)),
+        session=str(signed_id(kv.session)) if kv.session else None,
+        created=kv.create_revision,
+    )
+    found.author, found.time = signature(kv.stamp)
+    return found

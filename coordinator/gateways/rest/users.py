@@ -1,0 +1,222 @@
+"""Users and roles, and whether a user may do something. Without the role root, a user learns only about itself."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+from itertools import islice
+from typing import Annotated, Literal, TypeVar
+
+import msgspec
+from msgspec import UNSET, Meta, Struct, UnsetType
+
+from coordinator.access.explain import explain
+from coordinator.audit.entries import format_time
+from coordinator.gateways.rest.calls import HttpCall
+from coordinator.gateways.rest.endpoints import Endpoint
+from coordinator.gateways.rest.ranges import HasNext, Limit, Next, position_of, token_of
+from coordinator.gateways.rest.selection import (
+    Key,
+    Prefix,
+    Search,
+    SelectedKeys,
+    Service,
+    describe_keys,
+    select,
+)
+from coordinator.state import model
+from coordinator.state.model import Access
+from coordinator.work.steps import Pace
+
+BATCH = 1_000
+"""Users or roles that are taken from the state at a time."""
+PARTS_SHOWN = 1_000
+"""The permissions of a role, or the tokens of a user."""
+
+AccessName = Literal["read", "write", "read-write"]
+_ACCESS: dict[AccessName, Access] = {
+    "read": Access.READ,
+    "write": Access.WRITE,
+    "read-write": Access.READ_WRITE,
+}
+_ACCESS_NAMES = {access: name for name, access in _ACCESS.items()}
+
+RecordT = TypeVar("RecordT", model.User, model.Role)
+ItemT = TypeVar("ItemT")
+
+
+class AccountsQuery(Struct, kw_only=True):
+    """Parameters for listing users or roles."""
+
+    search: Search = ""
+    limit: Limit = 100
+    next: Next | None = None
+
+
+class TokenSummary(Struct, kw_only=True):
+    """An API token, without its secret."""
+
+    id: str
+    description: str
+    created: str | None
+
+
+class User(Struct, kw_only=True):
+    """A user."""
+
+    name: str
+    roles: list[str]
+    has_password: bool
+    tokens: Annotated[list[TokenSummary], Meta(description="The first 1000; only for root.")]
+
+
+class Users(Struct, kw_only=True):
+    """Users in ascending order of name."""
+
+    users: list[User]
+    next: HasNext | UnsetType = UNSET
+
+
+class Permission(Struct, kw_only=True):
+    """Access to keys."""
+
+    access: AccessName
+    keys: SelectedKeys
+
+
+class RoleDetails(Struct, kw_only=True):
+    """A role. The role root needs no permissions."""
+
+    name: str
+    permission_count: int
+    permissions: Annotated[list[Permission], Meta(description="The first 1000.")]
+
+
+class Roles(Struct, kw_only=True):
+    """Roles in ascending order of name."""
+
+    roles: list[RoleDetails]
+    next: HasNext | UnsetType = UNSET
+
+
+async def list_users(call: HttpCall, query: AccountsQuery) -> Users:
+    """Returns the user itself; with the role root, all users, a page at a time. `search` looks in names."""
+    node = call.node
+    await call.read()
+
+    def describe(user: model.User) -> User:
+        tokens = user.tokens[:PARTS_SHOWN] if node.rights.root else ()
+        return User(
+            name=user.name,
+            roles=list(user.roles),
+            has_password=bool(user.password_hash),
+            tokens=list(map(_token, tokens)),
+        )
+
+    def users(after: str) -> Iterable[model.User]:
+        if node.rights.root:
+            return node.state.accounts.users(after)
+        return (user for user in (_caller(call),) if user.name > after)
+
+    found, next = await _page(call, query, users, describe)
+    return Users(users=found, next=next)
+
+
+async def list_roles(call: HttpCall, query: AccountsQuery) -> Roles:
+    """Returns the user's roles; with the role root, all, a page at a time. `search` looks in names."""
+    await call.read()
+
+    def roles(after: str) -> Iterable[model.Role]:
+        accounts = call.node.state.accounts
+        if call.node.rights.root:
+            return accounts.roles(after)
+        return filter(None, (accounts.role(name) for name in _caller(call).roles if name > after))
+
+    found, next = await _page(call, query, roles, _role)
+    return Roles(roles=found, next=next)
+
+
+def _caller(call: HttpCall) -> model.User:
+    call.node.require_user()
+    user = call.node.state.accounts.user(call.node.user)
+    assert user is not None, "only called without the role root"
+    return user
+
+
+async def _page(
+    call: HttpCall,
+    query: AccountsQuery,
+    above: Callable[[str], Iterable[RecordT]],
+    describe: Callable[[RecordT], ItemT],
+) -> tuple[list[ItemT], str | UnsetType]:
+    """Returns a page, and the token of the next one. `above`: yields the records with a greater name, ascending."""
+    after, text = position_of(query.next).decode(errors="replace"), query.search.lower()
+    items, last, pace = list[ItemT](), "", Pace(call.node.user)
+    room = call.node.limits.range_reply_size_bytes_max
+    while records := list(islice(above(after), BATCH)):
+        for record in records:
+            if text in record.name.lower():
+                item = describe(record)
+                room -= len(msgspec.json.encode(item))
+                if len(items) == query.limit or (items and room < 0):
+                    return items, token_of(last.encode())
+                items.append(item)
+                last = record.name
+            if pace.due:
+                await pace.pause()
+        after = records[-1].name
+    return items, UNSET
+
+
+def _token(token: model.ApiToken) -> TokenSummary:
+    created = format_time(token.created_ms) if token.created_ms else None
+    return TokenSummary(id=token.id, description=token.description, created=created)
+
+
+def _role(role: model.Role) -> RoleDetails:
+    return RoleDetails(
+        name=role.name,
+        permission_count=len(role.permissions),
+        permissions=list(map(_permission, role.permissions[:PARTS_SHOWN])),
+    )
+
+
+def _permission(permission: model.Permission) -> Permission:
+    keys = describe_keys(permission.key, permission.end)
+    return Permission(access=_ACCESS_NAMES[permission.access], keys=keys)
+
+
+class AccessQuery(Struct, kw_only=True):
+    """What a user might want to do. Without `key`, `prefix` and `service`: with all keys."""
+
+    user: str
+    access: AccessName
+    key: Key | None = None
+    prefix: Prefix | None = None
+    service: Service | None = None
+
+
+class Verdict(Struct, kw_only=True):
+    """Whether a user may do something."""
+
+    allowed: bool
+    reason: str
+
+
+async def explain_access(call: HttpCall, query: AccessQuery) -> Verdict:
+    """Returns whether a user has access to all of some keys, and why. About others, it needs the role root."""
+    node = call.node
+    await call.read()
+    node.require_user()
+    if query.user != node.user:
+        node.require_root()
+    keys = select(node.limits, query.prefix, query.key, query.service)
+    asked = model.Permission(keys.key, keys.end, _ACCESS[query.access])
+    allowed, reason = explain(node.state.accounts, query.user, asked)
+    return Verdict(allowed=allowed, reason=reason)
+
+
+ENDPOINTS = (
+    Endpoint("GET", "/users", list_users),
+    Endpoint("GET", "/roles", list_roles),
+    Endpoint("GET", "/explain", explain_access),
+)
