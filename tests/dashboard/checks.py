@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import base64
 import os
+from collections.abc import Iterator
+from contextlib import contextmanager
 from functools import cache
 from importlib.resources import files
 from pathlib import Path
@@ -28,6 +30,11 @@ OUT_OF_SIGHT = """() => {
     ...all("button, .button, input, select").filter(isBeyond),
   ].map((element) => element.outerHTML.slice(0, 200));
 }"""
+RECORD_NOTICES = """() => {
+  const notices = document.getElementById("notices");
+  window.noticed = "";
+  new MutationObserver(() => (window.noticed += notices.textContent)).observe(notices, { childList: true });
+}"""
 SETTLED = """async () => {
   await new Promise((resolve) => requestAnimationFrame(() => requestAnimationFrame(resolve)));
   for (const animation of document.getAnimations()) animation.finish();
@@ -37,6 +44,19 @@ SETTLED = """async () => {
 @cache
 def _axe() -> str:
     return (files("axe_playwright_python") / "axe.min.js").read_text(encoding="utf-8")
+
+
+def rows(page, table: str):
+    """Returns the rows of the table with this name."""
+    return page.get_by_role("table", name=table, exact=True).locator("tbody tr")
+
+
+@contextmanager
+def notice(page, text: str) -> Iterator[None]:
+    """Waits for a notice that the block causes, although it is only shown for a few seconds."""
+    page.evaluate(RECORD_NOTICES)
+    yield
+    page.wait_for_function("(text) => window.noticed.includes(text)", arg=text)
 
 
 def check_view(page, name: str) -> None:

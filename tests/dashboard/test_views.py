@@ -53,30 +53,6 @@ def test_cluster(page, client, nodes):
     page.get_by_text("leads in term").first.wait_for()
 
 
-def test_operator_takes_an_instance_out_of_service(page, client):
-    with client.register("web", "10.0.0.7", 8080, id="web-1", zone="eu-1a", weight=30) as web:
-        session = web.session
-        page.goto("/#/services/web")
-        row = page.get_by_role("row").filter(has_text="web-1")
-        for text in ("10.0.0.7:8080", "eu-1a", "30", "passing"):
-            row.get_by_text(text, exact=True).wait_for()
-        row.get_by_role("button", name="Drain").click()
-        page.get_by_label("Reason").fill("new release")
-        page.get_by_role("dialog").get_by_role("button", name="Drain").click()
-        row.get_by_text("draining").wait_for()
-        row.get_by_text("new release").wait_for()
-        (instance,) = client.instances("web")
-        assert (instance.state.status, instance.state.note) == ("draining", "new release")
-        row.get_by_role("button", name="Resume").click()
-        row.get_by_text("passing").wait_for()
-        row.get_by_role("button", name="Remove").click()
-        page.get_by_role("dialog").get_by_role("button", name="Remove").click()
-        page.get_by_text("removed by an operator").wait_for()
-        assert not client.instances("web")
-        # Without its session, the program would register again.
-        assert client.get_session(session.id).id == session.id
-
-
 def test_events_and_their_filters(page, client):
     client.put("/news/1", "before")
     page.goto("/#/events?prefix=/news/")

@@ -1,6 +1,7 @@
 /** All views, in the order of their tabs. */
 
 import { mayReadSome } from "../server/account.js";
+import { AccessView } from "./access.js";
 import { ChannelsView } from "./channels.js";
 import { ClusterView } from "./cluster.js";
 import { ConfigView } from "./config.js";
@@ -8,6 +9,8 @@ import { EventsView } from "./events.js";
 import { FlagsView } from "./flags.js";
 import { KeysView } from "./keys.js";
 import { ServicesView } from "./services.js";
+import { SessionsView } from "./sessions.js";
+import { WebhooksView } from "./webhooks.js";
 
 /**
  * @typedef {object} View
@@ -31,11 +34,14 @@ const reads = (prefix) => () => mayReadSome(prefix);
 export const VIEWS = [
   { name: "cluster", title: "Cluster", keys: "g c", View: ClusterView },
   { name: "services", title: "Services", keys: "g s", View: ServicesView },
+  { name: "sessions", title: "Sessions", keys: "g l", View: SessionsView },
   { name: "config", title: "Config", keys: "g o", View: ConfigView, offered: reads("/config/") },
   { name: "flags", title: "Flags", keys: "g f", View: FlagsView, offered: reads("/flags/") },
   { name: "channels", title: "Channels", keys: "g h", View: ChannelsView },
   { name: "keys", title: "Keys", keys: "g k", View: KeysView, offered: reads("") },
   { name: "events", title: "Events", keys: "g e", View: EventsView, offered: reads("") },
+  { name: "webhooks", title: "Webhooks", keys: "g w", View: WebhooksView },
+  { name: "access", title: "Access", keys: "g a", View: AccessView },
 ];
 
 export const offeredViews = () => VIEWS.filter((entry) => entry.offered?.() ?? true);

@@ -1,60 +1,54 @@
 /** Services and their instances: health, and what an operator does with them. */
 
-import { ask, attempt, notify } from "../lib/dialog.js";
 import { h } from "../lib/dom.js";
-import { ago, counted, inLine, number } from "../lib/text.js";
-import { mayWrite } from "../server/account.js";
-import { change, read } from "../server/api.js";
+import { counted, number } from "../lib/text.js";
+import { read } from "../server/api.js";
+import { instanceList, readInstances } from "../services/instance_list.js";
+import { instancePage, readInstance } from "../services/instance_page.js";
+import { backTo, Listing } from "./listing.js";
 import { SplitView } from "./split_view.js";
-
-const PREFIX = "/services/";
-
-const CONDITIONS = { passing: "good", warning: "warning", critical: "bad" };
-const TAKEN_OUT = ["draining", "maintenance"];
 
 export class ServicesView extends SplitView {
   /** @param {HTMLElement} main */
   constructor(main) {
-    super(main, { view: "services", prefix: PREFIX, noun: "services", opensFirst: true });
-    /** Pages of instances. */
-    this.pages = 1;
+    super(main, { view: "services", prefix: "/services/", noun: "services", opensFirst: true });
+    this.listing = new Listing(() => this.load());
   }
 
   /** @param {import("../routes.js").Route} route */
   show(route) {
-    if (route.name !== this.name) this.pages = 1;
+    if (route.parameters.instance !== this.parameters.instance) this.item = null;
+    this.listing.show(`services/${encodeURIComponent(route.name)}`, route.parameters);
     super.show(route);
   }
 
+  /** Returns all services; those that have lost all their instances come last. */
   async readItems() {
-    const services = [];
-    let next;
-    do {
-      const page = await read("/services", { next });
+    let page = await read("/services");
+    const { services, emptied } = page;
+    while (page.next) {
+      page = await read("/services", { next: page.next });
       services.push(...page.services);
-      next = page.next;
-    } while (next);
-    return services;
+    }
+    const present = new Set(services.map(({ name }) => name));
+    const gone = emptied.filter((name) => !present.has(name));
+    return [...services, ...gone.map((name) => ({ name, instances: 0, healthy: 0, gone: true }))];
   }
 
-  /** Returns a service with its instances, as many as the user wants to see. */
   async readItem(name) {
-    const path = `/services/${encodeURIComponent(name)}`;
-    const service = await read(path);
-    for (let page = 1; page < this.pages && service.next; page++) {
-      const more = await read(path, { next: service.next });
-      service.instances.push(...more.instances);
-      service.next = more.next;
-    }
-    return service;
+    const { tokens } = this.listing;
+    const id = this.listing.text("instance");
+    const item = await (id ? readInstance(name, id) : readInstances(name, this.listing));
+    // The response for a page that was left meanwhile.
+    return tokens === this.listing.tokens ? item : this.item;
   }
 
   describe(service) {
-    const { healthy, instances } = service;
+    const { healthy, instances, gone } = service;
     return {
       dot: healthOf(service),
-      note: `${number(healthy)}/${number(instances)}`,
-      title: `${healthy} of ${instances} are healthy`,
+      note: gone ? "none left" : `${number(healthy)}/${number(instances)}`,
+      title: summaryOf(service),
     };
   }
 
@@ -76,199 +70,17 @@ export class ServicesView extends SplitView {
   }
 
   detail() {
-    const { item: service } = this;
-    return [
-      service.instances.length > 0 && this.#table(service.instances),
-      service.next && this.#more(),
-      service.instances.length === 0 &&
-        h("p", { class: "empty" }, "It has no instances at the moment."),
-      service.removed.length > 0 &&
-        h(
-          "section",
-          { class: "removed" },
-          h("h2", null, "Recently removed"),
-          h(
-            "ol",
-            null,
-            service.removed.map((each) =>
-              h(
-                "li",
-                { key: `${each.id} ${each.time}` },
-                h("b", null, each.id),
-                h("span", null, reasonOf(each)),
-                ago(each.time),
-              ),
-            ),
-          ),
-        ),
-    ];
-  }
-
-  #more() {
-    const load = () => {
-      this.pages += 1;
-      this.load();
-    };
-    return h(
-      "p",
-      { class: "cut" },
-      "There are more instances. ",
-      h("button", { type: "button", class: "link", onclick: load }, "Show more"),
-    );
-  }
-
-  #table(instances) {
-    const titles = ["Instance", "State", "Zone", "Version", "Weight", "Registered"];
-    return h(
-      "div",
-      { class: "scrolling" },
-      h(
-        "table",
-        { class: "rows instances" },
-        h(
-          "thead",
-          null,
-          h(
-            "tr",
-            null,
-            titles.map((title) =>
-              h("th", { scope: "col", class: title === "Weight" ? "number" : null }, title),
-            ),
-            h("th", { scope: "col" }, h("span", { class: "only-read-aloud" }, "Actions")),
-          ),
-        ),
-        h(
-          "tbody",
-          null,
-          instances.map((instance) => this.#instance(instance)),
-        ),
-      ),
-    );
-  }
-
-  #instance(instance) {
-    const metadata = Object.entries(instance.metadata ?? {});
-    const cell = (title, value, kind = "") =>
-      h(
-        "td",
-        { "data-title": title, class: value == null || value === "" ? "none" : kind },
-        value ?? "",
-      );
-    return h(
-      "tr",
-      { key: instance.id },
-      h(
-        "th",
-        { scope: "row" },
-        inLine(instance.id),
-        h("code", null, endpointOf(instance)),
-        metadata.length > 0 &&
-          h(
-            "small",
-            null,
-            metadata.map(([name, value]) => [h("span", null, inLine(`${name}=${value}`)), " "]),
-          ),
-      ),
-      h(
-        "td",
-        { class: "state" },
-        h("span", { class: `badge ${CONDITIONS[instance.state] ?? ""}` }, instance.state),
-        instance.note && h("small", null, inLine(instance.note)),
-        TAKEN_OUT.includes(instance.state) &&
-          instance.state_author &&
-          h("small", null, "by ", inLine(instance.state_author), ", ", ago(instance.state_set)),
-      ),
-      cell("Zone", instance.zone),
-      cell("Version", instance.version),
-      cell("Weight", instance.weight, "number"),
-      cell("Registered", ago(instance.registered)),
-      h("td", { class: "buttons" }, this.#buttons(instance)),
-    );
-  }
-
-  #buttons(instance) {
-    const writable = mayWrite(`${PREFIX}${this.name}/state/${instance.id}`);
-    const button = (label, run, kind = "") =>
-      h(
-        "button",
-        {
-          type: "button",
-          class: `small ${kind}`,
-          disabled: !writable,
-          title: writable ? null : "You may not change this service.",
-          "aria-label": `${label} ${instance.id}`,
-          onclick: run,
-        },
-        label,
-      );
-    return [
-      TAKEN_OUT.includes(instance.state)
-        ? button("Resume", () => this.#setState(instance, "up"))
-        : [
-            button("Drain", () => this.#ask(instance, "draining")),
-            button("Maintenance", () => this.#ask(instance, "maintenance")),
-          ],
-      button("Remove", () => this.#remove(instance), "danger"),
-    ];
-  }
-
-  /** Asks for a reason before an instance is taken out of service. */
-  async #ask(instance, state) {
-    const drain = state === "draining";
-    const answer = await ask(
-      drain ? `Drain ${instance.id}` : `Put ${instance.id} into maintenance`,
-      drain
-        ? "It finishes its current work and gets no new work."
-        : "It gets no work until you resume it.",
-      drain ? "Drain" : "Start maintenance",
-      { fields: [{ name: "reason", label: "Reason, for others", placeholder: "optional" }] },
-    );
-    if (answer) this.#setState(instance, state, answer.reason);
-  }
-
-  #setState(instance, state, reason = "") {
-    return this.#change("POST", instance, "/state", reason ? { state, reason } : { state });
-  }
-
-  async #remove(instance) {
-    const answer = await ask(
-      `Remove ${instance.id}`,
-      "Callers no longer find it. If its program still runs, it may register again; to take it out of service, drain it.",
-      "Remove",
-      { danger: true },
-    );
-    if (answer && (await this.#change("DELETE", instance))) notify(`${instance.id} is removed.`);
-  }
-
-  #change(method, instance, path = "", document = /** @type {unknown} */ (undefined)) {
-    return attempt(async () => {
-      const name = encodeURIComponent(instance.id);
-      await change(method, `/services/${this.name}/${name}${path}`, document);
-      await this.load();
-    });
+    const { name, item, listing } = this;
+    if (!item.instance) return instanceList(name, item, listing);
+    return [backTo(this.linkTo(name), "All instances"), instancePage(name, item, listing.load)];
   }
 }
 
-const healthOf = ({ healthy, instances }) =>
-  healthy === instances ? (instances ? "good" : "") : healthy ? "warning" : "bad";
-
-const endpointOf = ({ address, port }) =>
-  address.includes(":") ? `[${address}]:${port}` : `${address}:${port}`;
-
-const summaryOf = ({ instances, healthy }) =>
-  `${counted(instances, "instance")}, ${number(healthy)} healthy`;
-
-const CAUSES = {
-  deregistered: "removed by an operator",
-  deleted: "signed off",
-  session_expired: "fell silent until its session expired",
-  session_closed: "closed its session",
-  connection_lost: "lost its connection",
-  check_failed: "failed its health check for too long",
-};
-
-/** Returns why an instance is gone, and who removed it unless the cluster did. */
-function reasonOf({ cause, author }) {
-  const text = CAUSES[cause] ?? cause.replaceAll("_", " ");
-  return author && author !== "system" ? [text, ": ", h("b", null, inLine(author))] : text;
+function healthOf({ healthy, warning, instances }) {
+  if (!healthy) return instances ? "bad" : "";
+  return healthy === instances && !warning ? "good" : "warning";
 }
+
+const summaryOf = ({ instances, healthy, warning }) =>
+  `${counted(instances, "instance")}, ${number(healthy)} healthy` +
+  (warning ? ` (${number(warning)} with a warning)` : "");

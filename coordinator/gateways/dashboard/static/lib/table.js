@@ -1,0 +1,136 @@
+/** Tables whose rows become cards where there is little room, and lists of named values. */
+
+import { h } from "./dom.js";
+import { inLine } from "./text.js";
+
+/**
+ * @typedef {import("./dom.js").Child} Child
+ * @typedef {object} Column
+ * @property {string} title
+ * @property {(row: any) => Child} cell
+ * @property {"number" | "short" | "buttons"} [kind] `short`: its content is never wrapped
+ */
+
+const isNothing = (content) =>
+  [content].flat(Infinity).every((each) => each == null || each === "" || each === false);
+
+/**
+ * Returns a table. The first column names each row; columns without any content are left out.
+ *
+ * @param {string} label
+ * @param {any[]} rows
+ * @param {(row: any, index: number) => unknown} keyOf
+ * @param {Column[]} columns
+ */
+export function table(label, rows, keyOf, columns) {
+  const cells = rows.map((row) => columns.map(({ cell }) => cell(row)));
+  const used = [...columns.keys()].filter((at) => cells.some((row) => !isNothing(row[at])));
+  const head = ({ title, kind }) =>
+    h(
+      "th",
+      { key: title, scope: "col", class: kind },
+      kind === "buttons" ? h("span", { class: "only-read-aloud" }, title) : title,
+    );
+  const cell = ({ title, kind }, content, first) =>
+    first
+      ? h("th", { key: title, scope: "row", class: kind }, content)
+      : h(
+          "td",
+          { key: title, class: isNothing(content) ? "none" : kind, "data-title": title },
+          h("div", null, content),
+        );
+  return h(
+    "div",
+    { key: label, class: "records" },
+    h(
+      "table",
+      { "aria-label": label },
+      h(
+        "thead",
+        null,
+        h(
+          "tr",
+          null,
+          used.map((at) => head(columns[at])),
+        ),
+      ),
+      h(
+        "tbody",
+        null,
+        rows.map((row, index) =>
+          h(
+            "tr",
+            { key: keyOf(row, index) },
+            used.map((at) => cell(columns[at], cells[index][at], at === 0)),
+          ),
+        ),
+      ),
+    ),
+  );
+}
+
+/**
+ * Returns named values; those without content are left out.
+ *
+ * @param {[Child, Child][]} pairs
+ */
+export const properties = (pairs) =>
+  h(
+    "dl",
+    { class: "pairs" },
+    pairs
+      .filter(([, value]) => !isNothing(value))
+      .map(([name, value]) => [h("dt", null, name), h("dd", null, value)]),
+  );
+
+/**
+ * Returns a mapping of users' texts.
+ *
+ * @param {Record<string, string>} mapping
+ */
+export const mappingOf = (mapping) =>
+  properties(
+    Object.entries(mapping).map(([name, value]) => [inLine(name), h("code", null, inLine(value))]),
+  );
+
+/**
+ * Returns a part of a page under a heading.
+ *
+ * @param {string} title
+ * @param {...Child} content
+ */
+export const part = (title, ...content) =>
+  h("section", { key: title, class: "part" }, h("h2", null, title), content);
+
+/**
+ * Returns the beginning of a user's text, for a cell.
+ *
+ * @param {string} text
+ */
+export const clipped = (text, length = 120) =>
+  text.length > length ? [inLine(text.slice(0, length).toWellFormed()), "…"] : inLine(text);
+
+/**
+ * Returns the beginning of a mapping of users' texts, for a cell.
+ *
+ * @param {Record<string, string>} mapping
+ */
+export const clippedPairs = (mapping) =>
+  clipped(
+    Object.entries(mapping)
+      .map(([name, value]) => `${name}=${value}`)
+      .join(" "),
+  );
+
+/**
+ * Returns a second line for a cell; nothing without content.
+ *
+ * @param {...Child} content
+ */
+export const below = (...content) => !isNothing(content) && h("small", null, content);
+
+/**
+ * @param {Child} text
+ * @param {string} [colour]
+ */
+export const badge = (text, colour = "") => h("span", { class: `badge ${colour}` }, text);

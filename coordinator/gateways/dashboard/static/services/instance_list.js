@@ -1,0 +1,116 @@
+/** The instances of a service with their filters, and those that were removed. */
+
+import { h } from "../lib/dom.js";
+import { below, clipped, clippedPairs, part, table } from "../lib/table.js";
+import { ago, counted, number } from "../lib/text.js";
+import { linkTo } from "../routes.js";
+import { read } from "../server/api.js";
+import { filters, nothing } from "../views/listing.js";
+import { instanceButtons } from "./actions.js";
+import { authorOf, causeOf, endpointOf, stateOf } from "./wording.js";
+
+const FILTERS = ["search", "state", "zone", "tag"];
+const PAGE = 50;
+const REMOVED = 10;
+const REMOVED_MAX = 100;
+
+/** @typedef {import("../views/listing.js").Listing} Listing */
+
+/**
+ * @param {string} service
+ * @param {Listing} listing
+ */
+export const readInstances = (service, listing) =>
+  read(`/services/${encodeURIComponent(service)}`, {
+    ...listing.query(...FILTERS),
+    limit: PAGE,
+    // One more shows whether there are more.
+    removed: listing.text("removed") ? REMOVED_MAX : REMOVED + 1,
+    overview: true,
+  });
+
+/**
+ * @param {string} service
+ * @param {any} found the result of `readInstances`
+ * @param {Listing} listing
+ */
+export function instanceList(service, { instances, removed, overview, next }, listing) {
+  const filtered = FILTERS.some((name) => listing.text(name));
+  const linked = ({ id }) =>
+    h("a", { href: linkTo(listing.path, { instance: encodeURIComponent(id) }) }, clipped(id));
+  return [
+    (filtered || Object.keys(overview.states).length > 0) && filtersOf(overview, listing, filtered),
+    instances.length > 0
+      ? table("Instances", instances, ({ id }) => id, [
+          {
+            title: "Instance",
+            cell: (each) => [
+              linked(each),
+              below(endpointOf(each)),
+              below(clipped(each.tags.join(", "))),
+              below(clippedPairs(each.metadata)),
+            ],
+          },
+          { title: "State", cell: (each) => stateOf(each) },
+          { title: "Zone", cell: (each) => each.zone },
+          { title: "Version", cell: (each) => each.version },
+          { title: "Weight", cell: (each) => each.weight, kind: "number" },
+          { title: "Registered", cell: (each) => ago(each.registered), kind: "short" },
+          {
+            title: "Actions",
+            cell: (each) => instanceButtons(service, each, listing.load),
+            kind: "buttons",
+          },
+        ])
+      : nothing(overview.matching ? "No more instances." : emptyText(filtered)),
+    listing.pager(next),
+    removed.length > 0 && removals(removed, linked, listing),
+  ];
+}
+
+const emptyText = (filtered) =>
+  filtered ? "No instance matches these filters." : "It has no instances at the moment.";
+
+/** @param {Listing} listing */
+function filtersOf({ matching, states, zones, tags }, listing, filtered) {
+  const choice = (label, name, all, counts) =>
+    (Object.keys(counts).length > 0 || !!listing.text(name)) &&
+    listing.choice(label, name, [
+      ["", all],
+      ...Object.keys(counts)
+        .sort()
+        .map((value) => [value, `${value.slice(0, 60)} (${number(counts[value])})`]),
+    ]);
+  return filters(
+    listing.search("Id or address"),
+    choice("State", "state", "All states", states),
+    choice("Zone", "zone", "All zones", zones),
+    choice("Tag", "tag", "All tags", tags),
+    h(
+      "span",
+      { class: "quiet", role: "status" },
+      filtered && counted(matching, "match", "matches"),
+    ),
+  );
+}
+
+/** @param {Listing} listing */
+function removals(removed, linked, listing) {
+  const shown = listing.text("removed") ? removed : removed.slice(0, REMOVED);
+  const showMore = () => listing.set({ removed: "more" });
+  return part(
+    "Recently removed",
+    table("Recently removed", shown, ({ id }) => id, [
+      { title: "Instance", cell: (each) => [linked(each), below(endpointOf(each))] },
+      { title: "Reason", cell: causeOf },
+      { title: "By", cell: authorOf },
+      { title: "Removed", cell: (each) => ago(each.time), kind: "short" },
+    ]),
+    shown.length < removed.length &&
+      h(
+        "button",
+        { type: "button", class: "link", onclick: showMore },
+        `Show up to ${REMOVED_MAX}`,
+      ),
+  );
+}

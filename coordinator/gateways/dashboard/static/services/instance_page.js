@@ -1,0 +1,115 @@
+/** One instance: what it registered, its checks, and what happened to it. */
+
+import { h } from "../lib/dom.js";
+import { below, clipped, mappingOf, part, properties, table } from "../lib/table.js";
+import { ago, inLine, visible, when } from "../lib/text.js";
+import { linkTo } from "../routes.js";
+import { read } from "../server/api.js";
+import { sessionLink } from "../sessions/links.js";
+import { instanceButtons } from "./actions.js";
+import { authorOf, causeOf, endpointOf, stateBadge, stateOf, tagsOf } from "./wording.js";
+
+const INTERFACES = {
+  native: "the client library or gRPC",
+  http: "the HTTP API",
+  consul: "Consul's API",
+  eureka: "Eureka's API",
+  zookeeper: "ZooKeeper's protocol (Curator)",
+};
+
+/**
+ * @param {string} service
+ * @param {string} id
+ */
+export const readInstance = (service, id) =>
+  read(`/services/${encodeURIComponent(service)}/${encodeURIComponent(id)}`);
+
+/**
+ * @param {string} service
+ * @param {any} found the result of `readInstance`
+ * @param {() => unknown} changed
+ */
+export function instancePage(service, { instance, key, interface: way, checks, changes }, changed) {
+  const removal = instance.state === "removed" && changes.find(({ kind }) => kind === "removed");
+  const ports = Object.entries(instance.ports).map(([name, { port, protocol }]) =>
+    h("div", null, `${name}: `, h("code", null, `${port}/${protocol}`)),
+  );
+  return [
+    h(
+      "div",
+      { key: "heading", class: "heading" },
+      h("h2", null, inLine(instance.id)),
+      h("div", { class: "actions" }, instanceButtons(service, instance, changed)),
+    ),
+    properties([
+      [
+        "State",
+        [stateOf(instance, Infinity), removal && below(causeOf(removal), ", ", ago(removal.time))],
+      ],
+      ["Address", endpointOf(instance)],
+      ["Further ports", ports],
+      ["Tags", tagsOf(instance.tags)],
+      ["Zone", instance.zone],
+      ["Version", instance.version],
+      ["Weight", instance.weight],
+      ["Registered", instance.registered && ago(instance.registered)],
+      ["Registered through", INTERFACES[way] ?? way ?? "the client library, gRPC or the HTTP API"],
+      ["Session", removal ? instance.session : sessionOf(instance)],
+      ["Key", h("a", { class: "code", href: linkTo("keys", { key }) }, key)],
+    ]),
+    Object.keys(instance.metadata).length > 0 && part("Metadata", mappingOf(instance.metadata)),
+    checks.length > 0 && part("Health checks", checksOf(checks)),
+    part(
+      "Recent changes",
+      table(
+        "Recent changes",
+        changes,
+        ({ revision, kind, check }) => `${revision} ${kind} ${check}`,
+        [
+          { title: "Time", cell: ({ time }) => when(time), kind: "short" },
+          { title: "Change", cell: (change) => CHANGES[change.kind](change) },
+          { title: "By", cell: authorOf },
+          { title: "Revision", cell: ({ revision }) => revision, kind: "number" },
+        ],
+      ),
+    ),
+  ];
+}
+
+const sessionOf = ({ session }) =>
+  session ? sessionLink(session) : "none: it stays until it is removed";
+
+const checksOf = (checks) =>
+  table("Health checks", checks, ({ name }) => name, [
+    {
+      title: "Check",
+      cell: ({ name, kind, target, interval_s: intervalS }) => [
+        name,
+        below(clipped(kind), intervalS && `, every ${intervalS} s`),
+        below(clipped(target ?? "", 200)),
+      ],
+    },
+    { title: "State", cell: ({ state }) => stateBadge(state), kind: "short" },
+    {
+      title: "Last output",
+      cell: ({ output, time, target }) => [
+        output && h("pre", null, visible(output)),
+        // A probe's result is only stored when its state changes.
+        time && below(target ? "when its state last changed, " : "first reported ", ago(time)),
+      ],
+    },
+  ]);
+
+const CHANGES = {
+  registered: () => "Registered",
+  changed: ({ fields }) => (fields ? `Changed its ${fields.join(", ")}` : "Changed its definition"),
+  state: ({ state, note }) => ["Set to ", stateBadge(state), below(clipped(note, 300))],
+  check: ({ check, state, note }) => [
+    "Check ",
+    h("b", null, check),
+    " ",
+    stateBadge(state),
+    below(clipped(note, 300)),
+  ],
+  removed: (change) => `Removed: ${causeOf(change)}`,
+};

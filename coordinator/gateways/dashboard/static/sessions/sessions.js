@@ -1,0 +1,125 @@
+/** Sessions, what each holds, and ending one. */
+
+import { changeButton } from "../controls.js";
+import { ask, attempt, notify } from "../lib/dialog.js";
+import { h } from "../lib/dom.js";
+import { keyIn, keyToUrl } from "../lib/keys.js";
+import { below, clipped, clippedPairs, mappingOf, part, properties, table } from "../lib/table.js";
+import { counted, inLine, number, showKey, size } from "../lib/text.js";
+import { go, linkTo } from "../routes.js";
+import { isRoot } from "../server/account.js";
+import { change, read } from "../server/api.js";
+import { backTo, filters, nothing } from "../views/listing.js";
+import { lockLink, sessionLink } from "./links.js";
+import { kindOf, roleOf } from "./locks.js";
+
+const seconds = (value) => (value === null ? null : `${number(Number(value.toFixed(1)))} s`);
+
+async function end({ id, keys }, locks) {
+  const held = locks.filter(({ contenders }) => contenders.some(({ holds }) => holds));
+  const answer = await ask(
+    `End session ${id}`,
+    [
+      `It loses its ${counted(keys, "key")}, with the instances and the places in queues that they stand for. `,
+      held.length > 0 && [
+        "Others can then take ",
+        h("b", null, clipped(held.map(({ name }) => name).join(", "))),
+        ", even if its program still runs and has not noticed yet. ",
+      ],
+      "This can't be undone.",
+    ],
+    "End session",
+    { danger: true },
+  );
+  if (!answer || !(await attempt(() => change("DELETE", `/sessions/${id}`)))) return;
+  notify(`Session ${id} has ended.`);
+  go(linkTo("sessions"));
+}
+
+/** @type {import("../views/tab_view.js").Page & {parameter: string}} */
+const SESSION = {
+  parameter: "id",
+  head: (listing) => backTo(linkTo(listing.path), "All sessions"),
+  async read(listing) {
+    const { id } = listing.query("id");
+    const session = await read(`/sessions/${id}`);
+    return { session, ...(await read("/locks", { session: id, contenders: 1 })) };
+  },
+  draw: ({ session, locks }) => [
+    h(
+      "div",
+      { class: "heading" },
+      h("h2", null, `Session ${session.id}`),
+      changeButton(
+        session.may_close,
+        { class: "danger", onclick: () => end(session, locks) },
+        "End session",
+      ),
+    ),
+    properties([
+      ["User", inLine(session.user ?? "")],
+      ["TTL", seconds(session.ttl_s)],
+      ["Time left", seconds(session.left_s) ?? "not known without a leader"],
+      ["Grace after a disconnect", seconds(session.disconnect_grace_s)],
+    ]),
+    Object.keys(session.metadata).length > 0 && part("Metadata", mappingOf(session.metadata)),
+    locks.length > 0 &&
+      part(
+        "Locks and elections",
+        table("Locks and elections", locks, ({ path }) => path, [
+          { title: "Name", cell: lockLink },
+          { title: "Kind", cell: kindOf },
+          { title: "Role", cell: (lock) => lock.contenders.map((own) => roleOf(lock, own)) },
+        ]),
+      ),
+    part("Keys", keysOf(session)),
+  ],
+};
+
+function keysOf({ owned, keys }) {
+  if (!keys) return nothing(isRoot() ? "It has no keys." : "It has no keys that you may read.");
+  const link = (key) =>
+    h("a", { class: "code", href: linkTo("keys", { key: keyToUrl(key) }) }, showKey(key));
+  return [
+    table("Keys", owned, (entry) => keyIn(entry), [
+      { title: "Key", cell: (entry) => link(keyIn(entry)) },
+      { title: "Size", cell: (entry) => size(entry.size), kind: "number" },
+    ]),
+    keys > owned.length &&
+      h("p", { class: "quiet" }, `And ${counted(keys - owned.length, "more key")}.`),
+  ];
+}
+
+/** @type {import("../views/tab_view.js").Tab} */
+export const SESSIONS = {
+  name: "",
+  title: "Sessions",
+  item: SESSION,
+  head: (listing) =>
+    filters(
+      listing.search("Id, user, metadata or first key"),
+      !isRoot() && h("span", { class: "quiet" }, "Only your own sessions are listed."),
+    ),
+  read: (listing) => read("/sessions", { ...listing.query("search"), limit: 100 }),
+  draw: ({ sessions, next }, listing) => [
+    sessions.length > 0
+      ? table("Sessions", sessions, ({ id }) => id, [
+          { title: "Session", cell: ({ id }) => sessionLink(id), kind: "short" },
+          { title: "User", cell: ({ user }) => inLine(user ?? "") },
+          {
+            title: "Keys",
+            cell: ({ keys, first_key: first }) =>
+              first
+                ? [
+                    h("code", null, clipped(first)),
+                    keys > 1 && below(`and ${number(keys - 1)} more`),
+                  ]
+                : number(keys),
+          },
+          { title: "Metadata", cell: ({ metadata }) => clippedPairs(metadata) },
+          { title: "TTL", cell: (each) => seconds(each.ttl_s), kind: "number" },
+        ])
+      : nothing(listing.text("search") ? "No session matches." : "No session is open."),
+    listing.pager(next),
+  ],
+};

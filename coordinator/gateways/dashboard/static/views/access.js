@@ -1,0 +1,14 @@
+/** Who may do what and how much, and what was done. */
+
+import { AUDIT_LOG } from "../access/audit_log.js";
+import { CHECK } from "../access/check.js";
+import { QUOTAS } from "../access/quotas.js";
+import { ROLES, USERS } from "../access/users.js";
+import { TabView } from "./tab_view.js";
+
+export class AccessView extends TabView {
+  /** @param {HTMLElement} main */
+  constructor(main) {
+    super(main, [USERS, ROLES, CHECK, QUOTAS, AUDIT_LOG]);
+  }
+}

@@ -1,0 +1,142 @@
+/** The filters of a list that the node sends a page at a time. They are part of the address; the page is not. */
+
+import { h } from "../lib/dom.js";
+import { icon } from "../lib/icons.js";
+import { go, linkTo, textOf } from "../routes.js";
+
+export class Listing {
+  /** @param {() => unknown} load reads the list again, and draws it */
+  constructor(load) {
+    this.load = load;
+    this.path = "";
+    /** @type {Record<string, string>} encoded */
+    this.parameters = {};
+    /** @type {string[]} those of the pages after the first one, up to the current one */
+    this.tokens = [];
+  }
+
+  /**
+   * Begins on the first page of an address.
+   *
+   * @param {string} path
+   * @param {Record<string, string>} parameters
+   */
+  show(path, parameters) {
+    this.path = path;
+    this.parameters = parameters;
+    this.tokens = [];
+  }
+
+  /** @param {string} name that of a parameter */
+  text(name) {
+    return textOf(this.parameters[name]);
+  }
+
+  /**
+   * Returns parameters for a request: those of these names that have a value, and the page.
+   *
+   * @param {...string} names
+   */
+  query(...names) {
+    const given = names.map((name) => [name, encodeURIComponent(this.text(name)) || null]);
+    return { ...Object.fromEntries(given), next: this.tokens.at(-1) };
+  }
+
+  /** @param {Record<string, string>} texts new values of parameters */
+  set(texts) {
+    const encoded = Object.entries(texts).map(([name, text]) => [name, encodeURIComponent(text)]);
+    go(linkTo(this.path, { ...this.parameters, ...Object.fromEntries(encoded) }), {
+      replace: true,
+    });
+  }
+
+  /** Returns a field that filters with each letter. */
+  search(label, name = "search") {
+    return h(
+      "div",
+      { key: name, class: "search" },
+      icon("search"),
+      h("input", {
+        type: "search",
+        placeholder: label,
+        "aria-label": label,
+        maxlength: 512,
+        autocapitalize: "none",
+        spellcheck: "false",
+        value: this.text(name),
+        oninput: (event) => this.set({ [name]: event.target.value }),
+      }),
+    );
+  }
+
+  /**
+   * Returns a choice among values.
+   *
+   * @param {string} label
+   * @param {string} name
+   * @param {[string, string][]} options each a value and its text; the first one is the default
+   */
+  choice(label, name, options) {
+    const chosen = this.text(name) || options[0][0];
+    // A filter stays visible when nothing matches it any more.
+    const all = options.some(([value]) => value === chosen)
+      ? options
+      : [...options, [chosen, chosen]];
+    return h(
+      "select",
+      {
+        key: name,
+        "aria-label": label,
+        value: chosen,
+        onchange: (event) => this.set({ [name]: event.target.value }),
+      },
+      all.map(([value, text]) => h("option", { key: value, value }, text)),
+    );
+  }
+
+  /**
+   * Returns the buttons that turn pages, if there are several.
+   *
+   * @param {string | undefined} next the token of the next page
+   */
+  pager(next, [back, forth] = ["Previous", "Next"]) {
+    const { tokens } = this;
+    if (!next && !tokens.length) return null;
+    const button = (label, wanted) =>
+      h(
+        "button",
+        {
+          type: "button",
+          // A disabled button would lose the focus of the keyboard.
+          "aria-disabled": !wanted,
+          onclick: () => {
+            if (!wanted) return;
+            this.tokens = wanted;
+            this.load();
+          },
+        },
+        label,
+      );
+    return h(
+      "nav",
+      { key: "pager", class: "pager", "aria-label": "Pages" },
+      button(back, tokens.length > 0 && tokens.slice(0, -1)),
+      h("span", { class: "quiet" }, `Page ${tokens.length + 1}`),
+      button(forth, next && tokens.at(-1) !== next && [...tokens, next]),
+    );
+  }
+}
+
+/** @param {...import("../lib/dom.js").Child} controls */
+export const filters = (...controls) => h("div", { key: "filters", class: "toolbar" }, controls);
+
+/** @param {...import("../lib/dom.js").Child} text */
+export const nothing = (...text) => h("p", { class: "empty" }, text);
+
+/**
+ * Returns the link from an item to its list.
+ *
+ * @param {string} href
+ * @param {string} text
+ */
+export const backTo = (href, text) => h("a", { class: "up", href }, icon("back"), text);

@@ -1,0 +1,133 @@
+/** A view of one or several pages, of which the current one is read again every few seconds. */
+
+import { h, oncePerFrame, render } from "../lib/dom.js";
+import { linkTo } from "../routes.js";
+import { connection } from "../server/connection.js";
+import { Updates } from "../server/updates.js";
+import { Listing, nothing } from "./listing.js";
+
+/**
+ * @typedef {object} Page
+ * @property {(listing: Listing) => Promise<any>} read
+ * @property {(data: any, listing: Listing) => import("../lib/dom.js").Child} draw
+ * @property {(listing: Listing) => import("../lib/dom.js").Child} [head] shown also while there is no data
+ *
+ * @typedef {object} TabEntry
+ * @property {string} name in addresses; empty for the first one
+ * @property {string} title
+ * @property {() => boolean} [offered]
+ * @property {Page & {parameter: string}} [item] shown in place of the tab's own page if the address has this parameter
+ *
+ * @typedef {Page & TabEntry} Tab
+ */
+
+const POLL_MS = 3000;
+
+export class TabView {
+  /**
+   * @param {HTMLElement} main
+   * @param {Tab[]} tabs
+   */
+  constructor(main, tabs) {
+    this.main = main;
+    this.view = "";
+    this.tabs = tabs.filter((tab) => tab.offered?.() ?? true);
+    this.tab = this.tabs[0];
+    /** @type {Page} */
+    this.page = this.tab;
+    /** Tells pages apart, and the items of one page. */
+    this.place = "";
+    this.data = /** @type {any} */ (null);
+    this.failure = "";
+    this.closed = false;
+    /** The request that is under way. */
+    this.reading = /** @type {object | null} */ (null);
+    this.listing = new Listing(() => this.load());
+    this.shortcuts = [
+      { keys: "/", does: "Filter", run: () => main.querySelector("input")?.focus() },
+    ];
+    this.draw = oncePerFrame(() => this.closed || this.#draw());
+    this.updates = new Updates(() => this.reading || this.load(), { pollMs: POLL_MS });
+  }
+
+  /** @param {import("../routes.js").Route} route */
+  show({ view, name, parameters }) {
+    this.view = view;
+    const tab = (this.tab = this.tabs.find((each) => each.name === name) ?? this.tabs[0]);
+    const item = (tab.item && parameters[tab.item.parameter]) ?? "";
+    this.page = tab.item && item ? tab.item : tab;
+    const place = `${tab.name}?${item}`;
+    if (place !== this.place) {
+      this.place = place;
+      this.data = null;
+      this.failure = "";
+      this.main.scrollTop = 0;
+    }
+    this.listing.show(this.#pathOf(tab), parameters);
+    this.load();
+    this.draw();
+  }
+
+  close() {
+    this.closed = true;
+    this.updates.close();
+  }
+
+  async load() {
+    const reading = (this.reading = {});
+    try {
+      const data = await this.page.read(this.listing);
+      connection.gain();
+      if (reading !== this.reading) return;
+      this.data = data;
+      this.failure = "";
+    } catch (error) {
+      if (reading !== this.reading) return;
+      const { message, status } = /** @type {import("../server/api.js").Failure} */ (error);
+      if (status === 0) {
+        // The banner says how old the data is.
+        connection.lose();
+      } else {
+        this.data = null;
+        this.failure = message;
+      }
+    }
+    this.reading = null;
+    this.draw();
+  }
+
+  /** @param {Tab} tab */
+  #pathOf({ name }) {
+    return name ? `${this.view}/${name}` : this.view;
+  }
+
+  #draw() {
+    const { page, listing, data } = this;
+    const link = (tab) =>
+      h(
+        "a",
+        {
+          class: "button",
+          href: linkTo(this.#pathOf(tab)),
+          "aria-current": tab === this.tab ? "true" : null,
+        },
+        tab.title,
+      );
+    const several = this.tabs.length > 1;
+    render(
+      this.main,
+      h(
+        "div",
+        { class: "page" },
+        h("h1", { class: several ? "only-read-aloud" : null }, this.tab.title),
+        several && h("nav", { class: "actions", "aria-label": "Parts" }, this.tabs.map(link)),
+        h(
+          "div",
+          { key: this.place, class: "stack" },
+          page.head?.(listing),
+          data ? page.draw(data, listing) : nothing(this.failure || "Loading …"),
+        ),
+      ),
+    );
+  }
+}

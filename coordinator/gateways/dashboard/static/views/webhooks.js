@@ -1,0 +1,129 @@
+/** Webhooks: whether their targets accept requests, and the last deliveries. */
+
+import { changeButton } from "../controls.js";
+import { ask, attempt, notify } from "../lib/dialog.js";
+import { h } from "../lib/dom.js";
+import { keyIn } from "../lib/keys.js";
+import { badge, below, clipped, part, properties, table } from "../lib/table.js";
+import { ago, counted, inLine, number, showKey, when } from "../lib/text.js";
+import { go, linkTo } from "../routes.js";
+import { change, read } from "../server/api.js";
+import { backTo, nothing } from "./listing.js";
+import { TabView } from "./tab_view.js";
+
+const COLOURS = { active: "good", failing: "bad", paused: "warning" };
+
+function scopeOf(webhook) {
+  const code = (name) => h("code", null, showKey(keyIn(webhook, name)));
+  if (webhook.service) return ["the service ", code("service")];
+  if (keyIn(webhook, "key")) return ["the key ", code("key")];
+  return keyIn(webhook, "prefix") ? ["keys with the prefix ", code("prefix")] : "all keys";
+}
+
+const stateOf = ({ state, error, since, gone, retry }) => [
+  badge(state, COLOURS[state]),
+  error && below(clipped(error), ", since ", when(since)),
+  gone && below("The target says that it is gone for good."),
+  retry && below("The target asks for a pause until ", when(retry), "."),
+];
+
+const resultOf = ({ accepted, status, error }) =>
+  accepted
+    ? [badge("accepted", "good"), below(`status ${status}`)]
+    : [badge("failed", "bad"), below(inLine(error))];
+
+/** The node sends only the webhooks that the user may change. */
+function buttonsOf({ id, state, url }, changed) {
+  const path = `/webhooks/${encodeURIComponent(id)}`;
+  const setPaused = (paused) => async () => {
+    if (await attempt(() => change("PATCH", path, { paused }))) changed();
+  };
+  const test = () =>
+    attempt(async () => {
+      const { accepted, error } = await change("POST", `${path}/test`);
+      const text = accepted ? "The target accepted the test." : `The test failed: ${error}`;
+      notify(text, { failed: !accepted });
+    });
+  const remove = async () => {
+    const text = ["No more changes are sent to ", h("code", null, inLine(url)), "."];
+    if (!(await ask("Delete this webhook", text, "Delete", { danger: true }))) return;
+    if (await attempt(() => change("DELETE", path))) go(linkTo("webhooks"));
+  };
+  const paused = state === "paused";
+  return [
+    changeButton(true, { key: "test", onclick: test }, "Send a test"),
+    changeButton(state === "failing", { key: "retry", onclick: setPaused(false) }, "Retry now"),
+    changeButton(true, { key: "pause", onclick: setPaused(!paused) }, paused ? "Resume" : "Pause"),
+    changeButton(true, { key: "delete", class: "danger", onclick: remove }, "Delete"),
+  ];
+}
+
+/** @type {import("./tab_view.js").Page & {parameter: string}} */
+const WEBHOOK = {
+  parameter: "id",
+  head: (listing) => backTo(linkTo(listing.path), "All webhooks"),
+  read: (listing) => read(`/webhooks/${listing.query("id").id}`),
+  draw: (webhook, listing) => [
+    h(
+      "div",
+      { class: "heading" },
+      h("h2", null, inLine(webhook.url)),
+      h("div", { class: "actions" }, buttonsOf(webhook, listing.load)),
+    ),
+    properties([
+      ["State", stateOf(webhook)],
+      ["Changes of", scopeOf(webhook)],
+      ["Owner", inLine(webhook.owner ?? "")],
+      ["Delivered up to", `revision ${webhook.revision}`],
+      ["Behind by", webhook.behind > 0 && counted(webhook.behind, "revision")],
+      ["Id", h("code", null, inLine(webhook.id))],
+    ]),
+    part(
+      "Last deliveries",
+      webhook.deliveries.length > 0
+        ? table("Last deliveries", webhook.deliveries, (_, index) => index, [
+            { title: "Time", cell: ({ time }) => when(time), kind: "short" },
+            { title: "Result", cell: resultOf },
+            { title: "Revision", cell: ({ revision }) => revision, kind: "number" },
+            { title: "Attempts", cell: ({ attempts }) => number(attempts), kind: "number" },
+            { title: "Duration", cell: (each) => `${number(each.duration_ms)} ms`, kind: "number" },
+          ])
+        : nothing("Nothing was sent yet."),
+    ),
+  ],
+};
+
+const linkOf = ({ id, url }) =>
+  h("a", { href: linkTo("webhooks", { id: encodeURIComponent(id) }) }, clipped(url));
+
+/** @type {import("./tab_view.js").Tab} */
+const WEBHOOKS = {
+  name: "",
+  title: "Webhooks",
+  item: WEBHOOK,
+  read: () => read("/webhooks"),
+  draw: ({ webhooks }) =>
+    webhooks.length > 0
+      ? table("Webhooks", webhooks, ({ id }) => id, [
+          { title: "Target", cell: (each) => [linkOf(each), below(scopeOf(each))] },
+          { title: "State", cell: stateOf },
+          { title: "Owner", cell: ({ owner }) => inLine(owner ?? "") },
+          {
+            title: "Last request",
+            cell: ({ deliveries: [last] }) => last && ago(last.time),
+            kind: "short",
+          },
+        ])
+      : nothing(
+          "You have no webhooks. One sends changes of keys to a URL; add it with ",
+          h("code", null, "coordctl webhook add"),
+          ".",
+        ),
+};
+
+export class WebhooksView extends TabView {
+  /** @param {HTMLElement} main */
+  constructor(main) {
+    super(main, [WEBHOOKS]);
+  }
+}

@@ -1,0 +1,223 @@
+"""Users, roles, quotas, the audit log and webhooks; and what a user with few rights gets of these and of services."""
+
+from __future__ import annotations
+
+import json
+import threading
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from urllib.request import Request, urlopen
+
+import pytest
+
+from coordinator_client import connect
+from tests.cluster.conftest import run_cluster
+from tests.dashboard.checks import check_view, notice, rows
+from tests.dashboard.conftest import log_in, visit
+
+pytestmark = [pytest.mark.ci, pytest.mark.xdist_group("dashboard")]
+
+
+@pytest.fixture(scope="module")
+def nodes(browser, tmp_path_factory, request):
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setenv("COORDINATOR_WEBHOOK_NETWORKS", "127.0.0.0/8")
+        yield from run_cluster(tmp_path_factory.mktemp("dashboard") / "cluster", request)
+
+
+@pytest.fixture(scope="module")
+def root(nodes):
+    """Users: root, and ann, who may write /shop/ and the service shop, and read the service mail and a lock."""
+    nodes.wait_accounts()
+    with connect(nodes.endpoints, user="root", password="top") as root:
+        for name in ("root", "ann"):
+            root.add_user(name, "top")
+        root.grant_role("root", "root")
+        root.add_role("shop")
+        root.grant_role("ann", "shop")
+        for prefix in ("/shop/", "/services/shop/"):
+            root.grant_permission("shop", "read-write", prefix, prefix=True)
+        for prefix in ("/services/mail/", "/locks/backup/"):
+            root.grant_permission("shop", "read", prefix, prefix=True)
+        root.enable_auth()
+        yield root
+        # The tests compare the states of the nodes, which needs the role root otherwise.
+        root.disable_auth()
+
+
+def open_as(page, user, view):
+    page.goto(f"/#/{view}")
+    log_in(page, user)
+    page.get_by_role("heading", name="Log in").wait_for(state="detached")
+
+
+def test_users_roles_and_what_they_may_do(page, root):
+    root.create_api_token("ann", description="<b>deployments</b>")
+    open_as(page, "root", "access")
+    ann = rows(page, "Users").filter(has_text="ann")
+    ann.get_by_text("<b>deployments</b>").wait_for()
+    check_view(page, "users")
+    ann.get_by_role("link", name="shop").press("Enter")
+    rows(page, "Roles").get_by_text("read keys with the prefix /services/mail/").wait_for()
+    check_view(page, "roles")
+    page.go_back()
+    ann.get_by_role("link", name="Check access").press("Enter")
+    page.get_by_label("Kind").select_option("service")
+    page.get_by_label("Name").press_sequentially("mail")
+    verdict = page.locator(".verdict")
+    verdict.get_by_text("ann may read the service mail.").wait_for()
+    verdict.get_by_text("the role 'shop' allows it").wait_for()
+    page.get_by_role("combobox", name="Access").select_option("write")
+    verdict.get_by_text("ann may not write the service mail.").wait_for()
+    check_view(page, "check")
+
+
+def test_quotas_and_the_audit_log(page, root):
+    root.put("/shop/colour", "blue")
+    root.set_quota(user="ann", sessions=10, writes_per_s=100)
+    open_as(page, "root", "access/quotas")
+    page.get_by_role("button", name="Limit a prefix").press("Enter")
+    dialog = page.get_by_role("dialog")
+    dialog.get_by_label("Prefix").fill("/shop/c")
+    dialog.get_by_label("Keys").fill("1")
+    page.keyboard.press("Enter")
+    row = rows(page, "Quotas").filter(has_text="/shop/c")
+    row.get_by_text("1 of 1 full").wait_for()
+    rows(page, "Usage").get_by_text("root").wait_for()
+    check_view(page, "quotas")
+    with notice(page, '"1k" is no whole number'):
+        for text in ("1k", "2000"):
+            row.get_by_role("button", name="Edit").click()
+            dialog.get_by_label("Keys").fill(text)
+            page.keyboard.press("Enter")
+            dialog.wait_for(state="detached")
+    row.get_by_text("1 of 2,000").wait_for()
+    row.get_by_role("button", name="Delete").click()
+    dialog.get_by_role("button", name="Delete").click()
+    row.wait_for(state="detached")
+    page.get_by_role("link", name="Audit log").click()
+    entries = rows(page, "Audit log")
+    entries.filter(has_text="log-in").first.wait_for()
+    check_view(page, "audit")
+    page.get_by_label("Prefix of keys").fill("/shop/c")
+    entries.filter(has_text="log-in").first.wait_for(state="detached")
+    assert "delete quota keys with the prefix /shop/c" in entries.first.inner_text()
+
+
+class Target(BaseHTTPRequestHandler):
+    def do_POST(self):
+        self.rfile.read(int(self.headers["Content-Length"]))
+        self.send_response(self.server.status)
+        self.end_headers()
+
+    def log_message(self, *_):
+        pass
+
+
+@pytest.fixture
+def target():
+    with ThreadingHTTPServer(("127.0.0.1", 0), Target) as server:
+        server.status = 204
+        thread = threading.Thread(target=server.serve_forever)
+        thread.start()
+        yield server
+        server.shutdown()
+        thread.join()
+
+
+def test_webhook_with_its_last_deliveries(page, root, nodes, target):
+    url = f"http://127.0.0.1:{target.server_port}/{'hook' * 50}"
+    wanted = json.dumps({"url": url, "prefix": "/shop/"}).encode()
+    headers = {"Authorization": f"Bearer {root.issue_token('ann', 'top').token}"}
+    urlopen(Request(f"http://{nodes.nodes[0].client}/api/v1/webhooks", wanted, headers)).close()
+    root.put("/shop/size", "1")
+    open_as(page, "ann", "webhooks")
+    rows(page, "Webhooks").get_by_role("link").press("Enter")
+    deliveries = rows(page, "Last deliveries")
+    deliveries.get_by_text("status 204").wait_for()
+    with notice(page, "The target accepted the test."):
+        page.get_by_role("button", name="Send a test").click()
+    target.status = 503
+    root.put("/shop/size", "2")
+    deliveries.first.get_by_text("status 503").wait_for()
+    check_view(page, "webhook")
+    page.get_by_role("button", name="Pause").click()
+    page.get_by_role("button", name="Resume").wait_for()
+    page.get_by_role("link", name="All webhooks").click()
+    rows(page, "Webhooks").get_by_text("paused").wait_for()
+    check_view(page, "webhooks")
+    rows(page, "Webhooks").get_by_role("link").click()
+    page.get_by_role("button", name="Delete").click()
+    page.get_by_role("dialog").get_by_role("button", name="Delete").click()
+    page.get_by_text("You have no webhooks.").wait_for()
+
+
+def test_a_limited_user_gets_no_button_that_cannot_work(page, root):
+    refused = []
+
+    def note(response):
+        if response.status == 403:
+            refused.append(response.url)
+
+    root.set_quota(user="ann", sessions=10)
+    buttons = page.locator("main [data-changes]")
+    with (
+        root.register("shop", "10.0.0.7", 80, id="shop-1", ttl=60),
+        root.register("mail", "10.0.0.8", 80, id="mail-1", ttl=60),
+        root.lock("backup", ttl=60) as lock,
+        root.lock("payroll", ttl=60),
+    ):
+        page.on("response", note)
+        open_as(page, "ann", "services/shop")
+        page.get_by_role("button", name="Drain shop-1").wait_for()
+        for view, text in (
+            ("services/mail", "10.0.0.8:80"),
+            ("services/mail?instance=mail-1", "Recent changes"),
+            ("sessions", "No session is open."),
+            ("sessions/locks", "backup"),
+            (f"sessions?id={lock.session.id}", "/locks/backup/write-"),
+            ("access", "Password"),
+            ("access/roles", "/services/mail/"),
+            ("access/check?name=/shop/a", "ann may read the key /shop/a."),
+            ("access/quotas", "0 of 10"),
+        ):
+            page.goto(f"/#/{view}")
+            page.locator("main").get_by_text(text).first.wait_for()
+            assert not buttons.count(), view
+            assert not page.get_by_text("payroll").count(), view
+        assert not page.get_by_role("link", name="Audit log").count()
+        page.remove_listener("response", note)
+    assert not refused
+
+
+def test_last_known_state_without_a_majority(browser, root, nodes):
+    # Nothing keeps it alive, so no client of this test needs the cluster meanwhile.
+    headers = {"Authorization": f"Bearer {root.issue_token('root', 'top').token}"}
+    api = f"http://{nodes.nodes[0].client}/api/v1"
+    instance = json.dumps({"address": "10.0.0.9", "port": 80, "ttl_s": 600}).encode()
+    with urlopen(Request(f"{api}/services/db/db-1", instance, headers, method="PUT")) as reply:
+        session = json.load(reply)["session"]
+    lock = f"{api}/keys/locks/db/write-1?session={session}"
+    urlopen(Request(lock, b"host-9", headers, method="PUT")).close()
+    with visit(browser, nodes.nodes[0].client) as page:
+        open_as(page, "root", f"sessions?id={session}")
+        page.locator("[data-changes]:enabled").wait_for()
+        try:
+            nodes.kill(2)
+            nodes.kill(3)
+            page.get_by_text("not known without a leader").wait_for()
+            page.locator("[data-changes]:disabled").wait_for()
+            for view, text in (
+                ("services/db", "10.0.0.9:80"),
+                ("services/db?instance=db-1", "the HTTP API"),
+                ("sessions/locks", "host-9"),
+                ("access/roles", "/services/mail/"),
+                ("access/check?user=ann&name=/a", "ann may not read the key /a."),
+                ("access/quotas", "Usage"),
+                ("access/audit", "log-in"),
+            ):
+                page.goto(f"/#/{view}")
+                page.locator("main").get_by_text(text).locator("visible=true").first.wait_for()
+                assert "majority" in page.locator("#banner").inner_text(), view
+                assert not page.locator("[data-changes]:enabled").count(), view
+        finally:
+            nodes.recover()
