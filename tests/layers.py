@@ -55,7 +55,7 @@ PACKAGES = {
     ),
     "node": allow(
         "errors settings.core metrics.measures net.naming shares state consensus.interface",
-        "intervaltree msgspec structlog",
+        "intervaltree msgspec structlog coordinator_client._shared.diagnosis.facts",
     ),
     "shares": allow("errors settings.core state", "msgspec structlog"),
     "work": allow("errors metrics.measures", "msgspec structlog"),
@@ -71,7 +71,7 @@ PACKAGES = {
         "errors settings.core net.rpc audit catalog certificates.names node.messages state.accounts state.past "
         "shares.quotas state.view "
         f"{NODE}",
-        "argon2 msgspec",
+        "argon2 msgspec coordinator_client._shared.diagnosis.facts coordinator_client._shared.printing",
     ),
     "catalog": allow(
         f"errors settings.core node.expiry state.machine state.past state.view work {NODE}",
@@ -84,7 +84,7 @@ PACKAGES = {
     "api": allow(
         "errors settings.core net.rpc net.protobuf net.naming access audit catalog node.expiry node.messages "
         f"state.accounts state.past state.view {NODE}",
-        "coordinator_client.pb coordinator_client._shared.service_rules google.protobuf structlog",
+        "coordinator_client.pb coordinator_client._shared.service_rules google.protobuf msgspec structlog",
     ),
     "net.grpc.front": allow(
         "errors settings.core net.listening net.protobuf net.rpc net.grpc net.encryption net.tls_listener "
@@ -134,6 +134,9 @@ PACKAGES = {
     "features.configuration": allow(
         f"net.http net.outbound access checks gateways.rest features.webhooks state.schemas {GATEWAY}",
         "aiohttp msgspec structlog yaml coordinator_client._shared.configuration",
+    ),
+    "features.doctor": allow(
+        f"net.outbound.resolver gateways.rest {GATEWAY}", "coordinator_client._shared.diagnosis"
     ),
     "features.quotas": allow(
         f"metrics.families shares.quotas gateways.rest {GATEWAY}", "msgspec prometheus_client"
@@ -215,9 +218,10 @@ BUDGET = "coordinator_client._shared.budget"
 """Every package may count its work with this module."""
 
 CLIENT_PACKAGES = {
-    "cli": allow("coordinator_client", "click msgspec rich"),
+    "cli": allow("coordinator_client", "click google.protobuf msgspec rich"),
     "_shared": allow(SHARED, "grpc"),
     "_shared.configuration": allow(SHARED, "dotenv javaproperties jsonschema_rs msgspec yaml"),
+    "_shared.diagnosis": allow("coordinator_client._shared.diagnosis", "msgspec"),
     "_shared.flags": allow(
         "coordinator_client._shared.configuration coordinator_client._shared.files coordinator_client._shared.flags "
         f"coordinator_client._shared.validation {BUDGET}",

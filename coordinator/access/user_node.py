@@ -28,6 +28,7 @@ from coordinator.access.changes import (
     describe_member_change,
 )
 from coordinator.access.channels import need_of, need_of_pattern, visible
+from coordinator.access.examination import fullest, without_paths
 from coordinator.access.opened import Opened, user_changed
 from coordinator.access.user_quotas import UserQuotas
 from coordinator.audit.entries import Event, host_of
@@ -71,6 +72,7 @@ from coordinator.state.results import Failure, Outcome, RangeResult, TxnResult
 from coordinator.state.view import bounds
 from coordinator.state.znodes import operations
 from coordinator.state.znodes.reads import Znodes
+from coordinator_client._shared.diagnosis.facts import Examination, Vitals
 
 ValueT = TypeVar("ValueT")
 
@@ -575,9 +577,18 @@ class UserNode:
     def disk_free_bytes(self) -> int | None:
         return self._node.disk_free_bytes
 
-    @property
-    def hold_format(self) -> bool:
-        return self._node.hold_format
+    def vitals(self) -> Vitals:
+        vitals = self._node.vitals()
+        return vitals if self.rights.root else without_paths(vitals)
+
+    async def examine(self, timeout_s: float) -> Examination:
+        found = await self._node.examine(timeout_s)
+        root = self.rights.root
+        if root or self._node.state.accounts.user(self._user) is not None:
+            found.quotas = fullest(self.quotas.visible())
+        for member in () if root else found.members:
+            member.vitals = member.vitals and without_paths(member.vitals)
+        return found
 
     def alarms(self) -> Sequence[Alarm]:
         return self._node.alarms()

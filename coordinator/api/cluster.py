@@ -2,14 +2,16 @@
 
 from __future__ import annotations
 
-from coordinator import __version__
+import asyncio
+
+import msgspec
+
 from coordinator.api import render
 from coordinator.api.membership import MembershipMethods, member_message
 from coordinator.consensus.interface import ConsensusStatus, Role
 from coordinator.net.rpc import Bidi, Call, Service, Stream, Unary, deadline_of, send_in_time
-from coordinator.node.interface import AlarmKind, Node
+from coordinator.node.interface import EXAMINE_S, AlarmKind, Node
 from coordinator.node.progress import member_lags
-from coordinator.state.model import VERSION
 from coordinator_client.pb import cluster_pb2
 
 CHUNK_SIZE_BYTES = 256 * 1024
@@ -45,6 +47,7 @@ class ClusterService:
             "coordinator.v1.Cluster",
             (
                 Unary("Status", pb.StatusRequest, pb.StatusResponse, self.status),
+                Unary("Examine", pb.ExamineRequest, pb.ExamineResponse, self.examine),
                 Unary("MemberList", pb.MemberListRequest, pb.MemberListResponse, self.members),
                 *MembershipMethods(self._node).methods(),
                 Bidi(
@@ -68,11 +71,12 @@ class ClusterService:
         return response
 
     def _describe(self, status: ConsensusStatus, leader_name: str) -> cluster_pb2.StatusResponse:
-        node, state = self._node, self._node.state
+        node, state, vitals = self._node, self._node.state, self._node.vitals()
+        expiry_s = min((each.expires_s for each in vitals.certificates), default=0)
         return cluster_pb2.StatusResponse(
             header=render.header(node, local=True),
             name=node.member.name,
-            version=__version__,
+            version=vitals.version,
             role=_ROLES[status.role],
             leader_id=status.leader or 0,
             leader_name=leader_name,
@@ -92,9 +96,11 @@ class ClusterService:
             history_size_bytes=state.history_size_bytes,
             state_size_bytes_max=node.limits.state_size_bytes_max,
             disk_free_bytes=node.disk_free_bytes,
-            format=state.version,
-            format_max=VERSION,
-            format_held=node.hold_format and state.version < VERSION,
+            format=vitals.format,
+            format_max=vitals.format_max,
+            format_held=vitals.format_held,
+            certificate_expiry_ms=round(expiry_s * 1000),
+            backup_time_ms=round(vitals.backups.newest_s * 1000) if vitals.backups else 0,
             alarms=[
                 cluster_pb2.Alarm(
                     kind=_ALARMS[alarm.kind], member_id=alarm.member, message=alarm.message
@@ -102,6 +108,15 @@ class ClusterService:
                 for alarm in node.alarms()
             ],
         )
+
+    async def examine(
+        self, call: Call, request: cluster_pb2.ExamineRequest
+    ) -> cluster_pb2.ExamineResponse:
+        """Returns what all members say of themselves."""
+        left_s = deadline_of(call, 2 * EXAMINE_S) - asyncio.get_running_loop().time()
+        found = await self._node.examine(min(EXAMINE_S, left_s / 2))
+        header = render.header(self._node, local=True)
+        return cluster_pb2.ExamineResponse(header=header, **msgspec.to_builtins(found))
 
     async def members(
         self, call: Call, request: cluster_pb2.MemberListRequest

@@ -7,7 +7,7 @@ are asked for, such as the number of keys, are not here.
 from __future__ import annotations
 
 from bisect import bisect_left
-from collections import Counter
+from collections import Counter, deque
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 
@@ -63,6 +63,26 @@ class BackupStatus:
     """Why the last attempt failed, and what to do; empty: it did not."""
 
 
+class RecentHistogram(Histogram):
+    """Also remembers the latest durations."""
+
+    __slots__ = ("_latest",)
+
+    def __init__(self, bounds: Sequence[float]) -> None:
+        super().__init__(bounds)
+        self._latest: deque[float] = deque(maxlen=100)
+
+    def observe(self, duration_s: float, times: int = 1) -> None:
+        super().observe(duration_s, times)
+        self._latest.append(duration_s)
+
+    @property
+    def recent_p90_s(self) -> float:
+        """The 90th percentile of the latest durations; 0 while they are too few to say."""
+        latest = sorted(self._latest.copy())
+        return latest[len(latest) * 9 // 10 - 1] if len(latest) >= 10 else 0.0
+
+
 def _counters(*labels: str) -> Counter[str]:
     """Returns counters that begin at 0: Prometheus would miss the first increase of one that only appears with it."""
     return Counter(dict.fromkeys(labels, 0))
@@ -72,7 +92,7 @@ class Measures:
     """The figures of one node, since it started."""
 
     def __init__(self) -> None:
-        self.journal_sync = Histogram(SHORT_S)
+        self.journal_sync = RecentHistogram(SHORT_S)
         """Writing changes of the journal to disk, with their fsync."""
         self.snapshot_write = Histogram(LONG_S)
         self.snapshots_received = 0

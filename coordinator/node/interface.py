@@ -23,8 +23,12 @@ from coordinator.state.model import SYSTEM, Batch, Cause, KeyValue, Session
 from coordinator.state.past import Change
 from coordinator.state.results import Failure, Outcome, RangeResult, TxnResult
 from coordinator.state.znodes.reads import Znodes
+from coordinator_client._shared.diagnosis.facts import Examination, Vitals
 
 ValueT = TypeVar("ValueT")
+
+EXAMINE_S = 1.0
+"""How long members may take to answer when the cluster is examined."""
 
 
 @dataclass(frozen=True)
@@ -206,9 +210,12 @@ class Node(Protocol):
         """Free bytes on the file system of the data folder; None: not known."""
         ...
 
-    @property
-    def hold_format(self) -> bool:
-        """The setting."""
+    def vitals(self) -> Vitals:
+        """Returns what this member says of itself when the cluster is examined."""
+        ...
+
+    async def examine(self, timeout_s: float) -> Examination:
+        """Returns the members, with the vitals of those that reply in time. Needs no leader."""
         ...
 
     def alarms(self) -> Sequence[Alarm]:

@@ -29,6 +29,7 @@ from coordinator.node.barriers import Barriers
 from coordinator.node.channels.hub import ChannelHub
 from coordinator.node.channels.subscriber import Refuses, Subscriber
 from coordinator.node.compaction import LEAST_SHARE, Compaction
+from coordinator.node.examination import examine, vitals_of
 from coordinator.node.expiry import ExpiryPolicy, KeepNothing
 from coordinator.node.freed_memory import return_freed_memory
 from coordinator.node.integrity import Integrity
@@ -81,6 +82,7 @@ from coordinator.state.machine import NEEDS_VERSION_3, StateMachine, too_early
 from coordinator.state.model import SYSTEM, VERSION
 from coordinator.state.results import Outcome
 from coordinator.state.snapshot import Prepared
+from coordinator_client._shared.diagnosis.facts import Examination, Vitals
 
 TIDY_STEPS = 500
 """Steps of `StateMachine.tidy` in one turn of the event loop; they take about a millisecond."""
@@ -123,7 +125,7 @@ class MemberNode:
         `prove`: see `proposals.Prove`; it also gets a function that returns a key, and the author's rights.
         `hold_format`: the setting. `founder`: this process starts a new cluster.
         """
-        self.hold_format = hold_format
+        self._hold_format = hold_format
         self._founder = founder
         self._prove = prove
         self.member = member
@@ -204,7 +206,9 @@ class MemberNode:
         self._keep_alives = KeepAlives(consensus, self._expirer)
         self._attachments = Attachments(consensus, state, self._expirer)
         self._administration = Administration(consensus, me, timing)
-        self._progress = ProgressReports(consensus, me, self._figures, hold_format=self.hold_format)
+        self._progress = ProgressReports(
+            consensus, me, self._figures, self.vitals, hold_format=self._hold_format
+        )
         self._state_version = StateVersion(
             consensus, state, me, self._progress, founder=self._founder
         )
@@ -471,6 +475,12 @@ class MemberNode:
 
     async def figures(self, timeout_s: float) -> Mapping[int, Figures]:
         return await self._progress.ask_for_figures(timeout_s)
+
+    def vitals(self) -> Vitals:
+        return vitals_of(self, self.measures, hold_format=self._hold_format)
+
+    async def examine(self, timeout_s: float) -> Examination:
+        return await examine(self, self._progress, timeout_s)
 
     def _figures(self) -> Figures:
         return Figures(

@@ -6,6 +6,8 @@ from typing import Literal
 
 import msgspec
 
+from coordinator_client._shared.diagnosis.facts import Vitals
+
 MESSAGES_VERSION = 3
 """The version of these messages, which members exchange in `Progress`.
 
@@ -123,6 +125,8 @@ class ProgressQuestion(msgspec.Struct, frozen=True, array_like=True, tag="p"):
     number: int
     figures: bool = False
     """Whether to reply with `Figures`, too."""
+    vitals: bool = False
+    """Whether to reply with `Vitals`, too."""
 
 
 class Figures(msgspec.Struct, frozen=True, array_like=True):
@@ -149,6 +153,7 @@ class Progress(msgspec.Struct, frozen=True, array_like=True, tag="g"):
     """See `MESSAGES_VERSION`."""
     holds_format: bool = False
     """Whether the sender has the setting `hold_format`."""
+    vitals: Vitals | None = None
 
 
 class Finalize(msgspec.Struct, frozen=True, array_like=True, tag="z"):

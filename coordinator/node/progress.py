@@ -17,6 +17,7 @@ from coordinator.node.messages import (
     encode_message,
 )
 from coordinator.state.model import VERSION
+from coordinator_client._shared.diagnosis.facts import Vitals
 
 PROGRESS_TIMEOUT_S = 0.25
 """How long a list of members waits for members that do not report their progress."""
@@ -38,12 +39,14 @@ class ProgressReports:
         consensus: Consensus,
         member_id: int,
         figures: Callable[[], Figures],
+        vitals: Callable[[], Vitals],
         *,
         hold_format: bool = False,
     ) -> None:
-        """`figures`: returns those of this member. `hold_format`: the setting."""
+        """`figures`, `vitals`: return those of this member. `hold_format`: the setting."""
         self._hold_format = hold_format
         self._figures = figures
+        self._vitals = vitals
         self._consensus = consensus
         self._member_id = member_id
         self._loop = asyncio.get_running_loop()
@@ -66,6 +69,21 @@ class ProgressReports:
         found = await self._ask(timeout_s, figures=True)
         others = {member: p.figures for member, p in found.items() if p.figures is not None}
         return {self._member_id: self._figures(), **others}
+
+    async def ask_for_vitals(self, member: int, timeout_s: float) -> Progress | None:
+        """Returns the reply of one member, with its vitals and figures as far as it knows them; None: there is none."""
+        self._number += 1
+        question = ProgressQuestion(self._number, figures=True, vitals=True)
+        if member == self._member_id:
+            return self.own(question)
+        reply: asyncio.Future[Progress] = self._loop.create_future()
+        self._waiting[question.number] = member, reply
+        try:
+            if self._consensus.send(member, encode_message(question)):
+                await asyncio.wait([reply], timeout=timeout_s)
+        finally:
+            del self._waiting[question.number]
+        return reply.result() if reply.done() else None
 
     async def _ask(self, timeout_s: float, *, figures: bool) -> dict[int, Progress]:
         futures: dict[int, asyncio.Future[Progress]] = {}
@@ -102,6 +120,7 @@ class ProgressReports:
             self._figures() if question.figures else None,
             MESSAGES_VERSION,
             self._hold_format,
+            self._vitals() if question.vitals else None,
         )
 
     def answered(self, member: int, message: Progress) -> None:

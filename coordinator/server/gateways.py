@@ -30,6 +30,7 @@ GATEWAYS = (
     Gateway("DNS", "coordinator.gateways.dns.gateway", DnsSettings, "dns_address"),
     Gateway("configuration", "coordinator.features.configuration.gateway"),
     Gateway("health checks", "coordinator.checks.runner", CheckSettings),
+    Gateway("doctor", "coordinator.features.doctor.gateway"),
     Gateway("quotas", "coordinator.features.quotas.gateway"),
     Gateway("webhooks", "coordinator.features.webhooks.gateway", WebhookSettings),
     Gateway("feature flags", "coordinator.features.flags.gateway", FlagSettings),

@@ -401,7 +401,8 @@ def test_status_and_members(shell: Shell, shared_cluster: Cluster) -> None:
     assert [status["role"] for status in statuses].count("leader") == 1
     assert all(status["digest"] for status in statuses)
     assert shell.text("members").splitlines()[0].split()[0] == "NAME"
-    assert len(shell.text("status").splitlines()) == 4
+    rows = shell.text("status").splitlines()[:4]
+    assert [row.split()[0] for row in rows] == ["NAME", "n1", "n2", "n3"]
 
 
 def test_a_command_ends_after_its_instance_was_drained_and_deregistered(

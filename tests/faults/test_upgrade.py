@@ -9,6 +9,7 @@ import pytest
 from tests.certificates import needs_openssl
 from tests.faults import releases
 from tests.faults.upgrade import (
+    examine_without_majority,
     hold_and_go_back,
     mix,
     mix_with_equal_digests,
@@ -69,3 +70,9 @@ async def test_folders_and_backups_of_a_release_open_whole(tmp_path: Path, commi
 @pytest.mark.timeout(300)
 async def test_a_node_can_go_back_while_the_format_is_held(tmp_path: Path) -> None:
     await hold_and_go_back(tmp_path / "fleet", source_of(releases.SECOND, tmp_path))
+
+
+@pytest.mark.full
+@pytest.mark.timeout(300)
+async def test_the_doctor_needs_no_log_in_at_the_second_release(tmp_path: Path) -> None:
+    await examine_without_majority(tmp_path / "fleet", source_of(releases.SECOND, tmp_path))

@@ -20,9 +20,11 @@ import aiohttp
 import grpc
 import grpc.aio
 import pytest
+from click.testing import CliRunner
 
 from coordinator import __version__
 from coordinator_client import aio
+from coordinator_client.cli.commands import root
 from coordinator_client.pb import auth_pb2, kv_pb2
 from tests.certificates import Authority, MemberFiles
 from tests.faults import releases
@@ -319,6 +321,15 @@ async def switch(fleet: Fleet, number: int, source: Path | None) -> None:
     await fleet.wait_leader()
 
 
+async def coordctl(fleet: Fleet, *arguments: str) -> str:
+    """Returns the output of a command, which must not crash."""
+    shared = ("--endpoints", ",".join(fleet.endpoints), "--timeout", str(TIMEOUT_S))
+    done = await asyncio.to_thread(
+        CliRunner(catch_exceptions=False).invoke, root, (*shared, *arguments)
+    )
+    return done.output
+
+
 async def hold_and_go_back(folder: Path, old: Path) -> None:
     """While the format is held, the second release reads all that this one has written; afterwards it refuses."""
     environment = SMALL_JOURNAL | {"COORDINATOR_HOLD_FORMAT": "true"}
@@ -337,6 +348,11 @@ async def hold_and_go_back(folder: Path, old: Path) -> None:
                 async with aio.connect(endpoint, timeout_s=TIMEOUT_S) as one:
                     with pytest.raises(aio.RequestRefused, match="runs an older release"):
                         await one.finalize_upgrade()
+            shown = await coordctl(fleet, "status")
+            assert len(re.findall(r" 0\.1\.0 +-$", shown, re.M)) == 4 - number, shown
+            found = await coordctl(fleet, "doctor")
+            assert "were not checked on" in found and "is down" not in found, found
+            assert ("run different versions" in found) == (number > 1), found
             await switch(fleet, number, None)
         await fleet.wait_until(
             lambda: any("format is held" in fleet.log_path(n).read_text() for n in fleet.numbers),
@@ -344,6 +360,7 @@ async def hold_and_go_back(folder: Path, old: Path) -> None:
             "no leader holds the format",
         )
 
+        assert "INFO: The upgrade is not finalized" in await coordctl(fleet, "status")
         assert not await add_user(fleet.endpoints[0], "bob")
         with pytest.raises(aio.RequestRefused, match="upgrade is finalized"):
             await client.set_quota(prefix="/team/", keys=1)
@@ -379,16 +396,7 @@ async def hold_and_go_back(folder: Path, old: Path) -> None:
         await run("-m", "coordinator", "restore", folder / "held.backup", *place, source=old)
 
         await switch(fleet, 1, None)
-        await run(
-            "-c",
-            COORDCTL,
-            "--endpoints",
-            fleet.endpoints[0],
-            "--timeout",
-            TIMEOUT_S,
-            "upgrade",
-            "finalize",
-        )
+        assert await coordctl(fleet, "upgrade", "finalize") == "the cluster uses format 3\n"
         await client.set_quota(prefix="/team/", keys=1)
         await fleet.wait_digests_equal()
         for number in fleet.numbers:
@@ -397,6 +405,27 @@ async def hold_and_go_back(folder: Path, old: Path) -> None:
         await fleet.stop(3)
         fleet.sources[3] = old
         assert "start the version of the program that wrote it" in await refused(fleet, 3)
+
+
+async def examine_without_majority(folder: Path, old: Path) -> None:
+    """Members of the second release let nobody log in without a leader; the doctor goes on without that."""
+    async with Fleet(folder, 3, proxied=False) as fleet:
+        fleet.sources = dict.fromkeys(fleet.numbers, old)
+        await fleet.start()
+        await fleet.wait_leader()
+        async with asyncio.timeout(TIMEOUT_S):
+            while await add_user(fleet.endpoints[0], "root"):
+                await asyncio.sleep(0.1)
+        async with aio.connect(fleet.endpoints, timeout_s=TIMEOUT_S) as client:
+            await client.grant_role("root", "root")
+            await client.enable_auth()
+        await fleet.kill(2, 3)
+
+        async def named() -> bool:
+            found = await coordctl(fleet, "doctor", "--user", f"root:{PASSWORD}", "--timeout", "2")
+            return "only 1 of 3 voters" in found and "n3 is down" in found
+
+        await fleet.wait_until(named, TIMEOUT_S, "the lost majority is not named")
 
 
 async def run(*arguments: object, source: Path | None = None) -> None:

@@ -126,6 +126,9 @@ REGISTRY_LIST = Method(
 STATUS = Method(
     "/coordinator.v1.Cluster/Status", cluster_pb2.StatusRequest, cluster_pb2.StatusResponse
 )
+EXAMINE = Method(
+    "/coordinator.v1.Cluster/Examine", cluster_pb2.ExamineRequest, cluster_pb2.ExamineResponse
+)
 MEMBER_LIST = Method(
     "/coordinator.v1.Cluster/MemberList",
     cluster_pb2.MemberListRequest,
@@ -518,6 +521,8 @@ def member_status(reply: cluster_pb2.StatusResponse, endpoint: str) -> model.Mem
         format=reply.format or None,
         format_max=reply.format_max or None,
         format_held=reply.format_held,
+        certificate_expiry=time_of(reply.certificate_expiry_ms),
+        backup_time=time_of(reply.backup_time_ms),
     )
 
 

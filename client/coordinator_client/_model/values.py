@@ -343,6 +343,10 @@ class MemberStatus:
     """The newest format that the member knows."""
     format_held: bool = False
     """Whether the member holds back the switch to that format; see `Client.finalize_upgrade`."""
+    certificate_expiry: datetime | None = None
+    """When the first of the certificates and authorities that the member uses expires; None: it reports none."""
+    backup_time: datetime | None = None
+    """When the member took its newest scheduled backup; None: it has none."""
 
 
 class Access(enum.Enum):

@@ -1,103 +1,22 @@
-"""Commands on the cluster: status, members and their changes, leadership, snapshots."""
+"""Commands on the cluster: members and their changes, leadership, upgrades, snapshots."""
 
 from __future__ import annotations
 
 import dataclasses
 import sys
 import time
-from collections.abc import Iterable
-from typing import Any
 
 import click
 
-from coordinator_client import Client, Member, MemberStatus, errors
+from coordinator_client import Member, errors
 from coordinator_client._model.calls import parse_endpoints
 from coordinator_client.cli import arguments, output
 from coordinator_client.cli.options import (
     EXIT_FAILED,
-    EXIT_UNAVAILABLE,
-    error_message,
     options,
     print_error,
     shared_options,
 )
-
-STATUS_COLUMNS = ("name", "endpoint", "role", "term", "revision", "applied", "keys", "sessions")
-Reply = MemberStatus | errors.CoordinatorError
-
-
-@click.command()
-@click.option("--digest", is_flag=True, help="Also show the digest of each member's state.")
-@shared_options
-def status(digest: bool) -> None:
-    """Shows the status of every member. Exits with 4 if none replies."""
-    with options().connect() as client:
-        replies = {
-            address: request_status(client, address, digest) for address in addresses(client)
-        }
-    printer = options().printer
-    if printer.as_json:
-        shown = [reply_json(address, reply) for address, reply in replies.items()]
-        printer.json({"members": shown})
-    else:
-        columns = (*STATUS_COLUMNS, *(["digest"] if digest else []))
-        printer.table(columns, (reply_row(a, reply) for a, reply in replies.items()))
-        for message, names in alarms(replies.values()).items():
-            printer.line(f"ALARM of {', '.join(names)}: {message}", style="bold red")
-    if not any(isinstance(reply, MemberStatus) for reply in replies.values()):
-        for address, reply in replies.items():
-            if isinstance(reply, errors.CoordinatorError):
-                print_error(error_message(reply, address))
-        click.get_current_context().exit(EXIT_UNAVAILABLE)
-
-
-def alarms(replies: Iterable[Reply]) -> dict[str, list[str]]:
-    """Returns the message of each alarm, with the names of the members that report it."""
-    found: dict[str, list[str]] = {}
-    for reply in replies:
-        if isinstance(reply, MemberStatus):
-            for alarm in reply.alarms:
-                found.setdefault(alarm.message, []).append(reply.name)
-    return found
-
-
-def addresses(client: Client) -> list[str]:
-    """Returns the client addresses of all members, or the endpoints if no address is known."""
-    try:
-        known = [member.client_address for member in client.members()]
-    except errors.CoordinatorError:
-        known = []
-    return [address for address in known if address] or list(client.endpoints)
-
-
-def request_status(client: Client, address: str, digest: bool) -> Reply:
-    try:
-        return client.status(address, digest=digest)
-    except errors.CoordinatorError as error:
-        return error
-
-
-def reply_json(address: str, reply: Reply) -> dict[str, Any]:
-    if isinstance(reply, MemberStatus):
-        return output.status_json(reply)
-    return {"endpoint": address, "error": error_message(reply, address)}
-
-
-def reply_row(address: str, reply: Reply) -> tuple[object, ...]:
-    if not isinstance(reply, MemberStatus):
-        return "", address, "unavailable"
-    return (
-        reply.name,
-        address,
-        reply.role,
-        reply.term,
-        reply.revision,
-        reply.applied_index,
-        reply.key_count,
-        reply.session_count,
-        *([reply.digest] if reply.digest else []),
-    )
-
 
 MEMBER_COLUMNS = ("name", "client", "peer", "role", "lag", "connected", "id")
 

@@ -375,6 +375,8 @@ def status_json(status: MemberStatus) -> Json:
         "cluster_id": identifier(status.cluster_id),
         "member_id": identifier(status.member_id),
         **{name: getattr(status, name) for name in STATUS_FIELDS},
+        "certificate_expiry": time(status.certificate_expiry) or None,
+        "backup_time": time(status.backup_time) or None,
         "alarms": [alarm_json(alarm) for alarm in status.alarms],
         **({"digest": status.digest} if status.digest else {}),
     }

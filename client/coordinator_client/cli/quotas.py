@@ -13,7 +13,6 @@ import click
 
 from coordinator_client import Client, Quota, Usage, errors
 from coordinator_client.cli import arguments, output
-from coordinator_client.cli.cluster import addresses
 from coordinator_client.cli.options import error_message, options, print_error, shared_options
 
 NONE = "none"
@@ -210,3 +209,12 @@ def ask(client: Client, members: list[str]) -> dict[str, tuple[float, tuple[Usag
         else:
             found[address] = time.monotonic(), users
     return found
+
+
+def addresses(client: Client) -> list[str]:
+    """Returns the client addresses of all members, or the endpoints if no address is known."""
+    try:
+        known = [member.client_address for member in client.members()]
+    except errors.CoordinatorError:
+        known = []
+    return [address for address in known if address] or list(client.endpoints)

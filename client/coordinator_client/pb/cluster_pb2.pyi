@@ -114,6 +114,120 @@ class Alarm(_message.Message):
     message: str
     def __init__(self, kind: _Optional[_Union[Alarm.Kind, str]] = ..., member_id: _Optional[int] = ..., message: _Optional[str] = ...) -> None: ...
 
+class ExamineRequest(_message.Message):
+    __slots__ = ()
+    def __init__(self) -> None: ...
+
+class ExamineResponse(_message.Message):
+    __slots__ = ("header", "node", "leader", "members", "alarms", "state_size_bytes", "state_size_bytes_max", "quotas")
+    class Certificate(_message.Message):
+        __slots__ = ("setting", "expires_s", "warn_s", "missing_host")
+        SETTING_FIELD_NUMBER: _ClassVar[int]
+        EXPIRES_S_FIELD_NUMBER: _ClassVar[int]
+        WARN_S_FIELD_NUMBER: _ClassVar[int]
+        MISSING_HOST_FIELD_NUMBER: _ClassVar[int]
+        setting: str
+        expires_s: float
+        warn_s: float
+        missing_host: str
+        def __init__(self, setting: _Optional[str] = ..., expires_s: _Optional[float] = ..., warn_s: _Optional[float] = ..., missing_host: _Optional[str] = ...) -> None: ...
+    class Backups(_message.Message):
+        __slots__ = ("interval_s", "newest_s", "error")
+        INTERVAL_S_FIELD_NUMBER: _ClassVar[int]
+        NEWEST_S_FIELD_NUMBER: _ClassVar[int]
+        ERROR_FIELD_NUMBER: _ClassVar[int]
+        interval_s: float
+        newest_s: float
+        error: str
+        def __init__(self, interval_s: _Optional[float] = ..., newest_s: _Optional[float] = ..., error: _Optional[str] = ...) -> None: ...
+    class Vitals(_message.Message):
+        __slots__ = ("version", "format", "format_max", "format_held", "time_s", "uptime_s", "connected", "sync_s", "disk_free_bytes", "disk_free_bytes_min", "certificates", "backups")
+        VERSION_FIELD_NUMBER: _ClassVar[int]
+        FORMAT_FIELD_NUMBER: _ClassVar[int]
+        FORMAT_MAX_FIELD_NUMBER: _ClassVar[int]
+        FORMAT_HELD_FIELD_NUMBER: _ClassVar[int]
+        TIME_S_FIELD_NUMBER: _ClassVar[int]
+        UPTIME_S_FIELD_NUMBER: _ClassVar[int]
+        CONNECTED_FIELD_NUMBER: _ClassVar[int]
+        SYNC_S_FIELD_NUMBER: _ClassVar[int]
+        DISK_FREE_BYTES_FIELD_NUMBER: _ClassVar[int]
+        DISK_FREE_BYTES_MIN_FIELD_NUMBER: _ClassVar[int]
+        CERTIFICATES_FIELD_NUMBER: _ClassVar[int]
+        BACKUPS_FIELD_NUMBER: _ClassVar[int]
+        version: str
+        format: int
+        format_max: int
+        format_held: bool
+        time_s: float
+        uptime_s: float
+        connected: _containers.RepeatedScalarFieldContainer[int]
+        sync_s: float
+        disk_free_bytes: int
+        disk_free_bytes_min: int
+        certificates: _containers.RepeatedCompositeFieldContainer[ExamineResponse.Certificate]
+        backups: ExamineResponse.Backups
+        def __init__(self, version: _Optional[str] = ..., format: _Optional[int] = ..., format_max: _Optional[int] = ..., format_held: bool = ..., time_s: _Optional[float] = ..., uptime_s: _Optional[float] = ..., connected: _Optional[_Iterable[int]] = ..., sync_s: _Optional[float] = ..., disk_free_bytes: _Optional[int] = ..., disk_free_bytes_min: _Optional[int] = ..., certificates: _Optional[_Iterable[_Union[ExamineResponse.Certificate, _Mapping]]] = ..., backups: _Optional[_Union[ExamineResponse.Backups, _Mapping]] = ...) -> None: ...
+    class ExaminedMember(_message.Message):
+        __slots__ = ("id", "name", "voter", "client_address", "peer_address", "lag", "vitals", "clock_offset_s", "clock_error_s")
+        ID_FIELD_NUMBER: _ClassVar[int]
+        NAME_FIELD_NUMBER: _ClassVar[int]
+        VOTER_FIELD_NUMBER: _ClassVar[int]
+        CLIENT_ADDRESS_FIELD_NUMBER: _ClassVar[int]
+        PEER_ADDRESS_FIELD_NUMBER: _ClassVar[int]
+        LAG_FIELD_NUMBER: _ClassVar[int]
+        VITALS_FIELD_NUMBER: _ClassVar[int]
+        CLOCK_OFFSET_S_FIELD_NUMBER: _ClassVar[int]
+        CLOCK_ERROR_S_FIELD_NUMBER: _ClassVar[int]
+        id: int
+        name: str
+        voter: bool
+        client_address: str
+        peer_address: str
+        lag: int
+        vitals: ExamineResponse.Vitals
+        clock_offset_s: float
+        clock_error_s: float
+        def __init__(self, id: _Optional[int] = ..., name: _Optional[str] = ..., voter: bool = ..., client_address: _Optional[str] = ..., peer_address: _Optional[str] = ..., lag: _Optional[int] = ..., vitals: _Optional[_Union[ExamineResponse.Vitals, _Mapping]] = ..., clock_offset_s: _Optional[float] = ..., clock_error_s: _Optional[float] = ...) -> None: ...
+    class RaisedAlarm(_message.Message):
+        __slots__ = ("kind", "member", "message")
+        KIND_FIELD_NUMBER: _ClassVar[int]
+        MEMBER_FIELD_NUMBER: _ClassVar[int]
+        MESSAGE_FIELD_NUMBER: _ClassVar[int]
+        kind: str
+        member: str
+        message: str
+        def __init__(self, kind: _Optional[str] = ..., member: _Optional[str] = ..., message: _Optional[str] = ...) -> None: ...
+    class QuotaUse(_message.Message):
+        __slots__ = ("prefix", "user", "resource", "used", "limit")
+        PREFIX_FIELD_NUMBER: _ClassVar[int]
+        USER_FIELD_NUMBER: _ClassVar[int]
+        RESOURCE_FIELD_NUMBER: _ClassVar[int]
+        USED_FIELD_NUMBER: _ClassVar[int]
+        LIMIT_FIELD_NUMBER: _ClassVar[int]
+        prefix: str
+        user: str
+        resource: str
+        used: int
+        limit: int
+        def __init__(self, prefix: _Optional[str] = ..., user: _Optional[str] = ..., resource: _Optional[str] = ..., used: _Optional[int] = ..., limit: _Optional[int] = ...) -> None: ...
+    HEADER_FIELD_NUMBER: _ClassVar[int]
+    NODE_FIELD_NUMBER: _ClassVar[int]
+    LEADER_FIELD_NUMBER: _ClassVar[int]
+    MEMBERS_FIELD_NUMBER: _ClassVar[int]
+    ALARMS_FIELD_NUMBER: _ClassVar[int]
+    STATE_SIZE_BYTES_FIELD_NUMBER: _ClassVar[int]
+    STATE_SIZE_BYTES_MAX_FIELD_NUMBER: _ClassVar[int]
+    QUOTAS_FIELD_NUMBER: _ClassVar[int]
+    header: _common_pb2.ResponseHeader
+    node: str
+    leader: str
+    members: _containers.RepeatedCompositeFieldContainer[ExamineResponse.ExaminedMember]
+    alarms: _containers.RepeatedCompositeFieldContainer[ExamineResponse.RaisedAlarm]
+    state_size_bytes: int
+    state_size_bytes_max: int
+    quotas: _containers.RepeatedCompositeFieldContainer[ExamineResponse.QuotaUse]
+    def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., node: _Optional[str] = ..., leader: _Optional[str] = ..., members: _Optional[_Iterable[_Union[ExamineResponse.ExaminedMember, _Mapping]]] = ..., alarms: _Optional[_Iterable[_Union[ExamineResponse.RaisedAlarm, _Mapping]]] = ..., state_size_bytes: _Optional[int] = ..., state_size_bytes_max: _Optional[int] = ..., quotas: _Optional[_Iterable[_Union[ExamineResponse.QuotaUse, _Mapping]]] = ...) -> None: ...
+
 class MemberListRequest(_message.Message):
     __slots__ = ("linearizable", "lag")
     LINEARIZABLE_FIELD_NUMBER: _ClassVar[int]

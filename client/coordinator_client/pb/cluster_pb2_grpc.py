@@ -40,6 +40,11 @@ class ClusterStub(object):
                 request_serializer=coordinator__client_dot_pb_dot_cluster__pb2.StatusRequest.SerializeToString,
                 response_deserializer=coordinator__client_dot_pb_dot_cluster__pb2.StatusResponse.FromString,
                 _registered_method=True)
+        self.Examine = channel.unary_unary(
+                '/coordinator.v1.Cluster/Examine',
+                request_serializer=coordinator__client_dot_pb_dot_cluster__pb2.ExamineRequest.SerializeToString,
+                response_deserializer=coordinator__client_dot_pb_dot_cluster__pb2.ExamineResponse.FromString,
+                _registered_method=True)
         self.MemberList = channel.unary_unary(
                 '/coordinator.v1.Cluster/MemberList',
                 request_serializer=coordinator__client_dot_pb_dot_cluster__pb2.MemberListRequest.SerializeToString,
@@ -93,6 +98,14 @@ class ClusterServicer(object):
 
     def Status(self, request, context):
         """Returns the status of the member that receives the request. Never waits for a quorum.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def Examine(self, request, context):
+        """Returns the facts from which `coordctl doctor` finds problems. The member that receives the request asks the others,
+        and waits up to a second for them. Needs no leader.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -172,6 +185,11 @@ def add_ClusterServicer_to_server(servicer, server):
                     request_deserializer=coordinator__client_dot_pb_dot_cluster__pb2.StatusRequest.FromString,
                     response_serializer=coordinator__client_dot_pb_dot_cluster__pb2.StatusResponse.SerializeToString,
             ),
+            'Examine': grpc.unary_unary_rpc_method_handler(
+                    servicer.Examine,
+                    request_deserializer=coordinator__client_dot_pb_dot_cluster__pb2.ExamineRequest.FromString,
+                    response_serializer=coordinator__client_dot_pb_dot_cluster__pb2.ExamineResponse.SerializeToString,
+            ),
             'MemberList': grpc.unary_unary_rpc_method_handler(
                     servicer.MemberList,
                     request_deserializer=coordinator__client_dot_pb_dot_cluster__pb2.MemberListRequest.FromString,
@@ -246,6 +264,33 @@ class Cluster(object):
             '/coordinator.v1.Cluster/Status',
             coordinator__client_dot_pb_dot_cluster__pb2.StatusRequest.SerializeToString,
             coordinator__client_dot_pb_dot_cluster__pb2.StatusResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def Examine(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/coordinator.v1.Cluster/Examine',
+            coordinator__client_dot_pb_dot_cluster__pb2.ExamineRequest.SerializeToString,
+            coordinator__client_dot_pb_dot_cluster__pb2.ExamineResponse.FromString,
             options,
             channel_credentials,
             insecure,

@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from coordinator_client import Alarm, Member, MemberStatus, SavedSnapshot, errors
+from coordinator_client import Member, SavedSnapshot, errors
 from coordinator_client.errors import NotFound, RequestRefused, Unavailable
 from tests.unit.cli.conftest import Coordctl
 
@@ -14,28 +14,6 @@ MEMBERS = (
     Member(1, "n1", "p:1", "c:1", True, True),
     Member(2, "n2", "p:2", "c:2", False, False),
     Member(3, "n3", "p:3", "", False, True, voter=False, lag=7),
-)
-STATUS = MemberStatus(
-    cluster_id=1 << 60,
-    member_id=1,
-    name="n1",
-    version="1",
-    role="leader",
-    leader_id=1,
-    leader_name="n1",
-    term=2,
-    commit_index=3,
-    applied_index=3,
-    revision=4,
-    compacted_revision=0,
-    snapshot_index=0,
-    journal_size_bytes=5,
-    snapshot_size_bytes=0,
-    key_count=6,
-    session_count=7,
-    watch_count=8,
-    digest="ab",
-    endpoint="c:1",
 )
 
 
@@ -116,59 +94,6 @@ def test_move_leader(coordctl: Coordctl) -> None:
     assert coordctl.run("move-leader").stdout == "leader n2\n"
     assert coordctl.json("move-leader", "n2") == {"leader_name": "n2"}
     assert [asked for _, asked, _ in coordctl.client.calls] == [(None,), ("n2",)]
-
-
-def test_a_member_that_does_not_answer_has_a_row(coordctl: Coordctl) -> None:
-    def status(address: str, digest: bool) -> MemberStatus:
-        if address != "c:1":
-            raise Unavailable("connection refused")
-        return STATUS
-
-    coordctl.client.answers |= {"members": MEMBERS, "status": status}
-    rows = coordctl.run("status", "--digest").stdout.splitlines()
-    assert rows[1].split() == ["n1", "c:1", "leader", "2", "4", "3", "6", "7", "ab"]
-    assert rows[2].split() == ["c:2", "unavailable"]
-    first, second = coordctl.json("status", "--digest")["members"][:2]
-    assert first["cluster_id"] == str(1 << 60)
-    assert first["digest"] == "ab"
-    assert second == {"endpoint": "c:2", "error": "connection refused"}
-
-
-def test_status_prints_why_no_member_answers(coordctl: Coordctl) -> None:
-    silent = Unavailable("can't connect to here:1: it does not speak TLS")
-    coordctl.client.answers |= {"members": silent, "status": silent}
-    done = coordctl.run("status", code=4)
-    assert done.stdout.splitlines()[1].split() == ["here:1", "unavailable"]
-    assert done.stderr == "coordctl: can't connect to here:1: it does not speak TLS\n"
-
-
-def test_each_alarm_is_printed_once_with_the_members_that_report_it(coordctl: Coordctl) -> None:
-    full = Alarm("space-quota", 0, "the state is too large")
-    odd = Alarm("diverged", 3, "n3 differs")
-
-    def status(address: str, digest: bool) -> MemberStatus:
-        name = "n1" if address == "c:1" else "n2"
-        return replace(
-            STATUS, digest="", name=name, alarms=(full, odd) if name == "n1" else (full,)
-        )
-
-    coordctl.client.answers |= {"members": MEMBERS, "status": status}
-    rows = coordctl.run("status").stdout.splitlines()
-    assert rows[3:] == [
-        "ALARM of n1, n2: the state is too large",
-        "ALARM of n1: n3 differs",
-    ]
-    assert coordctl.json("status")["members"][0]["alarms"] == [
-        {"kind": "space-quota", "member_id": None, "message": "the state is too large"},
-        {"kind": "diverged", "member_id": "3", "message": "n3 differs"},
-    ]
-
-
-def test_status_uses_the_endpoints_if_there_is_no_member_list(coordctl: Coordctl) -> None:
-    unavailable = Unavailable("connection refused")
-    coordctl.client.answers |= {"members": unavailable, "status": unavailable}
-    (shown,) = coordctl.json("status", code=4)["members"]
-    assert shown["endpoint"] == "here:1"
 
 
 SAVED = SavedSnapshot("f", 1, 2, 10, 3, 7, 3 << 20, "ab")

@@ -1,0 +1,96 @@
+"""What is known of a cluster when it is examined.
+
+`ExamineResponse` in cluster.proto has the same fields, and describes them. Defaults are those of protobuf.
+"""
+
+from __future__ import annotations
+
+from typing import Annotated
+
+from msgspec import Meta, Struct
+
+Seconds = Annotated[float, Meta(ge=-1e12, le=1e12)]
+"""A duration, or a time since 1970; finite, whatever a member sends."""
+
+
+class Certificate(Struct, frozen=True, kw_only=True):
+    """A file of certificates that a member uses."""
+
+    setting: str = ""
+    expires_s: Seconds = 0.0
+    warn_s: Seconds = 0.0
+    missing_host: str = ""
+
+
+class Backups(Struct, frozen=True, kw_only=True):
+    """The scheduled backups of a member."""
+
+    interval_s: Seconds = 0.0
+    newest_s: Seconds = 0.0
+    error: str = ""
+
+
+class Vitals(Struct, frozen=True, kw_only=True):
+    """What a member says of itself."""
+
+    version: str = ""
+    format: int = 0
+    format_max: int = 0
+    format_held: bool = False
+    time_s: Seconds = 0.0
+    uptime_s: Seconds = 0.0
+    connected: tuple[int, ...] = ()
+    sync_s: Seconds = 0.0
+    disk_free_bytes: int | None = None
+    disk_free_bytes_min: int = 0
+    certificates: tuple[Certificate, ...] = ()
+    backups: Backups | None = None
+
+    @property
+    def complete(self) -> bool:
+        """False for a member that runs 0.1.0, of which little more than the version is known."""
+        return self.format > 0
+
+
+class ExaminedMember(Struct, kw_only=True):
+    """A member; one without `vitals` did not answer."""
+
+    id: int = 0
+    name: str = ""
+    voter: bool = False
+    client_address: str = ""
+    peer_address: str = ""
+    lag: int = 0
+    vitals: Vitals | None = None
+    clock_offset_s: float | None = None
+    clock_error_s: float = 0.0
+
+
+class RaisedAlarm(Struct, frozen=True, kw_only=True):
+    """An alarm of a node."""
+
+    kind: str = ""
+    member: str = ""
+    message: str = ""
+
+
+class QuotaUse(Struct, frozen=True, kw_only=True):
+    """One limit of a quota."""
+
+    prefix: str = ""
+    user: str = ""
+    resource: str = ""
+    used: int = 0
+    limit: int = 0
+
+
+class Examination(Struct, kw_only=True):
+    """The cluster, as one member has found it."""
+
+    node: str = ""
+    leader: str = ""
+    members: tuple[ExaminedMember, ...] = ()
+    alarms: tuple[RaisedAlarm, ...] = ()
+    state_size_bytes: int = 0
+    state_size_bytes_max: int = 0
+    quotas: tuple[QuotaUse, ...] = ()

@@ -1,0 +1,399 @@
+"""The checks. Each one reads an examination, and yields its findings."""
+
+from __future__ import annotations
+
+import time
+from collections import Counter, defaultdict
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from dataclasses import dataclass
+from statistics import median_low
+from typing import Annotated, Literal
+
+from msgspec import Meta, Struct
+
+from coordinator_client._shared.diagnosis.facts import Examination, ExaminedMember, Vitals
+
+LAG_ENTRIES_MAX = 1_000
+CLOCK_OFFSET_S_MAX = 1.0
+SYNC_S_MAX = 0.1
+DISK_FREE_BYTES_MIN = 10**9
+FULL_SHARE = 0.9
+"""Of a quota."""
+BACKUP_INTERVALS_MAX = 2
+CONNECTING_S = 10.0
+"""How long a node may take after its start to connect to the others."""
+
+Severity = Literal["critical", "warning", "info"]
+Verdict = Literal["critical", "warning", "ok"]
+SEVERITIES: tuple[Severity, ...] = ("critical", "warning", "info")
+
+
+class Finding(Struct, frozen=True, kw_only=True):
+    """A problem, and what to do about it."""
+
+    check: str
+    severity: Severity
+    member: Annotated[str, Meta(description="Empty: the whole cluster.")]
+    problem: str
+    advice: Annotated[str, Meta(description="Commands and settings stand in backticks.")]
+
+
+class Diagnosis(Struct, frozen=True, kw_only=True):
+    """The findings, the most severe first."""
+
+    status: Annotated[Verdict, Meta(description="The worst severity; `info` counts as `ok`.")]
+    node: Annotated[str, Meta(description="The member that has examined the others.")]
+    checks: Annotated[list[str], Meta(description="All that were made.")]
+    findings: list[Finding]
+
+
+@dataclass(frozen=True)
+class _Case:
+    """What the checks read."""
+
+    cluster: Examination
+    unreachable: Mapping[str, str]
+
+    @property
+    def running(self) -> list[tuple[ExaminedMember, Vitals]]:
+        return [(each, each.vitals) for each in self.cluster.members if each.vitals is not None]
+
+    @property
+    def reporting(self) -> list[tuple[ExaminedMember, Vitals]]:
+        return [(each, vitals) for each, vitals in self.running if vitals.complete]
+
+    def alarms(self, kind: str) -> list[tuple[str, str]]:
+        """Returns the members that an alarm is about, each with one message; nodes word it with their own figures."""
+        found = {each.member: each.message for each in self.cluster.alarms if each.kind == kind}
+        return sorted(found.items())
+
+
+_Found = Iterator[tuple[Severity, str, str, str]]
+"""Severity, member, problem and advice."""
+
+
+def diagnose(cluster: Examination, unreachable: Mapping[str, str]) -> Diagnosis:
+    """Makes all checks. `unreachable`: why clients don't reach members at their advertised addresses, by name."""
+    case = _Case(cluster, unreachable)
+    findings = [
+        Finding(check=check, severity=severity, member=member, problem=problem, advice=advice)
+        for check, rule in CHECKS.items()
+        for severity, member, problem, advice in rule(case)
+    ]
+    return summarize(cluster.node, list(CHECKS), findings)
+
+
+def summarize(node: str, checks: list[str], findings: Sequence[Finding]) -> Diagnosis:
+    """Returns findings in their order, with their status."""
+    ordered = sorted(findings, key=lambda each: SEVERITIES.index(each.severity))
+    worst = ordered[0].severity if ordered else "info"
+    status: Verdict = "ok" if worst == "info" else worst
+    return Diagnosis(status=status, node=node, checks=checks, findings=ordered)
+
+
+def _majority(case: _Case) -> _Found:
+    voters = [each for each in case.cluster.members if each.voter]
+    down = [each.name for each in voters if each.vitals is None]
+    running, needed = len(voters) - len(down), len(voters) // 2 + 1
+    count = f"{running} of {len(voters)} voters"
+    if running < needed:
+        yield (
+            "critical",
+            "",
+            f"There is no majority: only {count} can be reached, and writes need {needed}.",
+            f"Start {_listed(down)}, or repair the network. If the data of a majority is lost for good, restore a "
+            "backup, or run `coordinator force-new-cluster` on a survivor.",
+        )
+    elif not case.cluster.leader:
+        yield (
+            "critical",
+            "",
+            f"There is no leader, although {count} run, so writes fail.",
+            "An election takes about a second. If this lasts, check the connections between the members, and their "
+            "logs.",
+        )
+    elif running == needed and down:
+        yield (
+            "warning",
+            "",
+            f"Only {count} can be reached: one more failure stops all writes.",
+            f"Restart no other node before {_listed(down)} is back.",
+        )
+    elif len(voters) < 3:
+        yield (
+            "info",
+            "",
+            f"With {len(voters)} voter{'s' * (len(voters) > 1)}, the cluster survives no failure.",
+            "Production needs three or five: see `coordctl member add`.",
+        )
+
+
+def _members(case: _Case) -> _Found:
+    for each in case.cluster.members:
+        if each.vitals is None:
+            yield (
+                "warning",
+                each.name,
+                f"{each.name} is down, hangs, or is cut off: it does not answer.",
+                f"Start its node, or read its log; other members connect to it at {each.peer_address}. If its data is "
+                f"lost, run `coordctl member replace {each.name}`.",
+            )
+
+
+def _lag(case: _Case) -> _Found:
+    for each, _ in case.running:
+        if each.lag > LAG_ENTRIES_MAX:
+            yield (
+                "warning",
+                each.name,
+                f"{each.name} is {each.lag:,} log entries behind.",
+                "After a start, it catches up by itself. If the lag in `coordctl member list` does not shrink, check "
+                "its disk, processor and network.",
+            )
+
+
+def _versions(case: _Case) -> _Found:
+    names: defaultdict[str, list[str]] = defaultdict(list)
+    for each, vitals in case.running:
+        if vitals.version:
+            names[vitals.version].append(each.name)
+    reports = [vitals for _, vitals in case.reporting]
+    if len(names) > 1:
+        versions = "; ".join(f"{version} on {_listed(names[version])}" for version in sorted(names))
+        yield (
+            "warning",
+            "",
+            f"The members run different versions: {versions}.",
+            "Upgrade the remaining nodes one at a time, or take the others back.",
+        )
+    elif held := [vitals for vitals in reports if vitals.format_held]:
+        yield (
+            "info",
+            "",
+            f"The upgrade is not finalized: the cluster keeps format {held[0].format}, and refuses the features that "
+            f"need format {held[0].format_max}.",
+            "Run `coordctl upgrade finalize` once no node needs to go back.",
+        )
+    if silent := [each.name for each, vitals in case.running if not vitals.complete]:
+        yield (
+            "info",
+            "",
+            f"Clocks, disk latency, certificates and backups were not checked on {_listed(silent)}.",
+            "Members report these from version 0.2.0 on.",
+        )
+
+
+def _clocks(case: _Case) -> _Found:
+    measured = [
+        (each.clock_offset_s, each.clock_error_s, each.name)
+        for each in case.cluster.members
+        if each.clock_offset_s is not None
+    ]
+    if not measured:
+        return
+    usual_s, usual_error_s, usual_name = median_low(measured)
+    for offset_s, error_s, name in measured:
+        if abs(offset_s - usual_s) - error_s - usual_error_s > CLOCK_OFFSET_S_MAX:
+            side = "ahead of" if offset_s > usual_s else "behind"
+            yield (
+                "warning",
+                name,
+                f"The clock of {name} is {_duration(abs(offset_s - usual_s))} {side} that of {usual_name}.",
+                "Synchronize the clocks with NTP. Consensus does not depend on them, but the expiry of tokens and "
+                "certificates and the age of history do.",
+            )
+
+
+def _disk_latency(case: _Case) -> _Found:
+    for each, vitals in case.running:
+        if vitals.sync_s > SYNC_S_MAX:
+            yield (
+                "warning",
+                each.name,
+                f"The disk of {each.name} is slow: a tenth of its latest syncs took {vitals.sync_s * 1000:,.0f} ms or "
+                "more.",
+                "Move its `data_dir` to an SSD that no other busy program writes to.",
+            )
+
+
+def _disk_space(case: _Case) -> _Found:
+    full = dict(case.alarms("disk"))
+    for name in full:
+        yield (
+            "critical",
+            name,
+            f"The disk of {name} is nearly full, so the cluster refuses writes that add data.",
+            f"Free space there or enlarge the disk. If that takes too long, run `coordctl member remove {name}`.",
+        )
+    for each, vitals in case.running:
+        free = vitals.disk_free_bytes
+        wanted = max(DISK_FREE_BYTES_MIN, 2 * vitals.disk_free_bytes_min)
+        if free is not None and free < wanted and each.name not in full:
+            yield (
+                "warning",
+                each.name,
+                f"The disk of {each.name} has only {_size(free)} left.",
+                "Free space there or enlarge the disk: below `disk_free_bytes_min`, the cluster refuses writes.",
+            )
+
+
+def _quotas(case: _Case) -> _Found:
+    size, size_max = case.cluster.state_size_bytes, case.cluster.state_size_bytes_max
+    advice = "Delete keys, or raise `state_size_bytes_max` on all nodes if they have the memory."
+    if case.alarms("space-quota"):
+        problem = f"The state has reached its quota of {_size(size_max)}, so writes that add data are refused."
+        yield "critical", "", problem, advice
+    elif size > FULL_SHARE * size_max > 0:
+        problem = f"The state takes {100 * size // size_max} % of its quota of {_size(size_max)}."
+        yield "warning", "", problem, advice
+    for each in case.cluster.quotas:
+        if each.used >= FULL_SHARE * each.limit > 0:
+            owner = f"The prefix {each.prefix}" if each.prefix else f"The user {each.user}"
+            yield (
+                "warning",
+                "",
+                f"{owner} uses {each.used:,} of its quota of {each.limit:,} for `{each.resource}`.",
+                "Free some, or raise the quota with `coordctl quota set`.",
+            )
+
+
+_INTEGRITY_ADVICE = {
+    "diverged": "Don't just restart it: check its memory and disk, then run `coordctl member replace {member}`.",
+    "disagreement": "Stop writing, compare important keys with `coordctl get --local` on each member, and replace all "
+    "but the one that is right.",
+    "raised-no-space": "Find out who raised it in `coordctl audit`, and end it with `etcdctl alarm disarm`.",
+    "raised-corrupt": "Find out who raised it in `coordctl audit`, and end it with `etcdctl alarm disarm`.",
+}
+
+
+def _integrity(case: _Case) -> _Found:
+    for kind, advice in _INTEGRITY_ADVICE.items():
+        for name, message in case.alarms(kind):
+            yield "critical", name, f"Alarm: {message}.", advice.format(member=name)
+
+
+def _certificates(case: _Case) -> _Found:
+    for each, vitals in case.running:
+        # Settings often name the same file.
+        settings: defaultdict[tuple[float, bool], list[str]] = defaultdict(list)
+        for file in vitals.certificates:
+            if vitals.time_s >= min(file.warn_s, file.expires_s):
+                settings[file.expires_s, file.setting.endswith("ca_file")].append(
+                    f"`{file.setting}`"
+                )
+            if file.missing_host:
+                yield (
+                    "warning",
+                    each.name,
+                    f"The certificate of {each.name} does not name {file.missing_host}, which it advertises.",
+                    f"Run `coordinator certs renew DIR {each.name} --add-host {file.missing_host}` and install the "
+                    "result, or correct `advertised_client_address`.",
+                )
+        for (expires_s, authority), names in settings.items():
+            left_s = expires_s - vitals.time_s
+            when = f"expires in {_duration(left_s)}," if left_s > 0 else "expired"
+            kind = "authority" if authority else "certificate"
+            date = time.strftime("%Y-%m-%d", time.gmtime(expires_s))
+            yield (
+                "warning" if left_s > 0 else "critical",
+                each.name,
+                f"The {kind} of {each.name} ({_listed(names)}) {when} on {date}.",
+                'Follow "Replace an authority" in the manual.'
+                if authority
+                else f"Run `coordinator certs renew DIR {each.name}` and install the result; it needs no restart.",
+            )
+
+
+def _backups(case: _Case) -> _Found:
+    for each, vitals in case.running:
+        if (backups := vitals.backups) is None:
+            continue
+        age_s = vitals.time_s - backups.newest_s if backups.newest_s else vitals.uptime_s
+        if backups.error:
+            problem = f"The last backup of {each.name} failed: {backups.error.rstrip('.')}."
+            advice = "Make sure that its `backup_dir` exists, is writable and has room; it tries again by itself."
+            yield "warning", each.name, problem, advice
+        elif age_s > BACKUP_INTERVALS_MAX * backups.interval_s:
+            age, interval = _duration(age_s), _duration(backups.interval_s)
+            problem = f"{each.name} has taken no backup for {age}; one is due every {interval}."
+            yield (
+                "warning",
+                each.name,
+                problem,
+                "Read its log, and check the disk of its `backup_dir`.",
+            )
+    known = [vitals.backups for _, vitals in case.reporting]
+    if len(known) == len(case.cluster.members) and not any(known):
+        advice = (
+            "Set `backup_dir`, unless you run `coordctl snapshot save` on a schedule of your own."
+        )
+        yield "info", "", "No member takes scheduled backups.", advice
+
+
+def _addresses(case: _Case) -> _Found:
+    running = {each.name: each for each, _ in case.running}
+    for name, why in case.unreachable.items():
+        if name in running:
+            yield (
+                "warning",
+                name,
+                f"{name} runs, but can't be reached at its advertised address {running[name].client_address}: {why}.",
+                "Open the port in the firewall, or set its `advertised_client_address` to where clients reach it.",
+            )
+    starting = {each.id for each, vitals in case.reporting if vitals.uptime_s < CONNECTING_S}
+    broken = {
+        frozenset((each.name, other.name))
+        for each, vitals in case.reporting
+        for other in running.values()
+        if other is not each
+        and other.id not in vitals.connected
+        and starting.isdisjoint((each.id, other.id))
+    }
+    while broken:
+        # The member that lacks the most connections is the likely cause.
+        name, _ = Counter(sorted(name for pair in broken for name in pair)).most_common(1)[0]
+        own = {pair for pair in broken if name in pair}
+        broken -= own
+        others = [running[other] for other in sorted(frozenset().union(*own) - {name})]
+        addresses = [each.peer_address for each in (running[name], *others)]
+        yield (
+            "warning",
+            name,
+            f"{name} runs, but has no connection to {_listed([each.name for each in others])}.",
+            f"Check the firewall and the certificates at {_listed(addresses)}; the logs say why connections fail. "
+            "`coordctl member update-address` corrects an address.",
+        )
+
+
+CHECKS: Mapping[str, Callable[[_Case], _Found]] = {
+    "majority": _majority,
+    "members": _members,
+    "lag": _lag,
+    "versions": _versions,
+    "clocks": _clocks,
+    "disk-latency": _disk_latency,
+    "disk-space": _disk_space,
+    "quotas": _quotas,
+    "integrity": _integrity,
+    "certificates": _certificates,
+    "backups": _backups,
+    "addresses": _addresses,
+}
+
+
+def _listed(names: Sequence[str]) -> str:
+    return " and ".join(filter(None, (", ".join(names[:-1]), *names[-1:])))
+
+
+def _duration(seconds: float) -> str:
+    for unit, length_s in (("days", 86_400), ("hours", 3_600), ("minutes", 60)):
+        if seconds >= 2 * length_s:
+            return f"{seconds / length_s:,.0f} {unit}"
+    return f"{seconds:.3g} s"
+
+
+def _size(size_bytes: int) -> str:
+    for unit, shift in (("GiB", 30), ("MiB", 20), ("KiB", 10)):
+        if size_bytes >> shift > 0:
+            return f"{size_bytes / (1 << shift):,.1f} {unit}"
+    return f"{size_bytes} bytes"

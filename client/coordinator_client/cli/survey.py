@@ -1,0 +1,221 @@
+"""Asks all members of a cluster at once, for `coordctl status` and `coordctl doctor`. That needs no leader."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Sequence
+from concurrent.futures import Future
+from dataclasses import dataclass, replace
+from threading import Thread
+from typing import TypeVar
+
+import msgspec
+from google.protobuf.json_format import MessageToDict
+
+from coordinator_client import Client, Member, MemberStatus, errors
+from coordinator_client._model import calls
+from coordinator_client._shared.diagnosis.facts import (
+    Examination,
+    ExaminedMember,
+    RaisedAlarm,
+    Vitals,
+)
+from coordinator_client._shared.diagnosis.rules import Diagnosis, diagnose
+from coordinator_client.cli.options import error_message
+from coordinator_client.pb import cluster_pb2
+
+ResultT = TypeVar("ResultT")
+
+NO_ANSWER = (errors.Unavailable, errors.DeadlineExceeded)
+
+
+@dataclass(frozen=True)
+class Answer:
+    """What came from one address."""
+
+    address: str
+    status: MemberStatus | errors.CoordinatorError
+    examination: Examination | None = None
+    name: str = ""
+    """The member that should be there; empty: not known."""
+
+
+@dataclass(frozen=True)
+class Survey:
+    """The result of asking all members."""
+
+    answers: list[Answer]
+    """One for each member; if they are not known, one for each endpoint."""
+    diagnosis: Diagnosis | None
+    """None: no node answered."""
+
+
+def survey(client: Client, *, digest: bool = False) -> Survey:
+    """Asks each member at its advertised address, and the endpoint in use, which may be a load balancer."""
+    asker = _Asker(client, digest)
+    members = asker.members()
+    advertised = [each.client_address for each in members]
+    endpoints = [asker.endpoint] if members and all(advertised) else client.endpoints
+    addresses = list(dict.fromkeys(filter(None, (*advertised, *endpoints))))
+    answers = dict(zip(addresses, _at_once(asker.ask, addresses), strict=True))
+    if not members:
+        return Survey(list(answers.values()), None)
+    shown = [_answer_of(each, answers) for each in members]
+    unreachable = {
+        member.name: why
+        for member, answer in zip(members, shown, strict=True)
+        if member.client_address and (why := _failure(member, answer))
+    }
+    return Survey(shown, diagnose(_combined(members, list(answers.values())), unreachable))
+
+
+class _Asker:
+    """Makes the calls. A log-in may need a leader; if it fails for that reason, it goes on without one."""
+
+    def __init__(self, client: Client, digest: bool) -> None:
+        self._client = client
+        self._digest = digest
+        self._anonymous = False
+        self.endpoint = ""
+        """The one that has listed the members."""
+
+    def members(self) -> Sequence[Member]:
+        """Returns the members; none if no endpoint lists them."""
+        client = self._client
+        try:
+            found = client.members(lag=True)
+            self.endpoint = client.endpoint
+            return found
+        except errors.CoordinatorError as error:
+            if client._connection.login.ready or not isinstance(error, NO_ANSWER):
+                return ()
+        self._anonymous = True
+        for endpoint, found in zip(
+            client.endpoints, _at_once(self._list, client.endpoints), strict=True
+        ):
+            if found:
+                self.endpoint = endpoint
+                return found
+        return ()
+
+    def _list(self, endpoint: str) -> tuple[Member, ...]:
+        try:
+            reply = self._call(endpoint, calls.MEMBER_LIST, cluster_pb2.MemberListRequest(lag=True))
+        except errors.CoordinatorError:
+            return ()
+        return tuple(map(calls.member, reply.members))
+
+    def ask(self, address: str) -> Answer:
+        """Returns the status of the node at an address, and what it finds out about the others."""
+        try:
+            reply = self._call(
+                address, calls.STATUS, cluster_pb2.StatusRequest(digest=self._digest)
+            )
+        except errors.CoordinatorError as error:
+            return Answer(address, error)
+        status = calls.member_status(reply, address)
+        try:
+            examined = self._call(address, calls.EXAMINE, cluster_pb2.ExamineRequest())
+            fields = MessageToDict(examined, preserving_proto_field_name=True)
+            # Not strict, as integers of 64 bits are text there.
+            return Answer(address, status, msgspec.convert(fields, Examination, strict=False))
+        except (errors.CoordinatorError, msgspec.ValidationError):  # 0.1.0 does not know the method
+            return Answer(address, status)
+
+    def _call(
+        self, address: str, method: calls.Method[calls.Request, calls.Reply], request: calls.Request
+    ) -> calls.Reply:
+        method = replace(method, anonymous=self._anonymous)
+        return self._client._connection.call_endpoint(
+            calls.parse_endpoint(address), method, request
+        )
+
+
+def _at_once(ask: Callable[[str], ResultT], addresses: Iterable[str]) -> list[ResultT]:
+    """Like `map`, with a thread for each address. Unlike those of an executor, they don't delay an exit by Ctrl-C."""
+
+    def run(address: str, result: Future[ResultT]) -> None:
+        try:
+            result.set_result(ask(address))
+        except Exception as error:
+            result.set_exception(error)
+
+    results: list[Future[ResultT]] = []
+    for address in addresses:
+        results.append(Future())
+        Thread(target=run, args=(address, results[-1]), daemon=True).start()
+    return [result.result() for result in results]
+
+
+def _answer_of(member: Member, answers: dict[str, Answer]) -> Answer:
+    """Returns the answer from a member's address. A node knows only those of members that it was connected to."""
+    found = answers.get(member.client_address)
+    for answer in answers.values():
+        if isinstance(answer.status, MemberStatus) and answer.status.member_id == member.id:
+            found = found or answer
+    unknown = errors.Unavailable(f"the client address of {member.name} is not known")
+    return replace(found or Answer("", unknown), name=member.name)
+
+
+def _failure(member: Member, answer: Answer) -> str:
+    """Returns why clients don't reach a member at its address; empty: they do."""
+    if isinstance(answer.status, MemberStatus):
+        return "" if answer.status.member_id == member.id else f"{answer.status.name} answers there"
+    if isinstance(answer.status, (errors.LoginFailed, errors.PermissionDenied)):
+        return ""
+    return error_message(answer.status, answer.address).removeprefix(
+        f"can't connect to {answer.address}: "
+    )
+
+
+def _combined(members: Sequence[Member], answers: Sequence[Answer]) -> Examination:
+    """Returns the best examination, completed by what members say that its node is cut off from, or that are older."""
+    statuses = [each.status for each in answers if isinstance(each.status, MemberStatus)]
+    examinations = [each.examination for each in answers if each.examination is not None]
+    cluster = max(examinations, key=_completeness, default=None) or _without_examination(members)
+    reports = {
+        each.id: each.vitals
+        for examination in examinations
+        for each in examination.members
+        if each.vitals is not None and each.vitals.complete
+    }
+    for status in statuses:
+        brief = Vitals(version=status.version, disk_free_bytes=status.disk_free_bytes)
+        reports.setdefault(status.member_id, brief)
+    for each in cluster.members:
+        each.vitals = reports.get(each.id, each.vitals)
+    names = {each.id: each.name for each in cluster.members}
+    for status in statuses:
+        cluster.leader = cluster.leader or status.leader_name
+        cluster.alarms += tuple(
+            RaisedAlarm(kind=each.kind, member=names.get(each.member_id, ""), message=each.message)
+            for each in status.alarms
+        )
+        if not cluster.node:
+            cluster.node = status.name
+            cluster.state_size_bytes = status.state_size_bytes
+            cluster.state_size_bytes_max = status.state_size_bytes_max
+    return cluster
+
+
+def _completeness(examination: Examination) -> tuple[int, bool]:
+    answered = sum(each.vitals is not None for each in examination.members)
+    return answered, examination.node == examination.leader
+
+
+def _without_examination(members: Sequence[Member]) -> Examination:
+    """Returns what the list of members shows, for a cluster that runs 0.1.0."""
+    return Examination(
+        leader=next((each.name for each in members if each.leader), ""),
+        members=tuple(
+            ExaminedMember(
+                id=each.id,
+                name=each.name,
+                voter=each.voter,
+                client_address=each.client_address,
+                peer_address=each.peer_address,
+                lag=each.lag or 0,
+                vitals=None if each.lag is None else Vitals(),
+            )
+            for each in members
+        ),
+    )

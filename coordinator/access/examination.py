@@ -1,0 +1,41 @@
+"""Limits an examination of the cluster to what a user may know, and adds the quotas that it may see."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from heapq import nlargest
+
+from msgspec.structs import replace
+
+from coordinator.access.user_quotas import QuotaStatus
+from coordinator_client._shared.diagnosis.facts import QuotaUse, Vitals
+from coordinator_client._shared.printing import spell_key
+
+QUOTAS_MAX = 20
+RESOURCES = ("keys", "size_bytes", "sessions")
+"""Those whose use is the same on all members."""
+
+
+def without_paths(vitals: Vitals) -> Vitals:
+    """Returns vitals without the error of a backup, which may name a folder of the machine."""
+    if vitals.backups is None or not vitals.backups.error:
+        return vitals
+    return replace(vitals, backups=replace(vitals.backups, error="its log says why"))
+
+
+def fullest(quotas: Iterable[QuotaStatus]) -> tuple[QuotaUse, ...]:
+    """Returns the limits of which the largest share is used."""
+    limits = ((each, name) for each in quotas for name in RESOURCES if each.limits.get(name, 0) > 0)
+    found = nlargest(
+        QUOTAS_MAX, limits, lambda pair: pair[0].used[pair[1]] / pair[0].limits[pair[1]]
+    )
+    return tuple(
+        QuotaUse(
+            prefix=spell_key(each.prefix) if each.prefix else "",
+            user=each.user,
+            resource=name,
+            used=each.used[name],
+            limit=each.limits[name],
+        )
+        for each, name in found
+    )

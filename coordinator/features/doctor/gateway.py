@@ -1,0 +1,31 @@
+"""The findings of `coordctl doctor` in the HTTP API, for the dashboard and for monitoring."""
+
+from __future__ import annotations
+
+from coordinator.features.doctor.addresses import AddressProbes
+from coordinator.gateways.interface import Host
+from coordinator.gateways.rest.calls import HttpCall
+from coordinator.gateways.rest.endpoints import Endpoint
+from coordinator.gateways.rest.gateway import RestGateway
+from coordinator.node.interface import EXAMINE_S
+from coordinator_client._shared.diagnosis.rules import Diagnosis, diagnose
+
+
+def setup(host: Host) -> None:
+    """Registers the endpoint."""
+    probes = AddressProbes()
+    host.on_stop(probes.stop)
+
+    async def list_findings(call: HttpCall) -> Diagnosis:
+        """Returns the problems of the cluster and what to do about them, as `coordctl doctor` does.
+
+        Needs no leader. The node that replies asks the other members, and connects to their advertised addresses.
+        """
+        cluster = await call.node.examine(EXAMINE_S)
+        running = (each for each in cluster.members if each.vitals and each.client_address)
+        failures = await probes.failures({each.name: each.client_address for each in running})
+        return diagnose(
+            cluster, {name: f"{why} (from {cluster.node})" for name, why in failures.items()}
+        )
+
+    host.shared(RestGateway).add([Endpoint("GET", "/cluster/findings", list_findings)])

@@ -1,0 +1,343 @@
+"""Faults of a cluster in this process, as `coordctl doctor`, `coordctl status` and the HTTP API name them.
+
+Those of machines, such as clocks and slow disks, are in tests/cluster/test_doctor.py.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import http.client
+import json
+import time
+from collections.abc import Callable, Iterator
+from typing import Any
+
+import msgspec
+import pytest
+from click.testing import CliRunner, Result
+from structlog.testing import capture_logs
+
+from coordinator.api import cluster as cluster_api
+from coordinator.features.doctor import addresses, gateway
+from coordinator.metrics.measures import BackupStatus, CertificateStatus
+from coordinator.node.messages import ProgressQuestion, decode_message, encode_message
+from coordinator.settings.core import Limits
+from coordinator.state.commands import (
+    DigestCheck,
+    Put,
+    SetAlarm,
+    Write,
+    encode_bundle,
+    encode_proposal,
+)
+from coordinator.state.digest import DIGEST_VERSION
+from coordinator.state.model import RaisedAlarm
+from coordinator_client import Client, connect
+from coordinator_client._shared.diagnosis import rules
+from coordinator_client.cli.commands import root
+from tests.hosting import Hosted, listed
+from tests.unit.client.stage import StageThread
+from tests.waiting import soon, wait_until
+
+WAIT_S = 20
+DAY_S = 86_400
+
+
+class Patient:
+    """The members a, b and c, of which a leads, takes backups, and serves the HTTP API."""
+
+    def __init__(self, stage: StageThread) -> None:
+        self.stage, self.bus = stage, stage.stage.bus
+        self.a, self.b, self.c = self.bus.nodes
+        for number, endpoint in enumerate(stage.endpoints, 1):
+            self.advertise(number, endpoint)
+            self.bus.nodes[number - 1]._started_at -= rules.CONNECTING_S
+        self.a.measures.backups = BackupStatus(3600, time.time())
+
+        async def host() -> Hosted:
+            return await Hosted(self.a, *listed("HTTP API", "doctor")).__aenter__()
+
+        self.hosted = stage.run(host)
+
+    def advertise(self, number: int, address: str) -> None:
+        self.bus.addresses[number] = self.bus.nodes[number - 1]._client_address = address
+
+    def do(self, action: Callable[[], object]) -> None:
+        """Calls a function on the event loop of the members, and awaits its result."""
+
+        async def run() -> None:
+            if asyncio.iscoroutine(result := action()):
+                await result
+            await self.bus.settle()
+
+        self.stage.run(run)
+
+    def cut_off(self, number: int) -> None:
+        self.bus.cut |= {pair for n in {1, 2, 3} - {number} for pair in ((n, number), (number, n))}
+
+    def kill(self, number: int) -> None:
+        self.cut_off(number)
+        self.stage.stop_front(number - 1)
+
+    def client(self, **options: Any) -> Client:
+        return connect(self.stage.endpoints, timeout_s=WAIT_S, numbered_writes=False, **options)
+
+    def run(self, *arguments: str, code: int = 0) -> Result:
+        shared = ("--endpoints", self.stage.addresses, "--timeout", str(WAIT_S))
+        done = CliRunner(catch_exceptions=False).invoke(root, (*shared, *arguments))
+        assert done.exit_code == code, done.output
+        return done
+
+    def json(self, *arguments: str, code: int = 0) -> Any:
+        return json.loads(self.run("-o", "json", *arguments, code=code).stdout)
+
+    def over_http(self) -> Any:
+        connection = http.client.HTTPConnection("127.0.0.1", self.hosted.port, timeout=WAIT_S)
+        try:
+            connection.request("GET", "/api/v1/cluster/findings")
+            return json.load(connection.getresponse())
+        finally:
+            connection.close()
+
+    def finds(self, code: int, *expected: str) -> str:
+        """Checks that the command and the HTTP API have these findings, and no others; returns their text."""
+        by_command, over_http = self.json("doctor", code=code), self.over_http()
+        assert brief(by_command) == brief(over_http) == list(expected)
+        assert by_command["status"] == over_http["status"] == ("ok", "warning", "critical")[code]
+        assert all(each["advice"] for each in by_command["findings"])
+        return " ".join(f"{each['problem']} {each['advice']}" for each in by_command["findings"])
+
+
+def brief(diagnosis: Any) -> list[str]:
+    return [f"{f['severity']} {f['check']} {f['member']}".strip() for f in diagnosis["findings"]]
+
+
+@pytest.fixture
+def patient(monkeypatch: pytest.MonkeyPatch) -> Iterator[Patient]:
+    for module, name in (
+        (cluster_api, "EXAMINE_S"),
+        (gateway, "EXAMINE_S"),
+        (addresses, "CONNECT_S"),
+    ):
+        monkeypatch.setattr(module, name, WAIT_S)
+    # The members would log to the standard output of the command.
+    with capture_logs(), StageThread(Limits(state_size_bytes_max=1_000_000), users=True) as stage:
+        patient = Patient(stage)
+        yield patient
+        stage.run(patient.hosted.__aexit__)
+
+
+def test_a_healthy_cluster(patient: Patient) -> None:
+    patient.finds(0)
+    assert patient.run("doctor").stdout == "OK: 12 of 12 checks passed\n"
+    header, first, *others = map(str.split, patient.run("status", "--digest").stdout.splitlines())
+    released = "NAME ENDPOINT ROLE TERM REVISION APPLIED KEYS SESSIONS DIGEST"
+    assert " ".join(header) == f"{released} VERSION FORMAT" and len(others) == 2
+    assert first[:3] == ["a", patient.stage.endpoints[0], "leader"]
+    assert first[-3:] == [patient.a.state.digest(), patient.a.vitals().version, "3"]
+    shown = patient.json("status")
+    a, b, _ = shown["members"]
+    assert shown["majority"] is True and a["cluster_id"] == str(patient.a.state.cluster_id)
+    assert (a["format"], a["format_max"], a["format_held"]) == (3, 3, False)
+    assert a["backup_time"] and b["backup_time"] is None and a["certificate_expiry"] is None
+
+
+def test_dead_members_and_a_lost_majority(patient: Patient) -> None:
+    patient.kill(3)
+    assert "member replace c" in patient.finds(1, "warning majority", "warning members c")
+    rows = patient.run("status").stdout.splitlines()
+    assert rows[3].split() == ["c", patient.stage.endpoints[2], "unavailable"]
+    assert rows[5].startswith("WARNING: c is down")
+    # The leader has not noticed yet.
+    patient.kill(2)
+    text = patient.finds(2, "critical majority", "warning members b", "warning members c")
+    assert "only 1 of 3 voters" in text and "Start b and c" in text
+    assert "CRITICAL: There is no majority" in patient.run("status").stdout
+    shown = patient.json("status")
+    assert shown["majority"] is False
+    assert shown["members"][1].keys() == {"endpoint", "name", "error"}
+    first_line = patient.run("doctor", code=2).stdout.splitlines()[0]
+    assert first_line == "CRITICAL: 10 of 12 checks passed; see majority, members"
+
+
+def test_a_member_whose_address_is_not_known_has_a_row(patient: Patient) -> None:
+    patient.kill(3)
+    patient.bus.addresses.clear()
+    rows = [row.split()[:3] for row in patient.run("status").stdout.splitlines()]
+    assert rows[2:4] == [["b", patient.stage.endpoints[1], "follower"], ["c", "-", "unavailable"]]
+
+
+def test_no_leader(patient: Patient) -> None:
+    patient.stage.elect(None)
+    assert "There is no leader" in patient.finds(2, "critical majority")
+
+
+def test_no_node_answers(patient: Patient) -> None:
+    for number in (1, 2, 3):
+        patient.kill(number)
+    (finding,) = patient.json("doctor", "--timeout", "0.2", code=2)["findings"]
+    assert finding["problem"].startswith("No node answers")
+    done = patient.run("status", "--timeout", "0.2", code=4)
+    assert done.stdout.splitlines()[1].split() == [patient.stage.endpoints[0], "unavailable"]
+    assert len(done.stderr.splitlines()) == 3
+
+
+def test_the_command_sees_past_a_node_that_is_cut_off(patient: Patient) -> None:
+    patient.cut_off(1)
+    patient.stage.elect(1)
+    patient.bus.members[0].belief = (1, None)
+    found = patient.json("doctor", code=1)
+    assert brief(found) == ["warning addresses a"] and found["node"] == "b"
+    assert found["findings"][0]["problem"] == "a runs, but has no connection to b and c."
+    assert patient.json("status")["majority"] is True
+    assert patient.over_http()["status"] == "critical"
+
+
+def test_a_broken_connection_between_followers(patient: Patient) -> None:
+    patient.bus.cut |= {(2, 3), (3, 2)}
+    assert "no connection to c" in patient.finds(1, "warning addresses b")
+    patient.c._started_at += 3600
+    patient.finds(0)
+
+
+def test_an_advertised_address_that_is_closed(patient: Patient) -> None:
+    patient.stage.stop_front(1)
+    patient.b.measures.backups = BackupStatus(60, time.time() - 600)
+    text = patient.finds(1, "warning backups b", "warning addresses b")
+    assert (
+        f"b runs, but can't be reached at its advertised address {patient.stage.endpoints[1]}"
+        in text
+    )
+
+
+def test_an_advertised_address_of_another_member(patient: Patient) -> None:
+    patient.advertise(3, patient.stage.endpoints[0])
+    (finding,) = patient.json("doctor", code=1)["findings"]
+    assert finding["member"] == "c" and "a answers there" in finding["problem"]
+
+
+@pytest.mark.parametrize("name", ["a", "c"])
+def test_lag(patient: Patient, name: str) -> None:
+    patient.bus.behind.add("abc".index(name) + 1)
+    patient.do(
+        lambda: [patient.bus.append(encode_bundle([])) for _ in range(rules.LAG_ENTRIES_MAX)]
+    )
+    patient.finds(0)
+    patient.do(lambda: patient.bus.append(encode_bundle([])))
+    assert f"{name} is 1,001 log entries behind" in patient.finds(1, f"warning lag {name}")
+
+
+def test_a_member_of_an_older_version(patient: Patient) -> None:
+    def answer(member: int, question: ProgressQuestion) -> None:
+        reply = patient.c._progress.own(question)
+        figures = reply.figures and msgspec.structs.replace(reply.figures, version="0.1.0")
+        reply = msgspec.structs.replace(reply, figures=figures, vitals=None)
+        patient.c._consensus.send(member, encode_message(reply))
+
+    patient.c._receivers[ProgressQuestion] = answer
+    found = patient.over_http()
+    assert brief(found) == ["warning versions", "info versions"]
+    assert "0.1.0 on c" in found["findings"][0]["problem"]
+
+
+def test_a_clock_that_is_no_number_is_refused(patient: Patient) -> None:
+    reply = patient.c._progress.own(ProgressQuestion(1, vitals=True))
+    vitals = msgspec.structs.replace(reply.vitals, time_s=float("nan"))
+    with pytest.raises(ValueError, match="float"):
+        decode_message(encode_message(msgspec.structs.replace(reply, vitals=vitals)))
+
+
+def test_disk_space(patient: Patient) -> None:
+    patient.bus.disk_free_bytes[2] = 500 << 20
+    patient.do(patient.b._space.look)
+    assert "b has only 500.0 MiB left" in patient.finds(1, "warning disk-space b")
+    patient.bus.disk_free_bytes[2] = 1 << 20
+    patient.do(patient.b._space.look)
+    assert "refuses writes" in patient.finds(2, "critical disk-space b")
+    last = patient.run("status").stdout.splitlines()[-1]
+    assert last == "ALARM of a, b, c: the disk of b has 1048576 bytes left: free some there"
+    (alarm,) = patient.json("status")["members"][0]["alarms"]
+    assert (alarm["kind"], alarm["member_id"]) == ("disk", "2")
+
+
+def test_the_quota_of_the_state(patient: Patient) -> None:
+    with patient.client() as client:
+        client.put("/large", b"x" * 920_000)
+        assert "92 % of its quota" in patient.finds(1, "warning quotas")
+    entry = encode_bundle([encode_proposal(9, 1, Write(Put(b"/more", b"x" * 200_000)))])
+    patient.do(lambda: patient.bus.append(entry))
+    assert "has reached its quota" in patient.finds(2, "critical quotas")
+
+
+def test_quotas_and_paths_are_shown_to_those_who_may_know_them(patient: Patient) -> None:
+    patient.b.measures.backups = BackupStatus(60, error="/mnt/secret is full")
+    with patient.client(user="root", password="top") as client:
+        client.set_quota(prefix="/team/\x1b", keys=1, size_bytes=10_000)
+        client.put("/team/\x1b1")
+        text = patient.finds(1, "warning quotas", "warning backups b")
+        assert "uses 1 of its quota of 1 for `keys`" in text and "/mnt/secret is full" in text
+        assert "\x1b" not in patient.run("doctor", code=1).stdout
+        for name in ("root", "ann"):
+            client.add_user(name, "top")
+        client.grant_role("root", "root")
+        client.enable_auth()
+    assert "secret" not in patient.finds(1, "warning backups b")
+    assert brief(patient.json("doctor", "--user", "ann:top", code=1)) == ["warning backups b"]
+    assert len(patient.json("doctor", "--user", "root:top", code=1)["findings"]) == 2
+    assert "password is wrong" in patient.run("doctor", "--user", "root:guess", code=3).stderr
+    patient.run("status", "--user", "root:guess", code=4)
+
+
+def test_a_diverged_member(patient: Patient) -> None:
+    entry = encode_bundle([encode_proposal(9, 1, Write(Put(b"/only/here", b"")))])
+    patient.do(lambda: patient.c.state.apply(entry))
+    patient.do(lambda: patient.a.propose(DigestCheck(DIGEST_VERSION), soon(WAIT_S)))
+    wait_until(lambda: patient.bus.members[2].stopped)
+    patient.kill(3)
+    text = patient.finds(2, "critical integrity c", "warning majority", "warning members c")
+    assert "Don't just restart it" in text
+
+
+def test_members_that_disagree(patient: Patient) -> None:
+    for node in (patient.b, patient.c):
+        entry = encode_bundle([encode_proposal(9, 1, Write(Put(node.member.name.encode(), b"")))])
+        patient.do(lambda node=node, entry=entry: node.state.apply(entry))
+    patient.do(lambda: patient.a.propose(DigestCheck(DIGEST_VERSION), soon(WAIT_S)))
+    wait_until(patient.a.alarms)
+    assert "Stop writing" in patient.finds(2, "critical integrity")
+
+
+@pytest.mark.parametrize("corrupt", [False, True])
+def test_an_alarm_that_an_operator_raised(patient: Patient, corrupt: bool) -> None:
+    patient.do(lambda: patient.a.propose(SetAlarm(RaisedAlarm(2, corrupt), True), soon(WAIT_S)))
+    assert "alarm disarm" in patient.finds(2, "critical integrity b")
+
+
+def test_certificates(patient: Patient) -> None:
+    def files(days: float, *settings: str) -> list[CertificateStatus]:
+        expires_s = now_s + days * DAY_S
+        return [CertificateStatus(name, expires_s, expires_s - 30 * DAY_S) for name in settings]
+
+    now_s = time.time()
+    patient.a.measures.certificates = lambda: files(300, "tls_cert_file")
+    patient.finds(0)
+    patient.b.measures.certificates = lambda: files(10, "tls_cert_file", "peer_tls_cert_file")
+    text = patient.finds(1, "warning certificates b")
+    assert "(`tls_cert_file` and `peer_tls_cert_file`) expires in 10 days" in text
+    patient.c.measures.certificates = lambda: files(-1, "peer_tls_ca_file")
+    text = patient.finds(2, "critical certificates c", "warning certificates b")
+    assert "The authority of c (`peer_tls_ca_file`) expired on" in text
+    rows = patient.run("status").stdout.splitlines()
+    assert rows[0].split()[-1] == "EXPIRES" and rows[5].startswith("WARNING: The certificate of b")
+    assert rows[2].split()[-1] == time.strftime(
+        "%Y-%m-%d", time.gmtime(round(now_s + 10 * DAY_S, 3))
+    )
+
+
+def test_backups(patient: Patient) -> None:
+    patient.a.measures.backups = None
+    assert "No member takes scheduled backups" in patient.finds(0, "info backups")
+    patient.a.measures.backups = BackupStatus(3600)
+    patient.finds(0)
+    patient.a.measures.backups.newest_s = time.time() - 3 * 3600
+    assert "a has taken no backup for 3 hours" in patient.finds(1, "warning backups a")
