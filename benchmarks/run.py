@@ -15,8 +15,6 @@ from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).resolve().parent.parent))
 
-import uvloop
-
 from benchmarks.comparison.document import facts_of, write
 from benchmarks.comparison.plan import Found, Scale, measure, systems_for, units
 from benchmarks.comparison.registries import INSTALLERS, install
@@ -95,7 +93,7 @@ def main() -> None:
     for number in range(options.rounds):
         for name in systems:
             print(f"round {number + 1} of {options.rounds}: {name} ...", flush=True)
-            for at, samples in uvloop.run(measure(name, rows, scale)).items():
+            for at, samples in measure(name, rows, scale).items():
                 found.setdefault(at, []).extend(samples)
     facts = facts_of(systems, options.rounds, options.seconds)
     if options.json:

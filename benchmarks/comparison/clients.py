@@ -94,6 +94,8 @@ class Background:
         for task in self._tasks:
             task.cancel()
         await asyncio.gather(*self._tasks, return_exceptions=True)
+        # The traceback of a cancelled task leads back here, and only a long collection would free such cycles.
+        self._tasks.clear()
 
 
 class CoordinatorClient(Background):

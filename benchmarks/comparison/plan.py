@@ -2,13 +2,17 @@
 
 from __future__ import annotations
 
+import multiprocessing
 import signal
 import tempfile
 import time
 from collections.abc import Awaitable, Callable, Mapping
+from concurrent.futures import ProcessPoolExecutor
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any
+
+import uvloop
 
 from benchmarks.comparison import lifecycle
 from benchmarks.comparison.bare_streams import BareWatched
@@ -291,22 +295,32 @@ def measured(name: str, group: Group) -> bool:
     return name != CoordinatorOnGrpcio.name or group.run is run_unary_calls
 
 
-async def measure(name: str, rows: list[str], scale: Scale) -> Found:
-    """Measures rows on a system, with a new cluster for each group."""
+def measure(name: str, rows: list[str], scale: Scale) -> Found:
+    """Measures rows on a system. Each group gets a new cluster, and a new process without the garbage of others."""
     found: Found = {}
     for group in groups(scale.quick, scale.many_keys):
         wanted = [row for row in group.units if row in rows and measured(name, group)]
-        if not wanted:
-            continue
-        with tempfile.TemporaryDirectory() as folder:
-            scale = replace(scale, began_s=time.perf_counter())
-            system = group.systems[name](Path(folder) / name)
-            try:
-                of_group = await group.run(system, scale, wanted)
-            except Exception as error:
-                error.add_note(f"{name}, one of: {'; '.join(wanted)}")
-                raise
-            finally:
-                system.stop()
-        found |= {at: samples for at, samples in of_group.items() if at[0] in wanted}
+        if wanted:
+            with ProcessPoolExecutor(1, multiprocessing.get_context("spawn")) as process:
+                found |= process.submit(measure_group, name, wanted, scale).result()
     return found
+
+
+def measure_group(name: str, rows: list[str], scale: Scale) -> Found:
+    """Measures rows that belong to one group."""
+    group = next(each for each in groups(scale.quick, scale.many_keys) if rows[0] in each.units)
+
+    async def run(folder: Path) -> Found:
+        began = replace(scale, began_s=time.perf_counter())
+        system = group.systems[name](folder / name)
+        try:
+            return await group.run(system, began, rows)
+        except Exception as error:
+            # Some errors, such as those of gRPC, can't be passed to another process, but their traceback can.
+            raise RuntimeError(f"{name}, one of: {'; '.join(rows)}") from error
+        finally:
+            system.stop()
+
+    with tempfile.TemporaryDirectory() as folder:
+        found = uvloop.run(run(Path(folder)))
+    return {at: samples for at, samples in found.items() if at[0] in rows}

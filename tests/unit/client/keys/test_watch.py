@@ -1,6 +1,8 @@
 from __future__ import annotations
 
 import asyncio
+import gc
+import weakref
 from typing import Any
 
 import grpc
@@ -306,3 +308,17 @@ def test_a_watch_that_is_closed_while_it_starts_leaves_nothing_behind(
         with pytest.raises(Closed):
             closing.next(WAIT_S)
         assert list(subscriptions.values()) == [other._subscription, watch._subscription]
+
+
+async def test_a_closed_watch_is_freed_without_the_garbage_collector(client: aio.Client) -> None:
+    gc.disable()
+    try:
+        async with client.watch("/other"):
+            async with client.watch("/a") as watch:
+                await client.put("/a", "1")
+                assert await texts(watch, 1) == ["1"]
+            freed = weakref.ref(watch)
+            del watch
+            await until(lambda: freed() is None)
+    finally:
+        gc.enable()
