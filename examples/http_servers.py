@@ -98,7 +98,7 @@ def wait_for(view: ServiceView, *ids: str) -> None:
     """Waits until a view shows exactly these instances."""
     changes = view.changes()
     while {instance.id for instance in view.instances()} != set(ids):
-        changes.next(timeout_s=10)
+        changes.next(timeout_s=30)
 
 
 def main() -> None:
