@@ -68,35 +68,33 @@ class Converter:
 
     def range(self, request: kv_pb2.RangeRequest) -> Range:
         """Returns the query of a range request. The caller handles `local` and `min_revision`."""
-        for field in ("revision", "limit", "min_revision"):
-            if getattr(request, field) < 0:
-                raise invalid(field, "is negative")
-        if request.delimiter and not request.selector.prefix:
-            raise invalid("delimiter", "needs a prefix")
-        check_key_size(self._limits, "delimiter", request.delimiter)
-        check_key_size(self._limits, "start_after", request.start_after)
+        revision, limit = request.revision, request.limit
+        if revision < 0 or limit < 0 or request.min_revision < 0:
+            field = "revision" if revision < 0 else "limit" if limit < 0 else "min_revision"
+            raise invalid(field, "is negative")
+        selector, delimiter, start_after = request.selector, request.delimiter, request.start_after
+        if delimiter or start_after:
+            if delimiter and not selector.prefix:
+                raise invalid("delimiter", "needs a prefix")
+            check_key_size(self._limits, "delimiter", delimiter)
+            check_key_size(self._limits, "start_after", start_after)
         return Range(
-            selector=self.selector("selector", request.selector),
-            revision=request.revision,
-            limit=request.limit,
+            selector=self.selector("selector", selector),
+            revision=revision,
+            limit=limit,
             keys_only=request.keys_only,
             count_only=request.count_only,
-            delimiter=request.delimiter,
-            start_after=request.start_after,
+            delimiter=delimiter,
+            start_after=start_after,
         )
 
     def put(self, request: kv_pb2.PutRequest) -> Put:
         """Returns the operation for a put."""
-        check_key(self._limits, "key", request.key, SEQUENCE_DIGITS if request.sequence else 0)
-        if request.session < 0:
+        key, session, sequence = request.key, request.session, request.sequence
+        check_key(self._limits, "key", key, SEQUENCE_DIGITS if sequence else 0)
+        if session < 0:
             raise invalid("session", "is negative")
-        return Put(
-            key=request.key,
-            value=request.value,
-            session=request.session,
-            prev_kv=request.prev_kv,
-            sequence=request.sequence,
-        )
+        return Put(key, request.value, session, prev_kv=request.prev_kv, sequence=sequence)
 
     def delete(self, request: kv_pb2.DeleteRangeRequest) -> DeleteRange:
         """Returns the operation for a delete."""
@@ -106,13 +104,14 @@ class Converter:
         """Returns the id of a numbered write; None if the write is not numbered."""
         if not message.HasField("request"):  # type: ignore[attr-defined]  # every write has the field
             return None
-        if request.session <= 0:
+        session, sequence, below = request.session, request.sequence, request.acknowledged_below
+        if session <= 0:
             raise invalid("request.session", "must be positive")
-        if not 0 < request.sequence <= INT64_MAX:
+        if not 0 < sequence <= INT64_MAX:
             raise invalid("request.sequence", "must be between 1 and 2^63 - 1")
-        if request.acknowledged_below > request.sequence:
+        if below > sequence:
             raise invalid("request.acknowledged_below", "is beyond request.sequence")
-        return RequestId(request.session, request.sequence, request.acknowledged_below)
+        return RequestId(session, sequence, below)
 
     # --- transactions -------------------------------------------------------------------------------
 
@@ -139,10 +138,11 @@ class Converter:
         return too_large(what, READABLE_DEPTH, self._depth_max)
 
     def _txn(self, request: kv_pb2.TxnRequest) -> Txn:
+        # Iterating over a repeated field ends with an IndexError, which takes longer than a slice.
         return Txn(
-            tuple(map(self._compare, request.compares)),
-            tuple([self._op("success", op) for op in request.success]),
-            tuple([self._op("failure", op) for op in request.failure]),
+            tuple(map(self._compare, request.compares[:])),
+            tuple([self._op("success", op) for op in request.success[:]]),
+            tuple([self._op("failure", op) for op in request.failure[:]]),
         )
 
     def _op(self, field: str, op: kv_pb2.RequestOp) -> Op:
@@ -206,8 +206,9 @@ def _has_single_keys(request: kv_pb2.TxnRequest) -> bool:
 
 def _size_of(request: kv_pb2.TxnRequest) -> tuple[int, int]:
     """Returns how many levels a transaction has, including itself, and how many compares and operations."""
-    depth, count = 1, len(request.compares) + len(request.success) + len(request.failure)
-    for op in (*request.success, *request.failure):
+    ops = request.success[:] + request.failure[:]
+    depth, count = 1, len(request.compares) + len(ops)
+    for op in ops:
         if op.HasField("txn"):
             inner_depth, inner_count = _size_of(op.txn)
             depth, count = max(depth, inner_depth + 1), count + inner_count

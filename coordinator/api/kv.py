@@ -5,7 +5,9 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable
 from functools import partial
-from typing import Any, Generic, NamedTuple, TypeVar
+from typing import Any, Generic, TypeVar
+
+import msgspec
 
 from coordinator.api import render
 from coordinator.api.convert import Converter
@@ -56,7 +58,7 @@ COLUMNS_KEYS_MIN = 32
 QueryT = TypeVar("QueryT", Range, Txn)
 
 
-class _Read(NamedTuple, Generic[QueryT]):
+class _Read(msgspec.Struct, Generic[QueryT], gc=False):
     """A read that waits for the state to be fresh enough."""
 
     query: QueryT
@@ -70,6 +72,7 @@ class KVService:
         """`encoded_keys`: a cache that several services share."""
         self._node = node
         self._convert = Converter(node.limits)
+        self._timeout_s = node.timing.request_timeout_ms_default / 1000
         self._encoded_keys = encoded_keys or EncodedKeyCache(node.limits.encodings_size_bytes_max)
         self._no_cache = EncodedKeyCache(0)
         """For keys without values, which are made anew for each range."""
@@ -110,7 +113,7 @@ class KVService:
         )
 
     def _deadline(self, call: Call) -> float:
-        return deadline_of(call, self._node.timing.request_timeout_ms_default / 1000)
+        return deadline_of(call, self._timeout_s)
 
     def _begin_range(self, call: Call, request: kv_pb2.RangeRequest) -> Awaitable[_Read[Range]]:
         """Reads one or more keys."""
@@ -132,11 +135,12 @@ class KVService:
     def _finish_range(self, read: _Read[Range]) -> Message | LargeReply:
         node = self._node
         size_max = node.limits.range_reply_size_bytes_max
-        result = node.state.range(read.query, size_bytes_max=size_max, archived=True)
+        state = node.state
+        result = state.range(read.query, size_bytes_max=size_max, archived=True)
         if isinstance(result, Failure):
             raise error_of(result)
         if len(result.kvs) < CACHED_KEYS_MIN:
-            encoded = render.encoded_header(node, node.state.revision, local=read.request.local)
+            encoded = render.encoded_header(node, state.revision, local=read.request.local)
             return PartlyEncoded(render.range_response(result), (encoded,))
         header = render.header(node, local=read.request.local)
         cache = self._no_cache if read.query.keys_only else self._encoded_keys

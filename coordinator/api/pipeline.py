@@ -6,7 +6,7 @@ import asyncio
 from collections import deque
 from collections.abc import Mapping, Sequence
 from functools import partial
-from typing import Any, NamedTuple
+from typing import Any
 
 import structlog
 
@@ -99,13 +99,8 @@ class _PipelineCall:
         return self._stream.peer_certificate
 
 
-class _FinishedCall(NamedTuple):
-    """A call whose work is done, but whose reply has not been made yet."""
-
-    number: int
-    kind: str
-    size: int
-    ended: asyncio.Future[Any]
+_FinishedCall = tuple[int, str, int, asyncio.Future[Any]]
+"""A call whose work is done, but whose reply has not been made yet: its number, kind, size and result."""
 
 
 class _Pipeline:
@@ -213,7 +208,8 @@ class _Pipeline:
         request = getattr(call, kind)
         of = _PipelineCall(self._stream, deadline)
         try:
-            waits = asyncio.ensure_future(method.begin(of, request))
+            begun = method.begin(of, request)
+            waits = begun if isinstance(begun, asyncio.Future) else asyncio.ensure_future(begun)
         except Exception as error:
             self._fail(call.id, kind, error)
             return
@@ -224,20 +220,24 @@ class _Pipeline:
 
     def _done(self, number: int, kind: str, size: int, ended: asyncio.Future[Any]) -> None:
         """Called when the work of a call is done."""
-        self._ready.append(_FinishedCall(number, kind, size, ended))
-        self._wake_writer.set()
+        if not self._ready:
+            self._wake_writer.set()
+        self._ready.append((number, kind, size, ended))
 
-    async def _finish(self, ready: _FinishedCall) -> None:
-        """Makes the reply to a call."""
-        try:
-            reply = self._methods[ready.kind].finish(ready.ended.result())
-            if not isinstance(reply, PartlyEncoded):  # As most are.
-                reply = await complete_reply(reply)
-            self._queue_reply(ready.number, ready.kind, parts_of(reply))
-        except Exception as error:
-            self._fail(ready.number, ready.kind, error)
-        self._open.discard(ready.ended)
-        self._open_size_bytes -= ready.size
+    async def _finish(self) -> None:
+        """Makes the replies to finished calls, until they fill a message."""
+        while self._ready and self._replies_size_bytes < self._message_size_max:
+            number, kind, size, ended = self._ready.popleft()
+            try:
+                reply = self._methods[kind].finish(ended.result())
+                if isinstance(reply, PartlyEncoded):  # As most are.
+                    self._queue_reply(number, kind, reply.parts())
+                else:
+                    self._queue_reply(number, kind, parts_of(await complete_reply(reply)))
+            except Exception as error:
+                self._fail(number, kind, error)
+            self._open.discard(ended)
+            self._open_size_bytes -= size
         self._wake_reader.set()
 
     def _fail(self, number: int, kind: str, error: Exception) -> None:
@@ -257,6 +257,7 @@ class _Pipeline:
             metadata=error.details,
         )
         self._queue_reply(number, "error", (failure.SerializeToString(),))
+        self._wake_writer.set()
 
     def _queue_reply(self, number: int, kind: str, reply: Sequence[bytes]) -> None:
         """Queues a reply, which is given in parts."""
@@ -266,7 +267,6 @@ class _Pipeline:
         encoded = b"".join((field_head(_RESULTS, len(head) + size), head, *reply))
         self._replies.append(encoded)
         self._replies_size_bytes += len(encoded)
-        self._wake_writer.set()
 
     async def _write(self) -> None:
         """Sends queued replies; returns when the client has ended the stream and all replies are sent."""
@@ -274,8 +274,7 @@ class _Pipeline:
             await self._wake_writer.wait()
             self._wake_writer.clear()
             while self._ready or self._replies:
-                while self._ready and self._replies_size_bytes < self._message_size_max:
-                    await self._finish(self._ready.popleft())
+                await self._finish()
                 replies = self._take()
                 await self._stream.send(PartlyEncoded(self._leader_change(), replies))
                 self._replies_size_bytes -= sum(map(len, replies))
@@ -291,6 +290,10 @@ class _Pipeline:
 
     def _take(self) -> list[bytes]:
         """Returns replies for one message: up to the size limit, or a single larger one."""
+        if self._replies_size_bytes <= self._message_size_max:
+            taken = list(self._replies)
+            self._replies.clear()
+            return taken
         taken = [self._replies.popleft()]
         size = len(taken[0])
         while self._replies and size + len(self._replies[0]) <= self._message_size_max:

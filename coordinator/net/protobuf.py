@@ -6,7 +6,6 @@ Parts that many messages share are encoded only once.
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
-from functools import lru_cache
 from struct import Struct
 
 from coordinator.net.rpc import Message
@@ -34,7 +33,7 @@ def varint(number: int) -> bytes:
 
 def varint_field(number: int, value: int) -> bytes:
     """Returns an unsigned field of a message."""
-    return _tag(number << 3) + varint(value)
+    return (_ONE_BYTE[number << 3] if number < 16 else varint(number << 3)) + varint(value)
 
 
 def field(number: int, content: bytes) -> bytes:
@@ -44,8 +43,8 @@ def field(number: int, content: bytes) -> bytes:
 
 def field_head(number: int, length: int) -> bytes:
     """Returns what comes before the content of a field that holds bytes or a message."""
-    head = _ONE_BYTE[length] if length < 0x80 else varint(length)
-    return _tag(number << 3 | _LENGTH_DELIMITED) + head
+    tag = number << 3 | _LENGTH_DELIMITED
+    return _pack_two(tag, length) if tag | length < 0x80 else varint(tag) + varint(length)
 
 
 def packed_field(number: int, values: Iterable[int]) -> bytes:
@@ -56,7 +55,6 @@ def packed_field(number: int, values: Iterable[int]) -> bytes:
 _ONE_BYTE = tuple(bytes((number,)) for number in range(0x80))
 _pack_two = Struct("BB").pack
 _pack_three = Struct("BBB").pack
-_tag = lru_cache(maxsize=1024)(varint)
 
 
 class EncodedMessage:

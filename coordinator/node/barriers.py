@@ -5,7 +5,9 @@ from __future__ import annotations
 import asyncio
 import contextlib
 from time import perf_counter
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, TypeVar
+
+import msgspec
 
 from coordinator.consensus.interface import Consensus
 from coordinator.errors import RequestError, Status
@@ -20,7 +22,7 @@ PAUSE_S = 0.1
 ValueT = TypeVar("ValueT")
 
 
-class _Read(NamedTuple):
+class _Read(msgspec.Struct):
     future: asyncio.Future[Any]
     value: Any
     deadline: float

@@ -6,7 +6,7 @@ from collections.abc import Iterable
 
 from coordinator.errors import RequestError, Status, invalid, too_large
 from coordinator.settings.core import Limits
-from coordinator.state.commands import Put, Range, Txn
+from coordinator.state.commands import Op, Put, Range, Txn
 from coordinator.state.results import DeleteResult, PutResult, RangeResult, TxnResult
 
 ITEM_OVERHEAD_BYTES = 8
@@ -62,7 +62,7 @@ def check_reply(limits: Limits, result: TxnResult | DeleteResult) -> None:
 
 def _reply_size(result: TxnResult | RangeResult | PutResult | DeleteResult) -> int:
     if isinstance(result, TxnResult):
-        return sum(_reply_size(r) for r in result.responses)
+        return sum(map(_reply_size, result.responses))
     if isinstance(result, RangeResult):
         return sum(len(kv.key) + len(kv.value) + 32 for kv in result.kvs)
     if isinstance(result, DeleteResult):
@@ -72,10 +72,11 @@ def _reply_size(result: TxnResult | RangeResult | PutResult | DeleteResult) -> i
 
 def writes(txn: Txn) -> bool:
     """Returns whether a transaction contains a write."""
-    return any(
-        writes(op) if isinstance(op, Txn) else not isinstance(op, Range)
-        for op in (*txn.success, *txn.failure)
-    )
+    return any(map(_is_write, txn.success + txn.failure))
+
+
+def _is_write(op: Op) -> bool:
+    return writes(op) if isinstance(op, Txn) else not isinstance(op, Range)
 
 
 def fit(sizes: Iterable[int], size_bytes_max: int) -> int:

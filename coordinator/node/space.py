@@ -114,6 +114,7 @@ class Space:
         self._loop = asyncio.get_running_loop()
         self._task: asyncio.Task[None] | None = None
         self._over = False
+        self._measured_at = -1
         self._unknown = False
         self._short = False
         # Reports its disk in any case for this time, as other members may still count a report from before a restart.
@@ -174,6 +175,9 @@ class Space:
     @property
     def over_quota(self) -> bool:
         """Whether the state exceeds its quota."""
+        if self._measured_at == self._state.change_count:
+            return self._over
+        self._measured_at = self._state.change_count
         size = self._state.size_bytes
         over = size > (EASED_SHARE * self._quota if self._over else self._quota)
         if over != self._over:

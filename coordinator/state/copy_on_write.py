@@ -12,7 +12,7 @@ the frozen map, which is read in pages. An example with two entries and pages of
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from itertools import islice
 from typing import Any, Generic, TypeVar
 
@@ -70,6 +70,7 @@ class CopyOnWriteMap(Generic[Key, Value]):
 
     def __init__(self) -> None:
         self._values: dict[Key, Value] = {}
+        self.get: Callable[[Key], Value | None] = self._values.get
         self._keys: SortedList = SortedList()  # of _values
         self._frozen: list[FrozenMap[Key, Value]] = []
         self.freeze_count = 0
@@ -80,9 +81,6 @@ class CopyOnWriteMap(Generic[Key, Value]):
 
     def __contains__(self, key: object) -> bool:
         return key in self._values
-
-    def get(self, key: Key) -> Value | None:
-        return self._values.get(key)
 
     def above(self, key: Key) -> Iterator[Value]:
         """Yields the values of greater keys, ascending by the key. The map must not change meanwhile."""

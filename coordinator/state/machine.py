@@ -123,6 +123,8 @@ class StateMachine:
         self._leader_term = 0
         self._version = 1
         self._time_ms = 0
+        self.change_count = 0
+        """Grows with each entry and each `restore`: what was derived from the state stays true until then."""
         self._stamp: Stamp | None = None
         self.alarms: tuple[RaisedAlarm, ...] = ()
         """Those that operators raised. To be changed by commands only."""
@@ -407,6 +409,7 @@ class StateMachine:
         self._version, self._time_ms = head.version, head.time_ms
         self.alarms = head.alarms
         self._stamp = None
+        self.change_count += 1
         self._writable_sessions.clear()
         self.znodes = Znodes(self._keyspace)
 
@@ -474,6 +477,7 @@ class StateMachine:
                 elif isinstance(command, DigestCheck):
                     check = command.digest_version
             applied.outcomes.append(Outcome(proposal.origin, proposal.number, revision, result))
+        self.change_count += 1
         if elected is not None or check is not None:
             applied = msgspec.structs.replace(applied, elected=elected, check=check)
         return applied

@@ -123,11 +123,14 @@ class RequestResults(msgspec.Struct, gc=False):
 
     def keep(self, session: int, sequence: int, revision: int, result: Result) -> StoredResult:
         """Stores and returns the result of a request that was admitted and then applied."""
-        if type(result) is not PutResult or result.prev is not None:
+        if _is_plain_put(result):
+            encoded = encode(result)
+            size = len(encoded)
+        else:
             result = _plain(result)
-        encoded = encode(result)
+            encoded = encode(result)
+            size = size_of_result(result, encoded)
         hash = hash_of_result(session, sequence, revision, encoded)
-        size = size_of_result(result, encoded)
         stored = self.by_number[sequence] = StoredResult(revision, result, size, hash)
         self.size_bytes += size
         return stored
@@ -157,12 +160,17 @@ class RequestResults(msgspec.Struct, gc=False):
 ResultT = TypeVar("ResultT", bound=Result)
 
 
+def _is_plain_put(result: Result) -> bool:
+    """Returns whether a result is that of one put without a previous value, as most are."""
+    if type(result) is TxnResult and len(result.responses) == 1:
+        result = result.responses[0]
+    return type(result) is PutResult and result.prev is None
+
+
 def _plain(result: ResultT) -> ResultT:
     """Returns a result without the details of its keys, for which the results in a snapshot have no place."""
     replace = msgspec.structs.replace
     if isinstance(result, TxnResult):
-        if all(type(each) is PutResult and each.prev is None for each in result.responses):
-            return result
         return replace(result, responses=tuple(map(_plain, result.responses)))
     if isinstance(result, PutResult) and result.prev is not None:
         return replace(result, prev=without_details(result.prev))
@@ -250,7 +258,7 @@ class Sessions:
         return len(self._sessions)
 
     def __contains__(self, id: object) -> bool:
-        return id in self._sessions
+        return self._sessions.get(id) is not None  # type: ignore[arg-type]  # any key can be looked up
 
     def get(self, id: int) -> Session | None:
         return self._sessions.get(id)

@@ -13,7 +13,7 @@ from coordinator_client._async.writes import Writes
 from coordinator_client._model import calls
 from coordinator_client._model import values as model
 from coordinator_client._model.compares import selector
-from coordinator_client._model.operations import Delete, Owner, Put
+from coordinator_client._model.operations import Delete, Owner, put_fields
 from coordinator_client._model.watch_cursor import WatchSpec
 from coordinator_client._shared import validation
 from coordinator_client._transport import io_async as io
@@ -63,7 +63,8 @@ class KeySpace(io.LoopBound):
             min_revision=validation.whole(min_revision, "min_revision"),
         )
         reply = await self._connection.call(calls.RANGE, request, safe=True, timeout_s=timeout_s)
-        return calls.key_value(reply.kvs[0]) if reply.kvs else None
+        kvs = reply.kvs
+        return calls.key_value(kvs[0]) if kvs else None
 
     async def range(
         self,
@@ -269,7 +270,7 @@ class KeySpace(io.LoopBound):
         parent; the result contains the complete key. `prev`: also return the previous key and value. Raises
         SessionNotFound or LimitExceeded.
         """
-        request = Put(key, value, session, sequence, prev).message()
+        request = kv_pb2.PutRequest(**put_fields(key, value, session, sequence, prev))
         reply = await self._writes.call(calls.PUT, request, timeout_s)
         return calls.put_result(reply, reply.header.revision)
 

@@ -290,12 +290,11 @@ class NumberedWrites(Writes):
 
     def _mark(self, request: Request, numbering: _Numbering, number: int) -> None:
         """Puts the number into the request, and which results the cluster may forget."""
-        with self._mutex:
-            below = numbering.numbers.acknowledged_below
         mark: common_pb2.RequestId = request.request  # type: ignore[attr-defined]  # every write has the field
         mark.session = numbering.session.id
         mark.sequence = number
-        mark.acknowledged_below = below
+        # Without the mutex: the number only grows, and an earlier one is true, too.
+        mark.acknowledged_below = numbering.numbers.acknowledged_below
 
     async def _pause(self, write: _Write, pause_s: float) -> bool:
         """Waits; returns whether there is time to continue."""

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
+from itertools import repeat
 from typing import Generic, TypeVar
 
 from google.protobuf.message import Message
@@ -406,14 +407,12 @@ def _from_columns(columns: kv_pb2.KeyColumns) -> Iterator[model.KeyValue]:
 
 def txn_result(nested: Nested, reply: kv_pb2.TxnResponse, revision: int) -> model.TxnResult:
     """Converts the reply to a transaction; `nested` is the transaction that was sent."""
-    ran = nested.then if reply.succeeded else nested.otherwise
-    if len(ran) != len(reply.responses):
+    succeeded, replies = reply.succeeded, reply.responses[:]
+    ran = nested.then if succeeded else nested.otherwise
+    if len(ran) != len(replies):
         raise CoordinatorError("the reply does not fit the transaction that was sent")
-    responses = tuple(
-        _response(operation, response, revision)
-        for operation, response in zip(ran, reply.responses, strict=True)
-    )
-    return model.TxnResult(reply.succeeded, revision, responses, reply.header.cluster_id)
+    responses = tuple(map(_response, ran, replies, repeat(revision)))
+    return model.TxnResult(succeeded, revision, responses, reply.header.cluster_id)
 
 
 def _response(

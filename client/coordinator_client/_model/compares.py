@@ -44,8 +44,10 @@ def selector(
         raise InvalidArgument("give either prefix or range_end, not both")
     if end is not None and not end:
         raise InvalidArgument(r"range_end is empty; one zero byte (b'\0') means no upper end")
-    if not prefix and end is None and not start:
-        raise InvalidArgument("the key is empty; for all keys, give prefix=True")
+    if not prefix and end is None:
+        if not start:
+            raise InvalidArgument("the key is empty; for all keys, give prefix=True")
+        return common_pb2.Selector(key=start)
     return common_pb2.Selector(key=start, prefix=prefix, range_end=end or b"")
 
 

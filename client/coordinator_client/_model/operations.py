@@ -64,16 +64,24 @@ class Put:
 
     def fields(self) -> dict[str, Any]:
         """Returns the fields of the request."""
-        key = validation.to_bytes(self.key, "key")
-        if not key:
-            raise InvalidArgument("the key is empty")
-        return {
-            "key": key,
-            "value": validation.to_bytes(self.value, "value"),
-            "session": owner_id(self.session),
-            "sequence": validation.flag(self.sequence, "sequence"),
-            "prev_kv": validation.flag(self.prev, "prev"),
-        }
+        return put_fields(self.key, self.value, self.session, self.sequence, self.prev)
+
+
+def put_fields(
+    key: str | bytes, value: str | bytes, session: Owner | int | None, sequence: bool, prev: bool
+) -> dict[str, Any]:
+    """Returns the fields of a put's request. Leaves out those with their default, as each takes time to set."""
+    key = validation.to_bytes(key, "key")
+    if not key:
+        raise InvalidArgument("the key is empty")
+    fields: dict[str, Any] = {"key": key, "value": validation.to_bytes(value, "value")}
+    if session is not None:
+        fields["session"] = owner_id(session)
+    if validation.flag(sequence, "sequence"):
+        fields["sequence"] = True
+    if validation.flag(prev, "prev"):
+        fields["prev_kv"] = True
+    return fields
 
 
 @dataclass(frozen=True)
@@ -174,8 +182,10 @@ def _wrap(operation: Operation, depth: int) -> dict[str, Any]:
 
 def only_reads(operations: Iterable[Operation]) -> bool:
     """Whether all operations are reads."""
-    return all(
-        isinstance(op, (Get, Range))
-        or (isinstance(op, Nested) and only_reads((*op.then, *op.otherwise)))
-        for op in operations
-    )
+    return all(map(_is_read, operations))
+
+
+def _is_read(op: Operation) -> bool:
+    if isinstance(op, Nested):
+        return only_reads((*op.then, *op.otherwise))
+    return isinstance(op, (Get, Range))

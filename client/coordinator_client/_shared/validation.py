@@ -33,6 +33,8 @@ def shown(value: object) -> str:
 
 def to_bytes(value: str | bytes, name: str) -> bytes:
     """Returns a key or value as bytes; text becomes UTF-8."""
+    if type(value) is bytes:
+        return value
     if isinstance(value, str):
         try:
             return value.encode()
@@ -113,7 +115,7 @@ def pairs(values: Mapping[str, str] | None, name: str) -> dict[str, str]:
 
 def whole(value: int, name: str, at_least: int = 0) -> int:
     """Returns a number between `at_least` and 2**63 - 1."""
-    if isinstance(value, bool) or not isinstance(value, int):
+    if type(value) is not int and (isinstance(value, bool) or not isinstance(value, int)):
         raise InvalidArgument(f"{name} is {shown(value)}, not a whole number")
     if not at_least <= value <= INT64_MAX:
         raise InvalidArgument(f"{name} is {shown(value)}, not between {at_least} and 2**63 - 1")
@@ -142,6 +144,8 @@ def callbacks(**named: object) -> None:
 
 def flag(value: bool, name: str) -> bool:
     """Returns True or False; 1 and 0 are also accepted."""
+    if value is False or value is True:
+        return value
     if not isinstance(value, int) or value not in (0, 1):
         raise InvalidArgument(f"{name} is {shown(value)}, not True or False")
     return bool(value)

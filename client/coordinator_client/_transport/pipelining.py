@@ -140,7 +140,7 @@ class PipelinedCalls(Generic[Waiter]):
         message = pipeline_pb2.PipelineResponse.FromString(response)
         self.leader = message.leader or self.leader
         self._waiting_since_s = now_s
-        for result in message.results:
+        for result in message.results[:]:
             call = self._open.pop(result.id, None)
             if call is None:
                 continue
