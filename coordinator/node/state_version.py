@@ -21,7 +21,9 @@ from coordinator.state.model import VERSION
 PERIOD_S = 1.0
 """How often the leader asks all members, until each of them knows its version."""
 REPLY_S = 2.0
-"""How long members may take to say whether an upgrade can be finalized."""
+"""How long a request to finalize the upgrade waits for the replies of the members to the leader."""
+CONNECT_S = 10.0
+"""How long it waits for a member to connect: the last one may have been restarted just now."""
 POLL_S = 0.05
 
 log = structlog.get_logger()
@@ -125,12 +127,9 @@ class StateVersion:
         """Switches to the newest version, held or not; see `node.interface.Node.finalize_upgrade`."""
         if self._state.version >= VERSION:
             return
-        replies = await self._progress.replies(min(REPLY_S, (deadline - self._loop.time()) / 2))
-        for peer in self._consensus.members:
-            if peer.id not in replies:
-                raise _not_ready(f"{peer.name} does not answer: start it or remove it")
-            if replies[peer.id].state_version < VERSION:
-                raise _not_ready(f"{peer.name} runs an older release: upgrade it")
+        await self._require_upgraded(
+            self._loop.time() + min(CONNECT_S, (deadline - self._loop.time()) / 2)
+        )
         asked_at = -REPLY_S
         while self._state.version < VERSION:
             now, leader = self._loop.time(), self._consensus.status.leader
@@ -143,6 +142,21 @@ class StateVersion:
                 else:
                     self._consensus.send(leader, encode_message(Finalize()))
             await asyncio.sleep(POLL_S)
+
+    async def _require_upgraded(self, deadline: float) -> None:
+        """Raises RequestError unless all members say before the deadline that they know the newest version."""
+        while True:
+            replies = await self._progress.replies(deadline - self._loop.time())
+            members = self._consensus.members
+            for peer in members:
+                if peer.id in replies and replies[peer.id].state_version < VERSION:
+                    raise _not_ready(f"{peer.name} runs an older release: upgrade it")
+            silent = [peer.name for peer in members if peer.id not in replies]
+            if not silent:
+                return
+            await asyncio.sleep(POLL_S)
+            if self._loop.time() + POLL_S >= deadline:
+                raise _not_ready(f"{silent[0]} does not answer: start it or remove it")
 
     def finalize_asked(self) -> None:
         """As leader, switches if all members still know the version."""

@@ -14,7 +14,7 @@ from coordinator.node.messages import Progress
 from coordinator.state.commands import Put, Write
 from coordinator.state.model import VERSION
 from tests.bus import Bus
-from tests.waiting import until
+from tests.waiting import soon, until
 
 pytestmark = pytest.mark.virtual_clock
 
@@ -62,10 +62,6 @@ async def test_the_version_is_not_raised_while_a_member_is_old(
         assert {node.state.version for node in bus.nodes} == {1}
         old._receivers[messages.ProgressQuestion] = reply
         await until(lambda: all(node.state.version >= VERSION for node in bus.nodes))
-
-
-def soon() -> float:
-    return asyncio.get_running_loop().time() + 5
 
 
 def versions(bus: Bus) -> set[int]:
@@ -119,6 +115,14 @@ async def test_finalizing_names_the_member_that_is_down_or_old() -> None:
         with pytest.raises(RequestError, match="c runs an older release: upgrade it"):
             await bus.nodes[1].finalize_upgrade(soon())
         assert versions(bus) == {2}
+
+
+async def test_finalizing_waits_for_a_member_that_is_about_to_connect() -> None:
+    async with Bus(version=2, holding="a") as bus:
+        bus.cut.add((2, 3))
+        asyncio.get_running_loop().call_later(1, bus.reconnect, 2, 3)
+        await bus.nodes[1].finalize_upgrade(soon())
+        assert versions(bus) == {VERSION}
 
 
 async def test_a_request_to_finalize_that_failed_has_no_effect_later() -> None:
