@@ -50,7 +50,7 @@ PACKAGES = {
         "errors settings.core consensus metrics.measures", "msgspec zstandard structlog pysyncobj"
     ),
     "consensus": allow(
-        "errors settings.core certificates.files certificates.names certificates.revocation",
+        "errors settings.core certificates.files certificates.names certificates.revocation certificates.validity",
         "msgspec zstandard structlog xxhash",
     ),
     "node": allow(
@@ -138,6 +138,9 @@ PACKAGES = {
     "features.doctor": allow(
         f"net.outbound.resolver gateways.rest {GATEWAY}", "coordinator_client._shared.diagnosis"
     ),
+    "features.backups": allow(
+        f"consensus.disk consensus.snapshots metrics.measures {GATEWAY}", "structlog"
+    ),
     "features.quotas": allow(
         f"metrics.families shares.quotas gateways.rest {GATEWAY}", "msgspec prometheus_client"
     ),
@@ -162,7 +165,9 @@ PACKAGES = {
         "structlog",
     ),
     "server.gateways": allow("gateways features checks.settings", ""),
-    "net": allow("errors certificates.files certificates.revocation", "grpc structlog"),
+    "net": allow(
+        "errors certificates.files certificates.revocation certificates.validity", "grpc structlog"
+    ),
     "net.rpc": allow("errors", ""),
     "net.protobuf": allow("net.rpc", ""),
     "errors": allow("", ""),
@@ -194,7 +199,8 @@ PACKAGES = {
         "click grpc kazoo coordinator_client._shared.tls coordinator_client.errors coordinator_client._shared.printing",
     ),
     "tools.setup": allow(
-        "errors net.naming certificates.names server.gateways settings tools.certs tools.recovery",
+        "errors net.naming certificates.names features.backups.settings server.gateways settings tools.certs "
+        "tools.recovery",
         "click coordinator_client._shared.printing",
     ),
     "tools.recovery": allow(

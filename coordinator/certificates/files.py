@@ -10,15 +10,11 @@ from typing import Generic, TypeVar
 
 import structlog
 
+from coordinator.certificates.validity import DAY_S, validity_of_authorities, validity_of_chain
 from coordinator.errors import ConfigError
 
 T = TypeVar("T")
 Stamp = tuple[int, int, int] | None
-
-DAY_S = 86_400
-WARN_S_MAX = 30 * DAY_S
-WARN_SHARE = 0.2
-"""Warnings begin when this share of a certificate's validity is left, but not earlier than `WARN_S_MAX`."""
 
 log = structlog.get_logger()
 
@@ -26,13 +22,17 @@ log = structlog.get_logger()
 class Renewable(Generic[T]):
     """An object that is made from files, and made again when one of them changes."""
 
-    def __init__(self, files: Sequence[Path], make: Callable[[], T]) -> None:
-        """`files`: the first is a certificate; the log warns before it expires. Raises ConfigError if `make` does."""
+    def __init__(self, files: Sequence[Path], make: Callable[[], T], host: str = "") -> None:
+        """`files`: a certificate, its key, and perhaps authorities. Raises ConfigError if `make` does.
+
+        The log warns before they expire, and if the certificate does not name `host`.
+        """
+        self._host = host
         self._files = files
         self._make = make
         self._stamps = self._look()
         self.current = make()
-        self._expires_s, self._warn_s = _expiry(files[0])
+        self._inspect()
 
     def _look(self) -> list[Stamp]:
         return [_stamp(file) for file in self._files]
@@ -59,17 +59,36 @@ class Renewable(Generic[T]):
             )
             return False
         log.info("changed certificate files are in use", files=files)
-        self._expires_s, self._warn_s = _expiry(self._files[0])
+        self._inspect()
         return True
 
+    def _inspect(self) -> None:
+        certificate = self._files[0]
+        self.validities = [
+            validity_of_chain(certificate, self._host),
+            *map(validity_of_authorities, self._files[2:]),
+        ]
+        """Of the certificate in use, and of the authorities."""
+        self._warn_s = min(each.warn_s for each in self.validities)
+        if host := self.validities[0].missing_host:
+            log.warning(
+                "the certificate does not name this node's address, so clients that connect to it will refuse it: "
+                "add the host, as with `coordinator certs renew --add-host`, or set advertised_client_address",
+                file=str(certificate),
+                host=host,
+            )
+
     def _warn(self) -> None:
-        self._warn_s = time.time() + DAY_S
-        expired = time.time() >= self._expires_s
-        log.warning(
-            "a certificate has expired" if expired else "a certificate expires soon",
-            file=str(self._files[0]),
-            expires=time.strftime("%Y-%m-%d %H:%M UTC", time.gmtime(self._expires_s)),
-        )
+        now_s = time.time()
+        self._warn_s = now_s + DAY_S
+        for file, validity in zip((self._files[0], *self._files[2:]), self.validities, strict=True):
+            if now_s >= validity.warn_s:
+                expired = now_s >= validity.expires_s
+                log.warning(
+                    "a certificate has expired" if expired else "a certificate expires soon",
+                    file=str(file),
+                    expires=time.strftime("%Y-%m-%d %H:%M UTC", time.gmtime(validity.expires_s)),
+                )
 
 
 def load_certificate(context: ssl.SSLContext, certificate: Path, key: Path) -> None:
@@ -109,20 +128,6 @@ def _check_readable(file: Path) -> None:
         file.read_bytes()
     except OSError as error:
         raise ConfigError(f"can't read {file}: {error.strerror}") from None
-
-
-def _expiry(certificate: Path) -> tuple[float, float]:
-    """Returns the expiry of a certificate and the time of the first warning, in seconds since 1970."""
-    from cryptography import x509  # slow to import, and not needed without TLS
-
-    try:
-        found = x509.load_pem_x509_certificate(certificate.read_bytes())
-    except (OSError, ValueError, x509.InvalidVersion):
-        # OpenSSL accepts some certificates that this library does not.
-        return float("inf"), float("inf")
-    begins_s = found.not_valid_before_utc.timestamp()
-    expires_s = found.not_valid_after_utc.timestamp()
-    return expires_s, expires_s - min(WARN_S_MAX, WARN_SHARE * (expires_s - begins_s))
 
 
 def _stamp(file: Path) -> Stamp:

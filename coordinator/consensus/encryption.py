@@ -7,12 +7,14 @@ without it, and count from the first byte of the handshake.
 from __future__ import annotations
 
 import ssl
+from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
 from coordinator.certificates.files import Renewable, load_authorities, load_certificate
 from coordinator.certificates.names import member_uri, members_in
 from coordinator.certificates.revocation import Revocations, read_revocations
+from coordinator.certificates.validity import Validity
 from coordinator.errors import ConfigError
 
 RECORD_SIZE_BYTES_MAX = 16 * 1024
@@ -43,6 +45,11 @@ class PeerTls:
         self._key = key
         self._authorities = authorities
         self._contexts = Renewable([certificate, key, authorities], self._make_contexts)
+
+    @property
+    def validities(self) -> Sequence[Validity]:
+        """Of the certificate in use, and of the authorities."""
+        return self._contexts.validities
 
     def renew(self) -> bool:
         """Takes changed files into use for new connections; returns whether it did."""

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import codecs
 import ssl
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from functools import lru_cache
 from pathlib import Path
 from typing import NamedTuple
@@ -15,6 +15,7 @@ import structlog
 
 from coordinator.certificates.files import Renewable, load_authorities, load_certificate
 from coordinator.certificates.revocation import Revocations, read_revocations
+from coordinator.certificates.validity import Validity
 
 ALPN_HTTP1 = "http/1.1"
 ALPN = ("h2", ALPN_HTTP1)
@@ -45,18 +46,20 @@ class Encryption:
         client_authorities: Path | None = None,
         *,
         required: bool = True,
+        host: str = "",
     ) -> None:
         """Raises ConfigError if a file can't be used.
 
         `certificate` may be a chain. With `client_authorities`, every client must present a certificate that one of
         them signed. Unless `required`, clients may also connect without TLS; grpcio's server does not support that.
+        `host`: the log warns if the certificate does not name it.
         """
         self.required = required
         self._certificate = certificate
         self._key = key
         self._client_authorities = client_authorities
         files = [certificate, key, *([] if client_authorities is None else [client_authorities])]
-        self._current = Renewable(files, self._read_files)
+        self._current = Renewable(files, self._read_files, host)
         self.renewals = 0
         """How often changed files were taken into use. Any of the servers that share them may notice a change."""
         self._refused_hosts: set[str] = set()
@@ -70,6 +73,11 @@ class Encryption:
     def context_without_http2(self) -> ssl.SSLContext:
         """The same for other servers, to which clients must not speak HTTP/2."""
         return self._current.current.other
+
+    @property
+    def validities(self) -> Sequence[Validity]:
+        """Of the certificate in use, and of the clients' authorities if there are any."""
+        return self._current.validities
 
     def refuses(self, transport: asyncio.BaseTransport) -> bool:
         """Returns whether the certificate of a connected client is revoked."""

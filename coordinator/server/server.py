@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import faulthandler
+import math
 import os
 import signal
 import sys
@@ -28,13 +29,14 @@ from coordinator.consensus.engine.engine import Engine
 from coordinator.consensus.settings import EngineSettings
 from coordinator.errors import RequestError
 from coordinator.gateways.interface import Gateway
-from coordinator.metrics.measures import Measures
+from coordinator.metrics.measures import CertificateStatus, Measures
 from coordinator.net.encryption import Encryption
 from coordinator.net.grpc.front.metrics import FrontCollector
 from coordinator.net.grpc.front.server import FrontServer
 from coordinator.net.grpc.front.users import Users
 from coordinator.net.grpc.grpc_aio import GrpcAioServer
 from coordinator.net.http.health import register_health
+from coordinator.net.naming import split_address
 from coordinator.node.freed_memory import return_freed_memory
 from coordinator.node.member import MemberNode
 from coordinator.schemas.prover import Prover
@@ -73,8 +75,11 @@ def free_bytes(folder: str) -> int:
     return found.f_bavail * found.f_frsize
 
 
-def encryption_of(settings: Settings) -> Encryption | None:
-    """Returns the TLS settings for clients; None: no encryption. Raises ConfigError if a file can't be used."""
+def encryption_of(settings: Settings, host: str = "") -> Encryption | None:
+    """Returns the TLS settings for clients; None: no encryption. Raises ConfigError if a file can't be used.
+
+    `host`: what the certificate should name.
+    """
     if not settings.tls_cert_file:
         return None
     authorities = Path(settings.tls_client_ca_file) if settings.tls_client_ca_file else None
@@ -83,6 +88,7 @@ def encryption_of(settings: Settings) -> Encryption | None:
         Path(settings.tls_key_file),
         authorities,
         required=not settings.tls_optional,
+        host=host,
     )
 
 
@@ -100,6 +106,20 @@ def peer_tls_of(settings: Settings) -> PeerTls | None:
         Path(settings.peer_tls_ca_file),
         required=not settings.peer_tls_optional,
     )
+
+
+def certificates_of(clients: Encryption | None, peers: PeerTls | None) -> list[CertificateStatus]:
+    """Describes the files that are in use."""
+    return [
+        CertificateStatus(name, each.expires_s, each.warn_s, each.missing_host)
+        for tls, names in (
+            (clients, ("tls_cert_file", "tls_client_ca_file")),
+            (peers, ("peer_tls_cert_file", "peer_tls_ca_file")),
+        )
+        if tls is not None
+        for name, each in zip(names, tls.validities, strict=False)
+        if math.isfinite(each.expires_s)
+    ]
 
 
 class Server:
@@ -129,6 +149,7 @@ class Server:
             hold_format=settings.hold_format,
             founder=initial.founded,
         )
+        peer_tls = peer_tls_of(settings)
         self._engine = Engine(
             EngineSettings(
                 name=settings.name,
@@ -137,7 +158,7 @@ class Server:
                 data_dir=Path(settings.data_dir),
                 bind_address=settings.peer_address,
                 client_address=advertised,
-                tls=peer_tls_of(settings),
+                tls=peer_tls,
                 heartbeat_ms=timing.heartbeat_ms,
                 election_timeout_ms_min=timing.election_timeout_ms_min,
                 election_timeout_ms_max=timing.election_timeout_ms_max,
@@ -155,7 +176,8 @@ class Server:
         self._catalog = Catalog(self.node)
         log_file = settings.audit_log_file or Path(settings.data_dir) / AUDIT_LOG
         self._audit = AuditLog(Path(log_file), limits)
-        self._encryption = encryption_of(settings)
+        self._encryption = encryption_of(settings, split_address(advertised)[0])
+        self._measures.certificates = partial(certificates_of, self._encryption, peer_tls)
         self._gate = Gate(
             self.node,
             self._catalog,

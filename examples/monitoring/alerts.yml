@@ -96,6 +96,35 @@ groups:
         annotations:
           summary: "{{ $value | humanize1024 }}B left on the disk of {{ $labels.instance }}"
 
+      - alert: CoordinatorBackupOld
+        expr: time() - coordinator_backup_timestamp_seconds > 2 * coordinator_backup_interval_seconds
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has no recent backup: `coordctl doctor` says why"
+
+      - alert: CoordinatorBackupFails
+        expr: coordinator_backup_failing == 1
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} can't take backups: `coordctl doctor` says why"
+
+      - alert: CoordinatorCertificateExpires
+        expr: coordinator_certificate_expiry_timestamp_seconds - time() and coordinator_certificate_renewal_due == 1
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.setting }} of {{ $labels.instance }} expires in {{ $value | humanizeDuration }}: renew it"
+
+      - alert: CoordinatorCertificateExpiresToday
+        expr: >-
+          coordinator_certificate_expiry_timestamp_seconds - time() < 86400
+          and coordinator_certificate_renewal_due == 1
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.setting }} of {{ $labels.instance }} has less than a day left: then new connections fail"
+
       - alert: CoordinatorSessionsExpire
         expr: >-
           sum by (job) (increase(coordinator_sessions_expired_total[5m]))

@@ -11,6 +11,7 @@ from prometheus_client.registry import Collector
 
 from coordinator.gateways.interface import Host
 from coordinator.gateways.metrics.node import NodeCollector
+from coordinator.gateways.metrics.upkeep import UpkeepCollector
 
 CONTENT_TYPE = "text/plain; version=0.0.4; charset=utf-8"
 
@@ -26,6 +27,7 @@ class _HostCollector(Collector):
 def setup(host: Host) -> None:
     """Serves the figures of the process, the node, the host and all gateways."""
     host.metrics(NodeCollector(host.node, host.measures))
+    host.metrics(UpkeepCollector(host.measures))
     registry = CollectorRegistry()
     ProcessCollector(registry=registry)
     registry.register(_HostCollector(host))

@@ -9,7 +9,8 @@ import pytest
 import structlog.testing
 
 from coordinator.certificates import files
-from coordinator.certificates.files import DAY_S, Renewable
+from coordinator.certificates.files import Renewable
+from coordinator.certificates.validity import DAY_S
 from coordinator.errors import ConfigError
 from tests.certificates import Authority, needs_openssl
 

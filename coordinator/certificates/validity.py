@@ -1,0 +1,81 @@
+"""Until when the certificates in a file are valid, and for which hosts."""
+
+from __future__ import annotations
+
+import ipaddress
+import math
+from collections.abc import Iterable
+from dataclasses import dataclass
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+if TYPE_CHECKING:
+    from cryptography import x509
+
+DAY_S = 86_400
+WARN_S_MAX = 30 * DAY_S
+WARN_SHARE = 0.2
+"""Warnings begin when this share of a certificate's validity is left, but not earlier than `WARN_S_MAX`."""
+
+
+@dataclass(frozen=True)
+class Validity:
+    """Times are in seconds since 1970; infinite: not known, as OpenSSL accepts some files that we can't read."""
+
+    expires_s: float = math.inf
+    warn_s: float = math.inf
+    missing_host: str = ""
+    """A host that the certificate should name, but does not."""
+
+
+def validity_of_chain(file: Path, host: str = "") -> Validity:
+    """Reads a certificate with its intermediate authorities, which ends with the first of them that expires."""
+    chain = _read(file)
+    if not chain:
+        return Validity()
+    missing = "" if not host or _names(chain[0], host) else host
+    return Validity(*min(map(_times, chain)), missing)
+
+
+def validity_of_authorities(file: Path) -> Validity:
+    """Reads trusted authorities, which end with the last of them: the file may still have one that was replaced."""
+    return Validity(*max(map(_times, _read(file)), default=(math.inf, math.inf)))
+
+
+def _read(file: Path) -> list[x509.Certificate]:
+    from cryptography import x509  # slow to import, and not needed without TLS
+
+    try:
+        return x509.load_pem_x509_certificates(file.read_bytes())
+    except (OSError, ValueError, x509.InvalidVersion):
+        return []
+
+
+def _times(certificate: x509.Certificate) -> tuple[float, float]:
+    begins_s = certificate.not_valid_before_utc.timestamp()
+    expires_s = certificate.not_valid_after_utc.timestamp()
+    return expires_s, expires_s - min(WARN_S_MAX, WARN_SHARE * (expires_s - begins_s))
+
+
+def _names(certificate: x509.Certificate, host: str) -> bool:
+    """Returns whether clients accept a certificate for a host (RFC 9525, sections 6.3 and 6.4)."""
+    from cryptography import x509
+
+    try:
+        names = certificate.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
+    except x509.ExtensionNotFound:
+        names = x509.SubjectAlternativeName(())
+    except (ValueError, x509.DuplicateExtension, x509.UnsupportedGeneralNameType):
+        return True
+    try:
+        return ipaddress.ip_address(host) in names.get_values_for_type(x509.IPAddress)
+    except ValueError:
+        # OpenSSL still takes the common name of a certificate without DNS names.
+        common = certificate.subject.get_attributes_for_oid(x509.NameOID.COMMON_NAME)
+        patterns = names.get_values_for_type(x509.DNSName) or [str(each.value) for each in common]
+        return _matches(patterns, host)
+
+
+def _matches(patterns: Iterable[str], host: str) -> bool:
+    host = host.lower().removesuffix(".")
+    return not {host, f"*.{host.partition('.')[2]}"}.isdisjoint(map(str.lower, patterns))

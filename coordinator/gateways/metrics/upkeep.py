@@ -1,0 +1,57 @@
+"""The metrics of what needs an operator's regular care: certificates and backups."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Iterator
+
+from prometheus_client.core import GaugeMetricFamily, Metric
+from prometheus_client.registry import Collector
+
+from coordinator.metrics.measures import Measures
+
+
+class UpkeepCollector(Collector):
+    """Its metrics have no samples on a node without TLS, or without backups."""
+
+    def __init__(self, measures: Measures) -> None:
+        self._measures = measures
+
+    def collect(self) -> Iterator[Metric]:
+        """Yields all metrics."""
+        yield from self._certificates()
+        yield from self._backups()
+
+    def _certificates(self) -> Iterator[Metric]:
+        expiry = GaugeMetricFamily(
+            "coordinator_certificate_expiry_timestamp_seconds",
+            "When the certificates in use expire, by the `setting` that names their file: the first of a chain, and "
+            "the last of several authorities.",
+            labels=["setting"],
+        )
+        due = GaugeMetricFamily(
+            "coordinator_certificate_renewal_due",
+            "Whether they are so close to that time that the node warns, by `setting`.",
+            labels=["setting"],
+        )
+        for each in self._measures.certificates():
+            expiry.add_metric([each.setting], each.expires_s)
+            due.add_metric([each.setting], float(time.time() >= each.warn_s))
+        yield from (expiry, due)
+
+    def _backups(self) -> Iterator[Metric]:
+        newest = GaugeMetricFamily(
+            "coordinator_backup_timestamp_seconds",
+            "When the newest backup in `backup_dir` was taken; 0: there is none.",
+        )
+        interval = GaugeMetricFamily(
+            "coordinator_backup_interval_seconds", "How often this member takes a backup."
+        )
+        failing = GaugeMetricFamily(
+            "coordinator_backup_failing", "Whether the last attempt to take one failed."
+        )
+        if (status := self._measures.backups) is not None:
+            newest.add_metric([], status.newest_s)
+            interval.add_metric([], status.interval_s)
+            failing.add_metric([], float(bool(status.error)))
+        yield from (newest, interval, failing)
