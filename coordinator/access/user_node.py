@@ -76,6 +76,10 @@ from coordinator_client._shared.diagnosis.facts import Examination, Vitals
 
 ValueT = TypeVar("ValueT")
 
+BACKUP_ROLE = "backup"
+"""Users with a role of this name may save snapshots, if they may also read all keys."""
+EVERY_KEY = Selector(b"\0", b"")
+
 
 def login_required() -> RequestError:
     """Returns the error for a caller who has not said who it is."""
@@ -460,11 +464,21 @@ class UserNode:
         return _Recorded(self._record, event, self._user)
 
     @asynccontextmanager
-    async def save(self) -> AsyncIterator[SnapshotDownload]:
-        self.require_root()
+    async def save(self, *, other_secret: bool = False) -> AsyncIterator[SnapshotDownload]:
+        if not self.rights.root:
+            self._require_backup_role()
+            # With the cluster's secret, the user could sign a token of root.
+            other_secret = True
         with self._recorded(change("save snapshot")):
-            async with self._node.save() as download:
+            async with self._node.save(other_secret=other_secret) as download:
                 yield download
+
+    def _require_backup_role(self) -> None:
+        user = self._node.state.accounts.user(self._user)
+        if user is None or BACKUP_ROLE not in user.roles:
+            error = permission_denied(f"this needs the role root, or the role {BACKUP_ROLE}")
+            raise self._refusal(denial(self._user, None), error, CLIENT.get())
+        self.require(Range(EVERY_KEY))
 
     @asynccontextmanager
     async def export(self) -> AsyncIterator[StateExport]:

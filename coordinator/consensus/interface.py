@@ -7,7 +7,7 @@ keys or sessions. Everything here is called on the event loop of the node, and i
 from __future__ import annotations
 
 import enum
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass
 from typing import Protocol
 
@@ -147,6 +147,10 @@ class Application(Protocol):
         ...
 
 
+Rewrite = Callable[[Iterator[bytes]], Iterator[bytes]]
+"""Takes the slices of a snapshot, and yields those of another one."""
+
+
 class OpenSnapshot(Protocol):
     """A snapshot file that is not removed before it is closed."""
 
@@ -167,6 +171,10 @@ class OpenSnapshot(Protocol):
 
     async def read(self, offset: int, size: int) -> bytes:
         """Returns part of the file, read on another thread. Raises OSError."""
+        ...
+
+    def rewritten(self, change: Rewrite) -> Iterator[bytes]:
+        """Yields the content of a file with changed slices; each step blocks. Raises DamageError or OSError."""
         ...
 
     def close(self) -> None:

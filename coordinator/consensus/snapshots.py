@@ -18,6 +18,7 @@ import zstandard
 
 from coordinator.consensus.codec import Count
 from coordinator.consensus.disk import WAY_OUT, Disk
+from coordinator.consensus.interface import Rewrite
 from coordinator.consensus.member_set import MemberSet
 from coordinator.errors import DamageError
 from coordinator.settings.core import KIB, MIB
@@ -114,6 +115,15 @@ class SnapshotStore:
                 raise _damage(snapshot.name, f"a slice of {size} bytes is too large")
             yield _read_exactly(source, size, snapshot.name)
 
+    def rewritten(self, snapshot: Snapshot, change: Rewrite) -> Iterator[bytes]:
+        """Yields the content of a file like this one, with changed slices. Raises DamageError or OSError."""
+        # The new checksum would hide damage.
+        self.check(snapshot.name)
+        encoder = _Encoder(snapshot.description)
+        yield encoder.header
+        yield from map(encoder.add, change(self.slices(snapshot)))
+        yield encoder.end()
+
     def read(self, snapshot: Snapshot, offset: int, size: int) -> bytes:
         """Returns part of the file, to be sent to another member. Raises OSError."""
         return self._disk.read(snapshot.name, offset, size)
@@ -182,29 +192,47 @@ class SnapshotStore:
         return Snapshot(name, description, size)
 
 
+class _Encoder:
+    """Returns the parts of a file: the header, the slices, and the end."""
+
+    def __init__(self, description: Description) -> None:
+        self._digest = hashlib.blake2b(digest_size=16)
+        self._compressor = zstandard.ZstdCompressor(level=1).compressobj()
+        about = msgspec.msgpack.encode(description)
+        self.header = self._hashed(_HEADER.pack(_MAGIC, FORMAT_VERSION, len(about)) + about)
+
+    def add(self, piece: bytes) -> bytes:
+        return self._hashed(self._compressor.compress(_SLICE.pack(len(piece)) + piece))
+
+    def end(self) -> bytes:
+        rest = self._hashed(self._compressor.flush())
+        return rest + _TRAILER.pack(_TRAILER_MAGIC, self._digest.digest())
+
+    def _hashed(self, content: bytes) -> bytes:
+        self._digest.update(content)
+        return content
+
+
 class SnapshotWriter:
     """Writes one snapshot under a temporary name. Not thread-safe; all methods may raise OSError."""
 
     def __init__(self, disk: Disk, description: Description) -> None:
         self._disk = disk
         self._description = description
-        self._digest = hashlib.blake2b(digest_size=16)
+        self._encoder = _Encoder(description)
         self._pending = bytearray()
         self._size = 0
         self._unsynced = 0
-        self._compressor = zstandard.ZstdCompressor(level=1).compressobj()
         self.cancel()
-        about = msgspec.msgpack.encode(description)
-        self._write(_HEADER.pack(_MAGIC, FORMAT_VERSION, len(about)) + about)
+        self._write(self._encoder.header)
 
     def add(self, piece: bytes) -> None:
         """Adds a slice."""
-        self._write(self._compressor.compress(_SLICE.pack(len(piece)) + piece))
+        self._write(self._encoder.add(piece))
 
     def finish(self) -> Snapshot:
         """Completes the file, syncs it and makes it the newest snapshot."""
-        self._write(self._compressor.flush())
-        self._pending += _TRAILER.pack(_TRAILER_MAGIC, self._digest.digest())
+        self._pending += self._encoder.end()
         self._flush()
         self._disk.sync(_UNFINISHED)
         return _put(self._disk, _UNFINISHED, self._description, self._size)
@@ -215,7 +243,6 @@ class SnapshotWriter:
             self._disk.remove(_UNFINISHED)
 
     def _write(self, content: bytes) -> None:
-        self._digest.update(content)
         self._pending += content
         if len(self._pending) >= _BLOCK:
             self._flush()

@@ -284,8 +284,11 @@ class Node(Protocol):
         """
         ...
 
-    def save(self) -> AbstractAsyncContextManager[SnapshotDownload]:
-        """Opens a snapshot for download, of the current or a later applied state. Raises RequestError."""
+    def save(self, *, other_secret: bool = False) -> AbstractAsyncContextManager[SnapshotDownload]:
+        """Opens a snapshot for download, of the current or a later applied state. Raises RequestError.
+
+        `other_secret`: with a random secret in place of the one that signs the tokens of this cluster.
+        """
         ...
 
     def export(self) -> AbstractAsyncContextManager[StateExport]:

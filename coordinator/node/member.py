@@ -491,8 +491,8 @@ class MemberNode:
             writes=tuple(self.measures.proposal.counts),
         )
 
-    def save(self) -> AbstractAsyncContextManager[SnapshotDownload]:
-        return self._snapshot_downloads.open()
+    def save(self, *, other_secret: bool = False) -> AbstractAsyncContextManager[SnapshotDownload]:
+        return self._snapshot_downloads.open(other_secret=other_secret)
 
     def export(self) -> AbstractAsyncContextManager[StateExport]:
         return self._snapshot_downloads.export()

@@ -4,18 +4,22 @@ from __future__ import annotations
 
 import asyncio
 import os
+import secrets
 import tempfile
-from collections.abc import AsyncIterator, Callable, Iterator
-from contextlib import asynccontextmanager, contextmanager, suppress
+from collections.abc import AsyncIterator, Callable, Iterable, Iterator
+from contextlib import asynccontextmanager, closing, contextmanager, suppress
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 from typing import IO
 
 from coordinator.consensus.interface import Consensus, OpenSnapshot
-from coordinator.errors import RequestError, Status
+from coordinator.errors import DamageError, RequestError, Status
 from coordinator.settings.core import MIB, Limits
+from coordinator.state.accounts import SECRET_BYTES
 from coordinator.state.frozen_state import FrozenState
 from coordinator.state.machine import StateMachine
+from coordinator.state.new_cluster import with_secret
 
 Step = Callable[[], object]
 
@@ -31,18 +35,57 @@ SYNC_SIZE_BYTES = 4 * MIB
 class SnapshotDownload:
     """A snapshot that a client downloads."""
 
-    file: OpenSnapshot
+    file: OpenSnapshot | _Copy
     revision: int
+
+
+@dataclass(frozen=True)
+class _Copy:
+    """A changed copy of a snapshot, in a file without a name."""
+
+    index: int
+    term: int
+    size: int
+    content: _Scratch
+
+    async def read(self, offset: int, size: int) -> bytes:
+        return await asyncio.to_thread(os.pread, self.content.file.fileno(), size, offset)
+
+
+class _Scratch:
+    """A file without a name on the disk of the data folder, which is written on another thread."""
+
+    def __init__(self, file: IO[bytes]) -> None:
+        self.file = file
+        self._synced = 0
+
+    async def write(self, steps: Iterable[Step]) -> int:
+        """Runs functions that write the next part, and rewinds the file; returns its size. Raises RequestError."""
+        try:
+            for step in steps:
+                await asyncio.to_thread(self._run, step)
+            return await asyncio.to_thread(self._rewind)
+        except OSError as error:
+            raise _no_room(f"can't write: {error.strerror}") from None
+
+    def _rewind(self) -> int:
+        size = self.file.seek(0, os.SEEK_END)
+        self.file.seek(0)
+        return size
+
+    def _run(self, step: Step) -> None:
+        step()
+        if self.file.tell() - self._synced >= SYNC_SIZE_BYTES:
+            self._synced = self.file.tell()
+            os.fsync(self.file.fileno())
 
 
 class StateExport:
     """The state of one moment, for a client that downloads it in another format."""
 
-    def __init__(self, state: FrozenState, file: IO[bytes]) -> None:
-        """`file`: an empty file without a name, on the disk of the data folder."""
+    def __init__(self, state: FrozenState, scratch: _Scratch) -> None:
         self.state = state
-        self._file = file
-        self._synced = 0
+        self._scratch = scratch
 
     async def write(self, steps: Callable[[FrozenState, IO[bytes]], Iterator[Step]]) -> int:
         """Writes the file; returns its size. Raises RequestError.
@@ -51,29 +94,14 @@ class StateExport:
         millisecond at a time; the functions run on another thread.
         """
         try:
-            for step in steps(self.state, self._file):
-                await asyncio.to_thread(self._run, step)
-            return await asyncio.to_thread(self._rewind)
-        except OSError as error:
-            raise _no_room(f"can't write: {error.strerror}") from None
+            return await self._scratch.write(steps(self.state, self._scratch.file))
         finally:
             # Until then, memory grows with every change.
             self.state.release()
 
     async def read(self, size: int) -> bytes:
         """Returns the next part of the file."""
-        return await asyncio.to_thread(self._file.read, size)
-
-    def _rewind(self) -> int:
-        size = self._file.seek(0, os.SEEK_END)
-        self._file.seek(0)
-        return size
-
-    def _run(self, step: Step) -> None:
-        step()
-        if self._file.tell() - self._synced >= SYNC_SIZE_BYTES:
-            self._synced = self._file.tell()
-            os.fsync(self._file.fileno())
+        return await asyncio.to_thread(self._scratch.file.read, size)
 
 
 class SnapshotDownloads:
@@ -119,40 +147,66 @@ class SnapshotDownloads:
             self._count -= 1
 
     @asynccontextmanager
-    async def open(self) -> AsyncIterator[SnapshotDownload]:
-        """Opens a snapshot of the current or a later applied state. Raises RequestError."""
-        with self._counted():
-            file = await self._consensus.open_snapshot()
-            try:
-                yield SnapshotDownload(file, self._revisions[file.index])
-            finally:
-                file.close()
+    async def open(self, *, other_secret: bool = False) -> AsyncIterator[SnapshotDownload]:
+        """Opens a snapshot of the current or a later applied state; see `Node.save`. Raises RequestError."""
+        with self._counted(), closing(await self._consensus.open_snapshot()) as file:
+            revision = self._revisions[file.index]
+            if not other_secret:
+                yield SnapshotDownload(file, revision)
+                return
+            parts = file.rewritten(partial(with_secret, secrets.token_bytes(SECRET_BYTES)))
+            async with self._scratch(file.size) as scratch:
+                try:
+                    size = await scratch.write(_copying(parts, scratch.file))
+                except DamageError as error:
+                    raise RequestError(Status.UNAVAILABLE, "NO_SNAPSHOT", str(error)) from None
+                yield SnapshotDownload(_Copy(file.index, file.term, size, scratch), revision)
 
     @asynccontextmanager
     async def export(self) -> AsyncIterator[StateExport]:
         """Freezes the applied state. Raises RequestError if the disk has no room for it."""
         with self._counted():
-            self._check_room()
-            try:
-                file = await asyncio.to_thread(self._create_file)
-            except OSError as error:
-                raise _no_room(f"can't create a file: {error.strerror}") from None
-            state = self._state.freeze()
-            try:
-                yield StateExport(state, file)
-            finally:
-                state.release()
-                # Closing writes what is buffered. A cancelled step may still use the file.
-                asyncio.get_running_loop().run_in_executor(None, _close, file)
+            async with self._scratch(SIZE_FACTOR * self._state.size_bytes) as scratch:
+                state = self._state.freeze()
+                try:
+                    yield StateExport(state, scratch)
+                finally:
+                    state.release()
+
+    @asynccontextmanager
+    async def _scratch(self, size_bytes: int) -> AsyncIterator[_Scratch]:
+        free = self._disk_free_bytes()
+        needed = size_bytes + self._limits.disk_free_bytes_min
+        if free is not None and free < needed:
+            raise _no_room(f"{free} bytes are free, and it can take {needed}")
+        try:
+            file = await asyncio.to_thread(self._create_file)
+        except OSError as error:
+            raise _no_room(f"can't create a file: {error.strerror}") from None
+        try:
+            yield _Scratch(file)
+        finally:
+            # Closing writes what is buffered. A cancelled step may still use the file.
+            asyncio.get_running_loop().run_in_executor(None, _close, file)
 
     def _create_file(self) -> IO[bytes]:
         return tempfile.TemporaryFile(buffering=MIB, dir=self._data_dir)
 
-    def _check_room(self) -> None:
-        free = self._disk_free_bytes()
-        needed = SIZE_FACTOR * self._state.size_bytes + self._limits.disk_free_bytes_min
-        if free is not None and free < needed:
-            raise _no_room(f"{free} bytes are free, and it can take {needed}")
+
+def _copying(parts: Iterator[bytes], file: IO[bytes]) -> Iterator[Step]:
+    """Yields steps that each take a part and write it."""
+    more = True
+
+    def step() -> None:
+        nonlocal more
+        if (part := next(parts, None)) is None:
+            more = False
+            file.flush()
+        else:
+            file.write(part)
+
+    while more:
+        yield step
 
 
 def _close(file: IO[bytes]) -> None:

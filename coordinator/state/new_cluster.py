@@ -8,7 +8,7 @@ new cluster for one of the old.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 
 import msgspec
 
@@ -37,10 +37,19 @@ def as_new_cluster(machine: StateMachine, revision_bump: int) -> Iterator[bytes]
     head = msgspec.structs.replace(
         machine.head, revision=revision, compacted_revision=revision, cluster_id=0
     )
-    yield from _replace_head(machine.capture().encode(), head)
+    yield from _change_head(machine.capture().encode(), lambda _: head)
 
 
-def _replace_head(slices: Iterable[bytes], head: Head) -> Iterator[bytes]:
+def with_secret(secret: bytes, slices: Iterable[bytes]) -> Iterator[bytes]:
+    """Yields a snapshot with another secret for tokens, so that its reader can't sign those of the running cluster."""
+
+    def change(head: Head) -> Head:
+        return msgspec.structs.replace(head, auth_secret=secret) if head.auth_secret else head
+
+    return _change_head(slices, change)
+
+
+def _change_head(slices: Iterable[bytes], change: Callable[[Head], Head]) -> Iterator[bytes]:
     """Yields a snapshot with another head."""
     start = len(MAGIC) + 1
     buffer = bytearray()
@@ -50,6 +59,8 @@ def _replace_head(slices: Iterable[bytes], head: Head) -> Iterator[bytes]:
         stop = start + 4 + int.from_bytes(buffer[start : start + 4], "big")
         if len(buffer) >= start + 4 and len(buffer) >= stop:
             break
+    _, (head,) = msgspec.msgpack.decode(buffer[start + 4 : stop], type=tuple[Section, tuple[Head]])
+    head = change(head)
     body = msgspec.msgpack.encode((Section.HEAD, (head,)))
     yield MAGIC + bytes((head.version,)) + len(body).to_bytes(4, "big") + body
     yield bytes(buffer[stop:])

@@ -16,7 +16,7 @@ from time import perf_counter
 from typing import ParamSpec, TypeVar
 
 from coordinator.consensus.engine.core import Core
-from coordinator.consensus.interface import Application, Capture
+from coordinator.consensus.interface import Application, Capture, Rewrite
 from coordinator.consensus.journal import Journal
 from coordinator.consensus.member_set import ConfigurationHistory
 from coordinator.consensus.settings import EngineSettings
@@ -65,6 +65,9 @@ class HeldSnapshot:
 
     async def read(self, offset: int, size: int) -> bytes:
         return await asyncio.to_thread(self._store.read, self.snapshot, offset, size)
+
+    def rewritten(self, change: Rewrite) -> Iterator[bytes]:
+        return self._store.rewritten(self.snapshot, change)
 
     def close(self) -> None:
         if self in self._held:
