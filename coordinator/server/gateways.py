@@ -1,6 +1,7 @@
 """The list of all gateways. It imports only their settings; the code of each is imported if it is turned on."""
 
 from coordinator.checks.settings import CheckSettings
+from coordinator.features.backups.settings import BackupSettings
 from coordinator.features.configuration.settings import RefreshSettings
 from coordinator.features.flags.settings import FlagSettings
 from coordinator.features.webhooks.settings import WebhookSettings
@@ -31,6 +32,7 @@ GATEWAYS = (
     Gateway("configuration", "coordinator.features.configuration.gateway"),
     Gateway("health checks", "coordinator.checks.runner", CheckSettings),
     Gateway("doctor", "coordinator.features.doctor.gateway"),
+    Gateway("backups", "coordinator.features.backups.schedule", BackupSettings, "backup_dir"),
     Gateway("quotas", "coordinator.features.quotas.gateway"),
     Gateway("webhooks", "coordinator.features.webhooks.gateway", WebhookSettings),
     Gateway("feature flags", "coordinator.features.flags.gateway", FlagSettings),

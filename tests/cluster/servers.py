@@ -18,10 +18,12 @@ from shlex import quote
 
 import pytest
 
+from coordinator import __version__
 from scripts.environment import ROOT
 from tests.cluster.machines import Machine
 
 PYTHON = f"python{sysconfig.get_python_version()}"
+EARLIER = "0.1.0"
 BOOT = f"""
 mount -t tmpfs memory "$1"
 for folder in /etc /var /opt /usr/local/bin; do
@@ -29,15 +31,27 @@ for folder in /etc /var /opt /usr/local/bin; do
     mount -t overlay overlay -o "lowerdir=$folder,upperdir=$1/upper$folder,workdir=$1/work$folder" $folder
 done
 mount -t tmpfs memory /run
-rm -rf /opt/coordinator /etc/coordinator /var/lib/coordinator /etc/systemd/system/coordinator.service*
+rm -rf /opt/coordinator /etc/coordinator /var/{{lib,backups}}/coordinator /etc/systemd/system/coordinator.service*
 mkdir /opt/coordinator
 cd /opt/coordinator
-mkdir -p python packages source bin lib/{PYTHON}/site-packages
+mkdir -p python packages source earlier bin lib/{PYTHON}/site-packages
 mount -o bind,ro {quote(sys.base_prefix)} python
 mount -o bind,ro {quote(sysconfig.get_path("purelib"))} packages
 mount -o bind,ro {quote(str(ROOT))} source
 ln -s $PWD/python/bin/{PYTHON} bin/python
 echo "home = $PWD/python/bin" >pyvenv.cfg
+[ -z "$2" ] || mount -o bind,ro "$2" earlier
+cat >bin/pip <<'END'
+#!/bin/sh -e
+cd /opt/coordinator
+case "$*" in
+    "install "*raft_coordinator-{EARLIER}-*.whl) tree=$PWD/earlier ;;
+    "install "*raft_coordinator-{__version__}-*.whl) tree=$PWD/source ;;
+    *) exit 1 ;;
+esac
+printf '%s\\n' $tree $tree/client $PWD/packages >lib/{PYTHON}/site-packages/all.pth
+END
+chmod +x bin/pip
 printf '%s\\n' $PWD/source $PWD/source/client $PWD/packages >lib/{PYTHON}/site-packages/all.pth
 program() {{
     rm -f /usr/local/bin/$1
@@ -61,8 +75,11 @@ exec "$login" "$*"
 
 
 @contextmanager
-def server(machine: Machine, programs: Path) -> Iterator[None]:
-    """Boots a new machine. During the block, `ssh root@HOST` from the folder `programs` runs commands there."""
+def server(machine: Machine, programs: Path, earlier: Path | None = None) -> Iterator[None]:
+    """Boots a new machine. During the block, `ssh root@HOST` from the folder `programs` runs commands there.
+
+    `earlier`: the source of version EARLIER. A stand-in for `pip` switches between it and this one, by a wheel's name.
+    """
     for program in ("unshare", "nsenter", "useradd"):
         if shutil.which(program) is None:
             pytest.skip(f"`{program}` is not installed")
@@ -70,7 +87,7 @@ def server(machine: Machine, programs: Path) -> Iterator[None]:
     memory.mkdir(parents=True, exist_ok=True)
     separate = ("unshare", "--mount", "--propagation=private", "--pid", "--fork", "--mount-proc")
     with subprocess.Popen(
-        [*machine.command, *separate, "bash", "-ec", BOOT, "boot", str(memory)],
+        [*machine.command, *separate, "bash", "-ec", BOOT, "boot", str(memory), str(earlier or "")],
         env={"PATH": os.environ["PATH"]},
         umask=0o022,
         stdin=subprocess.PIPE,
@@ -94,7 +111,7 @@ def server(machine: Machine, programs: Path) -> Iterator[None]:
             yield
         finally:
             log = subprocess.run(
-                [login, "tail -n 40 /var/log/coordinator.log"], capture_output=True, text=True
+                [login, "tail -n 60 /var/log/coordinator.log"], capture_output=True, text=True
             )
             print(f"--- log of {machine.host}\n{log.stdout}")
             login.unlink()

@@ -1,7 +1,7 @@
-"""Stands in for `systemctl` on a machine of tests/cluster/servers.py. It knows only what `coordinator systemd` uses.
+"""Stands in for `systemctl` on a machine of servers.py. It knows only what the manual and `coordinator systemd` use.
 
 Like systemd, it runs ExecStart as the unit's user, with the unit's environment, umask and state folder, and waits for
-READY=1. It applies none of the sandboxing, and restarts nothing.
+READY=1 if its type is `notify`. It applies none of the sandboxing, and restarts nothing.
 """
 
 from __future__ import annotations
@@ -44,7 +44,6 @@ def start() -> None:
         return
     lines = [line.partition("=")[::2] for line in LOADED.read_text().splitlines()]
     unit = dict(lines)
-    assert unit["Type"] == "notify"
     state = Path("/var/lib", unit["StateDirectory"])
     state.mkdir(exist_ok=True)
     state.chmod(int(unit["StateDirectoryMode"], 8))
@@ -68,6 +67,8 @@ def start() -> None:
             start_new_session=True,
         )
         PID.write_text(str(service.pid))
+        if unit["Type"] != "notify":
+            return
         ready = select.select([notices, os.pidfd_open(service.pid)], [], [])[0]
         if notices not in ready or notices.recv(100) != b"READY=1":
             sys.exit(f"Job for {UNIT.name} failed.")

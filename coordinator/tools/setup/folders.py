@@ -28,6 +28,7 @@ UNIT = "coordinator.service"
 CONTEXT = "context.json"
 SETTINGS_DIR = "/etc/coordinator"
 STATE_DIR = "/var/lib/coordinator"
+BACKUP_DIR = "/var/backups/coordinator"
 CLIENT_PORT, PEER_PORT, HTTP_PORT = 2379, 2380, 2381
 MACHINES_MAX = 9
 
@@ -123,6 +124,7 @@ def _settings(machine: Machine, machines: Sequence[Machine]) -> str:
 name = "{machine.name}"
 cluster = "{cluster}"
 data_dir = "{STATE_DIR}/data"
+backup_dir = "{BACKUP_DIR}"
 
 client_address = "{everywhere}:{CLIENT_PORT}"
 peer_address = "{everywhere}:{PEER_PORT}"

@@ -18,11 +18,12 @@ from pathlib import Path
 from typing import BinaryIO
 
 from coordinator.errors import ConfigError
+from coordinator.features.backups.settings import BackupSettings
 from coordinator.server.gateways import SECTIONS
 from coordinator.settings.core import Settings
 from coordinator.settings.load import load
 from coordinator.tools.recovery.new_cluster import cluster_key_in, restore_as
-from coordinator.tools.setup.folders import SETTINGS, SETTINGS_DIR, UNIT
+from coordinator.tools.setup.folders import BACKUP_DIR, SETTINGS, SETTINGS_DIR, UNIT
 
 USER = "coordinator"
 UNITS_DIR = "/etc/systemd/system"
@@ -120,6 +121,9 @@ class Service:
                 else:
                     _write(file, content, 0o640, group)
             settings = self._settings()
+            # Another folder is the operator's: if it is missing, its disk may not be mounted.
+            if settings.of(BackupSettings).backup_dir == BACKUP_DIR:
+                _provide(Path(BACKUP_DIR))
             if rejoin:
                 _write(rejoin_file, _REJOIN.encode(), 0o644)
             _systemctl("daemon-reload")
@@ -148,8 +152,11 @@ class Service:
     def restore(self, snapshot: Path | BinaryIO, revision_bump: int) -> Iterator[str]:
         """Restarts the node as a member of a new cluster from a snapshot; yields what it did."""
         _check_machine()
+        if not (self.settings_dir / SETTINGS).exists():
+            raise ConfigError("no node is installed here: run `coordinator systemd install` first")
         settings, account = self._settings(), _account()
-        data_dir = Path(settings.data_dir)
+        data_dir, backup_dir = Path(settings.data_dir), settings.of(BackupSettings).backup_dir
+        own_backup = isinstance(snapshot, Path) and snapshot.absolute().parent == Path(backup_dir)
         with _reported(f"restore into {data_dir.parent}"):
             data_dir.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
             # The node runs on until the snapshot has proved to be whole.
@@ -172,7 +179,9 @@ class Service:
                 yield from _move_aside(data_dir)
                 os.rename(restored, data_dir)
         _systemctl("start")
-        yield f"{settings.name} is restored and runs"
+        yield f"{settings.name} is restored from revision {member.revision_before} and runs"
+        if len(member.members) > 1 and own_backup:
+            yield "restore the other machines from this same file; their own backups differ from it"
 
 
 def _check_machine() -> None:
@@ -203,6 +212,17 @@ def _account() -> pwd.struct_passwd:
     options = ("--system", "--user-group", "--no-create-home", "--shell", "/usr/sbin/nologin")
     _run("useradd", *options, USER)
     return pwd.getpwnam(USER)
+
+
+def _provide(folder: Path) -> None:
+    """Creates a folder for the service alone, or hands over one that exists, such as that of a new disk."""
+    folder.parent.mkdir(mode=0o755, exist_ok=True)
+    folder.mkdir(mode=0o700, exist_ok=True)
+    account = _account()
+    # A file server may decide on the owner. The node reports it if it can't write there.
+    with contextlib.suppress(PermissionError):
+        if folder.stat().st_uid == 0:
+            os.chown(folder, account.pw_uid, account.pw_gid)
 
 
 def _write(file: Path, content: bytes, mode: int, group: int = -1) -> None:

@@ -11,6 +11,7 @@ from click.testing import CliRunner
 
 from coordinator.cli import main
 from coordinator.errors import ConfigError
+from coordinator.features.backups.settings import BackupSettings
 from coordinator.server.gateways import SECTIONS
 from coordinator.settings.load import load
 from coordinator.tools.certs.authority import describe
@@ -54,6 +55,8 @@ def test_a_machine_gets_secure_settings_and_only_its_own_key(setup, name, host, 
     own = setup / name
     settings = load({}, {}, str(own / "coordinator.toml"), sections=SECTIONS)
     assert settings.auth_from_start and not settings.insecure
+    unit = (own / "coordinator.service").read_text()
+    assert f"ReadWritePaths=-{settings.of(BackupSettings).backup_dir}\n" in unit
     assert settings.address_for_clients(settings.address_for_peers) == address
     assert address in find_context(str(setup / "admin"))["endpoints"].split(",")
     assert describe((own / f"node-{name}.pem").read_bytes()).hosts == (host, "all.example")

@@ -1,0 +1,55 @@
+"""Mutations: a backup is whole and current, harms neither older ones nor the node, and makes nobody root."""
+
+from __future__ import annotations
+
+from tests.mutations.mutation import Mutation
+
+ROLE = "tests/unit/access/test_backup_role.py"
+
+
+def of_backups(name: str, module: str, old: str, new: str, test: str) -> Mutation:
+    """A mutation of `coordinator/features/backups/<module>.py`, noticed by the test of this name."""
+    file = f"coordinator/features/backups/{module}.py"
+    return Mutation(name, file, old, new, f"tests/unit/features/backups/test_{test}.py")
+
+
+MUTATIONS = [
+    of_backups(
+        "a-backup-is-verified",
+        "folder",
+        "        SnapshotStore(self._disk).check(self._draft)\n",
+        "",
+        "schedule",
+    ),
+    of_backups(
+        "a-backup-leaves-room-for-the-node", "folder", " + shared * reserve_bytes", "", "schedule"
+    ),
+    of_backups(
+        "backups-of-other-clusters-stay",
+        "folder",
+        ' and self._cluster in ("", match[3])',
+        "",
+        "folder",
+    ),
+    of_backups(
+        "a-backup-is-current",
+        "schedule",
+        "if not await self._is_current():",
+        "if not await self._is_current() and False:",
+        "schedule",
+    ),
+    Mutation(
+        "the-backup-role-gets-no-secret",
+        "coordinator/access/user_node.py",
+        "            other_secret = True\n",
+        "",
+        ROLE,
+    ),
+    Mutation(
+        "the-backup-role-must-read-all-keys",
+        "coordinator/access/user_node.py",
+        "        self.require(Range(EVERY_KEY))\n",
+        "",
+        ROLE,
+    ),
+]

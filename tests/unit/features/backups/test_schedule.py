@@ -1,0 +1,207 @@
+"""A whole node in this process takes backups, and survives a folder that it can't use."""
+
+from __future__ import annotations
+
+import contextlib
+import errno
+import os
+import shutil
+import stat
+import threading
+from types import SimpleNamespace
+
+import httpx
+import pytest
+from prometheus_client.parser import text_string_to_metric_families
+
+from coordinator.consensus.disk import LocalDisk
+from coordinator.errors import RequestError, Status
+from coordinator.features.backups import schedule
+from coordinator.features.backups.folder import BackupFolder
+from coordinator.features.backups.settings import BackupSettings
+from coordinator.server.bootstrap import find_initial_cluster
+from coordinator.server.server import Server
+from coordinator.settings.core import MIB, Settings
+from coordinator.state.commands import Put, Write
+from coordinator.tools.recovery.stored_state import open_snapshot
+from tests.ports import find_free_ports
+from tests.waiting import idle, soon, until
+
+WAIT_S = 30
+
+
+class Stage:
+    """A node whose backups go by a clock that the test sets."""
+
+    def __init__(self, tmp_path):
+        self.folder = tmp_path / "backups"
+        self.folder.mkdir()
+        self.now_s = 1_800_000_000
+        clients, peers = (f"127.0.0.1:{port}" for port in find_free_ports(2))
+        self.settings = Settings(
+            data_dir=str(tmp_path / "data"), client_address=clients, peer_address=peers
+        ).having(BackupSettings(str(self.folder), backup_files_min=2, backup_days_min=0))
+
+    @contextlib.asynccontextmanager
+    async def running(self):
+        server = Server(self.settings, await find_initial_cluster(self.settings))
+        self.node, self.status = server.node, server.node.measures.backups
+        await server.start()
+        try:
+            yield
+        finally:
+            await server.stop()
+
+    async def put(self, value):
+        await self.node.propose(Write(Put(b"/k", value)), soon(WAIT_S))
+
+    async def saved(self):
+        await until(lambda: self.status.newest_s == self.now_s and not self.status.error, WAIT_S)
+
+    def files(self):
+        return sorted(self.folder.glob("*.snapshot"))
+
+    def values(self):
+        return [getattr(open_snapshot(f).load().get(b"/k"), "value", None) for f in self.files()]
+
+    async def metrics(self):
+        async with httpx.AsyncClient(trust_env=False, timeout=WAIT_S) as http:
+            answer = await http.get(f"http://{self.settings.client_address}/metrics")
+        return {
+            sample.name.removeprefix("coordinator_backup_"): sample.value
+            for family in text_string_to_metric_families(answer.text)
+            for sample in family.samples
+            if sample.name.startswith("coordinator_backup_")
+        }
+
+
+@pytest.fixture
+def stage(tmp_path, monkeypatch):
+    stage = Stage(tmp_path)
+    monkeypatch.setattr(schedule, "time", SimpleNamespace(time=lambda: stage.now_s))
+    for name in ("LOOK_S", "PAUSE_S_MIN", "PAUSE_S_MAX"):
+        monkeypatch.setattr(schedule, name, 0.02)
+    return stage
+
+
+async def test_backups_are_taken_when_due_and_old_ones_go(stage):
+    async with stage.running():
+        await stage.saved()
+        for value in (b"1", b"2"):
+            await stage.put(value)
+            stage.now_s += 3600
+            await stage.saved()
+        await until(lambda: len(stage.files()) == 2, WAIT_S)
+        assert stage.values() == [b"1", b"2"]
+        assert {stat.S_IMODE(file.stat().st_mode) for file in stage.files()} == {0o600}
+        assert await stage.metrics() == {
+            "timestamp_seconds": stage.now_s,
+            "interval_seconds": 3600,
+            "failing": 0,
+        }
+    # A restart takes none that is not due, and an unfinished file does not stay.
+    before = stage.files()
+    (stage.folder / f".n1-{stage.node.state.cluster_id:016x}.part").write_text("of a crash")
+    stage.now_s += 5
+    async with stage.running():
+        await stage.put(b"3")
+        await idle(0.1)
+        assert stage.files() == before and stage.status.newest_s == stage.now_s - 5
+        stage.now_s += 3600
+        await stage.saved()
+        await until(lambda: len(list(stage.folder.iterdir())) == 2, WAIT_S)
+        assert stage.values() == [b"2", b"3"]
+
+
+def writes_fail(number):
+    def cause(stage, patch):
+        def add(folder, content):
+            real(folder, content[:10])
+            raise OSError(number, os.strerror(number))
+
+        real = BackupFolder.add
+        patch.setattr(BackupFolder, "add", add)
+
+    return cause
+
+
+def damages_writes(stage, patch):
+    real = BackupFolder.add
+    patch.setattr(BackupFolder, "add", lambda folder, content: real(folder, b"?" + content[1:]))
+
+
+def has_room_only_for_the_node(stage, patch):
+    patch.setattr(shutil, "disk_usage", lambda _: SimpleNamespace(total=10**12, free=150 * MIB))
+
+
+@pytest.mark.parametrize(
+    ("cause", "advice"),
+    [
+        (writes_fail(errno.ENOSPC), "free space there"),
+        (writes_fail(errno.EROFS), "ReadWritePaths"),
+        (writes_fail(errno.EACCES), "its owner"),
+        (damages_writes, "was damaged"),
+        (has_room_only_for_the_node, "free space there"),
+    ],
+)
+async def test_a_failure_says_what_to_do_and_loses_nothing(stage, monkeypatch, cause, advice):
+    async with stage.running():
+        await stage.saved()
+        await stage.put(b"1")
+        stage.now_s += 3600
+        await stage.saved()
+        with monkeypatch.context() as patch:
+            cause(stage, patch)
+            stage.now_s += 3600
+            await until(lambda: stage.status.error, WAIT_S)
+            assert advice in stage.status.error and str(stage.folder) in stage.status.error
+            await until(lambda: not list(stage.folder.glob(".*")), WAIT_S)
+            assert stage.values() == [None, b"1"]
+            await stage.put(b"2")
+            assert (await stage.metrics())["failing"] == 1
+        await stage.saved()
+
+
+async def test_a_missing_folder_is_not_created(stage):
+    """It may be on a disk that is not mounted."""
+    stage.folder.rmdir()
+    async with stage.running():
+        await until(lambda: stage.status.error, WAIT_S)
+        assert "create or mount it" in stage.status.error and not stage.folder.exists()
+        await stage.put(b"1")
+        stage.folder.mkdir()
+        await stage.saved()
+        assert stage.values() == [b"1"]
+
+
+async def test_a_member_that_is_cut_off_takes_none(stage, monkeypatch):
+    refused = []
+
+    async def read(**options):
+        refused.append(options)
+        raise RequestError(Status.UNAVAILABLE, "NO_LEADER", "no leader")
+
+    async with stage.running():
+        await stage.saved()
+        monkeypatch.setattr(stage.node, "read", read)
+        stage.now_s += 3600
+        await until(lambda: len(refused) > 2, WAIT_S)
+        assert len(stage.files()) == 1 and not refused[0]["local"]
+
+
+async def test_the_event_loop_never_touches_the_folder(stage, monkeypatch):
+    threads = set()
+
+    def noting(real):
+        def method(disk, *arguments):
+            if disk.folder == stage.folder:
+                threads.add(threading.current_thread())
+            return real(disk, *arguments)
+
+        return method
+
+    for name in ("names", "read", "append", "sync", "rename", "remove", "sync_folder"):
+        monkeypatch.setattr(LocalDisk, name, noting(getattr(LocalDisk, name)))
+    async with stage.running():
+        await stage.saved()
+    assert threads and threading.current_thread() not in threads
