@@ -1,182 +1,250 @@
-"""The life of a cluster on three machines, by the code blocks of the manual that have the word `ssh`."""
+"""The life of a cluster on three machines, by the code blocks of the manual that have the word `ssh`.
+
+`coordinator init` is newer than the last release, so the life begins with a cluster of that release that was set up by
+hand. It is upgraded and backed up. Then its machines are lost, and its data moves to a cluster from `init`.
+"""
 
 from __future__ import annotations
 
+import compileall
 import contextlib
 import json
-import os
 import re
 import shutil
-import signal
 import subprocess
 import sys
-from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 
+from coordinator import __version__
+from coordinator.state.model import VERSION
 from scripts.environment import ROOT
+from tests.cluster.desk import WAIT_S, Operator, Writer
 from tests.cluster.harness import wait_until
-from tests.cluster.machines import Machine, network
-from tests.cluster.servers import server
-from tests.doc_blocks import find_examples, read_blocks, script_of
-from tests.test_docs import BASH, BLOCKS, assert_matches, run_to_end
+from tests.cluster.machines import network
+from tests.cluster.servers import EARLIER, server
+from tests.faults import releases
 
-PAGES = ("deploy.md", "members.md", "security.md", "backup.md")
-WAIT_S = 400
-WRITER = """
-import itertools, time
-from coordinator_client import CoordinatorError, Tls, connect
-tls = Tls("setup/admin/ca.pem", "setup/admin/user-root.pem", "setup/admin/user-root.key")
-with connect("10.77.0.1:2379,10.77.0.2:2379,10.77.0.3:2379", tls=tls) as client:
-    for number in itertools.count():
-        try:
-            client.put(f"/written/{number}", "")
-            print(f"/written/{number}", flush=True)
-        except CoordinatorError:
-            pass
-        time.sleep(0.05)
+BACKUPS = "/var/backups/coordinator"
+BY_HAND = f"""
+earlier() {{ PYTHONPATH=earlier:earlier/client python -m coordinator "$@"; }}
+earlier certs ca certs
+earlier certs user certs root
+cat >coordinator.service <<END
+[Service]
+Type=exec
+ExecStart=/usr/local/bin/coordinator serve --config /etc/coordinator/coordinator.toml
+User=coordinator
+Group=coordinator
+StateDirectory=coordinator
+StateDirectoryMode=0700
+UMask=0077
+END
+for n in 1 2 3; do
+    earlier certs node certs n$n 10.0.0.$n
+    cat >coordinator.toml <<END
+name = "n$n"
+data_dir = "/var/lib/coordinator/data"
+cluster = "n1=10.0.0.1:2380,n2=10.0.0.2:2380,n3=10.0.0.3:2380"
+client_address = "10.0.0.$n:2379"
+peer_address = "10.0.0.$n:2380"
+tls_cert_file = "/etc/coordinator/node-n$n.pem"
+tls_key_file = "/etc/coordinator/node-n$n.key"
+tls_client_ca_file = "/etc/coordinator/ca.pem"
+peer_tls_cert_file = "/etc/coordinator/node-n$n.pem"
+peer_tls_key_file = "/etc/coordinator/node-n$n.key"
+peer_tls_ca_file = "/etc/coordinator/ca.pem"
+END
+    tar -c coordinator.toml coordinator.service -C certs ca.pem node-n$n.pem node-n$n.key | ssh root@10.0.0.$n '
+        set -e
+        /opt/coordinator/bin/pip install raft_coordinator-{EARLIER}-py3-none-any.whl
+        id coordinator || useradd --system --user-group coordinator
+        mkdir -p /etc/coordinator /etc/systemd/system
+        tar -xC /etc/coordinator
+        chown -R coordinator /etc/coordinator
+        mv /etc/coordinator/coordinator.service /etc/systemd/system
+        systemctl daemon-reload
+        systemctl start coordinator'
+done
+coordctl context set production --endpoints 10.0.0.1:2379,10.0.0.2:2379,10.0.0.3:2379 \\
+    --cacert certs/ca.pem --cert certs/user-root.pem --key certs/user-root.key
+coordctl context use production
+coordctl user add root --no-password
+coordctl user grant root root
+coordctl auth enable
 """
-SERVED_CERTIFICATE = """
-import socket, ssl, sys
-context = ssl.create_default_context(cafile="setup/admin/ca.pem")
-context.load_cert_chain("setup/admin/user-root.pem", "setup/admin/user-root.key")
-with context.wrap_socket(socket.create_connection((sys.argv[1], 2379)), server_hostname=sys.argv[1]) as tls:
-    print(ssl.DER_cert_to_PEM_cert(tls.getpeercert(True)), end="")
-"""
 
 
-class Operator:
-    """Types commands on a machine of its own."""
+def upgrade(operator: Operator, writer: Writer) -> None:
+    """Upgrades all nodes, takes one back, and only then finalizes."""
 
-    def __init__(self, machine: Machine, folder: Path) -> None:
-        self.folder = folder
-        self.programs = folder / "programs"
-        self._machine = machine
-        path = (str(self.programs), str(Path(sys.executable).parent), os.environ["PATH"])
-        self._variables = os.environ | {
-            "PATH": os.pathsep.join(path),
-            "COORDINATOR_CONTEXTS": str(folder / "contexts.json"),
-            "COORDINATOR_TOKENS": str(folder / "tokens.json"),
-        }
+    def check(versions: list[str], format_in_use: int) -> None:
+        writer.progress()
+        assert operator.statuses("version") == versions
+        assert operator.statuses("format")[0] == format_in_use
 
-    def run(self, script: str, code: int = 0) -> str:
-        """Returns the output, or the errors of a script that is expected to fail."""
-        command = [*self._machine.command, *BASH, script.replace("10.0.0.", "10.77.0.")]
-        done = run_to_end(command, self._variables, self.folder, WAIT_S)
-        assert done.returncode == code, f"{script}\n{done.stdout}\n{done.stderr}"
-        return (done.stderr if code else done.stdout).replace("10.77.0.", "10.0.0.")
+    assert operator.statuses("version") == [EARLIER] * 3
+    operator.follow("Upgrade to a new version")
+    check([__version__] * 3, 2)
+    operator.follow("Go back to the old version")
+    check([__version__, EARLIER, __version__], 2)
+    assert "n2" in operator.run("coordctl upgrade finalize", code=1)
+    # While n3 is down, a write needs the node that went back.
+    operator.run("ssh root@10.0.0.3 systemctl stop coordinator")
+    writer.progress()
+    for n in (3, 2):
+        operator.run(f"sh -e switch.sh 10.0.0.{n} {__version__}")
+    operator.wait_voters()
+    operator.follow("Finalize the upgrade")
+    check([__version__] * 3, VERSION)
 
-    def follow(self, page: str) -> None:
-        """Runs the example of a page, and checks its output."""
-        examples = find_examples(read_blocks(ROOT / "docs/operate" / page))
-        (example,) = (each for each in examples if "ssh" in each[0].words)
-        shown = (block.output or "...\n" for block in example if "background" not in block.words)
-        assert_matches(self.run(script_of(example)), "".join(shown))
 
-    def keys(self) -> set[str]:
-        found = json.loads(self.run("coordctl get /written/ --prefix -o json"))
-        return {each["key"] for each in found["kvs"]}
+def fetch_backup(operator: Operator, writer: Writer) -> int:
+    """Fetches a scheduled backup of n1 that has the writes so far, but not all; returns its revision."""
+    wanted = writer.progress()
 
-    def wait_voters(self) -> None:
-        def all_vote() -> bool:
-            members = json.loads(self.run("coordctl member list -o json"))["members"]
-            return [each["voter"] and each["connected"] for each in members] == [True] * 3
+    def taken() -> bool:
+        names = operator.run(f"ssh root@10.0.0.1 ls {BACKUPS}")
+        return any(int(found) >= wanted for found in re.findall(r"-r(\d+)\.snapshot", names))
 
-        wait_until(all_vote, WAIT_S, lambda: self.run("coordctl member list"))
+    wait_until(taken, WAIT_S, lambda: operator.log(1))
+    operator.follow("Fetch a backup")
+    report = json.loads(operator.run("coordinator inspect --json backup.snapshot"))
+    revision = report["snapshots"][0]["state"]["revision"]
+    assert wanted <= revision < writer.progress()
+    return revision
 
-    def wait_certificate(self, n: int) -> None:
-        """Waits until a node shows its certificate from the operator's folder."""
-        wanted = (self.folder / f"setup/n{n}/node-n{n}.pem").read_text()
-        ask = f"python -c '{SERVED_CERTIFICATE}' 10.0.0.{n}"
-        wait_until(lambda: self.run(ask) == wanted, WAIT_S, lambda: f"n{n} has another one")
 
-    @contextlib.contextmanager
-    def writing(self, acknowledged: set[str]) -> Iterator[None]:
-        """Writes during the block, and then adds the keys of acknowledged writes to the set."""
-        with subprocess.Popen(
-            [*self._machine.command, sys.executable, "-c", WRITER],
-            cwd=self.folder,
-            stdout=subprocess.PIPE,
-            text=True,
-        ) as writer:
-            assert writer.stdout is not None
-            try:
-                first = writer.stdout.readline()
-                yield
-            finally:
-                writer.send_signal(signal.SIGTERM)
-            acknowledged.update((first + writer.stdout.read()).split())
+def restore(operator: Operator, writer: Writer, revision: int) -> set[str]:
+    """Restores the fetched backup, which has exactly the acknowledged writes up to its revision."""
+    operator.follow("With systemd")
+    operator.wait_voters()
+    written, found = writer.acknowledged(), operator.keys()
+    assert found & written.keys() == {key for key in written if written[key] <= revision}
+    return found
+
+
+def set_up(operator: Operator) -> None:
+    operator.follow("Set up the cluster", "Add a team")
+    operator.wait_voters()
+    files = f"/etc/coordinator/node-n1.key /var/lib/coordinator/data {BACKUPS}"
+    assert operator.run(f"ssh root@10.0.0.1 stat -c %U:%G:%a {files}").split() == [
+        "root:coordinator:640",
+        "coordinator:coordinator:700",
+        "coordinator:coordinator:700",
+    ]
+    without_certificate = "--endpoints 10.0.0.1:2379 --cacert setup/admin/ca.pem --timeout 2"
+    operator.run(f"! command coordctl {without_certificate} get /shop/price")
+    assert "another node or cluster" in install(operator, 2, code=2)
+    assert "stop it first" in install(operator, 1, "--rejoin", code=2)
+    each_has_one = f"for n in 1 2 3; do ssh root@10.0.0.$n ls {BACKUPS} | wc -l; done"
+    wait_until(lambda: "0" not in operator.run(each_has_one).split(), WAIT_S, lambda: "no backups")
+
+
+def install(operator: Operator, n: int, options: str = "", code: int = 0) -> str:
+    """Installs the folder of a node on the first machine."""
+    command = f"ssh root@10.0.0.1 coordinator systemd install {options} -"
+    return operator.run(f"tar -cC setup/n{n} . | {command}", code)
+
+
+def process(operator: Operator) -> str:
+    return operator.run("ssh root@10.0.0.1 cat /run/coordinator.pid")
+
+
+def renew(operator: Operator) -> None:
+    certificate = operator.folder / "setup/n1/node-n1.pem"
+    before = process(operator), certificate.read_text()
+    operator.follow("Renew certificates")
+    for n in (1, 2, 3):
+        operator.wait_certificate(n)
+    assert process(operator) == before[0] and certificate.read_text() != before[1]
+
+
+def back_up_often(operator: Operator) -> None:
+    """Changed settings take a restart, during which the other two members are needed for a majority."""
+    before = process(operator)
+    operator.run("printf '[timing]\\nbackup_interval_ms = 3000\\n' >>setup/n1/coordinator.toml")
+    assert "which differs" in install(operator, 1)
+    install(operator, 1, "--force")
+    assert process(operator) != before
+
+
+def fill_backup_disk(operator: Operator, writer: Writer) -> None:
+    before = process(operator)
+    # The small disk is full before the node sees it.
+    operator.run(f"""ssh root@10.0.0.1 '
+        mkdir /run/disk && mount -t tmpfs -o size=64k disk /run/disk
+        head -c 64k /dev/zero >/run/disk/other && mount --bind /run/disk {BACKUPS}'""")
+    sentence = f"no room for a backup in {BACKUPS}: free space there"
+    wait_until(lambda: sentence in operator.log(1), WAIT_S, lambda: operator.log(1))
+    assert sentence in operator.run("COLUMNS=500 coordctl doctor || true")
+    writer.progress()
+    operator.run(f"ssh root@10.0.0.1 umount --lazy {BACKUPS}")
+    assert process(operator) == before
 
 
 @pytest.mark.full
-@pytest.mark.timeout(1500)
-def test_set_up_replace_renew_and_restore(tmp_path: Path) -> None:
+@pytest.mark.timeout(2400)
+def test_upgrade_set_up_replace_renew_and_restore(tmp_path: Path) -> None:
+    earlier = releases.unpack(releases.SECOND, tmp_path / "earlier")
+    if earlier is None:
+        pytest.skip(f"the history does not contain {releases.SECOND}")
+    compileall.compile_dir(earlier, quiet=1)
     with contextlib.ExitStack() as running:
         *machines, desk = running.enter_context(network(4))
         operator = Operator(desk, tmp_path)
         power = [running.enter_context(contextlib.ExitStack()) for _ in machines]
-        for machine, switch in zip(machines, power, strict=True):
-            switch.enter_context(server(machine, operator.programs))
 
-        operator.follow("deploy.md")
-        operator.wait_voters()
-        owners = "ssh root@10.0.0.1 stat -c %U:%G:%a /etc/coordinator/node-n1.key /var/lib/coordinator/data"
-        assert operator.run(owners).split() == [
-            "root:coordinator:640",
-            "coordinator:coordinator:700",
-        ]
-        without_certificate = "--endpoints 10.0.0.1:2379 --cacert setup/admin/ca.pem --timeout 2"
-        operator.run(f"! coordctl {without_certificate} get /shop/price")
-        install = "tar -cC setup/n{} . | ssh root@10.0.0.1 coordinator systemd install -"
-        assert "another node or cluster" in operator.run(install.format(2), code=2)
-        assert "stop it first" in operator.run(install.format(1) + " --rejoin", code=2)
+        def new_machine(n: int) -> None:
+            """The machine at this address is lost with its disk, and a new one takes its place."""
+            power[n - 1].close()
+            power[n - 1].enter_context(server(machines[n - 1], operator.programs, earlier))
 
-        acknowledged: set[str] = set()
-        with operator.writing(acknowledged):
-            # The second machine is lost with its disk, and a new one gets its address.
-            power[1].close()
-            power[1].enter_context(server(machines[1], operator.programs))
-            operator.follow("members.md")
-            operator.wait_voters()
-
-            process = "ssh root@10.0.0.1 cat /run/coordinator.pid"
-            before = operator.run(process), (tmp_path / "setup/n1/node-n1.pem").read_text()
-            operator.follow("security.md")
-            assert before[1] != (tmp_path / "setup/n1/node-n1.pem").read_text()
-            for n in (1, 2, 3):
-                operator.wait_certificate(n)
-            assert operator.run(process) == before[0]
-
-            # Changed settings take a restart, during which the new member is needed for a majority.
-            operator.run("echo 'log_format = \"json\"' >>setup/n1/coordinator.toml")
-            assert "which differs" in operator.run(install.format(1))
-            operator.run(install.format(1) + " --force")
-            assert operator.run(process) != before[0]
-        assert len(acknowledged) > 1
-        assert acknowledged <= operator.keys()
-
-        operator.run("coordctl snapshot save backup.snapshot; coordctl put /written/later 1")
-        restore = "ssh root@10.0.0.1 coordinator systemd restore -"
-        before_restore = operator.run(process)
-        operator.run(f"head -c 500 backup.snapshot | {restore}", code=1)
-        assert operator.run(process) == before_restore
-        operator.follow("backup.md")
-        operator.wait_voters()
-        restored = operator.keys()
-        assert acknowledged <= restored and "/written/later" not in restored
-        assert operator.run("coordctl --context ann get /shop/price") == "12\n"
-        # It would return to its cluster without the writes that it has acknowledged since.
-        assert "--bump-revision" in operator.run(f"{restore} <backup.snapshot", code=2)
-        operator.run("coordctl put /goes on")
         for n in (1, 2, 3):
-            log = operator.run(f"ssh root@10.0.0.{n} cat /var/log/coordinator.log")
-            assert "Traceback" not in log
+            new_machine(n)
+        operator.run(BY_HAND)
+        operator.wait_voters()
+        with operator.writing("certs", "old") as writer:
+            upgrade(operator, writer)
+            operator.run(f"""ssh root@10.0.0.1 '
+                install -d -o coordinator {BACKUPS}
+                printf "backup_dir = \\"{BACKUPS}\\"\\n[timing]\\nbackup_interval_ms = 3000" \\
+                    >>/etc/coordinator/coordinator.toml
+                systemctl stop coordinator && systemctl start coordinator'""")
+            revision = fetch_backup(operator, writer)
+        assert writer.acknowledged().keys() <= operator.keys()
 
+        for n in (1, 2, 3):
+            assert "Traceback" not in operator.log(n)
+            new_machine(n)
+        restore_n1 = "ssh root@10.0.0.1 coordinator systemd restore"
+        assert "install` first" in operator.run(f"{restore_n1} - <backup.snapshot", code=2)
+        set_up(operator)
+        kept = restore(operator, writer, revision)
 
-def test_no_example_with_ssh_is_left_out() -> None:
-    found = [block.page.name for block in BLOCKS if "ssh" in block.words]
-    assert sorted(found) == sorted(PAGES)
+        with operator.writing("setup/admin", "new") as writer:
+            new_machine(2)
+            operator.follow("Replace a member")
+            operator.wait_voters()
+            renew(operator)
+            back_up_often(operator)
+            fill_backup_disk(operator, writer)
+            operator.follow("Back up without root")
+            revision = fetch_backup(operator, writer)
+        assert kept | writer.acknowledged().keys() <= operator.keys()
+
+        before = process(operator)
+        operator.run(f"head -c 500 backup.snapshot | {restore_n1} -", code=1)
+        assert "can't read" in operator.run(f"{restore_n1} /root/missing", code=2)
+        assert process(operator) == before
+        assert kept <= restore(operator, writer, revision)
+        # It would return to its cluster without the writes that it has acknowledged since.
+        assert "--bump-revision" in operator.run(f"{restore_n1} - <backup.snapshot", code=2)
+        assert "offsite" in operator.run("coordctl put /goes on; coordctl user list")
+        for n in (1, 2, 3):
+            assert "Traceback" not in operator.log(n)
+        assert not operator.unread
 
 
 @pytest.mark.skipif(shutil.which("systemd-analyze") is None, reason="systemd is not installed")

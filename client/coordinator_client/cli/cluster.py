@@ -216,7 +216,8 @@ def save(file: str) -> None:
     """Saves the state, with everything that was written before the call, to FILE.
 
     Progress goes to standard error. FILE appears once the snapshot is complete, its checksum is correct, and it is on
-    disk. Only you can read it (mode 600), as it holds secrets. --timeout limits the wait for each piece.
+    disk. Only you can read it (mode 600), as it holds secrets. --timeout limits the wait for each piece. Needs the role
+    root, or the role backup and the right to read all keys.
     """
     printed_s = 0.0
 

@@ -164,7 +164,7 @@ class ClusterServicer(object):
 
     def SnapshotSave(self, request, context):
         """Returns the state of the member that receives the request as a snapshot file. It includes everything that was
-        committed before the call.
+        committed before the call. Needs the role `root`, or the role `backup` and the right to read all keys.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
