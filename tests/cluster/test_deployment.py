@@ -236,7 +236,7 @@ def test_upgrade_set_up_replace_renew_and_restore(tmp_path: Path) -> None:
 
         before = process(operator)
         operator.run(f"head -c 500 backup.snapshot | {restore_n1} -", code=1)
-        assert "can't read" in operator.run(f"{restore_n1} /root/missing", code=2)
+        assert "can't read" in operator.run(f"{restore_n1} missing.snapshot", code=2)
         assert process(operator) == before
         assert kept <= restore(operator, writer, revision)
         # It would return to its cluster without the writes that it has acknowledged since.
