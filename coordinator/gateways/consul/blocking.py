@@ -169,12 +169,19 @@ Look = Callable[[], Answer]
 """Evaluates a query on the current state. May raise RequestError."""
 
 
+class Identity(NamedTuple):
+    """Requests with the same one share a query."""
+
+    user: str
+    question: Hashable
+
+
 class Query:
     """What the requests for the same thing share."""
 
     __slots__ = ("answer", "identity", "look", "outdated", "version", "waiters", "watchers")
 
-    def __init__(self, identity: Hashable, look: Look) -> None:
+    def __init__(self, identity: Identity, look: Look) -> None:
         self.identity = identity
         self.look = look
         self.answer: Answer | None = None
@@ -195,16 +202,17 @@ class Queries:
         self._catalog = system.catalog
         self._stream = system.node.open_watch_stream()
         self._numbers = itertools.count(1)
-        self._queries: dict[Hashable, Query] = {}
+        self._queries: dict[Identity, Query] = {}
         self._by_watch: dict[int, Query] = {}
         self._idle: dict[Query, None] = {}
-        self._outdated: dict[Query, None] = {}
+        self._outdated: dict[str, dict[Query, None]] = {}
+        """By user. They take turns, and the next one comes first."""
         self._bodies: dict[Query, int] = {}
         """The sizes of the kept answers, the oldest first."""
         self._size_bytes = 0
         system.node.on_accounts_change(self._accounts_changed)
 
-    def answer(self, identity: Hashable, look: Look, revision: int) -> Answer:
+    def answer(self, identity: Identity, look: Look, revision: int) -> Answer:
         """Returns the current answer, and keeps it. `revision`: `look` sees at least this one."""
         query = self._queries.get(identity)
         if query is None:
@@ -219,7 +227,7 @@ class Queries:
             return answer
         return query.answer
 
-    async def change(self, identity: Hashable, wait_s: float) -> Answer | None:
+    async def change(self, identity: Identity, wait_s: float) -> Answer | None:
         """Returns the next answer that differs; None after this time. Call it right after `answer`.
 
         Raises RequestError.
@@ -255,7 +263,9 @@ class Queries:
                     continue
             began = time.perf_counter()
             while self._outdated and time.perf_counter() - began < TURN_S:
-                self._evaluate(next(iter(self._outdated)), revision)
+                user = next(iter(self._outdated))
+                queries = self._outdated[user] = self._outdated.pop(user)
+                self._evaluate(next(iter(queries)), revision)
             spent_s = time.perf_counter() - began
             await asyncio.sleep(spent_s if spent_s >= TURN_S else 0)
 
@@ -274,16 +284,25 @@ class Queries:
             # That lets `run` continue.
             for watcher in query.watchers[:1]:
                 self._stream.wake(watcher)
-            query.outdated = True
-            self._outdated[query] = None
+            self._mark_outdated(query)
 
     def _outdate(self, query: Query) -> None:
         if query.waiters:
             self._unwatch(query)
-            query.outdated = True
-            self._outdated[query] = None
+            self._mark_outdated(query)
         else:
             self._drop(query)
+
+    def _mark_outdated(self, query: Query) -> None:
+        query.outdated = True
+        self._outdated.setdefault(query.identity.user, {})[query] = None
+
+    def _unmark(self, query: Query) -> None:
+        if query.outdated:
+            query.outdated, user = False, query.identity.user
+            del self._outdated[user][query]
+            if not self._outdated[user]:
+                del self._outdated[user]
 
     def _evaluate(self, query: Query, revision: int) -> None:
         if not query.waiters:
@@ -307,8 +326,7 @@ class Queries:
             number = next(self._numbers)
             query.watchers.append(self._stream.create(number, Filter(selector), revision + 1))
             self._by_watch[number] = query
-        query.outdated = False
-        self._outdated.pop(query, None)
+        self._unmark(query)
         self._forget_body(query)
         query.answer, answer.grown = answer, partial(self._count, query)
         self._count(query, answer)
@@ -335,7 +353,7 @@ class Queries:
         self._unwatch(query)
         self._forget_body(query)
         self._idle.pop(query, None)
-        self._outdated.pop(query, None)
+        self._unmark(query)
         del self._queries[query.identity]
 
     def _unwatch(self, query: Query) -> None:

@@ -12,7 +12,7 @@ from urllib.parse import unquote, unquote_to_bytes
 from aiohttp import hdrs, web
 
 from coordinator.access.user_catalog import UserCatalog
-from coordinator.gateways.consul.blocking import Answer, Look, Queries, encoded
+from coordinator.gateways.consul.blocking import Answer, Identity, Look, Queries, encoded
 from coordinator.gateways.consul.callers import Proxies, is_loopback
 from coordinator.gateways.consul.documents import DocumentT, decode
 from coordinator.gateways.consul.durations import parse_duration
@@ -183,12 +183,12 @@ class Call:
         if not (index or hash or cached):
             return await self.respond(look())
         queries = self._frame.queries
-        identity = (
-            self.node.user,
+        question = (
             self.request.rel_url.raw_path,
             variant,
             *(pair for pair in self._parameters.items() if pair[0] not in _HOW_TO_ASK),
         )
+        identity = Identity(self.node.user, question)
         answer = queries.answer(identity, look, revision)
         if answer.hash == hash if answer.hash else answer.changed <= (index or 0):
             async with self._frame.site.waiting(self.caller):

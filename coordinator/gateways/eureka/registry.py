@@ -12,6 +12,7 @@ import time
 from collections import Counter
 from collections.abc import AsyncIterator, Callable, Hashable, Iterable
 from typing import Literal, NamedTuple, TypeVar
+from weakref import WeakValueDictionary
 
 from coordinator.catalog.instances import (
     NODES,
@@ -80,6 +81,8 @@ class Registry:
         self._size_bytes = 0
         self._lock = asyncio.Lock()
         """Held for all work, so that nothing changes under it, and no reply is encoded twice."""
+        self._locks = WeakValueDictionary[str, asyncio.Lock]()
+        """By user. Only one request of each waits for `_lock`, so users take turns."""
         self._slice_ends_at = 0.0
 
     async def reply(
@@ -93,7 +96,7 @@ class Registry:
         key = question, format, compressed, viewer, step
         if self._revision >= wanted and key in self._replies:
             return self._replies[key]
-        async with self._lock:
+        async with self._locks.setdefault(user.node.user, asyncio.Lock()), self._lock:
             if self._revision < wanted:
                 await self._update()
             if key not in self._replies:

@@ -153,3 +153,14 @@ async def test_a_wait_without_keys_ends_with_a_change_of_the_accounts(consul, bl
     await consul.change(GrantRole("ann", "root"))
     await until(task.done)
     assert task.result().json == ["a/1", "a/2"]
+
+
+async def test_users_take_turns_when_their_queries_are_evaluated(consul, block, answers):
+    await consul.put("kv/a", b"1")
+    ann, bob = await consul.user("ann", b"/consul/"), await consul.user("bob", b"/consul/")
+    tasks = [task for number in range(4) for task in await block(f"kv/a?n={number}", **ann)]
+    tasks += await block("kv/a?raw", **bob)
+    answers.clear()
+    await consul.put("kv/a", b"2", **ann)
+    await asyncio.gather(*tasks)
+    assert [answer.body for answer in answers].index(b"2") == 1

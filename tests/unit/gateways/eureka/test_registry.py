@@ -150,3 +150,18 @@ async def test_a_reply_is_of_one_revision_and_lets_others_work(eureka: Eureka, m
     delta = json.loads(await reply)
     assert delta["applications"]["apps__hashcode"] == "UP_100_"
     Copy({"applications": {"application": []}}).apply(delta)
+
+
+async def test_users_take_turns(eureka: Eureka, monkeypatch) -> None:
+    monkeypatch.setattr(registry, "SLICE_S", -1.0)
+    await eureka.register("WEB", "a")
+    await eureka.hosted.catalog.reach(eureka.node.state.revision, soon())
+    asked, answered = Registry(eureka.hosted.host.acting_as(SYSTEM)), []
+
+    async def ask(name: str, address: str) -> None:
+        user, question = eureka.hosted.host.acting_as(name), Question("vipAddress", address)
+        await asked.reply(user, question, JSON, compressed=False)
+        answered.append(name)
+
+    await asyncio.gather(*(ask("ann", address) for address in "abc"), ask("bob", "d"))
+    assert answered == ["ann", "bob", "ann", "ann"]
