@@ -35,7 +35,15 @@ def find_free_ports(count: int) -> list[int]:
 
 @cache
 def _free_ports() -> Iterator[int]:
-    return filter(_is_free, itertools.cycle(_own_ports("servers")))
+    ports = [*_own_ports("servers")]
+    while True:
+        found = 0
+        for port in filter(_is_free, ports):
+            found += 1
+            yield port
+        if found < BLOCK // 4:
+            # Closed connections keep their ports busy for a minute, and the few others would soon be returned twice.
+            ports[:0] = _own_ports(f"servers from {len(ports)}")
 
 
 def _is_free(port: int) -> bool:
