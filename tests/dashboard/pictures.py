@@ -130,6 +130,10 @@ def fill(cluster, stack):
     anna.set_instance_state("payments", "payments-2", "draining", "new release")
     ben.set_instance_state("payments", "payments-4", "critical", "connection refused")
     anna.deregister("payments", "payments-5")
+    stack.enter_context(ben.lock("nightly-report", owner="reports-1 pid 4711"))
+    for host in ("worker-1", "worker-2"):
+        stack.enter_context(anna.semaphore("uploads", 5, owner=f"{host} pid 812"))
+    stack.enter_context(anna.election("scheduler")).campaign("10.0.9.4:7000")
     return people
 
 
@@ -217,6 +221,8 @@ def main():
         key = "keys?key=/config/shop/checkout"
         camera.take("cluster", "cluster", DESK)
         camera.take("services", "services/payments", DESK, "dark")
+        camera.take("instance", "services/payments?instance=payments-2", DESK)
+        camera.take("locks", "sessions/locks", DESK)
         camera.take("key", key, DESK)
         camera.take("history", f"{key}&show=history", DESK, "dark")
         camera.take("config", "config/orders?show=history", DESK)

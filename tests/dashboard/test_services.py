@@ -9,7 +9,7 @@ import pytest
 from kazoo.client import KazooClient
 
 from coordinator_client import Put, TtlCheck, connect
-from tests.dashboard.checks import check_view, rows
+from tests.dashboard.checks import OUT_OF_SIGHT, check_view, rows
 
 pytestmark = [pytest.mark.ci, pytest.mark.xdist_group("dashboard")]
 
@@ -67,6 +67,12 @@ def test_a_warning_is_not_green_and_long_texts_hide_no_button(page, client):
         page.get_by_text("2 healthy (1 with a warning)").wait_for()
         rows(page, "Instances").get_by_text("warning", exact=True).wait_for()
         check_view(page, "service")
+        # Also where the table is about to become cards, and its buttons are about to wrap.
+        size = page.viewport_size
+        for width in (1052, 1192):
+            page.set_viewport_size({"width": width, "height": 800})
+            assert not page.evaluate(OUT_OF_SIGHT), width
+        page.set_viewport_size(size)
 
 
 def test_page_of_an_instance_shows_what_happened_before_it_was_opened(page, client):

@@ -8,6 +8,7 @@ from typing import Annotated
 import msgspec
 from msgspec import UNSET, Meta, Struct, UnsetType
 
+from coordinator.catalog import instances
 from coordinator.gateways.rest import lock_queues
 from coordinator.gateways.rest.calls import HttpCall
 from coordinator.gateways.rest.endpoints import Endpoint
@@ -144,7 +145,9 @@ class LockReader:
                 incomplete = True
                 continue
             left -= count
-            for kv in map(state.get, state.session_keys(id)):
+            # Most keys of sessions are those of instances.
+            keys = (key for key in state.session_keys(id) if not key.startswith(instances.ROOT))
+            for kv in map(state.get, keys):
                 if kv is not None and (queue := lock_queues.queue_of(kv)) is not None:
                     found[queue.path] = queue
         return found, incomplete

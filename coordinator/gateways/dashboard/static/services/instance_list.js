@@ -47,7 +47,7 @@ export function instanceList(service, { instances, removed, overview, next }, li
             cell: (each) => [
               linked(each),
               below(endpointOf(each)),
-              below(clipped(each.tags.join(", "))),
+              below(clipped(each.tags.join(", "), 60)),
               below(clippedPairs(each.metadata)),
             ],
           },
