@@ -307,3 +307,60 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: coordinator, instance: a}
             exp_annotations: {summary: "a uses 90% of its open files"}
+
+  - name: CoordinatorBackupOld
+    interval: 1m
+    input_series:
+      - {series: 'coordinator_backup_timestamp_seconds{job="coordinator", instance="a"}', values: 60x40}
+      - {series: 'coordinator_backup_timestamp_seconds{job="coordinator", instance="b"}', values: 0+60x40}
+      - {series: 'coordinator_backup_interval_seconds{job="coordinator", instance="a"}', values: 300x40}
+      - {series: 'coordinator_backup_interval_seconds{job="coordinator", instance="b"}', values: 300x40}
+    alert_rule_test:
+      - {alertname: CoordinatorBackupOld, eval_time: 26m}
+      - alertname: CoordinatorBackupOld
+        eval_time: 27m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: coordinator, instance: a}
+            exp_annotations: {summary: "a has no recent backup: `coordctl doctor` says why"}
+
+  - name: CoordinatorBackupFails
+    interval: 1m
+    input_series:
+      - {series: 'coordinator_backup_failing{job="coordinator", instance="a"}', values: 1x20}
+      - {series: 'coordinator_backup_failing{job="coordinator", instance="b"}', values: 1x5 0x15}
+    alert_rule_test:
+      - {alertname: CoordinatorBackupFails, eval_time: 14m}
+      - alertname: CoordinatorBackupFails
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: coordinator, instance: a}
+            exp_annotations: {summary: "a can't take backups: `coordctl doctor` says why"}
+
+  - name: CoordinatorCertificateExpires
+    interval: 1m
+    # The certificate of b is short-lived, and not due yet.
+    input_series: &certificates
+      - series: 'coordinator_certificate_expiry_timestamp_seconds{job="coordinator", instance="a", setting="tls_cert_file"}'
+        values: 87600x30
+      - series: 'coordinator_certificate_expiry_timestamp_seconds{job="coordinator", instance="b", setting="tls_cert_file"}'
+        values: 40000x30
+      - {series: 'coordinator_certificate_renewal_due{job="coordinator", instance="a", setting="tls_cert_file"}', values: 1x30}
+      - {series: 'coordinator_certificate_renewal_due{job="coordinator", instance="b", setting="tls_cert_file"}', values: 0x30}
+    alert_rule_test:
+      - {alertname: CoordinatorCertificateExpires, eval_time: 14m}
+      - alertname: CoordinatorCertificateExpires
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: coordinator, instance: a, setting: tls_cert_file}
+            exp_annotations: {summary: "tls_cert_file of a expires in 1d 0h 5m 0s: renew it"}
+
+  - name: CoordinatorCertificateExpiresToday
+    interval: 1m
+    input_series: *certificates
+    alert_rule_test:
+      - {alertname: CoordinatorCertificateExpiresToday, eval_time: 20m}
+      - alertname: CoordinatorCertificateExpiresToday
+        eval_time: 21m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: coordinator, instance: a, setting: tls_cert_file}
+            exp_annotations: {summary: "tls_cert_file of a has less than a day left: then new connections fail"}
