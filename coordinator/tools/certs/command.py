@@ -189,7 +189,10 @@ def show_command(paths: tuple[Path, ...]) -> None:
     from coordinator.tools.certs.authority import now
 
     for path in paths:
-        for file in certificates_in(path) if path.is_dir() else (path,):
+        files = certificates_in(path) if path.is_dir() else [path]
+        if not files:
+            raise ConfigError(f"{path} has no certificate beside its key: name the files")
+        for file in files:
             found = _describe(file)
             kind = found.use.name.lower() if found.use else "certificate"
             left = found.expires - now()

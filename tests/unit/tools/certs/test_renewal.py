@@ -33,6 +33,8 @@ def test_show(folder, monkeypatch):
     assert "EXPIRED" in certs("show", folder / "node-n1.pem")
     assert "not a certificate" in certs("show", folder / "ca.key", exit_code=2)
     assert "can't read" in certs("show", folder / "missing.pem", exit_code=2)
+    (folder / "empty").mkdir()
+    assert "name the files" in certs("show", folder / "empty", exit_code=2)
 
 
 def test_renewed_certificates_name_the_same(folder):
