@@ -66,7 +66,7 @@ from coordinator.state.commands import (
     WriteZnodes,
     unhandled,
 )
-from coordinator.state.model import Access, Batch, Cause, KeyValue, Session
+from coordinator.state.model import SYSTEM, SYSTEM_NAME, Access, Batch, Cause, KeyValue, Session
 from coordinator.state.past import Change
 from coordinator.state.results import Failure, Outcome, RangeResult, TxnResult
 from coordinator.state.view import bounds
@@ -461,7 +461,7 @@ class UserNode:
     # --- administration ---------------------------------------------------------------------------------
 
     def _recorded(self, event: Event) -> _Recorded:
-        return _Recorded(self._record, event, self._user)
+        return _Recorded(self._record, event, SYSTEM_NAME if self._user == SYSTEM else self._user)
 
     @asynccontextmanager
     async def save(self, *, other_secret: bool = False) -> AsyncIterator[SnapshotDownload]:

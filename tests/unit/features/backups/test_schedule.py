@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import errno
+import json
 import os
 import shutil
 import stat
@@ -99,6 +100,8 @@ async def test_backups_are_taken_when_due_and_old_ones_go(stage):
             "interval_seconds": 3600,
             "failing": 0,
         }
+    entry = json.loads((stage.folder.parent / "data/audit.log").read_text().splitlines()[0])
+    assert (entry["user"], entry["action"]) == ("system", "save snapshot")
     # A restart takes none that is not due, and an unfinished file does not stay.
     before = stage.files()
     (stage.folder / f".n1-{stage.node.state.cluster_id:016x}.part").write_text("of a crash")
