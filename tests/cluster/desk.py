@@ -112,10 +112,14 @@ class Operator:
         found = json.loads(self.run("coordctl get /written/ --prefix -o json"))
         return {each["key"] for each in found["kvs"]}
 
-    def statuses(self, field: str) -> list[object]:
-        """Returns a field of the status of n1, n2 and n3."""
-        members = json.loads(self.run("coordctl status -o json"))["members"]
-        return [each.get(field) for each in members]
+    def wait_status(self, field: str, *wanted: object) -> None:
+        """Waits until a field of the status has these values, for n1 and the next members."""
+
+        def shown() -> bool:
+            members = json.loads(self.run("coordctl status -o json"))["members"]
+            return tuple(each.get(field) for each in members[: len(wanted)]) == wanted
+
+        wait_until(shown, WAIT_S, lambda: self.run("coordctl status"))
 
     def log(self, n: int) -> str:
         return self.run(f"ssh root@10.0.0.{n} cat /var/log/coordinator.log")

@@ -81,10 +81,10 @@ def upgrade(operator: Operator, writer: Writer) -> None:
 
     def check(versions: list[str], format_in_use: int) -> None:
         writer.progress()
-        assert operator.statuses("version") == versions
-        assert operator.statuses("format")[0] == format_in_use
+        operator.wait_status("version", *versions)
+        operator.wait_status("format", format_in_use)
 
-    assert operator.statuses("version") == [EARLIER] * 3
+    operator.wait_status("version", EARLIER, EARLIER, EARLIER)
     operator.follow("Upgrade to a new version")
     check([__version__] * 3, 2)
     operator.follow("Go back to the old version")
@@ -177,8 +177,9 @@ def fill_backup_disk(operator: Operator, writer: Writer) -> None:
         mkdir /run/disk && mount -t tmpfs -o size=64k disk /run/disk
         head -c 64k /dev/zero >/run/disk/other && mount --bind /run/disk {BACKUPS}'""")
     sentence = f"no room for a backup in {BACKUPS}: free space there"
-    wait_until(lambda: sentence in operator.log(1), WAIT_S, lambda: operator.log(1))
-    assert sentence in operator.run("COLUMNS=500 coordctl doctor || true")
+    doctor = "coordctl doctor -o json || true"
+    wait_until(lambda: sentence in operator.run(doctor), WAIT_S, lambda: operator.log(1))
+    assert sentence in operator.log(1)
     writer.progress()
     operator.run(f"ssh root@10.0.0.1 umount --lazy {BACKUPS}")
     assert process(operator) == before

@@ -108,8 +108,9 @@ async def test_backups_are_taken_when_due_and_old_ones_go(stage):
     stage.now_s += 5
     async with stage.running():
         await stage.put(b"3")
+        await until(lambda: stage.status.newest_s == stage.now_s - 5, WAIT_S)
         await idle(0.1)
-        assert stage.files() == before and stage.status.newest_s == stage.now_s - 5
+        assert stage.files() == before
         stage.now_s += 3600
         await stage.saved()
         await until(lambda: len(list(stage.folder.iterdir())) == 2, WAIT_S)
