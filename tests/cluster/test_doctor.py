@@ -2,17 +2,40 @@
 
 from __future__ import annotations
 
+import json
+import socket
+import subprocess
+import sys
 from collections.abc import Callable
+from datetime import UTC, datetime, timedelta
+from pathlib import Path
 from typing import Any
 
+import pytest
 from click.testing import CliRunner
 
+from coordinator.tools.certs import authority as signing
+from coordinator.tools.localcluster import launch
 from coordinator_client import connect
 from coordinator_client.cli.commands import root
+from tests.certificates import Authority, needs_openssl
+from tests.cluster import nursery
 from tests.cluster.harness import Cluster
+from tests.ports import find_free_ports
 from tests.waiting import wait_until
 
 WAIT_S = 60
+BAD_MACHINE = """
+import os, time
+def slow(sync): return lambda descriptor: (time.sleep(0.12), sync(descriptor))[1]
+from coordinator.consensus import disk
+disk._sync_contents = slow(disk._sync_contents)
+real_s, real_ns = time.time, time.time_ns
+time.time, time.time_ns = lambda: real_s() + 300, lambda: real_ns() + 300 * 10**9
+from coordinator.cli import main
+main()
+"""
+"""Runs a node with a slow disk, and a clock that is five minutes ahead."""
 
 
 def coordctl(*arguments: object) -> tuple[int, str]:
@@ -35,11 +58,12 @@ def wait_for_findings(
     return last[0]
 
 
+@pytest.mark.ci
 def test_a_member_hangs_and_then_the_majority_is_lost_with_authentication_on(
     cluster: Cluster,
 ) -> None:
     cluster.wait_accounts()
-    with connect(cluster.endpoints, user="root", password="top", timeout_s=WAIT_S) as client:
+    with connect(cluster.endpoints[0], user="root", password="top", timeout_s=WAIT_S) as client:
         client.add_user("root", "top")
         client.grant_role("root", "root")
         client.enable_auth()
@@ -55,3 +79,67 @@ def test_a_member_hangs_and_then_the_majority_is_lost_with_authentication_on(
         )
         cluster.recover()
         client.disable_auth()
+
+
+@pytest.mark.ci
+def test_a_node_on_a_bad_machine(cluster: Cluster, tmp_path: Path) -> None:
+    cluster.end(3)
+    node = cluster.nodes[2]
+    with socket.socket() as closed, node.log.open("ab") as log:
+        closed.bind(("127.0.0.1", 0))
+        arguments = [
+            *launch.serve_arguments(node, cluster.nodes, cluster._cluster.folder.launch),
+            f"--advertised-client-address=127.0.0.1:{closed.getsockname()[1]}",
+            f"--backup-dir={tmp_path / 'not-mounted'}",
+        ]
+        process = subprocess.Popen(
+            [sys.executable, "-P", "-c", BAD_MACHINE, *arguments], stdout=log, stderr=log
+        )
+        try:
+            with connect(cluster.endpoints[:2], timeout_s=WAIT_S) as client:
+                wait_for_findings(
+                    ["--endpoints", cluster.endpoints[0]],
+                    "The clock of n3 is 5 minutes ahead of that of n",
+                    "The disk of n3 is slow",
+                    "The last backup of n3 failed",
+                    "n3 runs, but can't be reached at its advertised address",
+                    between=lambda: client.put("/load"),
+                )
+        finally:
+            process.kill()
+            process.wait()
+
+
+@pytest.mark.ci
+@needs_openssl
+def test_certificates_that_expire_or_lack_the_advertised_host(tmp_path: Path) -> None:
+    authority = Authority(tmp_path)
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(signing, "now", lambda: datetime.now(UTC) - timedelta(hours=21))
+        certificate, key = authority.certify("node", "n1", "n1.test", days=1)
+    client_port, peer_port = find_free_ports(2)
+    arguments = [
+        "serve",
+        f"--data-dir={tmp_path / 'data'}",
+        f"--client-address=127.0.0.1:{client_port}",
+        f"--peer-address=127.0.0.1:{peer_port}",
+        f"--tls-cert-file={certificate}",
+        f"--tls-key-file={key}",
+    ]
+    node = nursery.start(arguments, tmp_path / "log")
+    try:
+        options = ["--endpoints", f"127.0.0.1:{client_port}", "--cacert", authority.file]
+        named = [*options, "--server-name", "n1.test"]
+        wait_for_findings(
+            named,
+            "The certificate of n1 (`tls_cert_file`) expires in 3 hours",
+            "The certificate of n1 does not name 127.0.0.1",
+            "With 1 voter, the cluster survives no failure",
+        )
+        (status,) = json.loads(coordctl("status", "-o", "json", "--timeout", WAIT_S, *named)[1])[
+            "members"
+        ]
+        assert datetime.fromisoformat(status["certificate_expiry"]) > datetime.now(UTC)
+        assert coordctl("doctor", "--timeout", WAIT_S, *options)[0] == 3
+    finally:
+        launch.kill([node])

@@ -86,9 +86,10 @@ class _Asker:
             self.endpoint = client.endpoint
             return found
         except errors.CoordinatorError as error:
-            if client._connection.login.ready or not isinstance(error, NO_ANSWER):
+            if not isinstance(error, NO_ANSWER):
                 return ()
-        self._anonymous = True
+        # The log-in may have taken all the time, or endpoints that hang.
+        self._anonymous = not client._connection.login.ready
         for endpoint, found in zip(
             client.endpoints, _at_once(self._list, client.endpoints), strict=True
         ):
