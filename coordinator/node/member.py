@@ -601,7 +601,7 @@ class MemberNode:
         return self.state.capture()
 
     def prepare(self, slices: Iterable[bytes]) -> object:
-        return StateMachine.prepare(slices, self.state.get)
+        return StateMachine.prepare(slices, self.state.get if self.state.key_count else None)
 
     def restore(self, index: int, term: int, prepared: object) -> None:
         assert isinstance(prepared, Prepared)

@@ -28,7 +28,9 @@ Old versions are those that events replaced or deleted. Events and old versions 
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from functools import lru_cache
+from itertools import chain
 from typing import NamedTuple
 
 import msgspec
@@ -114,6 +116,30 @@ def contribution_of(
     # A version that was written has its stamp in it.
     change = encode((revision, place, key, event.cause, None if after else stamp)) + after + before
     return keys_hash, keys_size, _hash(change), history_size
+
+
+def contribution_of_keys(kvs: Sequence[KeyValue]) -> tuple[int, int]:
+    """Returns the hash and the size that versions add to the keys."""
+    return sum(map(_hash, map(encode, kvs))), sum(map(size_of_key, kvs))
+
+
+def contribution_of_created(
+    revisions: Sequence[list[KeyValue]],
+) -> tuple[int, int, list[int], list[int]]:
+    """Like `contribution_of`, for all events of revisions that only create keys without details.
+
+    Returns the sums for the keys, and an item for each event for history.
+    """
+    kvs = list(chain.from_iterable(revisions))
+    digests = list(map(_digest, map(encode, kvs)))
+    places = chain.from_iterable(map(range, map(len, revisions)))
+    hashes = [
+        _hash(encode((kv.mod_revision, place, kv.key, 0, None)) + after)
+        for kv, place, after in zip(kvs, places, digests, strict=True)
+    ]
+    sizes = [len(kv.key) + RECORD_OVERHEAD_BYTES for kv in kvs]
+    keys_size = sum(sizes) + sum([len(kv.value) for kv in kvs])
+    return sum(map(_number, digests)), keys_size, hashes, sizes
 
 
 def hash_of_result(session: int, sequence: int, revision: int, result: bytes) -> int:

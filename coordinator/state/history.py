@@ -4,40 +4,67 @@ from __future__ import annotations
 
 from array import array
 from bisect import bisect_left
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
+from itertools import accumulate
 from typing import Any
 
 from coordinator.state.key_containers import untrack
-from coordinator.state.model import Batch
+from coordinator.state.model import Batch, Event, KeyValue
+
+Kept = Batch | Event | KeyValue
+"""How a revision is kept. Most are a single put: that takes only its event, or only its version if the key is new."""
 
 
 class History:
     """Batches of consecutive revisions: appended as keys change, and freed from the oldest on."""
 
     def __init__(self, first_revision: int) -> None:
-        self.batches: list[Batch] = []
+        self._kept: list[Kept] = []
         self.first_revision = first_revision
         """The revision of the first batch, or of the next one if there is none."""
-        # Item i is the sum over all revisions before batches[i]; the sum over a range is a difference of two.
+        # Item i is the sum over all revisions before _kept[i]; the sum over a range is a difference of two.
         self._hashes = [0]
         self._sizes = array("Q", (0,))
-        untrack(self.batches)
+        untrack(self._kept)
         untrack(self._hashes)
 
     def __len__(self) -> int:
-        return len(self.batches)
+        return len(self._kept)
 
     def add(self, batch: Batch, hash: int, size_bytes: int) -> None:
         """Adds the next revision."""
-        self.batches.append(batch)
+        kept: Kept = batch
+        if len(batch.events) == 1 and type(batch) is Batch:
+            event = batch.events[0]
+            if event.kv is not None:
+                kept = event.kv if event.prev is None else event
+        self._kept.append(kept)
         self._hashes.append(self._hashes[-1] + hash)
         self._sizes.append(self._sizes[-1] + size_bytes)
+
+    def add_created(
+        self, revisions: Sequence[list[KeyValue]], hashes: list[int], sizes: list[int]
+    ) -> None:
+        """Adds revisions that only create keys. `hashes` and `sizes` have an item for each of their events."""
+        hashes = list(accumulate(hashes, initial=self._hashes[-1]))
+        sizes = list(accumulate(sizes, initial=self._sizes[-1]))
+        ends = list(accumulate(map(len, revisions)))
+        self._hashes += [hashes[end] for end in ends]
+        self._sizes.extend([sizes[end] for end in ends])
+        self._kept += [kvs[0] if len(kvs) == 1 else _batch_of_created(kvs) for kvs in revisions]
 
     def slice(self, revision: int, limit: int) -> list[Batch]:
         """Returns at most `limit` batches from a revision on, which must not be freed yet."""
         start = revision - self.first_revision
         assert start >= 0
-        return self.batches[start : start + limit]
+        return [_batch_of(kept) for kept in self._kept[start : start + limit]]
+
+    def events_at(self, position: int) -> tuple[Event, ...]:
+        """Returns the events of the revision `first_revision + position`."""
+        kept = self._kept[position]
+        if isinstance(kept, Event):
+            return (kept,)
+        return kept.events if isinstance(kept, Batch) else (Event(kept.key, kept, None),)
 
     def hash_since(self, revision: int) -> int:
         """Returns the sum of the hashes of all later revisions."""
@@ -54,10 +81,24 @@ class History:
 
     def free(self, count: int) -> None:
         """Frees the oldest batches."""
-        del self.batches[:count], self._hashes[:count], self._sizes[:count]
+        del self._kept[:count], self._hashes[:count], self._sizes[:count]
         self.first_revision += count
 
     def containers(self) -> Iterator[list[Any]]:
         """Yields the lists that take long to free. An array of numbers does not."""
-        yield self.batches
+        yield self._kept
         yield self._hashes
+
+
+def _batch_of(kept: Kept) -> Batch:
+    if isinstance(kept, Event):
+        assert kept.kv is not None
+        return Batch(kept.kv.mod_revision, (kept,), kept.kv.stamp)
+    if isinstance(kept, Batch):
+        return kept
+    return Batch(kept.mod_revision, (Event(kept.key, kept, None),), kept.stamp)
+
+
+def _batch_of_created(kvs: list[KeyValue]) -> Batch:
+    events = tuple([Event(kv.key, kv, None) for kv in kvs])
+    return Batch(kvs[0].mod_revision, events, kvs[0].stamp)

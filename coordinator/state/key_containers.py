@@ -7,8 +7,8 @@ Either would stop the event loop for 50 ms and more.
 from __future__ import annotations
 
 import ctypes
+from bisect import bisect_left
 from collections.abc import Iterable
-from itertools import islice
 from typing import Generic, TypeVar
 
 from sortedcontainers import SortedList
@@ -47,17 +47,29 @@ class KeyMap(Generic[Value]):
     def __contains__(self, key: bytes) -> bool:
         return key in self.parts[hash(key) % PARTS]
 
+    def has_any(self, keys: Iterable[bytes]) -> bool:
+        parts = self.parts
+        return bool([key for key in keys if key in parts[hash(key) % PARTS]])
+
 
 class KeyIndex(SortedList):  # type: ignore[misc]  # sortedcontainers has no types
     """An ascending list of keys, at which the garbage collector does not look, as they refer to nothing."""
 
-    def extend(self, keys: Iterable[bytes]) -> None:
-        """Appends ascending keys, which are greater than all present ones."""
-        rest = iter(keys)
-        while block := list(islice(rest, self._load)):
-            untrack(block)
-            self._lists.append(block)
-            self._maxes.append(block[-1])
+    def add_all(self, keys: Iterable[bytes]) -> None:
+        """Adds keys that are not present; those that are greater than all present ones take hardly any time."""
+        ascending = sorted(keys)
+        between = bisect_left(ascending, self._maxes[-1]) if self._maxes else 0
+        for key in ascending[:between]:
+            self.add(key)
+        for start in range(between, len(ascending), self._load):
+            block = ascending[start : start + self._load]
+            if self._lists and len(self._lists[-1]) < self._load:
+                self._lists[-1] += block
+                self._maxes[-1] = block[-1]
+            else:
+                untrack(block)
+                self._lists.append(block)
+                self._maxes.append(block[-1])
             self._len += len(block)
         self._index.clear()
 

@@ -29,9 +29,10 @@ from coordinator.state.copy_on_write import CopyOnWriteMap
 from coordinator.state.digest import (
     RECORD_OVERHEAD_BYTES,
     contribution_of,
+    contribution_of_created,
+    contribution_of_keys,
     contribution_of_steps,
     hash_of,
-    size_of_key,
 )
 from coordinator.state.history import History
 from coordinator.state.holdings import Holdings
@@ -300,7 +301,7 @@ class Keyspace:
                 self._deleted.remove(key)
         else:
             self._archive(prev)
-        self._live[key] = kv
+        self._live.parts[hash(key) % PARTS][key] = kv
         if kv.session:
             owned = self._owned.get(kv.session)
             if owned is None:
@@ -365,7 +366,7 @@ class Keyspace:
         stale = horizon + 1 - self._history.first_revision
         done = 0
         while done < stale and budget > 0:
-            events = self._history.batches[done].events
+            events = self._history.events_at(done)
             stop = min(self._tidied + budget, len(events))
             for event in events[self._tidied : stop]:
                 self._free_versions(event.key, horizon)
@@ -383,7 +384,7 @@ class Keyspace:
         versions = self._versions.get(key)
         if versions is None:
             return
-        live = self._live.get(key)
+        live = self._live.parts[hash(key) % PARTS].get(key)
         if live is not None and live.mod_revision <= horizon:
             del self._versions[key]
             return
@@ -445,15 +446,39 @@ class Keyspace:
         return self._history.slice(revision, limit)
 
     def load(self, kvs: Sequence[KeyValue]) -> None:
-        """Adds keys of the base revision to a key space without changes, in ascending order over all calls."""
-        self._index.extend(kv.key for kv in kvs)
+        """Adds keys of the base revision to a key space without changes."""
+        self._add_all(kvs, *contribution_of_keys(kvs))
+
+    def are_new(self, keys: Sequence[bytes]) -> bool:
+        """Returns whether keys differ from each other, and from all that are live or have old versions."""
+        return (
+            not self._live.has_any(keys)
+            and self._versions.keys().isdisjoint(keys)
+            and len(set(keys)) == len(keys)
+        )
+
+    def load_created(self, revisions: Sequence[list[KeyValue]]) -> None:
+        """Applies the next revisions, which only create keys: a quicker way to the result of `commit`.
+
+        The keys must be new (`are_new`) and have no details, and no znodes may be mounted.
+        """
+        keys_hash, keys_size, hashes, sizes = contribution_of_created(revisions)
+        self._add_all(list(chain.from_iterable(revisions)), keys_hash, keys_size)
+        self._history.add_created(revisions, hashes, sizes)
+        self.revision += len(revisions)
+
+    def _add_all(self, kvs: Sequence[KeyValue], keys_hash: int, size_bytes: int) -> None:
+        self.hash_of_keys += keys_hash
+        self._size += size_bytes
+        self._index.add_all([kv.key for kv in kvs])
+        parts = self._live.parts
         for kv in kvs:
-            self._live[kv.key] = kv
-            self.hash_of_keys += hash_of(kv)
-            self._size += size_of_key(kv)
-            self.holdings.add_key(kv)
+            key = kv.key
+            parts[hash(key) % PARTS][key] = kv
+            if kv.stamp is not None and kv.stamp.author:
+                self.holdings.add_key(kv)
             if kv.session:
-                self._owned.setdefault(kv.session, set()).add(kv.key)
+                self._owned.setdefault(kv.session, set()).add(key)
 
     def containers(self) -> Iterator[dict[Any, Any] | list[Any] | SortedList]:
         """Yields the containers that grow with the content, so that `ReplacedStates` can empty them in steps."""
@@ -502,11 +527,10 @@ class PastView:
         if keyspace.revision - self._revision > changes_max:
             return sum(1 for _ in self.scan(low, high))
         seen: set[bytes] = set()
-        batches = keyspace._history.batches
-        start = self._revision + 1 - keyspace._history.first_revision
+        history = keyspace._history
         # By index, as a slice might copy the whole history.
-        for position in range(start, len(batches)):
-            events = batches[position].events
+        for position in range(self._revision + 1 - history.first_revision, len(history)):
+            events = history.events_at(position)
             changes_max -= len(events)
             if changes_max < 0:
                 return sum(1 for _ in self.scan(low, high))

@@ -23,7 +23,7 @@ from collections.abc import Callable, Iterable, Iterator
 from functools import partial
 from itertools import islice, starmap
 from operator import itemgetter
-from typing import Any
+from typing import Annotated, Any
 
 import msgspec
 
@@ -104,7 +104,7 @@ class CounterRecord(msgspec.Struct, frozen=True, array_like=True):
     number: int
 
 
-class Change(msgspec.Struct, frozen=True, array_like=True):
+class Change(msgspec.Struct, frozen=True, gc=False, array_like=True):
     """An event: a put of `value`, with the owning session as `number`, or a delete (`value` None), with its cause."""
 
     key: bytes
@@ -114,13 +114,22 @@ class Change(msgspec.Struct, frozen=True, array_like=True):
     """Only in the first change of a revision, for all of them."""
 
 
-class DetailedChange(Change, frozen=True, array_like=True):
+class DetailedChange(Change, frozen=True, gc=False, array_like=True):
     """A put of a version with details, or the first change of a `ZnodeBatch`. Every change is decoded as this."""
 
     flags: int = 0
     lock_index: int = 0
     znode: Znode | None = None
     znode_steps: tuple[ZnodeStep, ...] | None = None
+
+
+class PlainPut(msgspec.Struct, frozen=True, gc=False, array_like=True, forbid_unknown_fields=True):
+    """A change that is a put without details. Frames with no other changes are also decoded as these."""
+
+    key: bytes
+    value: bytes
+    session: Annotated[int, msgspec.Meta(ge=0)]
+    stamp: Stamp | None = None
 
 
 class End(msgspec.Struct, frozen=True, array_like=True):
@@ -279,12 +288,11 @@ def _drains(writer: _Writer, size: int) -> Iterator[Part]:
 
 
 def _changes_of(batch: Batch) -> tuple[Change, ...]:
-    first, *others = batch.events
-    change = _change_of(first, batch.stamp)
+    change = _change_of(batch.events[0], batch.stamp)
     if batch.znode_steps is not None:
         detailed = DetailedChange(*msgspec.structs.astuple(change))
         change = msgspec.structs.replace(detailed, znode_steps=batch.znode_steps)
-    return (change, *map(_change_of, others))
+    return (change,) if len(batch.events) == 1 else (change, *map(_change_of, batch.events[1:]))
 
 
 def _change_of(event: Event, stamp: Stamp | None = None) -> Change:
@@ -373,6 +381,7 @@ _RECORDS: dict[Section, msgspec.msgpack.Decoder[Any]] = {
     Section.GAPS: msgspec.msgpack.Decoder(list[Gap]),
     Section.FOLDERS: msgspec.msgpack.Decoder(list[Folder]),
 }
+_plain_puts = msgspec.msgpack.Decoder(list[Annotated[list[PlainPut], msgspec.Meta(min_length=1)]])
 
 
 StateParts = tuple[Head, Keyspace, Sessions, Accounts, Archive]
@@ -415,8 +424,13 @@ class _Records:
 
     def of(self, *sections: Section) -> Iterator[Any]:
         """Yields the records of the next frames, up to the first one of another section."""
+        for section, body in self.frames(*sections):
+            yield from _RECORDS[section].decode(body)
+
+    def frames(self, *sections: Section) -> Iterator[tuple[Section, msgspec.Raw]]:
+        """Yields the next frames, not decoded, up to the first one of another section."""
         while self._next is not None and self._next[0] in sections:
-            yield from _RECORDS[self._next[0]].decode(self._next[1])
+            yield self._next
             self._next = next(self._frames, None)
 
     @property
@@ -473,8 +487,8 @@ class _Restoration:
             self._take_sessions(records.of(Section.SESSIONS)),
             self._take_results(records.of(Section.RESULTS)),
             self._take_counters(records.of(Section.COUNTERS)),
-            self._take_keys(records.of(Section.KEYS, Section.DETAILED_KEYS)),
-            self._take_changes(records.of(Section.CHANGES)),
+            self._take_keys(records.frames(Section.KEYS, Section.DETAILED_KEYS)),
+            self._take_changes(records.frames(Section.CHANGES)),
             self._take_accounts(records.of(Section.USERS)),
             self._take_accounts(records.of(Section.ROLES)),
             self._take_archive(records.of(Section.ARCHIVE)),
@@ -531,35 +545,62 @@ class _Restoration:
             self._keyspace.set_counter(last, record.number)
         return len(counters)
 
-    def _take_keys(self, records: Iterator[KeyValue]) -> int:
+    def _take_keys(self, frames: Iterator[tuple[Section, msgspec.Raw]]) -> int:
         last: bytes | None = None
-        while kvs := list(islice(records, FRAME_RECORDS_MAX)):
+        base = self._keyspace.base_revision
+        for section, body in frames:
+            kvs: list[KeyValue] = _RECORDS[section].decode(body)
             for kv in kvs:
-                _require(last is None or kv.key > last, "its keys are out of order")
-                _require(
-                    FIRST_REVISION
-                    < kv.create_revision
-                    <= kv.mod_revision
-                    <= self._keyspace.base_revision
+                if last is not None and kv.key <= last:
+                    raise _damage("its keys are out of order")
+                if not (
+                    FIRST_REVISION < kv.create_revision <= kv.mod_revision <= base
                     and kv.version >= 1
-                    and kv.session >= 0,
-                    "a key is out of bounds",
-                )
+                    and kv.session >= 0
+                ):
+                    raise _damage("a key is out of bounds")
                 last = kv.key
-            self._keyspace.load(list(map(self._shared, kvs)))
+            if section is Section.DETAILED_KEYS or self._existing is not None:
+                kvs = list(map(self._shared, kvs))
+            self._keyspace.load(kvs)
         return len(self._keyspace)
 
-    def _take_changes(self, records: Iterator[list[DetailedChange]]) -> int:
-        count = 0
-        for changes in records:
-            _require(bool(changes), "a revision has no changes")
-            stamp = changes[0].stamp
-            events = tuple(self._event(change, stamp) for change in changes)
-            if len(events) > 1:
-                _require(len({event.key for event in events}) == len(events), "a key changed twice")
-            self._keyspace.commit(events, stamp, changes[0].znode_steps)
-            count += 1
-        return count
+    def _take_changes(self, frames: Iterator[tuple[Section, msgspec.Raw]]) -> int:
+        for section, body in frames:
+            if not self._take_created(body):
+                for changes in _RECORDS[section].decode(body):
+                    self._take_revision(changes)
+        return self._keyspace.history_size
+
+    def _take_created(self, body: msgspec.Raw) -> bool:
+        """Takes a whole frame at once if its changes only create keys without details; returns whether it did."""
+        try:
+            frame = _plain_puts.decode(body)
+        except msgspec.ValidationError:
+            return False
+        if not self._keyspace.are_new([put.key for puts in frame for put in puts]):
+            return False
+        revisions: list[list[KeyValue]] = []
+        stamp = None
+        for revision, puts in enumerate(frame, self._keyspace.revision + 1):
+            if puts[0].stamp != stamp:  # Those of one entry share it.
+                stamp = puts[0].stamp
+            kvs = []
+            for put in puts:
+                kvs.append(KeyValue(put.key, put.value, revision, revision, 1, put.session, stamp))
+            revisions.append(kvs if self._existing is None else list(map(self._shared, kvs)))
+        self._keyspace.load_created(revisions)
+        return True
+
+    def _take_revision(self, changes: list[DetailedChange]) -> None:
+        _require(bool(changes), "a revision has no changes")
+        stamp = changes[0].stamp
+        if len(changes) == 1:
+            events: tuple[Event, ...] = (self._event(changes[0], stamp),)
+        else:
+            events = tuple([self._event(change, stamp) for change in changes])
+            _require(len({event.key for event in events}) == len(events), "a key changed twice")
+        self._keyspace.commit(events, stamp, changes[0].znode_steps)
 
     def _take_accounts(self, records: Iterator[User] | Iterator[Role]) -> int:
         count = 0

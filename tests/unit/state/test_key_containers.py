@@ -29,7 +29,7 @@ def test_the_garbage_collector_does_not_look_at_keys() -> None:
     random.Random(1).shuffle(shuffled)
     for key in shuffled:
         index.add(key)
-    index.extend(iter([b"/later/%08d" % number for number in range(5_000)]))
+    index.add_all([b"/later/%08d" % number for number in range(5_000)])
     for number in range(5_000):
         index.add(b"/later/%08d/" % number)
     for key in shuffled[:15_000]:
@@ -44,11 +44,11 @@ def test_the_garbage_collector_does_not_look_at_keys() -> None:
 
 def test_an_extended_index_counts_and_finds() -> None:
     index = KeyIndex()
-    index.extend(iter(keys(2_500)))
-    index.extend(iter([b"/last"]))
+    index.add_all(keys(2_500))
+    index.add_all([b"/last"])
     index._check()
     assert len(index) == 2_501
     assert index.bisect_left(b"/keys/00001234") == 1_234
-    index.extend(iter([b"/last/1"]))
+    index.add_all([b"/last/1"])
     assert index.bisect_left(b"/last/1") == 2_501
     assert list(index.irange(b"/keys/00002499")) == [b"/keys/00002499", b"/last", b"/last/1"]
