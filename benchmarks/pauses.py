@@ -26,12 +26,12 @@ sys.path.insert(0, str(Path(__file__).resolve().parent.parent))
 
 from coordinator.consensus.engine.engine import Engine
 from coordinator.consensus.interface import Role
-from coordinator.node.freed_memory import return_freed_memory
 from coordinator.node.member import MemberNode
 from coordinator.server.bootstrap import find_initial_cluster
 from coordinator.server.server import Server
 from coordinator.settings.core import Limits, Settings
 from coordinator.state.commands import Put, Txn, Write
+from coordinator.work.freed_memory import return_freed_memory
 
 PUTS_PER_TXN = 100
 CALLERS = 64

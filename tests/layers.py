@@ -47,14 +47,15 @@ PACKAGES = {
         "errors", "msgspec sortedcontainers xxhash", "time random os logging asyncio uuid secrets"
     ),
     "consensus.engine": allow(
-        "errors settings.core consensus metrics.measures", "msgspec zstandard structlog pysyncobj"
+        "errors settings.core consensus metrics.measures work.freed_memory",
+        "msgspec zstandard structlog pysyncobj",
     ),
     "consensus": allow(
         "errors settings.core certificates.files certificates.names certificates.revocation certificates.validity",
         "msgspec zstandard structlog xxhash",
     ),
     "node": allow(
-        "errors settings.core metrics.measures net.naming shares state consensus.interface",
+        "errors settings.core metrics.measures net.naming shares state consensus.interface work.freed_memory",
         "intervaltree msgspec structlog coordinator_client._shared.diagnosis.facts",
     ),
     "shares": allow("errors settings.core state", "msgspec structlog"),

@@ -31,7 +31,6 @@ from coordinator.node.channels.subscriber import Refuses, Subscriber
 from coordinator.node.compaction import LEAST_SHARE, Compaction
 from coordinator.node.examination import examine, vitals_of
 from coordinator.node.expiry import ExpiryPolicy, KeepNothing
-from coordinator.node.freed_memory import return_freed_memory
 from coordinator.node.integrity import Integrity
 from coordinator.node.interface import Alarm, MemberStatus
 from coordinator.node.isolation import Isolation
@@ -82,6 +81,7 @@ from coordinator.state.machine import NEEDS_VERSION_3, StateMachine, too_early
 from coordinator.state.model import SYSTEM, VERSION
 from coordinator.state.results import Outcome
 from coordinator.state.snapshot import Prepared
+from coordinator.work.freed_memory import return_freed_memory
 from coordinator_client._shared.diagnosis.facts import Examination, Vitals
 
 TIDY_STEPS = 500

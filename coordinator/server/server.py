@@ -37,7 +37,6 @@ from coordinator.net.grpc.front.users import Users
 from coordinator.net.grpc.grpc_aio import GrpcAioServer
 from coordinator.net.http.health import register_health
 from coordinator.net.naming import split_address
-from coordinator.node.freed_memory import return_freed_memory
 from coordinator.node.member import MemberNode
 from coordinator.schemas.prover import Prover
 from coordinator.server import readiness
@@ -50,6 +49,7 @@ from coordinator.server.open_files import fit_open_files
 from coordinator.server.tasks import Supervisor
 from coordinator.settings.core import Settings
 from coordinator.state.model import SYSTEM
+from coordinator.work.freed_memory import return_freed_memory
 from coordinator.work.stalls import StallMonitor
 from coordinator.work.workers import Workers
 
@@ -59,6 +59,9 @@ HAND_OVER_SHARE = 0.5
 
 ELECTIONS_AWAITED = 3
 """A node that starts waits for a leader for as long as this many elections may take. Then it serves clients anyway."""
+
+LAST_SNAPSHOT_S = 4.0
+"""How long a node that stops waits for a snapshot that shortens its next start. It is still a member meanwhile."""
 
 STOP_EXCESS_S = 10.0
 """A node that has not stopped this long after `drain_ms` is ended by force."""
@@ -336,6 +339,8 @@ class Server:
         await self._host.stop(ends_at - loop.time())
         if self._following is not None:
             self._following.cancel()
+        if self._serving and not self._failed.done():
+            await self._engine.prepare_restart(LAST_SNAPSHOT_S)
         await self.node.stop()
         self._workers.close()
         await self._audit.close()

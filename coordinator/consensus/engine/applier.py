@@ -21,6 +21,8 @@ class Applier:
         self._application = application
         self._slice_s = slice_s
         self._more = more
+        self.size_bytes = 0
+        """The size of all entries that this process has applied."""
 
     def apply_committed(self) -> None:
         """Applies entries for one time slice. Raises FatalError if the application raises."""
@@ -44,6 +46,7 @@ class Applier:
             raise FatalError(f"committed entry {index} is not in the log")
         # The index moves first, so that this entry is never applied twice, whatever happens below.
         self._core.applied_index = index
+        self.size_bytes += len(entry.content)
         if entry.content[:1] not in APPLICATION_KINDS:
             return
         try:

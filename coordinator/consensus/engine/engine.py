@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import logging
 import math
 from collections.abc import Callable
@@ -216,6 +217,13 @@ class Engine:
         if (writing := replica.log_compaction.begin()) is not None:
             await asyncio.wait([writing])
         return replica.log_compaction.newest_index
+
+    async def prepare_restart(self, timeout_s: float) -> None:
+        """Takes a snapshot if that shortens the next start; `stop` cancels one that is not complete in time."""
+        if self._running is not None:
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout(timeout_s):
+                    await self._running.log_compaction.prepare_restart()
 
     @property
     def replica(self) -> Replica:

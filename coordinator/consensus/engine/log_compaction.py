@@ -3,6 +3,9 @@
 A snapshot costs time in proportion to the state. So the next one is due only when the journal is as large as the last
 one was before compression: then a write costs the same for ten keys as for a million. Memory holds only the last part
 of such a journal. A follower that needs more gets a snapshot, which is taken for it if the newest one is too old.
+
+A restart applies entries several times slower than it loads a snapshot. So a member that has time, or that stops, takes
+one early if a restart would have much to apply.
 """
 
 from __future__ import annotations
@@ -15,6 +18,7 @@ from concurrent.futures import ThreadPoolExecutor
 from time import perf_counter
 from typing import ParamSpec, TypeVar
 
+from coordinator.consensus.engine.applier import Applier
 from coordinator.consensus.engine.core import Core
 from coordinator.consensus.interface import Application, Capture, Rewrite
 from coordinator.consensus.journal import Journal
@@ -23,6 +27,8 @@ from coordinator.consensus.settings import EngineSettings
 from coordinator.consensus.snapshots import Description, Snapshot, SnapshotStore, SnapshotWriter
 from coordinator.errors import FatalError, RequestError, Status
 from coordinator.metrics.measures import Histogram
+from coordinator.settings.core import KIB, MIB
+from coordinator.work.freed_memory import return_freed_memory
 
 _log = logging.getLogger(__name__)
 _FULL = (errno.ENOSPC, errno.EDQUOT)
@@ -34,6 +40,15 @@ RETRY_S = 10.0
 """Pause before another snapshot for a follower when there was no room for the last one."""
 OPEN_ATTEMPTS_MAX = 3
 """A snapshot that is being written may be too old, and the next one may fail."""
+EARLY_STATE_SHARE = 1 / 3
+EARLY_JOURNAL_SHARE = 1 / 16
+"""An early snapshot must replace entries of these shares of the last snapshot and of `journal_size_bytes_max`."""
+QUIET_S = 1.0
+QUIET_SIZE_BYTES = 64 * KIB
+"""A member has time when it has applied less than this size for this long."""
+RETAINED_SHARE = 1 / 4
+RETAINED_SHARE_QUIET = 1 / 64
+"""Shares of `journal_size_bytes_max` that stay after a snapshot; the second if no member is behind or likely to be."""
 
 
 def _add(writer: SnapshotWriter, encode: Callable[[], bytes]) -> int:
@@ -85,8 +100,11 @@ class LogCompaction:
         store: SnapshotStore,
         history: ConfigurationHistory,
         application: Application,
+        applier: Applier,
         durations: Histogram,
         *,
+        settled: Callable[[], bool],
+        all_current: Callable[[], bool],
         in_use: Callable[[], Sequence[Snapshot]],
         first_index_needed: Callable[[], int | None],
         changed: Callable[[], None],
@@ -94,6 +112,8 @@ class LogCompaction:
     ) -> None:
         """`durations`: of writing snapshots. `in_use` returns the snapshots that are being sent to followers.
 
+        `settled` returns whether there is a leader, and this member has applied all of its log. `all_current`: whether
+        the other members have that log too, as far as this one can tell.
         `first_index_needed`: of the entries that these followers will need; None: they need none.
         `changed` is called when the journal was shortened, `failed` when a snapshot can't be written.
         """
@@ -102,6 +122,9 @@ class LogCompaction:
         self._journal = journal
         self._store = store
         self._application = application
+        self._applier = applier
+        self._settled = settled
+        self._all_current = all_current
         self._durations = durations
         self._changed = changed
         self._failed = failed
@@ -116,6 +139,12 @@ class LogCompaction:
         """Smallest size of the journal since the last snapshot."""
         self._content_size = 0
         """Size of the newest snapshot before compression."""
+        self._saved_size = 0
+        """`Applier.size_bytes` when the last snapshot was begun or received."""
+        self._quiet_at = 0.0
+        """When this member has time, unless `Applier.size_bytes` or the term go beyond the next two values."""
+        self._quiet_size_max = 0
+        self._quiet_term = 0
         self._retry_at = 0.0
         self._writing: asyncio.Task[None] | None = None
         self._writing_index = 0
@@ -131,8 +160,17 @@ class LogCompaction:
         """The size of the journal at which the next snapshot is due."""
         return max(self._settings.journal_size_bytes_max, self._content_size)
 
+    @property
+    def shortens_restart(self) -> bool:
+        """Whether a snapshot now would take less time than it saves a restart."""
+        unsaved = self._applier.size_bytes - self._saved_size
+        return (
+            unsaved >= EARLY_JOURNAL_SHARE * self._settings.journal_size_bytes_max
+            and unsaved >= EARLY_STATE_SHARE * self._content_size
+        )
+
     def tick(self) -> None:
-        """Starts a snapshot if the journal has grown beyond its limit, and frees memory of old entries."""
+        """Starts a snapshot if one is due, and frees memory of old entries."""
         if self._journal.memory_size_bytes > self._settings.journal_size_bytes_max:
             self._free_entries()
         size = self._journal.size_bytes
@@ -141,6 +179,18 @@ class LogCompaction:
         # A journal that stays large after a snapshot must grow before the next one.
         if size > limit and size > self._size_floor + limit // 4:
             self.begin()
+        elif self.shortens_restart and self._has_time():
+            self.begin(quiet=True)
+
+    def _has_time(self) -> bool:
+        """Returns whether writes have paused, and not because the cluster is in trouble."""
+        core, applied = self._core, self._applier.size_bytes
+        if applied <= self._quiet_size_max and core.term == self._quiet_term:
+            return core.now() >= self._quiet_at and self._settled()
+        # Until the election timeout, a leader that hangs looks like one without writes.
+        self._quiet_at = core.now() + max(QUIET_S, self._settings.election_timeout_ms_max / 1_000)
+        self._quiet_size_max, self._quiet_term = applied + QUIET_SIZE_BYTES, core.term
+        return False
 
     def free_recovered(self) -> None:
         """Drops most of the log from memory after a start; on disk it may be as large as the state."""
@@ -154,9 +204,13 @@ class LogCompaction:
             stop = entry.index + 1
         journal.forget_before(min(stop, self._core.applied_index))
 
-    def begin(self) -> asyncio.Task[None] | None:
-        """Starts a snapshot of the current state, unless one is running. Returns its task; None: nothing is new."""
+    def begin(self, *, quiet: bool = False) -> asyncio.Task[None] | None:
+        """Starts a snapshot of the current state, unless one is running. Returns its task; None: nothing is new.
+
+        `quiet`: few writes are expected, so that the memory of the log is given up afterwards.
+        """
         if self._writing is None and not self._cancelled:
+            self._saved_size = self._applier.size_bytes
             index = self._core.applied_index
             if index <= max(self.newest_index, 1):
                 return None
@@ -164,9 +218,16 @@ class LogCompaction:
             capture = self._application.capture()
             self._writing_index = index
             self._writing = asyncio.get_running_loop().create_task(
-                self._write(description, capture)
+                self._write(description, capture, quiet)
             )
         return self._writing
+
+    async def prepare_restart(self) -> None:
+        """Waits for the snapshot that is being written, and takes another one if that shortens a restart."""
+        if self._writing is not None:
+            await asyncio.wait([self._writing])
+        if self.shortens_restart and (writing := self.begin()) is not None:
+            await asyncio.wait([writing])
 
     async def open(self) -> HeldSnapshot:
         """Returns a snapshot of the current state or a later one; its file stays until closed. Raises RequestError."""
@@ -204,6 +265,7 @@ class LogCompaction:
         """Called when a snapshot from the leader is on disk."""
         if snapshot.index > self.newest_index:
             self.newest = snapshot
+            self._saved_size = self._applier.size_bytes
 
     async def stop(self) -> None:
         """Cancels the snapshot that is being written."""
@@ -212,7 +274,7 @@ class LogCompaction:
             await asyncio.wait([self._writing])
         self._thread.shutdown(wait=False)
 
-    async def _write(self, description: Description, capture: Capture) -> None:
+    async def _write(self, description: Description, capture: Capture, quiet: bool) -> None:
         began = perf_counter()
         try:
             snapshot = await self._write_slices(description, capture)
@@ -222,10 +284,13 @@ class LogCompaction:
             if snapshot.index >= self.newest_index:
                 self.newest = snapshot
                 self._history.snapshot_taken(snapshot.index)
-                await self._shorten_journal(snapshot.index)
+                share = RETAINED_SHARE_QUIET if quiet and self._all_current() else RETAINED_SHARE
+                await self._shorten_journal(snapshot.index, share)
             in_use = [sent.name for sent in self._in_use()]
             in_use += [held.snapshot.name for held in self._held]
             await self._on_thread(self._store.remove_older, snapshot, in_use)
+            if quiet and self._content_size > MIB:
+                await self._on_thread(return_freed_memory)
         except Exception as error:
             if isinstance(error, OSError) and error.errno in _FULL:
                 # The journal still has all entries. The next attempt follows when it has grown further.
@@ -280,11 +345,11 @@ class LogCompaction:
         """The size of entries in memory up to which a follower that receives a snapshot finds those after it."""
         return max(4 * self._settings.journal_size_bytes_max, self._content_size)
 
-    async def _shorten_journal(self, index: int) -> None:
+    async def _shorten_journal(self, index: int, retained_share: float) -> None:
         """Keeps the snapshot's last entry and some before it, for followers that are slightly behind."""
         journal = self._journal
         first = journal.first_index
-        budget = self._settings.journal_size_bytes_max // 4
+        budget = retained_share * self._settings.journal_size_bytes_max
         keep = index
         needed = self._first_index_needed()
         if (

@@ -134,7 +134,10 @@ class Replica:
             self.storage.snapshots,
             self.history,
             self.application,
+            self.applier,
             self.measures.snapshot_write,
+            settled=lambda: core.applied_index == core.last_index and self.elections.has_leader(),
+            all_current=self._all_current,
             in_use=lambda: self.sender.in_use,
             first_index_needed=lambda: self.sender.first_index_needed,
             changed=self.scheduler.request_pass,
@@ -350,6 +353,16 @@ class Replica:
         self.replication.set_members(peer.id for peer in self.members if peer.id != this)
         self._update_transport()
         self.application.members_changed(self.members)
+
+    def _all_current(self) -> bool:
+        """Returns whether all other members are connected, and if this one leads, have its whole log."""
+        core = self.core
+        return all(
+            self.transport.connected(peer.id)
+            and (not core.leading or core.match_index(peer.id) >= core.commit_index)
+            for peer in self.members
+            if peer.id != core.this
+        )
 
     @property
     def _committed_members(self) -> MemberSet:
