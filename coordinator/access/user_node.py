@@ -535,6 +535,9 @@ class UserNode:
 
     # --- what everybody may know ------------------------------------------------------------------------
 
+    async def leadership_change(self) -> None:
+        await self._node.leadership_change()
+
     @property
     def limits(self) -> Limits:
         return self._node.limits

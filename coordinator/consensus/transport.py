@@ -37,6 +37,8 @@ _log = logging.getLogger(__name__)
 UNIDENTIFIED_MAX = 64
 """Number of connections without a `Hello` yet; more are closed at once."""
 
+CHECKS_PER_SILENCE = 5
+"""How often connections are checked, and idle ones get a `Ping`, in the time after which a silent one is closed."""
 RENEW_S = 1.0
 """How often the certificate files are checked for changes."""
 
@@ -274,22 +276,26 @@ class TcpTransport:
     async def _keep_alive(self) -> None:
         """Closes silent connections, and sends `Ping` over idle ones."""
         loop = asyncio.get_running_loop()
-        period = self.settings.heartbeat_ms / 1_000
         silence_max = self.settings.silence_ms_max / 1_000
+        period = silence_max / CHECKS_PER_SILENCE
         ping = encode_frame(Ping())
         last_check = loop.time()
+        pause = period
         while True:
-            await asyncio.sleep(period)
+            await asyncio.sleep(pause)
             now = loop.time()
             # If this process was paused, received data may not have been read yet.
             late = now - last_check > silence_max / 2
-            last_check = now
+            last_check, pause = now, period
             for connection in list(self._open.values()):
-                if not late and now - connection.last_received > silence_max:
+                left = connection.last_received + silence_max - now
+                if not late and left < 0:
                     self.note_refusal(connection, "nothing was heard from it for too long")
                     connection.abort()
-                elif now - connection.last_sent >= 2 * period:
+                    continue
+                if now - connection.last_sent >= period / 2:
                     connection.send(ping)
+                pause = min(pause, max(left, period / 4))
 
     async def _renew(self, tls: PeerTls) -> None:
         """Takes changed certificates into use, until it is cancelled."""

@@ -295,6 +295,10 @@ class Node(Protocol):
         """Freezes the applied state, to be downloaded in another format than our own. Raises RequestError."""
         ...
 
+    async def leadership_change(self) -> None:
+        """Waits until the term, the leader or the role of this member changes."""
+        ...
+
     def on_accounts_change(self, callback: Callable[[], None]) -> None:
         """Calls a function after each change of users, roles, or whether they are used."""
         ...

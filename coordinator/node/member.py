@@ -90,6 +90,9 @@ TIDY_STEPS = 500
 TURNS_PER_RETURN = 4
 """Turns after which the memory that they freed of a replaced state is returned to the system."""
 
+CHECKS_BEFORE_REST = 20
+"""After this many regular checks without anything to do, all but one in this many are left out."""
+
 OWN_TIMEOUT_S = 10.0
 """The time limit of proposals that no client asked for."""
 
@@ -147,6 +150,7 @@ class MemberNode:
         self._stopping = False
         self._failed = False
         self.leader_changes = 0
+        self._leadership_changed = asyncio.Event()
         self._isolation = Isolation(timing.election_timeout_ms_max)
         self.cut_off = self._isolation.cut_off
         self._accounts_callbacks: list[Callable[[], None]] = []
@@ -159,6 +163,10 @@ class MemberNode:
         self._check_due = 0.0
         self._recovered_index = sys.maxsize
         """Entries up to this one were on disk at the start, so what they change is no news."""
+        self._idle_checks = 0
+        self._checked_revision = 0
+        self.resting = False
+        """Whether this member has no sessions and has had no writes for a while, so that it rarely checks anything."""
         self._consensus: Consensus
         self._barriers: Barriers
         self._proposals: Proposals
@@ -243,6 +251,7 @@ class MemberNode:
 
     def _offer_own(self, command: Command) -> asyncio.Future[Outcome]:
         """Proposes a command that no client asked for."""
+        self._wake()
         return self._proposals.offer(command, self._loop.time() + OWN_TIMEOUT_S)
 
     def _refuses_growth(self) -> str:
@@ -295,6 +304,7 @@ class MemberNode:
         """Stops this member. Idempotent."""
         if self._timer is not None:
             self._timer.cancel()
+        self.resting = False
         self.give_up()
         self._isolation.stop()
         self._scrubbing.stop()
@@ -307,9 +317,14 @@ class MemberNode:
         """Checks deadlines, the limits of history, digests, and whether memory can be freed."""
         period_s = self.timing.session_check_ms / 1000
         now = self._loop.time()
+        delay_s = max(0.0, now - self._check_due)
         if self._check_due:
-            self.measures.loop_delay.observe(max(0.0, now - self._check_due))
-        self._check_due = now + period_s
+            self.measures.loop_delay.observe(delay_s)
+        busy = delay_s > period_s / 2 or self._has_work()
+        self._idle_checks = 0 if busy else self._idle_checks + 1
+        self._checked_revision = self.state.revision
+        self.resting = self._idle_checks >= CHECKS_BEFORE_REST
+        self._check_due = now + period_s * (CHECKS_BEFORE_REST if self.resting else 1)
         self._timer = self._loop.call_at(self._check_due, self._check_regularly)
         self._proposals.expire(now)
         self._expirer.check()
@@ -322,6 +337,29 @@ class MemberNode:
         self._state_version.check(now)
         if self.state.untidy:
             self._schedule_tidy()  # A capture or scrub may have ended, which kept memory from being freed.
+        if self.resting and self._has_work():
+            self._wake()
+
+    def _has_work(self) -> bool:
+        """Returns whether anything depends on frequent checks. What can make this true must call `_wake`."""
+        state = self.state
+        return bool(
+            state.session_count
+            or state.revision != self._checked_revision
+            or self._proposals.open_count
+            or self._znode_sweeps.under_way
+            or self._unused_counters.under_way
+            or self.shares.quotas.measuring
+        )
+
+    def _wake(self) -> None:
+        """Ends a rest."""
+        if self.resting:
+            assert self._timer is not None
+            self._timer.cancel()
+            self.resting, self._idle_checks = False, 0
+            self._check_due = self._loop.time() + self.timing.session_check_ms / 1000
+            self._timer = self._loop.call_at(self._check_due, self._check_regularly)
 
     # --- Node ---------------------------------------------------------------------------------------
 
@@ -387,6 +425,8 @@ class MemberNode:
     def offer(
         self, command: Command, deadline: float, denied: Callable[[], RequestError] | None = None
     ) -> asyncio.Future[Outcome]:
+        if self.resting:
+            self._wake()
         try:
             self._raised_alarms.admit(command)
             self._space.admit(command)
@@ -497,6 +537,9 @@ class MemberNode:
     def export(self) -> AbstractAsyncContextManager[StateExport]:
         return self._snapshot_downloads.export()
 
+    async def leadership_change(self) -> None:
+        await self._leadership_changed.wait()
+
     def on_accounts_change(self, callback: Callable[[], None]) -> None:
         self._accounts_callbacks.append(callback)
 
@@ -548,6 +591,8 @@ class MemberNode:
         applied = self.state.apply(entry)
         if self.state.version != version:
             self._log_format(version, index)
+        if self.resting:
+            self._wake()
         if self.state.accounts.revision != accounts:
             self._accounts_changed()
         if applied.elected is not None:
@@ -608,6 +653,7 @@ class MemberNode:
         version = self.state.version
         self.state.restore(prepared)
         self._log_format(version, index)
+        self._wake()
         self._snapshot_downloads.note(index)
         self._schedule_tidy()
         self._expirer.state_replaced()
@@ -632,6 +678,9 @@ class MemberNode:
         self._proposals.leadership_changed(status)
         self._keep_alives.leadership_changed()
         self._administration.leadership_changed()
+        self._leadership_changed.set()
+        self._leadership_changed.clear()
+        self._wake()
         self._state_version.ask_soon()
 
     def members_changed(self, members: tuple[Peer, ...]) -> None:

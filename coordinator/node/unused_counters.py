@@ -30,6 +30,15 @@ class UnusedCounters:
         self._after: bytes | None = None
         self._next_at = 0.0
 
+    @property
+    def under_way(self) -> bool:
+        """Whether this member leads, and a pass has further pages."""
+        return (
+            self._after is not None
+            and self._state.sequence_parent_count > self._crowded
+            and self._consensus.status.role is Role.LEADER
+        )
+
     def check(self, now: float) -> None:
         """Proposes to free the unused counters of the next page, if this member leads and that is due."""
         state = self._state

@@ -27,6 +27,11 @@ class ZnodeSweeps:
         self._next_at: float | None = None
         self._checked = b""
 
+    @property
+    def under_way(self) -> bool:
+        """Whether a sweep has further pages."""
+        return bool(self._checked)
+
     def check(self, now: float) -> None:
         """Looks at the next page if this member leads and a sweep is due."""
         if self._next_at is None:

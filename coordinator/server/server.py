@@ -53,7 +53,10 @@ from coordinator.work.freed_memory import return_freed_memory
 from coordinator.work.stalls import StallMonitor
 from coordinator.work.workers import Workers
 
-HEALTH_PERIOD_S = 0.1
+FREEZE_CHECK_S = 0.1
+FREEZE_CHECK_RESTING_S = 1.0
+"""How often the garbage collector is told of new keys and watches."""
+
 HAND_OVER_SHARE = 0.5
 """The share of `drain_ms` in which a leader that stops tries to transfer its leadership."""
 
@@ -136,7 +139,7 @@ class Server:
         limits, timing = settings.limits, settings.timing
         self._measures = Measures()
         self._workers = Workers()
-        self._stalls = StallMonitor(self._measures)
+        self._stalls = StallMonitor(self._measures, lambda: self.node.resting)
         advertised = settings.address_for_clients(initial.this.address)
         self.node = MemberNode(
             initial.this,
@@ -197,6 +200,7 @@ class Server:
         self._following: asyncio.Task[None] | None = None
         self._health = Supervisor(self.node)
         self._health.task("health", self._watch_health)
+        self._health.task("garbage collection", self._freeze_objects)
         system = self._gate.node_of(SYSTEM)
         if settings.auth_from_start:
             self._health.task("authentication", partial(turn_authentication_on, system))
@@ -294,12 +298,17 @@ class Server:
         """Keeps the gRPC health service current: this node is serving while it knows a leader."""
         known = None
         while True:
-            self._gc_freezer.update(self.node.state.key_count, self.node.watch_count)
             leader = self.node.consensus_status.leader is not None
-            if leader != known:
+            if leader == known:
+                await self.node.leadership_change()
+            else:
                 known = leader
                 await self._grpc.set_serving(leader)
-            await asyncio.sleep(HEALTH_PERIOD_S)
+
+    async def _freeze_objects(self) -> None:
+        while True:
+            self._gc_freezer.update(self.node.state.key_count, self.node.watch_count)
+            await asyncio.sleep(FREEZE_CHECK_RESTING_S if self.node.resting else FREEZE_CHECK_S)
 
     async def _follow(self) -> None:
         """Keeps the catalog current. If that fails, the node stops, as the catalog would become outdated."""

@@ -16,8 +16,6 @@ from coordinator.node.interface import Node
 PAUSE_S_MIN = 0.1
 PAUSE_S_MAX = 5.0
 """The pause before a task starts again doubles between these, until the task has run for the longer one."""
-ROLE_CHECK_S = 0.1
-"""How soon the tasks of the leader start and stop after an election."""
 STOP_S = 1.0
 """How long a cancelled task may take to end."""
 
@@ -105,11 +103,11 @@ class Supervisor:
         """Runs a task once for each term in which this member leads."""
         while True:
             while (term := self._term_led()) is None:
-                await asyncio.sleep(ROLE_CHECK_S)
+                await self._node.leadership_change()
             running = asyncio.ensure_future(run())
             try:
                 while self._term_led() == term:
-                    await asyncio.sleep(ROLE_CHECK_S)
+                    await self._node.leadership_change()
             finally:
                 running.cancel()
                 await asyncio.wait({running})

@@ -95,6 +95,11 @@ class QuotaTable:
                 self._define(kv.key, kv)
         self.measure()
 
+    @property
+    def measuring(self) -> bool:
+        """Whether `measure` has something to do."""
+        return bool(self._unmeasured)
+
     def measure(self) -> None:
         """Measures a page of the keys that existed before their quota. To be called regularly."""
         left = PAGE_KEYS

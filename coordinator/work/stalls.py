@@ -9,7 +9,7 @@ import asyncio
 import sys
 import threading
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from types import FrameType
 
 import structlog
@@ -19,6 +19,9 @@ from coordinator.metrics.measures import Measures
 STALL_S = 0.1
 """A longer delay is a stall."""
 PERIOD_S = 0.05
+RESTING_PERIOD_S = 0.5
+RESTING_SHARE = 0.05
+"""The period while the node rests and uses less than this share of a core. Stalls shorter than it may be missed."""
 LOG_PAUSE_S = 10.0
 """After a line in the log, only a stall of twice the length gets another one for this time."""
 FRAMES_MAX = 6
@@ -30,11 +33,15 @@ log = structlog.get_logger()
 class StallMonitor:
     """Watches the event loop on which it is started."""
 
-    def __init__(self, measures: Measures) -> None:
+    def __init__(self, measures: Measures, resting: Callable[[], bool] = lambda: False) -> None:
         self._measures = measures
+        self._resting = resting
         self._stopped = threading.Event()
         self._timer: asyncio.TimerHandle | None = None
         self._ticks = 0
+        self._period_s = PERIOD_S
+        self._due_at = 0.0
+        """When the timer is due, by the clock of the thread."""
         self._sample = (-1, "")
         """Where the loop was during a stall, and the tick before that."""
         self._logged_at = self._logged_s = 0.0
@@ -52,16 +59,19 @@ class StallMonitor:
             self._timer.cancel()
 
     def _wait(self, loop: asyncio.AbstractEventLoop) -> None:
-        due_at = loop.time() + PERIOD_S
+        due_at = loop.time() + self._period_s
+        self._due_at = time.monotonic() + self._period_s
         self._timer = loop.call_at(due_at, self._tick, loop, due_at, time.thread_time())
 
     def _tick(self, loop: asyncio.AbstractEventLoop, due_at: float, used_before_s: float) -> None:
-        now = loop.time()
+        now, used_s = loop.time(), time.thread_time() - used_before_s
         if (delay_s := now - due_at) > STALL_S:
             self._measures.loop_stalls += 1
             if now > self._logged_at + LOG_PAUSE_S or delay_s > 2 * self._logged_s:
                 self._logged_at, self._logged_s = now, delay_s
-                self._report(delay_s, time.thread_time() - used_before_s)
+                self._report(delay_s, used_s)
+        idle = delay_s < PERIOD_S and used_s < RESTING_SHARE * self._period_s and self._resting()
+        self._period_s = RESTING_PERIOD_S if idle else PERIOD_S
         self._ticks += 1
         self._wait(loop)
 
@@ -75,13 +85,11 @@ class StallMonitor:
             log.info("the event loop stalled", cause=NOT_RUNNING, place=place, **figures)
 
     def _watch(self, watched: int) -> None:
-        seen = -1
-        while not self._stopped.wait(PERIOD_S):
+        while not self._stopped.wait(max(self._due_at - time.monotonic(), 0.0) + PERIOD_S):
             ticks = self._ticks
-            if ticks == seen:
+            if time.monotonic() > self._due_at + PERIOD_S / 2:
                 places = list(_places(sys._current_frames().get(watched)))
                 self._sample = ticks, " < ".join(places[:FRAMES_MAX])
-            seen = ticks
 
 
 def _places(frame: FrameType | None) -> Iterator[str]:

@@ -101,12 +101,15 @@ class Replica:
     def _make_follower_parts(self) -> None:
         """Creates what every member needs."""
         settings, core, journal, send = self.settings, self.core, self.journal, self.transport.send
+        election_s = settings.election_timeout_ms_min / 1_000
+        # Longer than the period of heartbeats, so that these are the only thing that wakes an idle follower.
+        rest_s = min(1.5 * settings.heartbeat_ms / 1_000, election_s / 4)
         self.scheduler = Scheduler(
             self._run_pass,
             wait_s=lambda: core.due_at - core.now(),
             again_s=settings.tick_ms / 1_000,
-            rest_s=min(settings.heartbeat_ms / 1_000, settings.election_timeout_ms_min / 6_000),
-            stalled_s=settings.election_timeout_ms_min / 2_000,
+            rest_s=rest_s,
+            stalled_s=max(election_s / 2, rest_s + election_s / 3),
             stalled=self._note_stall,
             failed=self.failed,
         )

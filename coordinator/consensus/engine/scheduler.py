@@ -7,6 +7,8 @@ from collections.abc import Callable
 
 GRAIN_S = 0.002
 """Shortest timer. Timers of the loop may fire a little early, which must not lead to ever shorter ones."""
+EARLY_S = 0.001
+"""How early they may fire. Timers are set later by this much, or most deadlines would take two of them."""
 
 
 class Scheduler:
@@ -76,14 +78,16 @@ class Scheduler:
             self._last_pass = now
             self._run_pass()
             left_s = self._left_s(now)
-            self._set_timer(now + (max(left_s, GRAIN_S) if left_s > 0 else self._again_s))
+            self._set_timer(now + (max(left_s + EARLY_S, GRAIN_S) if left_s > 0 else self._again_s))
         except Exception as error:
             self.stop()
             self._failed(error)
 
     def _set_timer(self, at: float) -> None:
-        """Sets the timer, unless it is set for an earlier time: then it is set again when it fires."""
-        if not self._running or (self._timer is not None and self._timer_at <= at):
+        """Sets the timer, unless it is set for a slightly earlier time: then it is set again when it fires."""
+        if not self._running:
+            return
+        if self._timer is not None and 0 <= at - self._timer_at < self._rest_s / 2:
             return
         assert self._loop is not None
         if self._timer is not None:
@@ -100,6 +104,6 @@ class Scheduler:
         now = self._loop.time()
         left_s = self._left_s(now)
         if left_s > 0:
-            self._set_timer(now + max(left_s, GRAIN_S))
+            self._set_timer(now + max(left_s + EARLY_S, GRAIN_S))
         else:
             self.request_pass()
