@@ -29,9 +29,9 @@ EXIT_USAGE = 2
 SWITCH_INTERVAL_S = 0.0005
 """How long a thread that encodes a snapshot may block the event loop: a tenth of Python's default."""
 
-UNUSED_EXTRAS = ("cryptography", "rich")
-"""PySyncObj and structlog import these if they can, for their own encryption and tracebacks. A node uses neither
-feature; with TLS, it imports cryptography later.
+UNUSED_EXTRAS = ("colorama", "cryptography", "greenlet", "rich")
+"""PySyncObj and structlog import these if they can, for features of their own that a node does not use. With TLS, it
+imports cryptography later.
 """
 
 COMMANDS = {

@@ -6,8 +6,6 @@ import asyncio
 import os
 import socket
 
-import grpc
-import grpc.aio
 from grpc_health.v1 import health_pb2
 
 from coordinator.catalog.check_definitions import GrpcTarget
@@ -16,8 +14,8 @@ from coordinator.net.outbound.resolver import EXHAUSTED, Address
 METHOD = "/grpc.health.v1.Health/Check"
 RESPONSE_BYTES_MAX = 64 * 1024
 NO_HEALTH_STATUS = {
-    grpc.StatusCode.UNIMPLEMENTED: "the server has no health service",
-    grpc.StatusCode.NOT_FOUND: "the server does not know the service",
+    "UNIMPLEMENTED": "the server has no health service",
+    "NOT_FOUND": "the server does not know the service",
 }
 
 
@@ -36,6 +34,8 @@ def _options(authority: str, timeout_s: float) -> list[tuple[str, str | int]]:
 
 async def probe_grpc(target: GrpcTarget, address: Address, timeout_s: float) -> str | None:
     """Runs the check once; returns why it failed, or None if it passed. Raises OSError if it can't connect."""
+    import grpc.aio  # It takes 9 MiB, and most nodes run no such check.
+
     # The address that was found to be allowed; the name may have another one by now.
     server = f"{'ipv6' if address.family == socket.AF_INET6 else 'ipv4'}:{address}"
     host = f"[{target.host}]" if ":" in target.host else target.host
@@ -59,7 +59,7 @@ async def probe_grpc(target: GrpcTarget, address: Address, timeout_s: float) -> 
                     raise OSError(number, os.strerror(number)) from error
             # The text before the address only says what gRPC tried.
             raise ConnectionError((error.details() or "").rpartition(f"{address}: ")[2]) from error
-        return NO_HEALTH_STATUS.get(error.code(), f"{error.code().name}: {error.details()}")
+        return NO_HEALTH_STATUS.get(error.code().name, f"{error.code().name}: {error.details()}")
     finally:
         closing = asyncio.ensure_future(channel.close(None))
         await asyncio.shield(closing)

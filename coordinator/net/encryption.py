@@ -8,14 +8,16 @@ import ssl
 from collections.abc import Callable, Sequence
 from functools import lru_cache
 from pathlib import Path
-from typing import NamedTuple
+from typing import TYPE_CHECKING, NamedTuple
 
-import grpc
 import structlog
 
 from coordinator.certificates.files import Renewable, load_authorities, load_certificate
 from coordinator.certificates.revocation import Revocations, read_revocations
 from coordinator.certificates.validity import Validity
+
+if TYPE_CHECKING:
+    import grpc
 
 ALPN_HTTP1 = "http/1.1"
 ALPN = ("h2", ALPN_HTTP1)
@@ -140,6 +142,8 @@ class Encryption:
 
     def credentials(self) -> grpc.ServerCredentials:
         """Returns the same for grpcio's server."""
+        import grpc
+
         seen = self.renewals
 
         def renewed() -> grpc.ServerCertificateConfiguration | None:
@@ -155,6 +159,8 @@ class Encryption:
         )
 
     def _configuration(self) -> grpc.ServerCertificateConfiguration:
+        import grpc
+
         authorities = self._client_authorities
         return grpc.ssl_server_certificate_configuration(
             [(_read_pem(self._key), _read_pem(self._certificate))],

@@ -12,10 +12,8 @@ import hashlib
 import itertools
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
-import grpc
-import grpc.aio
 import structlog
 
 from coordinator.consensus.folder import Identity, read_identity
@@ -23,17 +21,18 @@ from coordinator.consensus.interface import Peer
 from coordinator.errors import ConfigError, NotYet
 from coordinator.settings.core import Member, Settings
 from coordinator.settings.fields import addresses, parse_address
-from coordinator_client._shared.tls import Secured, Tls, explain, secured
 from coordinator_client.errors import InvalidArgument
 from coordinator_client.pb import cluster_pb2
 
+# Only a node that joins needs grpcio, which takes 9 MiB. So the functions for that import it.
+if TYPE_CHECKING:
+    import grpc.aio
+
+    from coordinator_client._shared.tls import Secured
+
 ASK_TIMEOUT_S = 5.0
 PAUSE_S = 0.3
-_REFUSALS = (
-    grpc.StatusCode.FAILED_PRECONDITION,
-    grpc.StatusCode.INVALID_ARGUMENT,
-    grpc.StatusCode.UNAUTHENTICATED,
-)
+_REFUSALS = ("FAILED_PRECONDITION", "INVALID_ARGUMENT", "UNAUTHENTICATED")
 """Trying again would not help."""
 
 log = structlog.get_logger()
@@ -176,6 +175,8 @@ async def join(settings: Settings) -> InitialCluster:
 
 def _secured(settings: Settings) -> Secured | None:
     """Returns the TLS settings for connections to other members; None if this node has no TLS. Raises ConfigError."""
+    from coordinator_client._shared.tls import Tls, secured
+
     if not settings.tls_cert_file:
         return None
     authorities = (
@@ -191,6 +192,8 @@ def _secured(settings: Settings) -> Secured | None:
 
 
 def _channel(address: str, encrypted: Secured | None) -> grpc.aio.Channel:
+    import grpc.aio
+
     if encrypted is None:
         return grpc.aio.insecure_channel(address)
     return grpc.aio.secure_channel(address, encrypted.credentials)
@@ -203,6 +206,10 @@ async def _ask(
 
     Raises ConfigError if the cluster refuses this node.
     """
+    import grpc.aio
+
+    from coordinator_client._shared.tls import explain
+
     async with _channel(address, encrypted) as channel:
         call: Any = channel.unary_unary(
             "/coordinator.v1.Cluster/Join",
@@ -222,7 +229,7 @@ async def _ask(
         )
     if code is grpc.StatusCode.UNIMPLEMENTED:
         raise ConfigError(f"join: the server at {address} is not a member of a Coordinator cluster")
-    if code in _REFUSALS:
+    if code.name in _REFUSALS:
         raise ConfigError(f"join: the cluster at {address} refuses: {message}")
     return message
 

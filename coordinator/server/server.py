@@ -13,6 +13,7 @@ import threading
 from collections.abc import Iterator, Sequence
 from functools import partial
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 import structlog
 
@@ -34,7 +35,6 @@ from coordinator.net.encryption import Encryption
 from coordinator.net.grpc.front.metrics import FrontCollector
 from coordinator.net.grpc.front.server import FrontServer
 from coordinator.net.grpc.front.users import Users
-from coordinator.net.grpc.grpc_aio import GrpcAioServer
 from coordinator.net.http.health import register_health
 from coordinator.net.naming import split_address
 from coordinator.node.member import MemberNode
@@ -52,6 +52,9 @@ from coordinator.state.model import SYSTEM
 from coordinator.work.freed_memory import return_freed_memory
 from coordinator.work.stalls import StallMonitor
 from coordinator.work.workers import Workers
+
+if TYPE_CHECKING:
+    from coordinator.net.grpc.grpc_aio import GrpcAioServer
 
 FREEZE_CHECK_S = 0.1
 FREEZE_CHECK_RESTING_S = 1.0
@@ -214,6 +217,8 @@ class Server:
         settings = self.settings
         services = [*native_services_for_users(self._gate), *self._host.services]
         if settings.grpc_host == "grpcio":
+            from coordinator.net.grpc.grpc_aio import GrpcAioServer  # grpcio takes 9 MiB.
+
             return GrpcAioServer(services, settings.limits, encryption=self._encryption)
         front = FrontServer(
             services,

@@ -89,7 +89,7 @@ from coordinator.cli import main
 uvloop.run = lambda serving: serving.close()
 main(standalone_mode=False)
 assert {"pysyncobj", "structlog"} <= sys.modules.keys()
-assert not {"cryptography", "rich"} & sys.modules.keys()
+assert not {"cryptography", "grpc", "rich", "yaml"} & sys.modules.keys()
 import cryptography.x509  # as with TLS
 """
     subprocess.run([sys.executable, "-c", program, *arguments(tmp_path)[3:]], check=True)

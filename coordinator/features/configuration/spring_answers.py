@@ -10,8 +10,6 @@ from contextlib import suppress
 from dataclasses import dataclass, replace
 from typing import Any
 
-import yaml
-
 from coordinator.errors import RequestError, Status, invalid
 from coordinator.features.configuration.jobs import Entries, checked, job, profiles_in
 from coordinator.features.configuration.spring_sources import PropertySource, property_sources
@@ -28,25 +26,11 @@ from coordinator_client._shared.configuration.merged import Merged
 from coordinator_client._shared.configuration.placeholders import text_of
 from coordinator_client._shared.configuration.sources import Documents, Request, Source, precedence
 from coordinator_client._shared.configuration.text import InvalidDocument, decode
-from coordinator_client._shared.configuration.yaml_text import scalar
 
 COMBINATIONS_MAX = 200
 """Applications times profiles times labels in one request: each combination has its sources in the answer."""
 
 _ALLOWED = re.compile(r"(?!.*\.\.)[^#\x00-\x1f\x7f]+")
-
-
-class _Dumper(yaml.SafeDumper):
-    """Writes YAML 1.1."""
-
-
-def _represent_text(dumper: yaml.SafeDumper, text: str) -> yaml.Node:
-    # Quotes also keep what only Spring takes for a number, such as 1e3.
-    style = None if isinstance(scalar(text), str) else "'"
-    return dumper.represent_scalar("tag:yaml.org,2002:str", text, style)
-
-
-_Dumper.add_representer(str, _represent_text)
 
 
 def _as_in_java(properties: Properties) -> dict[str, Leaf]:
@@ -67,11 +51,11 @@ def _as_in_json(properties: Properties) -> dict[str, Leaf]:
 
 
 def _write_yaml(properties: Properties) -> str:
-    # PyYAML writes slowly.
+    # PyYAML is slow to import, and writes slowly.
+    from coordinator.features.configuration.spring_yaml import write_yaml
+
     spend(sum(60 + len(name) + len(text_of(value)) for name, value in properties.items()))
-    return yaml.dump(
-        nest(_as_in_java(properties)), Dumper=_Dumper, allow_unicode=True, sort_keys=False
-    )
+    return write_yaml(nest(_as_in_java(properties)))
 
 
 def _write_json(properties: Properties) -> str:

@@ -1,0 +1,25 @@
+"""Writes YAML as Spring reads it."""
+
+from __future__ import annotations
+
+import yaml
+
+from coordinator_client._shared.configuration.yaml_text import scalar
+
+
+class _Dumper(yaml.SafeDumper):
+    """Writes YAML 1.1."""
+
+
+def _represent_text(dumper: yaml.SafeDumper, text: str) -> yaml.Node:
+    # Quotes also keep what only Spring takes for a number, such as 1e3.
+    style = None if isinstance(scalar(text), str) else "'"
+    return dumper.represent_scalar("tag:yaml.org,2002:str", text, style)
+
+
+_Dumper.add_representer(str, _represent_text)
+
+
+def write_yaml(settings: object) -> str:
+    """Returns nested settings as a document, in their order."""
+    return yaml.dump(settings, Dumper=_Dumper, allow_unicode=True, sort_keys=False)
