@@ -10,6 +10,7 @@ from typing import Annotated
 
 from aiohttp import web
 from msgspec import Meta, Struct
+from msgspec.structs import replace
 
 from coordinator.audit.entries import format_time
 from coordinator.gateways.rest.calls import HttpCall
@@ -22,7 +23,9 @@ from coordinator.node.messages import Figures
 
 SAMPLE_S = 1.0
 LOOK_S = 0.1
-"""How often to look for a new leader."""
+"""How often to look for the first leader."""
+UNASKED_SAMPLES_MAX = 10
+"""While nobody follows the figures and nothing changes, this many samples in a row repeat the members' replies."""
 REPLY_S = 0.25
 """How long other members may take to send their figures."""
 SAMPLES_KEPT = 300
@@ -91,6 +94,7 @@ class LiveFigures:
         self._sent = 0
         """The number of events so far."""
         self._news = asyncio.Event()
+        self._followers = 0
         self._leader = (0, "")
         self._revision = 0
         self._writes: Mapping[int, Sequence[int]] = {}
@@ -105,7 +109,11 @@ class LiveFigures:
 
         First comes an event `start` with those of the last minutes, then `sample` and `election`.
         """
-        return await send_events(call, self._follow())
+        self._followers += 1
+        try:
+            return await send_events(call, self._follow())
+        finally:
+            self._followers -= 1
 
     async def _follow(self) -> AsyncGenerator[bytes]:
         yield event("start", Past(samples=list(self._samples), elections=list(self._elections)))
@@ -123,17 +131,36 @@ class LiveFigures:
         while self._node.consensus_status.leader is None and not self._node.cut_off.is_set():
             # Until then, the node reads what it has on disk.
             await asyncio.sleep(LOOK_S)
-        loop = asyncio.get_running_loop()
+        async with asyncio.TaskGroup() as tasks:
+            tasks.create_task(self._take_samples())
+            while True:
+                self._look_for_election()
+                await self._node.leadership_change()
+
+    async def _take_samples(self) -> None:
+        node, loop = self._node, asyncio.get_running_loop()
         sampled_at = loop.time()
-        self._revision = self._node.state.revision
+        self._revision = node.state.revision
+        figures: Mapping[int, Figures] = {}
+        asked_in: object = None
+        unasked = 0
         while True:
-            await asyncio.sleep(LOOK_S)
-            self._look_for_election()
-            if (now := loop.time()) - sampled_at >= SAMPLE_S:
-                figures = await self._node.figures(REPLY_S)
-                sample = self._sample(figures, now - sampled_at)
-                sampled_at = now
-                self._samples.append(sample)
+            await asyncio.sleep(sampled_at + SAMPLE_S - loop.time())
+            now = loop.time()
+            elapsed_s, sampled_at = now - sampled_at, now
+            self._look_for_election()  # A member that joins learns the leader's name late.
+            situation = node.consensus_status, node.members()
+            if self._followers or situation != asked_in or unasked >= UNASKED_SAMPLES_MAX:
+                figures, asked_in, unasked = await node.figures(REPLY_S), situation, 0
+            else:
+                unasked += 1
+                figures = {
+                    member: replace(found, uptime_ms=found.uptime_ms + round(1000 * elapsed_s))
+                    for member, found in figures.items()
+                }
+            sample = self._sample(figures, elapsed_s)
+            self._samples.append(sample)
+            if self._followers:
                 self._publish(event("sample", sample))
 
     def _publish(self, encoded: bytes) -> None:

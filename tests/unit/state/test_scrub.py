@@ -113,15 +113,15 @@ def lost_key(machine: StateMachine) -> None:
 
 
 def of_cause(machine: StateMachine) -> None:
-    damage_record(machine._keyspace._history.batches[-1].events[0], cause=Cause.SESSION_CLOSED)
+    damage_record(machine._keyspace._history._kept[-1].events[0], cause=Cause.SESSION_CLOSED)
 
 
 def of_revision(machine: StateMachine) -> None:
-    damage_record(machine._keyspace._history.batches[-1], revision=99)
+    damage_record(machine._keyspace._history._kept[-1], revision=99)
 
 
 def of_event_order(machine: StateMachine) -> None:
-    batch = machine._keyspace._history.batches[-1]
+    batch = machine._keyspace._history._kept[-1]
     damage_record(batch, events=batch.events[::-1])
 
 
