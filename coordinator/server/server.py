@@ -67,7 +67,7 @@ ELECTIONS_AWAITED = 3
 """A node that starts waits for a leader for as long as this many elections may take. Then it serves clients anyway."""
 
 LAST_SNAPSHOT_S = 4.0
-"""How long a node that stops waits for a snapshot that shortens its next start. It is still a member meanwhile."""
+"""How long a node that stops waits for a snapshot that shortens its next start."""
 
 STOP_EXCESS_S = 10.0
 """A node that has not stopped this long after `drain_ms` is ended by force."""
@@ -354,7 +354,7 @@ class Server:
         if self._following is not None:
             self._following.cancel()
         if self._serving and not self._failed.done():
-            await self._engine.prepare_restart(LAST_SNAPSHOT_S)
+            self._engine.last_snapshot_s = LAST_SNAPSHOT_S
         await self.node.stop()
         self._workers.close()
         await self._audit.close()

@@ -14,6 +14,9 @@ from coordinator.state.model import Batch, Event, KeyValue
 Kept = Batch | Event | KeyValue
 """How a revision is kept. Most are a single put: that takes only its event, or only its version if the key is new."""
 
+SUM_BYTES = 24
+"""Holds a sum of up to 2^64 hashes, in less than half of the memory of an `int`."""
+
 
 class History:
     """Batches of consecutive revisions: appended as keys change, and freed from the oldest on."""
@@ -23,10 +26,11 @@ class History:
         self.first_revision = first_revision
         """The revision of the first batch, or of the next one if there is none."""
         # Item i is the sum over all revisions before _kept[i]; the sum over a range is a difference of two.
-        self._hashes = [0]
+        self._hashes = bytearray(SUM_BYTES)
         self._sizes = array("Q", (0,))
+        self._hash = 0
+        """The last item of `_hashes`."""
         untrack(self._kept)
-        untrack(self._hashes)
 
     def __len__(self) -> int:
         return len(self._kept)
@@ -39,17 +43,19 @@ class History:
             if event.kv is not None:
                 kept = event.kv if event.prev is None else event
         self._kept.append(kept)
-        self._hashes.append(self._hashes[-1] + hash)
+        self._hash = hash = self._hash + hash
+        self._hashes += hash.to_bytes(SUM_BYTES)
         self._sizes.append(self._sizes[-1] + size_bytes)
 
     def add_created(
         self, revisions: Sequence[list[KeyValue]], hashes: list[int], sizes: list[int]
     ) -> None:
         """Adds revisions that only create keys. `hashes` and `sizes` have an item for each of their events."""
-        hashes = list(accumulate(hashes, initial=self._hashes[-1]))
+        hashes = list(accumulate(hashes, initial=self._hash))
         sizes = list(accumulate(sizes, initial=self._sizes[-1]))
         ends = list(accumulate(map(len, revisions)))
-        self._hashes += [hashes[end] for end in ends]
+        self._hash = hashes[-1]
+        self._hashes += b"".join([hashes[end].to_bytes(SUM_BYTES) for end in ends])
         self._sizes.extend([sizes[end] for end in ends])
         self._kept += [kvs[0] if len(kvs) == 1 else _batch_of_created(kvs) for kvs in revisions]
 
@@ -68,7 +74,8 @@ class History:
 
     def hash_since(self, revision: int) -> int:
         """Returns the sum of the hashes of all later revisions."""
-        return self._hashes[-1] - self._hashes[revision + 1 - self.first_revision]
+        start = (revision + 1 - self.first_revision) * SUM_BYTES
+        return self._hash - int.from_bytes(self._hashes[start : start + SUM_BYTES])
 
     def size_since(self, revision: int) -> int:
         """Returns the size of all later revisions."""
@@ -81,13 +88,12 @@ class History:
 
     def free(self, count: int) -> None:
         """Frees the oldest batches."""
-        del self._kept[:count], self._hashes[:count], self._sizes[:count]
+        del self._kept[:count], self._hashes[: count * SUM_BYTES], self._sizes[:count]
         self.first_revision += count
 
     def containers(self) -> Iterator[list[Any]]:
-        """Yields the lists that take long to free. An array of numbers does not."""
+        """Yields the lists that take long to free. Arrays of numbers do not."""
         yield self._kept
-        yield self._hashes
 
 
 def _batch_of(kept: Kept) -> Batch:

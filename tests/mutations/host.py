@@ -56,6 +56,13 @@ MUTATIONS = [
         "login",
         HOST,
     ),
+    of_host(
+        "a-failed-node-saves-no-snapshot",
+        "server",
+        "if self._serving and not self._failed.done():",
+        "if self._serving:",
+        "tests/unit/server/test_server.py::test_a_sound_node_takes_a_snapshot_when_it_stops",
+    ),
     of_host("a-failed-task-starts-again", "tasks", "if task.cancelling():\n", "if True:\n", TASKS),
     of_host(
         "a-task-of-the-leader-ends-with-its-term",

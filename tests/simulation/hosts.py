@@ -156,6 +156,7 @@ class Hosts:
                     host, SimTransport(self.network, life, config, listener)
                 ),
             )
+            host.engine.last_snapshot_s = 1.0
             host.node.attach(host.engine)
             await host.node.start()
         except Cut:

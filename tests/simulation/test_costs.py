@@ -187,11 +187,12 @@ def test_keep_alives_write_nothing_to_the_log() -> None:
 def test_an_idle_cluster_writes_nothing() -> None:
     async def work(world: World) -> None:
         await world.start()
+        await asyncio.sleep(2)
         steps = world.scenario.loop.steps
         with counted(world) as costs:
             await asyncio.sleep(10)
         assert costs.entries == 0 and not any(costs.syncs.values())
         assert sum(costs.messages.values()) <= 10 * 10 * 2 * 2 * 1.1, costs.messages
-        assert (world.scenario.loop.steps - steps) / 10 / 3 <= 100
+        assert (world.scenario.loop.steps - steps) / 10 / 3 <= 40
 
     run(1, 3, work)

@@ -119,4 +119,4 @@ def test_the_memory_of_a_key_is_limited() -> None:
     used = (tracemalloc.get_traced_memory()[0] - before) / 5_000
     tracemalloc.stop()
     assert state.revision == 8_001
-    assert 256 < used < 800, used
+    assert 256 < used < 600, used

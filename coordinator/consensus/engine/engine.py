@@ -56,6 +56,8 @@ class Engine:
         self.measures = measures or Measures()
         self.failure: FatalError | None = None
         """The error that stopped the engine; None: there was none."""
+        self.last_snapshot_s = 0.0
+        """How long `stop` may wait, after leaving the cluster, for a snapshot that shortens the next start."""
         self._application = application
         self._on_fatal = on_fatal
         self._disk = disk
@@ -134,6 +136,10 @@ class Engine:
         await replica.receiver.stop()
         replica.background.stop()
         await replica.sender.stop()
+        if self.last_snapshot_s and self.failure is None:
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout(self.last_snapshot_s):
+                    await replica.log_compaction.prepare_restart()
         await replica.log_compaction.stop()
         try:
             await replica.durability.stop()
@@ -217,13 +223,6 @@ class Engine:
         if (writing := replica.log_compaction.begin()) is not None:
             await asyncio.wait([writing])
         return replica.log_compaction.newest_index
-
-    async def prepare_restart(self, timeout_s: float) -> None:
-        """Takes a snapshot if that shortens the next start; `stop` cancels one that is not complete in time."""
-        if self._running is not None:
-            with contextlib.suppress(TimeoutError):
-                async with asyncio.timeout(timeout_s):
-                    await self._running.log_compaction.prepare_restart()
 
     @property
     def replica(self) -> Replica:

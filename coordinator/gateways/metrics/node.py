@@ -189,7 +189,7 @@ class NodeCollector(Collector):
             ),
             (
                 "event_loop_delay",
-                "How long all work of this member is delayed, measured 20 times per second.",
+                "How long all work of this member is delayed, measured 20 times per second; while it is idle, once.",
                 measures.loop_delay,
             ),
         ):

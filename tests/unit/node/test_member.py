@@ -11,7 +11,7 @@ from coordinator.errors import RequestError, Status
 from coordinator.node import member
 from coordinator.node.member import TIDY_STEPS, TURNS_PER_RETURN
 from coordinator.settings.core import Limits
-from coordinator.state.commands import Compact, Put, Range, Selector, Txn, Write
+from coordinator.state.commands import Compact, Put, Range, Selector, SessionOpen, Txn, Write
 from coordinator.state.machine import StateMachine
 from coordinator.state.results import RangeResult
 from tests.bus import Bus
@@ -198,3 +198,24 @@ async def test_a_read_on_a_failed_member_ends_without_blocking_others(bus: Bus) 
     bus.before_barrier = failed
     with pytest.raises(RequestError, match="stopping"):
         await asyncio.wait_for(bus.nodes[1].read(local=False, min_revision=0, deadline=soon(60)), 2)
+
+
+async def test_a_member_rests_until_it_has_a_session(bus: Bus) -> None:
+    await until(lambda: all(node.resting for node in bus.nodes))
+    checks = sum(bus.nodes[0].measures.loop_delay.counts)
+    await asyncio.sleep(10)
+    assert sum(bus.nodes[0].measures.loop_delay.counts) - checks <= 11
+    await bus.nodes[1].propose(SessionOpen(1, 60_000), soon())
+    await bus.settle()
+    for _ in range(30):
+        assert not any(node.resting for node in bus.nodes)
+        await asyncio.sleep(0.1)
+
+
+async def test_a_write_on_a_resting_member_ends_at_its_deadline(bus: Bus) -> None:
+    bus.elect(None)
+    await until(lambda: bus.nodes[1].resting)
+    deadline = soon(0.1)
+    with pytest.raises(RequestError):
+        await bus.nodes[1].propose(put("/a"), deadline)
+    assert asyncio.get_running_loop().time() < deadline + 0.1

@@ -17,8 +17,9 @@ import httpx
 import pytest
 
 from coordinator.catalog.catalog import Catalog
+from coordinator.consensus.engine import log_compaction
 from coordinator.consensus.interface import Role
-from coordinator.errors import ConfigError
+from coordinator.errors import ConfigError, FatalError
 from coordinator.gateways.dns.settings import DnsSettings
 from coordinator.gateways.etcd.pb import kv_pb2 as etcd_pb2
 from coordinator.node.interface import AlarmKind
@@ -74,6 +75,26 @@ async def test_a_node_alone_serves_and_recovers(tmp_path: Path) -> None:
         await server.stop()
         await server.stop()
     assert revisions == [2, 3, 4, 5]
+
+
+@pytest.mark.parametrize("failed", [False, True])
+async def test_a_sound_node_takes_a_snapshot_when_it_stops(tmp_path, monkeypatch, failed):
+    monkeypatch.setattr(log_compaction, "QUIET_S", 3600)
+    monkeypatch.setattr(server_module, "LAST_SNAPSHOT_S", 3600)
+    settings = replace(config(tmp_path), limits=Limits(journal_size_bytes_max=1024 * 1024))
+    server = await make(settings)
+    await server.start()
+    for number in range(20):
+        revision = await put(settings.client_address, b"/%04d" % number * 1000)
+    if failed:
+        server._fail(FatalError("its memory is damaged"))
+    await server.stop()
+    assert len(list(tmp_path.glob("snapshot-*"))) == (not failed)
+    server = await make(settings)
+    await server.start()
+    assert await put(settings.client_address, b"/a") == revision + 1
+    assert server.node.state.key_count == 21
+    await server.stop()
 
 
 @pytest.mark.skipif(HOST != "front", reason="grpcio's server only supports HTTP/2")
