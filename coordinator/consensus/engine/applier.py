@@ -44,9 +44,9 @@ class Applier:
         entry = self._core.entry(index)
         if entry is None:
             raise FatalError(f"committed entry {index} is not in the log")
+        self.size_bytes += len(entry.content)
         # The index moves first, so that this entry is never applied twice, whatever happens below.
         self._core.applied_index = index
-        self.size_bytes += len(entry.content)
         if entry.content[:1] not in APPLICATION_KINDS:
             return
         try:
