@@ -100,7 +100,7 @@ def test_quotas_and_the_audit_log(page, root):
     check_view(page, "audit")
     page.get_by_label("Prefix of keys").fill("/shop/c")
     entries.filter(has_text="log-in").first.wait_for(state="detached")
-    assert "delete quota keys with the prefix /shop/c" in entries.first.inner_text()
+    assert "delete quota: keys with the prefix /shop/c" in entries.first.inner_text()
 
 
 class Target(BaseHTTPRequestHandler):

@@ -15,7 +15,7 @@ const EVENTS = { login: "log-in", lost: "entries were lost" };
 function actionOf({ event, action, keys, details }) {
   return [
     inLine(action || (EVENTS[event] ?? event)),
-    keys && [" ", keysOf(keys)],
+    keys && [": ", keysOf(keys)],
     Object.entries(details).map(([name, value]) => below(inLine(`${name}: ${value}`))),
   ];
 }
