@@ -47,7 +47,8 @@ for _number, _action in (
         signal.signal(_number, _action)
 
 TIMED = tuple(
-    Path(__file__).parent / folder for folder in ("clients", "cluster", "eureka", "faults")
+    Path(__file__).parent / folder
+    for folder in ("clients", "cluster", "containers", "eureka", "faults")
 )
 """Folders whose long tests depend on timing, so only two run at a time."""
 

@@ -252,8 +252,8 @@ def run_until(command: list[str], variables: dict[str, str], folder: Path, until
             id=str(example[0]),
         )
         for example in find_examples(BLOCKS)
-        # tests/cluster/test_deployment.py runs these.
-        if "ssh" not in example[0].words
+        # tests/cluster/test_deployment.py and tests/containers/ run these.
+        if not {"ssh", "kubernetes"} & example[0].words.keys()
     ],
 )
 @pytest.mark.ci
