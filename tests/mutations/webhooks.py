@@ -48,7 +48,7 @@ MUTATIONS = [
         "rights-are-checked-before-each-request",
         "delivery",
         "            self._check_owner()\n",
-        "",
+        "            pass\n",
         "delivery",
     ),
     of_webhooks(
