@@ -15,6 +15,8 @@ RESERVED = 256
 """File descriptors for files, other members, listeners, and libraries."""
 OPEN_MAX = 10_240
 """What macOS allows even if it refuses more; a process starts there with 256."""
+CLIENT_PORT_SHARE = 0.4
+"""The share of the open files that `connections_max` keeps at least, however many gateways are on."""
 
 log = structlog.get_logger()
 
@@ -22,8 +24,8 @@ log = structlog.get_logger()
 def fit_open_files(settings: Settings) -> Settings:
     """Raises the limit of open files to what the connection limits need; returns the settings to use.
 
-    If the system allows fewer open files, the connection limits are reduced in proportion: a node without a free file
-    descriptor can't write its journal, and uvloop may stop listening.
+    If the system allows fewer open files, the connection limits are reduced, mostly in proportion: a node without a
+    free file descriptor can't write its journal, and uvloop may stop listening.
     """
     configured = {
         name: count
@@ -34,8 +36,12 @@ def fit_open_files(settings: Settings) -> Settings:
     allowed = _raise_to(needed)
     if allowed >= needed:
         return settings
-    share = (allowed - min(RESERVED, allowed // 2)) / (needed - RESERVED)
+    free, wanted = allowed - min(RESERVED, allowed // 2), needed - RESERVED
+    clients = configured.pop("connections_max")
+    kept = max(1, min(clients, int(free * max(clients / wanted, CLIENT_PORT_SHARE))))
+    share = (free - kept) / (wanted - clients)
     reduced = {name: max(1, int(share * count)) for name, count in configured.items()}
+    reduced["connections_max"] = kept
     log.warning(
         "the system allows fewer open files than the connection limits need, so these are reduced; raise the hard "
         "limit (ulimit -Hn, LimitNOFILE=)",

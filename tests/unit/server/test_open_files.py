@@ -90,6 +90,14 @@ def test_limits_of_further_connections_are_reduced_too(monkeypatch: pytest.Monke
     assert cut.of(RedisSettings).redis_connections_max == cut.limits.connections_max < 4_096 / 2
 
 
+def test_gateways_leave_room_for_half_of_ten_thousand_programs(monkeypatch):
+    monkeypatch.setattr(resource, "getrlimit", System(20_000, 20_000).get)
+    redis = RedisSettings(redis_address="127.0.0.1:6379", redis_connections_max=45_000)
+    cut = open_files.fit_open_files(CONFIG.having(redis))
+    assert cut.limits.connections_max > 7_500
+    assert cut.limits.connections_max + cut.of(RedisSettings).redis_connections_max < 20_000 - 256
+
+
 def test_a_hidden_limit_as_on_macos_is_used_up(monkeypatch):
     system = System(256, UNLIMITED)
 
