@@ -24,7 +24,7 @@ def allow(own: str, third_party: str, banned_stdlib: str = "") -> Allowed:
 
 
 NODE = (
-    "node.interface node.slots node.snapshot_downloads node.watches node.channels consensus.interface "
+    "node.interface node.load node.slots node.snapshot_downloads node.watches node.channels consensus.interface "
     "node.client_sessions node.key_history node.progress node.requests node.failures node.feed node.numbered_writes "
     "node.znode_writes shares.fairness state.commands state.model state.results state.znodes"
 )

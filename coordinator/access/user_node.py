@@ -39,6 +39,7 @@ from coordinator.errors import RequestError, Status, permission_denied, unknown_
 from coordinator.net.rpc import CLIENT
 from coordinator.node.channels.subscriber import Refuses, Subscriber
 from coordinator.node.interface import Alarm, MemberStatus, State, UncheckedNode
+from coordinator.node.load import Load
 from coordinator.node.messages import ONLY_LOOK, ChannelQuestion, ChannelReport, Figures, Renewal
 from coordinator.node.snapshot_downloads import SnapshotDownload, StateExport
 from coordinator.node.watches import Allows, WatchStream
@@ -363,14 +364,19 @@ class UserNode:
         return self._node.readable(value, local=local, deadline=deadline)
 
     async def keep_alive(
-        self, ids: Sequence[int], deadline: float, attachments: Sequence[int] | None = None
+        self,
+        ids: Sequence[int],
+        deadline: float,
+        attachments: Sequence[int] | None = None,
+        *,
+        periodic: bool = False,
     ) -> Sequence[Renewal]:
         self.require_user()
         if not self.rights.root and (
             attachments is None or any(number != ONLY_LOOK for number in attachments)
         ):
             await self._require_sessions(ids, deadline)
-        return await self._node.keep_alive(ids, deadline, attachments)
+        return await self._node.keep_alive(ids, deadline, attachments, periodic=periodic)
 
     async def _require_sessions(self, ids: Sequence[int], deadline: float) -> None:
         """Raises RequestError if the user may not keep all these sessions alive."""
@@ -561,6 +567,10 @@ class UserNode:
     @property
     def cut_off(self) -> asyncio.Event:
         return self._node.cut_off
+
+    @property
+    def load(self) -> Load:
+        return self._node.load
 
     @property
     def leader_client_address(self) -> str:

@@ -161,8 +161,11 @@ class _Pipeline:
     # --- calls ----------------------------------------------------------------------------------
 
     async def _read(self) -> None:
+        pacer = self._node.load.pacer
         try:
             while (message := await self._stream.receive()) is not None:
+                if pacer.crowded:
+                    await pacer.turn()
                 self._last_call = self._loop.time()
                 for call in message.calls:
                     while self._full():

@@ -3,14 +3,17 @@
 from __future__ import annotations
 
 import asyncio
+import math
 
 from coordinator.api import render
 from coordinator.api.convert import Converter
 from coordinator.errors import RequestError, Status, invalid, too_large
+from coordinator.net.protobuf import PartlyEncoded
 from coordinator.net.rpc import (
     ENDED_BY_SERVER,
     Bidi,
     Call,
+    Message,
     Service,
     SplitMethod,
     Stream,
@@ -18,7 +21,7 @@ from coordinator.net.rpc import (
     deadline_of,
 )
 from coordinator.node.client_sessions import close_session, list_sessions, open_session
-from coordinator.node.interface import Node
+from coordinator.node.interface import PERIODIC_S, Node
 from coordinator.node.requests import fit
 from coordinator.state.model import session_id
 from coordinator_client.pb import session_pb2
@@ -78,13 +81,16 @@ class SessionService:
 
     async def keep_alive(
         self,
-        stream: Stream[session_pb2.SessionKeepAliveRequest, session_pb2.SessionKeepAliveResponse],
+        stream: Stream[session_pb2.SessionKeepAliveRequest, Message],
     ) -> None:
         """Renews sessions, request by request. Reports to the node if the stream breaks."""
         attachments: dict[int, int] = {}
+        clock, answered_at = asyncio.get_running_loop().time, math.inf
         try:
             while (request := await stream.receive()) is not None:
-                await self._renew(stream, request, attachments)
+                await self._renew(stream, request, attachments, clock() - answered_at >= PERIODIC_S)
+                answered_at = clock()
+                del request  # It would take memory until the next one arrives.
             # A broken connection first looks like the end of the stream; only then is the call cancelled.
             await asyncio.sleep(BROKEN_AFTER_S)
         except asyncio.CancelledError as cancelled:
@@ -94,9 +100,10 @@ class SessionService:
 
     async def _renew(
         self,
-        stream: Stream[session_pb2.SessionKeepAliveRequest, session_pb2.SessionKeepAliveResponse],
+        stream: Stream[session_pb2.SessionKeepAliveRequest, Message],
         request: session_pb2.SessionKeepAliveRequest,
         attachments: dict[int, int],
+        periodic: bool,
     ) -> None:
         node = self._node
         ids = tuple(request.ids)
@@ -112,21 +119,17 @@ class SessionService:
             ids,
             deadline_of(stream, node.timing.request_timeout_ms_default / 1000),
             [attachments.get(i, 0) for i in ids],
+            periodic=periodic,
         )
-        results = []
+        response = session_pb2.SessionKeepAliveResponse(spread_ms=node.load.spread_ms)
         for session_id, renewal in zip(ids, renewals, strict=True):
             if renewal.ttl_ms:
                 attachments[session_id] = renewal.attachment
             else:
                 attachments.pop(session_id, None)
-            results.append(
-                session_pb2.SessionKeepAliveResponse.Result(
-                    id=session_id, alive=renewal.ttl_ms > 0, ttl_ms=renewal.ttl_ms
-                )
-            )
-        await stream.send(
-            session_pb2.SessionKeepAliveResponse(header=render.header(node), results=results)
-        )
+            response.results.add(id=session_id, alive=renewal.ttl_ms > 0, ttl_ms=renewal.ttl_ms)
+        header = render.encoded_header(node, node.state.revision)
+        await stream.send(PartlyEncoded(response, (header,)))
 
     async def close(
         self, call: Call, request: session_pb2.SessionCloseRequest

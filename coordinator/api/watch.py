@@ -3,8 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-import contextlib
-from typing import Any
+from typing import Any, NamedTuple
 
 from coordinator.api import render
 from coordinator.api.convert import INT64_MAX, Converter
@@ -27,6 +26,9 @@ WatchStream = Stream[watch_pb2.WatchRequest, Message]
 
 CUT_OFF = "this member is cut off from a majority of its cluster"
 CUT_OFF_PAUSE_S = 1.0
+SPARSE_REVISIONS = 100
+SPARSE_S = 60.0
+"""Watches with `progress_sparse` hear of progress after so many revisions, or of any progress after this time."""
 
 _CANCELS = {
     Status.INVALID_ARGUMENT: watch_pb2.WatchCanceled.REASON_INVALID,
@@ -40,6 +42,9 @@ class WatchService:
 
     def __init__(self, node: Node) -> None:
         self._node = node
+        self._handlers: dict[_StreamHandler, None] = {}
+        self._cutting_off: asyncio.Task[None] | None = None
+        """Runs while there are streams."""
 
     def service(self) -> Service:
         """Returns the service for a gRPC server."""
@@ -51,14 +56,38 @@ class WatchService:
     async def watch(self, stream: WatchStream) -> None:
         """Serves one stream until the client cancels it, or has ended its side and has no watch left."""
         handler = _StreamHandler(self._node, stream)
-        async with contextlib.AsyncExitStack() as stack:
-            stack.callback(handler.close)
-            group = await stack.enter_async_context(asyncio.TaskGroup())
-            writer = group.create_task(handler.write())
-            ticker = group.create_task(handler.tick())
-            await handler.read(group)
-            writer.cancel()
-            ticker.cancel()
+        self._handlers[handler] = None
+        if self._cutting_off is None:
+            self._cutting_off = asyncio.create_task(self._cut_off())
+        try:
+            async with asyncio.TaskGroup() as group:
+                writer = group.create_task(handler.write())
+                await handler.read(group)
+                writer.cancel()
+        finally:
+            handler.close()
+            del self._handlers[handler]
+            if not self._handlers and self._cutting_off is not None:
+                self._cutting_off.cancel()
+                self._cutting_off = None
+
+    async def _cut_off(self) -> None:
+        """Cancels the watches that need a leader while this member is cut off."""
+        while True:
+            await self._node.cut_off.wait()
+            for handler in self._handlers:
+                handler.note_cut_off()
+            await asyncio.sleep(CUT_OFF_PAUSE_S)
+
+
+class _Options(NamedTuple):
+    """What is kept of the request for a watch, which takes ten times the memory."""
+
+    prev_kv: bool
+    readable_only: bool
+    require_leader: bool
+    progress_notify: bool
+    progress_sparse: bool
 
 
 class _StreamHandler:
@@ -69,18 +98,24 @@ class _StreamHandler:
         self._stream = stream
         self._convert = Converter(node.limits)
         self._watches = node.open_watch_stream()
-        self._creates: dict[int, watch_pb2.WatchCreate] = {}
+        self._creates: dict[int, _Options] = {}
         self._starting: dict[int, asyncio.Task[None]] = {}
         self._last_id = 0
         self._grouped = False
         """Whether the client accepts messages for several watches."""
-        self._half_closed = False
-        self._emptied = asyncio.Event()
+        self._emptied: asyncio.Event | None = None
+        """Exists once the client has ended its side of the stream."""
         # Held from taking events from the watches until all of them are sent. So whoever holds it knows that all events
         # taken so far have been sent.
         self._writing = asyncio.Lock()
+        self._progress_due = self._cut_off_due = False
+        self._loop = asyncio.get_running_loop()
+        self._told_revision, self._told_at = node.state.revision, self._loop.time()
+        """The progress that watches with `progress_sparse` know of."""
+        self._timer = self._loop.call_later(node.timing.watch_progress_ms / 1000, self._tick)
 
     def close(self) -> None:
+        self._timer.cancel()
         self._watches.close()
 
     async def _send(self, watch_id: int, revision: int | None = None, **response: object) -> None:
@@ -88,6 +123,7 @@ class _StreamHandler:
         message = watch_pb2.WatchResponse(
             header=render.header(self._node, revision),
             watch_id=watch_id,
+            spread_ms=self._node.load.spread_ms if "canceled" in response else 0,
             **response,  # type: ignore[arg-type]  # the name and value of the oneof's member
         )
         await self._stream.send(message)
@@ -108,15 +144,16 @@ class _StreamHandler:
                 raise RequestError(
                     Status.INVALID_ARGUMENT, "INVALID_ARGUMENT", "a message has no request"
                 )
+            del request  # It would take memory until the next one arrives.
         # Some clients end their side after their last request, and still expect events.
-        self._half_closed = True
+        self._emptied = asyncio.Event()
         self._forget(0)
         await self._emptied.wait()
 
     def _forget(self, watch_id: int) -> bool:
         """Removes a watch that has ended; returns whether it existed."""
         known = self._creates.pop(watch_id, None) is not None
-        if self._half_closed and not self._creates:
+        if self._emptied is not None and not self._creates:
             self._emptied.set()
         return known
 
@@ -136,14 +173,27 @@ class _StreamHandler:
                 f"watch_id {watch_id} is negative or in use on this stream",
                 {"field": "watch_id"},
             )
+        options = _Options(
+            create.prev_kv,
+            create.readable_only,
+            create.require_leader,
+            create.progress_notify,
+            create.progress_sparse,
+        )
         if len(self._creates) >= self._node.limits.watches_per_stream_max:
-            await self._refuse(watch_id, create, _too_many())
+            await self._refuse(watch_id, options, _too_many())
             return
-        self._creates[watch_id] = create
+        pacer, resumed = self._node.load.pacer, bool(create.seen_revision or create.start_revision)
+        if not resumed and (retry_ms := pacer.retry_after_ms):
+            error = RequestError(Status.UNAVAILABLE, "OVERLOADED", "this member is overloaded")
+            await self._refuse(watch_id, options, error, retry_ms)
+            return
+        await pacer.turn(resumed=resumed)
+        self._creates[watch_id] = options
         if create.local and not create.min_revision and not self._starting:
-            await self._start(watch_id, create)
+            await self._start(watch_id, create, options)
         else:
-            task = group.create_task(self._start(watch_id, create))
+            task = group.create_task(self._start(watch_id, create, options))
             self._starting[watch_id] = task
             task.add_done_callback(lambda done: self._started(watch_id, done))
 
@@ -182,29 +232,31 @@ class _StreamHandler:
                     node.state.cluster_id,
                 )
 
-    async def _start(self, watch_id: int, create: watch_pb2.WatchCreate) -> None:
+    async def _start(self, watch_id: int, create: watch_pb2.WatchCreate, options: _Options) -> None:
         try:
-            await self._begin(watch_id, create)
+            await self._begin(watch_id, create, options)
         except RequestError as error:
             if error.reason == "CLUSTER_MISMATCH" and not self._grouped:
                 raise
-            await self._refuse(watch_id, create, error)
+            await self._refuse(watch_id, options, error)
 
     async def _refuse(
-        self, watch_id: int, create: watch_pb2.WatchCreate, error: RequestError
+        self, watch_id: int, options: _Options, error: RequestError, retry_after_ms: int = 0
     ) -> None:
         reason = _CANCELS.get(error.status, watch_pb2.WatchCanceled.REASON_UNAVAILABLE)
         if error.reason == "CLUSTER_MISMATCH":
             reason = watch_pb2.WatchCanceled.REASON_CLUSTER
         elif error.reason == "RIGHTS_CHANGED":
             reason = watch_pb2.WatchCanceled.REASON_RIGHTS_CHANGED
-        canceled = watch_pb2.WatchCanceled(reason=reason, message=error.message)
+        canceled = watch_pb2.WatchCanceled(
+            reason=reason, message=error.message, retry_after_ms=retry_after_ms
+        )
         async with self._writing:
-            if self._creates.get(watch_id, create) is create:
+            if self._creates.get(watch_id, options) is options:
                 await self._send(watch_id, canceled=canceled)
                 self._forget(watch_id)
 
-    async def _begin(self, watch_id: int, create: watch_pb2.WatchCreate) -> None:
+    async def _begin(self, watch_id: int, create: watch_pb2.WatchCreate, options: _Options) -> None:
         node = self._node
         selector = self._convert.selector("selector", create.selector)
         if not 0 <= create.start_revision < INT64_MAX or create.min_revision < 0:
@@ -225,7 +277,7 @@ class _StreamHandler:
         local = create.local or create.start_revision > 0
         await node.read(local=local, min_revision=create.min_revision, deadline=deadline)
         async with self._writing:
-            if self._creates.get(watch_id) is not create:
+            if self._creates.get(watch_id) is not options:
                 return  # canceled meanwhile
             if node.watches_full:
                 raise _too_many()
@@ -242,8 +294,10 @@ class _StreamHandler:
                 snapshot=create.with_snapshot,
                 variant=create.prev_kv,
             )
+            self._told_revision = min(self._told_revision, start - 1)
             await self._stream.send(
                 watch_pb2.WatchResponse(
+                    spread_ms=node.load.spread_ms,
                     header=render.header(node),
                     watch_id=watch_id,
                     created=watch_pb2.WatchCreated(
@@ -267,7 +321,13 @@ class _StreamHandler:
     async def write(self) -> None:
         """Sends the events of the watches: together, or one watch after the other."""
         while True:
-            await self._watches.wait()
+            if self._cut_off_due:
+                await self._cancel_for_cut_off()
+            if self._progress_due:
+                self._progress_due = False
+                await self._progress(requested=False)
+            if not (self._cut_off_due or self._progress_due):
+                await self._watches.wait()
             async with self._writing:
                 if self._grouped:
                     await self._send_all()
@@ -357,32 +417,48 @@ class _StreamHandler:
             ),
         )
 
-    async def tick(self) -> None:
-        """Sends progress messages to idle watches that asked for them, and cancels those that need a leader."""
-        loop, cut_off = asyncio.get_running_loop(), self._node.cut_off
-        period_s = self._node.timing.watch_progress_ms / 1000
-        progress_at = loop.time() + period_s
-        while True:
-            with contextlib.suppress(TimeoutError):
-                async with asyncio.timeout_at(progress_at):
-                    await cut_off.wait()
-            if cut_off.is_set():
-                for watch_id in [id for id, each in self._creates.items() if each.require_leader]:
-                    reason = watch_pb2.WatchCanceled.REASON_UNAVAILABLE
-                    await self._cancel(watch_id, reason=reason, message=CUT_OFF)
-                await asyncio.sleep(CUT_OFF_PAUSE_S)
-                if loop.time() < progress_at:
-                    continue
-            await self._progress(requested=False)
-            progress_at = loop.time() + period_s
+    def note_cut_off(self) -> None:
+        """Cancels the watches that need a leader."""
+        self._cut_off_due = True
+        self._watches.interrupt()
+
+    async def _cancel_for_cut_off(self) -> None:
+        self._cut_off_due = False
+        for watch_id in [id for id, each in self._creates.items() if each.require_leader]:
+            reason = watch_pb2.WatchCanceled.REASON_UNAVAILABLE
+            await self._cancel(watch_id, reason=reason, message=CUT_OFF)
+
+    def _tick(self) -> None:
+        """Has progress sent to the idle watches that asked for it."""
+        self._timer = self._loop.call_later(self._node.timing.watch_progress_ms / 1000, self._tick)
+        sparse_due = self._sparse_due()
+        for each in self._creates.values():
+            if each.progress_notify and (sparse_due or not each.progress_sparse):
+                self._progress_due = True
+                self._watches.interrupt()
+                return
+
+    def _sparse_due(self) -> bool:
+        """Returns whether resuming from the progress that was sent last would soon be costly, or impossible."""
+        state = self._node.state
+        behind = state.revision - self._told_revision
+        return behind > 0 and (
+            behind >= SPARSE_REVISIONS
+            or state.compacted_revision > self._told_revision
+            or self._loop.time() - self._told_at >= SPARSE_S
+        )
 
     async def _progress(self, *, requested: bool, only: int = 0) -> None:
         async with self._writing:
-            revision = self._node.state.revision
+            revision, watchers = self._node.state.revision, self._watches.watchers
+            sparse_due = not requested and self._sparse_due()
+            if sparse_due and all(watcher.idle for watcher in watchers.values()):
+                self._told_revision, self._told_at = revision, self._loop.time()
             idle = [
                 watch_id
-                for watch_id, watcher in self._watches.watchers.items()
-                if self._wants_progress(watch_id, requested, only)
+                for watch_id, watcher in watchers.items()
+                if only in (0, watch_id)
+                and self._wants_progress(watch_id, requested, sparse_due)
                 and watcher.idle
                 and watcher.next_revision <= revision + 1
             ]
@@ -394,11 +470,11 @@ class _StreamHandler:
                 content = grouped(idle, "progressed", progressed.SerializeToString())
                 await self._send_encoded(revision, content)
 
-    def _wants_progress(self, watch_id: int, requested: bool, only: int) -> bool:
-        create = self._creates.get(watch_id)
-        if create is None or only not in (0, watch_id):
-            return False
-        return requested or create.progress_notify
+    def _wants_progress(self, watch_id: int, requested: bool, sparse_due: bool) -> bool:
+        options = self._creates.get(watch_id)
+        return options is not None and (
+            requested or (options.progress_notify and (sparse_due or not options.progress_sparse))
+        )
 
 
 _EMPTY = watch_pb2.WatchResponse()

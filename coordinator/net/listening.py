@@ -4,11 +4,15 @@ from __future__ import annotations
 
 import errno
 import socket
+import struct
+import sys
 
 BACKLOG = 128
 PORT_TRIES = 20
 """Attempts to find a port that is free on all addresses, if port 0 was given."""
 _NOT_HERE = frozenset({errno.EADDRNOTAVAIL, errno.EAFNOSUPPORT})
+_UNACKED = struct.Struct("24xI")
+"""`tcpi_unacked` of Linux's `tcp_info`, which for a listening socket is the length of its queue."""
 
 SockAddr = tuple[socket.AddressFamily, tuple[str | int | bytes, ...]]
 
@@ -32,6 +36,17 @@ def listen(
             if error.errno != errno.EADDRINUSE:
                 raise
     return _listen(addresses, port, kinds, backlog)
+
+
+def waiting_connections(listening: socket.socket) -> int:
+    """Returns how many connections wait to be accepted; 0 if the system does not tell."""
+    if sys.platform != "linux":
+        return 0
+    try:
+        info = listening.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, _UNACKED.size)
+        return int(_UNACKED.unpack(info)[0])
+    except (OSError, struct.error):
+        return 0
 
 
 def _listen(

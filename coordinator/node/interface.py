@@ -12,6 +12,7 @@ from typing import Any, Protocol, TypeVar
 from coordinator.consensus.interface import ConsensusStatus, MemberChange, Peer
 from coordinator.errors import RequestError
 from coordinator.node.channels.subscriber import Refuses, Subscriber
+from coordinator.node.load import Load
 from coordinator.node.messages import ChannelQuestion, ChannelReport, Figures, Renewal
 from coordinator.node.snapshot_downloads import SnapshotDownload, StateExport
 from coordinator.node.watches import Allows, WatchStream
@@ -29,6 +30,9 @@ ValueT = TypeVar("ValueT")
 
 EXAMINE_S = 1.0
 """How long members may take to answer when the cluster is examined."""
+
+PERIODIC_S = 0.5
+"""A keep-alive is periodic if the previous one on its stream was answered at least this long before."""
 
 
 @dataclass(frozen=True)
@@ -152,6 +156,9 @@ class Node(Protocol):
     def timing(self) -> Timing: ...
 
     @property
+    def load(self) -> Load: ...
+
+    @property
     def member(self) -> Peer:
         """This member."""
         ...
@@ -266,13 +273,19 @@ class Node(Protocol):
         ...
 
     async def keep_alive(
-        self, ids: Sequence[int], deadline: float, attachments: Sequence[int] | None = None
+        self,
+        ids: Sequence[int],
+        deadline: float,
+        attachments: Sequence[int] | None = None,
+        *,
+        periodic: bool = False,
     ) -> Sequence[Renewal]:
         """Renews sessions; returns a renewal for each.
 
         `attachments`: for each session, the `attachment` of its previous renewal over the same client stream, or 0.
         None: the keep-alives did not come over a stream whose end would be reported. With `messages.ONLY_LOOK` the
         session is not renewed, and the renewal only returns how long it has left.
+        `periodic`: no further keep-alive waits for this one, so it may wait a moment for those of other clients.
         Raises RequestError if no leader confirms the renewals before the deadline.
         """
         ...

@@ -1,11 +1,14 @@
 """Sends the keep-alives of this member's clients to the leader.
 
 Those that arrive in one turn of the event loop travel as one message, and the leader confirms its term once for all.
+The periodic keep-alives of many clients wait a moment for each other, as that round costs more than they do.
 """
 
 from __future__ import annotations
 
 import asyncio
+import contextlib
+import math
 from collections.abc import Sequence
 
 from coordinator.consensus.interface import Consensus, Role
@@ -21,6 +24,12 @@ from coordinator.node.sessions import SessionExpirer
 ATTEMPT_S = 1.0
 """How long one attempt may take, before the leader is looked up again."""
 
+PAUSE_S = 0.1
+"""The longest pause before the next attempt."""
+
+GATHER_S = 0.05
+"""The shortest time between two rounds for periodic keep-alives."""
+
 IDS_MAX = 10_000
 """Sessions in one message to the leader."""
 
@@ -33,14 +42,16 @@ Renewals = tuple[Renewal, ...]
 class _Waiting:
     """The keep-alives of one call."""
 
-    __slots__ = ("attachments", "future", "ids")
+    __slots__ = ("attachments", "deadline", "future", "ids")
 
     def __init__(
         self,
         ids: tuple[int, ...],
         attachments: tuple[int, ...],
-        future: asyncio.Future[Renewals | None],
+        deadline: float,
+        future: asyncio.Future[Renewals],
     ) -> None:
+        self.deadline = deadline
         self.ids = ids
         self.attachments = attachments
         self.future = future
@@ -55,6 +66,8 @@ class KeepAlives:
         self._loop = asyncio.get_running_loop()
         self._waiting: list[_Waiting] = []
         self._scheduled = False
+        self._timer: asyncio.TimerHandle | None = None
+        self._flushed_at = -math.inf
         self._number = 0
         self._asked: dict[int, asyncio.Future[Renewals | None]] = {}
         self._tasks: set[asyncio.Task[None]] = set()
@@ -62,38 +75,20 @@ class KeepAlives:
         self._changed = asyncio.Event()
 
     async def keep_alive(
-        self, ids: Sequence[int], attachments: Sequence[int], deadline: float
+        self, ids: Sequence[int], attachments: Sequence[int], deadline: float, periodic: bool
     ) -> Sequence[Renewal]:
         """Renews sessions; see `node.interface.Node.keep_alive`."""
         if not ids:
             return ()
-        while True:
-            future: asyncio.Future[Renewals | None] = self._loop.create_future()
-            self._waiting.append(_Waiting(tuple(ids), tuple(attachments), future))
-            if not self._scheduled:
-                self._scheduled = True
-                self._loop.call_soon(self._flush)
-            self._changed.clear()
-            try:
-                async with asyncio.timeout_at(deadline):
-                    renewals = await future
-                    if renewals is not None:
-                        return renewals
-                    await self._wait_change()
-            except TimeoutError:
-                raise RequestError(
-                    Status.UNAVAILABLE,
-                    "NO_LEADER",
-                    "no leader could confirm the keep-alive before the deadline",
-                ) from None
-
-    async def _wait_change(self) -> None:
-        """Waits for news of a leader, or a short time."""
-        try:
-            async with asyncio.timeout(0.1):
-                await self._changed.wait()
-        except TimeoutError:
-            pass
+        future: asyncio.Future[Renewals] = self._loop.create_future()
+        self._waiting.append(_Waiting(tuple(ids), tuple(attachments), deadline, future))
+        if periodic and self._loop.time() < (due_at := self._flushed_at + GATHER_S) < deadline:
+            if self._timer is None:
+                self._timer = self._loop.call_at(due_at, self._flush)
+        elif not self._scheduled:
+            self._scheduled = True
+            self._loop.call_soon(self._flush)
+        return await future
 
     def leadership_changed(self) -> None:
         """Sends open keep-alives again, as there may be another leader."""
@@ -103,7 +98,10 @@ class KeepAlives:
                 future.set_result(None)
 
     def _flush(self) -> None:
-        self._scheduled = False
+        self._scheduled, self._flushed_at = False, self._loop.time()
+        if self._timer is not None:
+            self._timer.cancel()
+            self._timer = None
         waiting, self._waiting = self._waiting, []
         while waiting:
             group: list[_Waiting] = []
@@ -116,16 +114,40 @@ class KeepAlives:
             task.add_done_callback(self._tasks.discard)
 
     async def _renew(self, group: list[_Waiting]) -> None:
-        """Asks the leader once for a group of calls, and returns to each its part of the reply."""
-        ids = tuple(i for part in group for i in part.ids)
-        attachments = tuple(a for part in group for a in part.attachments)
+        """Asks the leader for a group of calls, until each has its part of the reply or an error."""
+        try:
+            while group := self._still_waiting(group):
+                with contextlib.suppress(TimeoutError):
+                    async with asyncio.timeout_at(min(part.deadline for part in group)):
+                        await self._attempt(group)
+        finally:
+            for part in group:
+                _refuse(part)
+
+    def _still_waiting(self, group: list[_Waiting]) -> list[_Waiting]:
+        """Returns the calls that wait; ends those whose deadline has passed."""
+        now = self._loop.time()
+        for part in group:
+            if part.deadline <= now:
+                _refuse(part)
+        return [part for part in group if not part.future.done()]
+
+    async def _attempt(self, group: list[_Waiting]) -> None:
+        """Asks the leader once. If that fails, waits for news of a leader, or a short time."""
+        self._changed.clear()
+        ids = tuple([i for part in group for i in part.ids])
+        attachments = tuple([a for part in group for a in part.attachments])
         renewals = await self._ask(ids, attachments)
+        if renewals is None:
+            async with asyncio.timeout(PAUSE_S):
+                await self._changed.wait()
+            return
         at = 0
         for part in group:
+            end = at + len(part.ids)
             if not part.future.done():
-                end = at + len(part.ids)
-                part.future.set_result(None if renewals is None else renewals[at:end])
-            at += len(part.ids)
+                part.future.set_result(renewals[at:end])
+            at = end
 
     async def _ask(self, ids: tuple[int, ...], attachments: tuple[int, ...]) -> Renewals | None:
         status = self._consensus.status
@@ -178,7 +200,15 @@ class KeepAlives:
     async def stop(self) -> None:
         """Cancels open keep-alives, and drops all deadlines."""
         self._expirer.stop()
+        self._flush()
+        await asyncio.sleep(0)  # A task that is cancelled before it starts would not end its calls.
         tasks = list(self._tasks)
         for task in tasks:
             task.cancel()
         await asyncio.gather(*tasks, return_exceptions=True)
+
+
+def _refuse(call: _Waiting) -> None:
+    if not call.future.done():
+        message = "no leader could confirm the keep-alive before the deadline"
+        call.future.set_exception(RequestError(Status.UNAVAILABLE, "NO_LEADER", message))

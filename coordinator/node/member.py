@@ -35,6 +35,7 @@ from coordinator.node.integrity import Integrity
 from coordinator.node.interface import Alarm, MemberStatus
 from coordinator.node.isolation import Isolation
 from coordinator.node.keepalives import KeepAlives
+from coordinator.node.load import Load
 from coordinator.node.messages import (
     NOT_ATTACHED,
     AdministrationReply,
@@ -63,6 +64,7 @@ from coordinator.node.proposals import Proposals
 from coordinator.node.raised_alarms import RaisedAlarms
 from coordinator.node.retention import Retention
 from coordinator.node.revision_waiters import RevisionWaiters
+from coordinator.node.roll_call import RollCall
 from coordinator.node.scrubbing import Scrubbing
 from coordinator.node.sessions import SessionExpirer
 from coordinator.node.snapshot_downloads import SnapshotDownload, SnapshotDownloads, StateExport
@@ -153,6 +155,7 @@ class MemberNode:
         self._leadership_changed = asyncio.Event()
         self._isolation = Isolation(timing.election_timeout_ms_max)
         self.cut_off = self._isolation.cut_off
+        self.load = Load()
         self._accounts_callbacks: list[Callable[[], None]] = []
         self._disk_free = disk_free
         self._data_dir = data_dir
@@ -170,6 +173,7 @@ class MemberNode:
         self._consensus: Consensus
         self._barriers: Barriers
         self._proposals: Proposals
+        self._roll_call: RollCall
         self._expirer: SessionExpirer
         self._keep_alives: KeepAlives
         self._attachments: Attachments
@@ -203,8 +207,9 @@ class MemberNode:
             else lambda write: prove(write, state.get, state.accounts.rights(write.author)),
             self.shares,
         )
+        self._roll_call = RollCall(consensus, me, self.load)
         self._expirer = SessionExpirer(
-            consensus, state, timing, self._offer_own, self._policy, self.measures
+            consensus, state, timing, self._offer_own, self._policy, self._roll_call, self.measures
         )
         self._compaction = Compaction(consensus, state, limits, timing, self._offer_own)
         self._retention = Retention(consensus, state, limits, timing, self._offer_own)
@@ -215,7 +220,7 @@ class MemberNode:
         self._attachments = Attachments(consensus, state, self._expirer)
         self._administration = Administration(consensus, me, timing)
         self._progress = ProgressReports(
-            consensus, me, self._figures, self.vitals, hold_format=self._hold_format
+            consensus, me, self._figures, self.vitals, self.load, hold_format=self._hold_format
         )
         self._state_version = StateVersion(
             consensus, state, me, self._progress, founder=self._founder
@@ -246,6 +251,7 @@ class MemberNode:
 
     def _progress_reported(self, member: int, message: Progress) -> None:
         self._progress.answered(member, message)
+        self._roll_call.answered(member, message)
         self._state_version.answered(member, message)
         self._channels.exchange.note_version(member, message.messages_version)
 
@@ -326,6 +332,7 @@ class MemberNode:
         self.resting = self._idle_checks >= CHECKS_BEFORE_REST
         self._check_due = now + period_s * (CHECKS_BEFORE_REST if self.resting else 1)
         self._timer = self._loop.call_at(self._check_due, self._check_regularly)
+        self.load.tick(now, self._check_due)
         self._proposals.expire(now)
         self._expirer.check()
         self._compaction.check(now)
@@ -360,6 +367,7 @@ class MemberNode:
             self.resting, self._idle_checks = False, 0
             self._check_due = self._loop.time() + self.timing.session_check_ms / 1000
             self._timer = self._loop.call_at(self._check_due, self._check_regularly)
+            self.load.tick(self._loop.time(), self._check_due)
 
     # --- Node ---------------------------------------------------------------------------------------
 
@@ -474,16 +482,30 @@ class MemberNode:
         return future
 
     async def keep_alive(
-        self, ids: Sequence[int], deadline: float, attachments: Sequence[int] | None = None
+        self,
+        ids: Sequence[int],
+        deadline: float,
+        attachments: Sequence[int] | None = None,
+        *,
+        periodic: bool = False,
     ) -> Sequence[Renewal]:
         if attachments is None:
             attachments = [NOT_ATTACHED] * len(ids)
+        sent = attachments
+        if self.load.just_stalled(self._loop.time()):
+            # The client may have moved on meanwhile, and its old stream must not take the session back.
+            sent = [NOT_ATTACHED if number > 0 else number for number in attachments]
         try:
-            renewals = await self._keep_alives.keep_alive(ids, attachments, deadline)
+            renewals = await self._keep_alives.keep_alive(ids, sent, deadline, periodic)
         except asyncio.CancelledError:
             # A live client may have given up on this member for lack of a leader: the next one must not hear of it.
             self._attachments.forget(ids)
             raise
+        if sent is not attachments:
+            renewals = [
+                Renewal(each.ttl_ms, each.attachment or max(number, 0), each.left_ms)
+                for each, number in zip(renewals, attachments, strict=True)
+            ]
         self._attachments.renewed(zip(ids, (each.attachment for each in renewals), strict=True))
         return renewals
 
@@ -706,6 +728,7 @@ class MemberNode:
             self._state_version.ask_soon()
         else:
             self._administration.peer_lost(member)
+            self._roll_call.peer_lost(member)
             self._channels.exchange.peer_lost(member)
 
 

@@ -127,6 +127,8 @@ class ProgressQuestion(msgspec.Struct, frozen=True, array_like=True, tag="p"):
     """Whether to reply with `Figures`, too."""
     vitals: bool = False
     """Whether to reply with `Vitals`, too."""
+    overloads: bool = False
+    """Whether to reply with `Progress.overloads`, too."""
 
 
 class Figures(msgspec.Struct, frozen=True, array_like=True):
@@ -154,6 +156,8 @@ class Progress(msgspec.Struct, frozen=True, array_like=True, tag="g"):
     holds_format: bool = False
     """Whether the sender has the setting `hold_format`."""
     vitals: Vitals | None = None
+    overloads: tuple[tuple[int, int], ...] = ()
+    """How many milliseconds ago each recent overload of the sender began and ended."""
 
 
 class Finalize(msgspec.Struct, frozen=True, array_like=True, tag="z"):

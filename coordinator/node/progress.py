@@ -9,6 +9,7 @@ from collections.abc import Callable, Mapping
 
 from coordinator.consensus.interface import Consensus
 from coordinator.node.interface import Node
+from coordinator.node.load import Load
 from coordinator.node.messages import (
     MESSAGES_VERSION,
     Figures,
@@ -16,6 +17,7 @@ from coordinator.node.messages import (
     ProgressQuestion,
     encode_message,
 )
+from coordinator.node.roll_call import reported_overloads
 from coordinator.state.model import VERSION
 from coordinator_client._shared.diagnosis.facts import Vitals
 
@@ -40,6 +42,7 @@ class ProgressReports:
         member_id: int,
         figures: Callable[[], Figures],
         vitals: Callable[[], Vitals],
+        load: Load,
         *,
         hold_format: bool = False,
     ) -> None:
@@ -47,6 +50,7 @@ class ProgressReports:
         self._hold_format = hold_format
         self._figures = figures
         self._vitals = vitals
+        self._load = load
         self._consensus = consensus
         self._member_id = member_id
         self._loop = asyncio.get_running_loop()
@@ -121,6 +125,7 @@ class ProgressReports:
             MESSAGES_VERSION,
             self._hold_format,
             self._vitals() if question.vitals else None,
+            reported_overloads(self._load, self._loop.time()) if question.overloads else (),
         )
 
     def answered(self, member: int, message: Progress) -> None:

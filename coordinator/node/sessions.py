@@ -4,20 +4,26 @@ A leader starts the deadlines only after it has applied the `LeaderElected` that
 its full TTL again. A keep-alive is recorded when it arrives. Then a majority must confirm that this member still leads
 in the same term, and only then is it answered. So no later leader can have started its deadlines earlier than the reply
 assumes. A command that ends sessions carries the term. While its outcome is open, keep-alives of these sessions wait.
+
+Time in which any member was overloaded counts neither towards a TTL nor towards a disconnect grace (`roll_call`).
 """
 
 from __future__ import annotations
 
 import asyncio
 import heapq
+import math
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Sequence
+from functools import partial
 
 from coordinator.consensus.interface import Consensus, ConsensusStatus, Role
 from coordinator.errors import OutcomeUnknown, RequestError
 from coordinator.metrics.measures import Measures
 from coordinator.node.expiry import ExpiryPolicy, is_system
+from coordinator.node.load import Overloads
 from coordinator.node.messages import ONLY_LOOK, Renewal
+from coordinator.node.roll_call import RollCall
 from coordinator.settings.core import Timing
 from coordinator.state.commands import SessionExpire
 from coordinator.state.machine import StateMachine
@@ -39,6 +45,12 @@ CAUSES = {Cause.SESSION_EXPIRED: "silent", Cause.CONNECTION_LOST: "connection_lo
 CHECK_PAUSE_S = 0.005
 """The shortest time between two checks of the deadlines."""
 
+RETURN_S = 0.005
+"""When many streams break at once, as with a proxy, their clients get this long for each before any grace ends."""
+RETURNS_FREE = 20
+"""So many streams may break at once without that."""
+RETURNS_S_MAX = 10.0
+
 
 class SessionExpirer:
     """The deadlines of all sessions; empty on a member that does not lead."""
@@ -50,6 +62,7 @@ class SessionExpirer:
         timing: Timing,
         expire: Callable[[SessionExpire], asyncio.Future[Outcome]],
         policy: ExpiryPolicy,
+        roll_call: RollCall,
         measures: Measures | None = None,
     ) -> None:
         self._consensus = consensus
@@ -57,10 +70,12 @@ class SessionExpirer:
         self._timing = timing
         self._expire = expire
         self._policy = policy
+        self._roll_call = roll_call
         self._measures = measures or Measures()
         self._loop = asyncio.get_running_loop()
         # The term in which this member runs the deadlines; 0: it does not.
         self._term = 0
+        # When the TTLs end, unless members were overloaded.
         self._deadlines: dict[int, float] = {}
         # Contains each session with its deadline at some time. When that is reached, the current deadline is checked.
         self._heap: list[tuple[float, int]] = []
@@ -69,13 +84,15 @@ class SessionExpirer:
         self._ending: dict[int, asyncio.Future[None]] = {}
         # Groups of sessions in _ending for which no command was proposed yet.
         self._groups_due: deque[tuple[list[int], Cause]] = deque()
-        # The number of the stream over which each session was last renewed, and the sessions whose stream broke.
+        # The number of the stream over which each session was last renewed.
         self._attachments: dict[int, int] = {}
         self._attachment_count = 0
-        self._lost: set[int] = set()
+        # When the streams of sessions broke whose grace is running.
+        self._lost: dict[int, float] = {}
+        # Until when the clients of broken streams are expected to be reconnecting.
+        self._returning_until = -math.inf
         self._end_scheduled = False
         self._under_way: set[asyncio.Future[Outcome]] = set()
-        self._checked_at = self._loop.time()
         self._timer: asyncio.TimerHandle | None = None
         """Runs if a deadline is due before the next regular check."""
 
@@ -111,6 +128,7 @@ class SessionExpirer:
         self._lost.clear()
         self._groups_due.clear()
         self._under_way.clear()
+        self._roll_call.cancel()
         if self._timer is not None:
             self._timer.cancel()
             self._timer = None
@@ -121,9 +139,26 @@ class SessionExpirer:
         self._deadlines[session.id] = now + session.ttl_ms / 1000
         self._push(session.id)
 
-    def _push(self, session_id: int) -> None:
-        deadline = self._queued[session_id] = self._deadlines[session_id]
-        heapq.heappush(self._heap, (deadline, session_id))
+    def _push(self, session_id: int, at: float | None = None) -> None:
+        at = self._queued[session_id] = self._end_of(session_id) if at is None else at
+        heapq.heappush(self._heap, (at, session_id))
+
+    def _end_of(self, session_id: int, overloads: Overloads | None = None) -> float:
+        """Returns when a session ends unless it is renewed. Without `overloads`: the earliest time."""
+        session = self._state.session(session_id)
+        end = self._deadlines[session_id]
+        if session is None:
+            return end
+        if overloads is not None:
+            end += overloads.since(end - session.ttl_ms / 1000)
+        broke_at = self._lost.get(session_id)
+        if broke_at is None:
+            return end
+        grace_end = broke_at + (session.disconnect_grace_ms or 0) / 1000
+        if overloads is not None:
+            returned_at = self._returning_until - RETURNS_FREE * RETURN_S
+            grace_end = max(grace_end + overloads.since(broke_at), returned_at)
+        return min(end, grace_end)
 
     def applied(self, opened: Iterable[Session], ended: Iterable[int]) -> None:
         """Takes the sessions that an applied entry opened and ended."""
@@ -135,7 +170,7 @@ class SessionExpirer:
             self._deadlines.pop(session_id, None)
             self._queued.pop(session_id, None)
             self._attachments.pop(session_id, None)
-            self._lost.discard(session_id)
+            self._lost.pop(session_id, None)
             self._finish_ending(session_id)
         for session in opened:
             if self._state.session(session.id) is not None:
@@ -151,13 +186,16 @@ class SessionExpirer:
 
     def check(self) -> None:
         """Proposes the end of sessions whose deadline has passed. Called every `session_check_ms`."""
+        if self._roll_call.under_way:
+            return
         now = self._loop.time()
-        period_s = self._timing.session_check_ms / 1000
-        late = now - self._checked_at > 10 * period_s
-        self._checked_at = now
-        if late:
-            return  # This process was paused: first process the keep-alives that arrived meanwhile.
-        self._end_due(now)
+        if suspects := self._take_due(now):
+            self._roll_call.begin(partial(self._end_due, suspects, now))
+        else:
+            self._check_soon()
+
+    def _check_soon(self) -> None:
+        now, period_s = self._loop.time(), self._timing.session_check_ms / 1000
         if self._timer is None and self._heap and self._heap[0][0] < now + period_s:
             at = max(self._heap[0][0], now + CHECK_PAUSE_S)
             self._timer = self._loop.call_at(at, self._check_again)
@@ -166,19 +204,39 @@ class SessionExpirer:
         self._timer = None
         self.check()
 
-    def _end_due(self, now: float) -> None:
-        due: list[int] = []
+    def _take_due(self, now: float) -> list[int]:
+        """Removes from the heap, and returns, the sessions that are due as far as overloads are known."""
+        reached: list[int] = []
         while self._heap and self._heap[0][0] <= now:
             queued, session_id = heapq.heappop(self._heap)
-            if self._queued.get(session_id) != queued or session_id in self._ending:
+            if self._queued.get(session_id) == queued and session_id not in self._ending:
+                del self._queued[session_id]
+                if self._end_of(session_id) > now:
+                    self._push(session_id)
+                else:
+                    reached.append(session_id)
+        return self._still_due(reached, now)
+
+    def _still_due(self, ids: list[int], now: float) -> list[int]:
+        """Returns those of the sessions that are due in spite of overloads; puts the others back on the heap."""
+        due: list[int] = []
+        overloads = self._roll_call.overloads() if ids else None
+        for session_id in ids:
+            if session_id not in self._deadlines or session_id in self._ending:
                 continue
-            if self._deadlines[session_id] > now:
-                self._push(session_id)
+            if (end := self._end_of(session_id, overloads)) > now:
+                self._push(session_id, end)
             else:
                 due.append(session_id)
+        return due
+
+    def _end_due(self, suspects: list[int], asked_at: float) -> None:
+        """Called after a roll call: ends the sessions that were due when it began."""
+        due = self._still_due(suspects, asked_at)
+        self._check_soon()
         if not due:
             return
-        self._policy.judge(self._state, due, now)
+        self._policy.judge(self._state, due, self._loop.time())
         silent = [i for i in due if i not in self._lost]
         lost = [i for i in due if i in self._lost]
         for ids, cause in ((silent, Cause.SESSION_EXPIRED), (lost, Cause.CONNECTION_LOST)):
@@ -294,7 +352,7 @@ class SessionExpirer:
         session = self._state.session(session_id) if looked else self._renewable(session_id)
         if session is None or session_id not in self._deadlines:
             return Renewal(0, number)
-        left_s = max(self._deadlines[session_id] - self._loop.time(), 0.0)
+        left_s = max(self._end_of(session_id) - self._loop.time(), 0.0)
         return Renewal(session.ttl_ms, number, round(1000 * left_s))
 
     def _renewable(self, session_id: int) -> Session | None:
@@ -312,7 +370,7 @@ class SessionExpirer:
                 numbers.append(0)
                 continue
             self._deadlines[session_id] = now + session.ttl_ms / 1000
-            self._lost.discard(session_id)
+            self._lost.pop(session_id, None)
             if number >= 0 and (not number or self._attachments.get(session_id) != number):
                 self._attachment_count += 1
                 # With the term in the upper bits, no number of an earlier leader is used again.
@@ -331,14 +389,14 @@ class SessionExpirer:
                 continue
             self._attachments[session_id] = number
             if session_id in self._lost and session_id not in self._ending:
-                self._lost.discard(session_id)
+                del self._lost[session_id]
                 self._start(session, self._loop.time())
 
     def connection_lost(self, attachments: Iterable[tuple[int, int]]) -> None:
         """Applies the disconnect grace of sessions whose stream broke, if they have one and no newer stream."""
         if not self._term:
             return
-        now = self._loop.time()
+        now, lost = self._loop.time(), len(self._lost)
         for session_id, number in attachments:
             session = self._state.session(session_id)
             if (
@@ -350,7 +408,9 @@ class SessionExpirer:
                 continue
             self._attachments[session_id] = number
             deadline = now + session.disconnect_grace_ms / 1000
-            if deadline < self._deadlines[session_id]:
-                self._deadlines[session_id] = deadline
-                self._lost.add(session_id)
+            if deadline < self._end_of(session_id):
+                self._lost[session_id] = now
                 self._push(session_id)
+        if len(self._lost) > lost:
+            returning_until = max(self._returning_until, now) + RETURN_S
+            self._returning_until = min(returning_until, now + RETURNS_S_MAX)

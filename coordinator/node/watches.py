@@ -167,7 +167,7 @@ class Watcher:
         # If unsynced, the next revision to read; if synced, events of earlier revisions are ignored.
         self.next_revision = next_revision
         self.synced = False
-        self.queue: deque[MatchedBatch] = deque()
+        self.queue: list[MatchedBatch] = []
         self.ready = False
         self.revoked = False
         # The revision of the snapshot that is still to be delivered; 0: none.
@@ -309,7 +309,7 @@ class WatchStream:
         self._limits = limits
         self._watchers: dict[int, Watcher] = {}
         self._ready: deque[Watcher] = deque()
-        self._wake = asyncio.Event()
+        self._waiter: asyncio.Future[None] | None = None
 
     def allows(self, selector: Selector) -> bool:
         """Returns whether the user may read these keys now."""
@@ -389,11 +389,19 @@ class WatchStream:
         if not watcher.ready:
             watcher.ready = True
             self._ready.append(watcher)
-            self._wake.set()
+            self.interrupt()
 
     async def wait(self) -> None:
-        """Waits until a watcher has something to deliver."""
-        await self._wake.wait()
+        """Waits until a watcher has something to deliver, or until `interrupt`. Only one task may wait at a time."""
+        if not self._ready:
+            self._waiter = asyncio.get_running_loop().create_future()
+            await self._waiter
+
+    def interrupt(self) -> None:
+        """Ends a `wait` that is in progress."""
+        waiter, self._waiter = self._waiter, None
+        if waiter is not None and not waiter.done():
+            waiter.set_result(None)
 
     def take_alike(self) -> list[tuple[Hashable, list[MatchedBatch], list[int]]]:
         """Takes the new events of all synced watches, grouped by equal deliveries.
@@ -425,8 +433,6 @@ class WatchStream:
             watcher.ready = False
             queue.clear()
         self._ready = behind
-        if not behind:
-            self._wake.clear()
         return list(alike.values())
 
     def take(self) -> tuple[Watcher, Delivery] | None:
@@ -447,10 +453,7 @@ class WatchStream:
             elif not watcher.idle:
                 self.wake(watcher)
             if ended or delivery or not watcher.synced:
-                if not self._ready:
-                    self._wake.clear()
                 return watcher, delivery
-        self._wake.clear()
         return None
 
     def _next(self, watcher: Watcher) -> Delivery:
@@ -460,7 +463,8 @@ class WatchStream:
             return self._read_snapshot(watcher)
         if not watcher.synced:
             return self._replay(watcher)
-        taken = [watcher.queue.popleft() for _ in range(min(len(watcher.queue), REPLAY_BATCHES))]
+        taken = watcher.queue[:REPLAY_BATCHES]
+        del watcher.queue[:REPLAY_BATCHES]
         return taken
 
     def _read_snapshot(self, watcher: Watcher) -> Snapshot | Compacted:

@@ -230,6 +230,8 @@ class Server:
             users=Users(settings.limits, self.node.shares, Identifier(self.node)),
         )
         self._host.metrics(FrontCollector(front.statistics))
+        self.node.load.connections = lambda: front.statistics.connections_open
+        self.node.load.backlog = front.backlog
         return front
 
     def _not_ready(self) -> str:

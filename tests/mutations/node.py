@@ -187,9 +187,37 @@ SESSIONS = [
     of_node(
         "a-leader-that-was-paused",
         "sessions",
-        "if late:",
-        "if False:",
+        "end += overloads.since(end - session.ttl_ms / 1000)",
+        "pass",
         "sessions",
+    ),
+    of_node(
+        "overload-does-not-count-towards-a-grace",
+        "sessions",
+        "grace_end + overloads.since(broke_at)",
+        "grace_end",
+        "load",
+    ),
+    of_node(
+        "many-broken-streams-get-time-to-return",
+        "sessions",
+        "if len(self._lost) > lost:",
+        "if False:",
+        "load",
+    ),
+    of_node(
+        "the-leader-waits-for-an-overloaded-member",
+        "roll_call",
+        "        if self._awaited:\n",
+        "        if False:\n",
+        "load",
+    ),
+    of_node(
+        "a-stalled-member-takes-no-session-back",
+        "member",
+        "if self.load.just_stalled(self._loop.time()):",
+        "if False:",
+        "load",
     ),
     of_node(
         "reports-of-the-newest-stream-only",
@@ -264,7 +292,7 @@ SESSIONS = [
     of_node(
         "a-grace-shortens-only",
         "sessions",
-        "if deadline < self._deadlines[session_id]:",
+        "if deadline < self._end_of(session_id):",
         "if True:",
         "sessions",
     ),

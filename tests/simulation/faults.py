@@ -185,6 +185,28 @@ class Faults:
             self._note(f"thaw n{host.peer.id}")
             host.life.thaw(timers_first=self._chance.random() < 0.5)
 
+    def overload(self) -> None:
+        turn_s, seconds = self._chance.choice((0.03, 0.1, 0.4)), self._chance.choice((0.5, 3.0))
+        self.slow_down(self._host(), turn_s, seconds)
+
+    def slow_down(self, host: Host, turn_s: float, seconds: float) -> None:
+        """Makes each turn of a process's event loop take `turn_s`."""
+        life, end = host.life, self._loop.now + seconds
+        if life is None or life.frozen:
+            return
+        self._note(f"overload n{host.peer.id}: turns of {turn_s} s")
+
+        def work() -> None:
+            if self._loop.now < end and not self.calm and not life.frozen:
+                life.freeze(busy=True)
+                self._loop.after(turn_s, None, turn)
+
+        def turn() -> None:
+            life.thaw(timers_first=self._chance.random() < 0.5)
+            self._loop.after(0.0, None, work)
+
+        work()
+
     def jump(self) -> None:
         host = self._host()
         if host.life is not None:

@@ -41,6 +41,8 @@ class Life:
         loop.lives += 1
         self.number = loop.lives
         self.frozen = False
+        self.busy = False
+        """Whether it is only frozen for one long turn of its event loop."""
         self.over = False
         self.rate = 1.0
         """Rate of this clock."""
@@ -64,8 +66,13 @@ class Life:
         """Runs a coroutine as part of this process."""
         return self._loop.create_task(work, context=self.context)
 
-    def freeze(self) -> None:
-        self.frozen = True
+    @property
+    def hangs(self) -> bool:
+        """Whether others hear nothing from it."""
+        return self.over or (self.frozen and not self.busy)
+
+    def freeze(self, *, busy: bool = False) -> None:
+        self.frozen, self.busy = True, busy
 
     def thaw(self, *, timers_first: bool) -> None:
         """Resumes the process. Callbacks that became due run now, in order or with all timers first."""

@@ -279,7 +279,7 @@ class Network:
     def _look(self) -> None:
         """The regular check of each end: closes dead connections and makes new ones."""
         for end in list(self.ends.values()):
-            if not end.life.frozen and not end.life.over:
+            if not end.life.hangs:
                 for other, wire in list(end.open.items()):
                     self._look_after(end, other, wire)
                 for other in sorted(end.peers - end.open.keys()):
@@ -296,7 +296,7 @@ class Network:
             # Anything sent there now is answered with a reset.
             self._tell_closed(wire, other, end.member)
             return
-        silent = self.path(*way).blocked or peer is None or peer.life.frozen or peer.life.over
+        silent = self.path(*way).blocked or peer is None or peer.life.hangs
         if not silent:
             wire.silent_since.pop(way, None)
         elif self.loop.now - wire.silent_since.setdefault(way, self.loop.now) > end.silence_s_max:

@@ -30,6 +30,7 @@ FAULTS = {
     "transfer": 2.0,
     "members": 2.5,
     "jump": 0.7,
+    "overload": 2.0,
 }
 """The kinds of faults, and their relative frequencies."""
 

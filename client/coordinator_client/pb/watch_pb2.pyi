@@ -19,7 +19,7 @@ class WatchRequest(_message.Message):
     def __init__(self, create: _Optional[_Union[WatchCreate, _Mapping]] = ..., cancel: _Optional[_Union[WatchCancel, _Mapping]] = ..., progress: _Optional[_Union[WatchProgress, _Mapping]] = ...) -> None: ...
 
 class WatchCreate(_message.Message):
-    __slots__ = ("watch_id", "selector", "start_revision", "with_snapshot", "prev_kv", "no_put", "no_delete", "progress_notify", "min_revision", "local", "cluster_id", "grouped", "seen_revision", "readable_only", "require_leader")
+    __slots__ = ("watch_id", "selector", "start_revision", "with_snapshot", "prev_kv", "no_put", "no_delete", "progress_notify", "min_revision", "local", "cluster_id", "grouped", "seen_revision", "readable_only", "require_leader", "progress_sparse")
     WATCH_ID_FIELD_NUMBER: _ClassVar[int]
     SELECTOR_FIELD_NUMBER: _ClassVar[int]
     START_REVISION_FIELD_NUMBER: _ClassVar[int]
@@ -35,6 +35,7 @@ class WatchCreate(_message.Message):
     SEEN_REVISION_FIELD_NUMBER: _ClassVar[int]
     READABLE_ONLY_FIELD_NUMBER: _ClassVar[int]
     REQUIRE_LEADER_FIELD_NUMBER: _ClassVar[int]
+    PROGRESS_SPARSE_FIELD_NUMBER: _ClassVar[int]
     watch_id: int
     selector: _common_pb2.Selector
     start_revision: int
@@ -50,7 +51,8 @@ class WatchCreate(_message.Message):
     seen_revision: int
     readable_only: bool
     require_leader: bool
-    def __init__(self, watch_id: _Optional[int] = ..., selector: _Optional[_Union[_common_pb2.Selector, _Mapping]] = ..., start_revision: _Optional[int] = ..., with_snapshot: bool = ..., prev_kv: bool = ..., no_put: bool = ..., no_delete: bool = ..., progress_notify: bool = ..., min_revision: _Optional[int] = ..., local: bool = ..., cluster_id: _Optional[int] = ..., grouped: bool = ..., seen_revision: _Optional[int] = ..., readable_only: bool = ..., require_leader: bool = ...) -> None: ...
+    progress_sparse: bool
+    def __init__(self, watch_id: _Optional[int] = ..., selector: _Optional[_Union[_common_pb2.Selector, _Mapping]] = ..., start_revision: _Optional[int] = ..., with_snapshot: bool = ..., prev_kv: bool = ..., no_put: bool = ..., no_delete: bool = ..., progress_notify: bool = ..., min_revision: _Optional[int] = ..., local: bool = ..., cluster_id: _Optional[int] = ..., grouped: bool = ..., seen_revision: _Optional[int] = ..., readable_only: bool = ..., require_leader: bool = ..., progress_sparse: bool = ...) -> None: ...
 
 class WatchCancel(_message.Message):
     __slots__ = ("watch_id",)
@@ -65,7 +67,7 @@ class WatchProgress(_message.Message):
     def __init__(self, watch_id: _Optional[int] = ...) -> None: ...
 
 class WatchResponse(_message.Message):
-    __slots__ = ("header", "watch_id", "created", "snapshot", "events", "progressed", "canceled", "watch_ids", "grouped")
+    __slots__ = ("header", "watch_id", "created", "snapshot", "events", "progressed", "canceled", "watch_ids", "grouped", "spread_ms")
     HEADER_FIELD_NUMBER: _ClassVar[int]
     WATCH_ID_FIELD_NUMBER: _ClassVar[int]
     CREATED_FIELD_NUMBER: _ClassVar[int]
@@ -75,6 +77,7 @@ class WatchResponse(_message.Message):
     CANCELED_FIELD_NUMBER: _ClassVar[int]
     WATCH_IDS_FIELD_NUMBER: _ClassVar[int]
     GROUPED_FIELD_NUMBER: _ClassVar[int]
+    SPREAD_MS_FIELD_NUMBER: _ClassVar[int]
     header: _common_pb2.ResponseHeader
     watch_id: int
     created: WatchCreated
@@ -84,7 +87,8 @@ class WatchResponse(_message.Message):
     canceled: WatchCanceled
     watch_ids: _containers.RepeatedScalarFieldContainer[int]
     grouped: _containers.RepeatedCompositeFieldContainer[WatchResponse]
-    def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., watch_id: _Optional[int] = ..., created: _Optional[_Union[WatchCreated, _Mapping]] = ..., snapshot: _Optional[_Union[WatchSnapshot, _Mapping]] = ..., events: _Optional[_Union[WatchEvents, _Mapping]] = ..., progressed: _Optional[_Union[WatchProgressed, _Mapping]] = ..., canceled: _Optional[_Union[WatchCanceled, _Mapping]] = ..., watch_ids: _Optional[_Iterable[int]] = ..., grouped: _Optional[_Iterable[_Union[WatchResponse, _Mapping]]] = ...) -> None: ...
+    spread_ms: int
+    def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., watch_id: _Optional[int] = ..., created: _Optional[_Union[WatchCreated, _Mapping]] = ..., snapshot: _Optional[_Union[WatchSnapshot, _Mapping]] = ..., events: _Optional[_Union[WatchEvents, _Mapping]] = ..., progressed: _Optional[_Union[WatchProgressed, _Mapping]] = ..., canceled: _Optional[_Union[WatchCanceled, _Mapping]] = ..., watch_ids: _Optional[_Iterable[int]] = ..., grouped: _Optional[_Iterable[_Union[WatchResponse, _Mapping]]] = ..., spread_ms: _Optional[int] = ...) -> None: ...
 
 class WatchCreated(_message.Message):
     __slots__ = ("start_revision", "partial")
@@ -117,7 +121,7 @@ class WatchProgressed(_message.Message):
     def __init__(self, revision: _Optional[int] = ...) -> None: ...
 
 class WatchCanceled(_message.Message):
-    __slots__ = ("reason", "compacted_revision", "message")
+    __slots__ = ("reason", "compacted_revision", "message", "retry_after_ms")
     class Reason(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
         __slots__ = ()
         REASON_CLIENT: _ClassVar[WatchCanceled.Reason]
@@ -139,7 +143,9 @@ class WatchCanceled(_message.Message):
     REASON_FIELD_NUMBER: _ClassVar[int]
     COMPACTED_REVISION_FIELD_NUMBER: _ClassVar[int]
     MESSAGE_FIELD_NUMBER: _ClassVar[int]
+    RETRY_AFTER_MS_FIELD_NUMBER: _ClassVar[int]
     reason: WatchCanceled.Reason
     compacted_revision: int
     message: str
-    def __init__(self, reason: _Optional[_Union[WatchCanceled.Reason, str]] = ..., compacted_revision: _Optional[int] = ..., message: _Optional[str] = ...) -> None: ...
+    retry_after_ms: int
+    def __init__(self, reason: _Optional[_Union[WatchCanceled.Reason, str]] = ..., compacted_revision: _Optional[int] = ..., message: _Optional[str] = ..., retry_after_ms: _Optional[int] = ...) -> None: ...

@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 import asyncio
+import math
 import secrets
 
 from coordinator.gateways.etcd import errors, render
 from coordinator.gateways.etcd.maintenance import alarm_name
 from coordinator.gateways.etcd.pb import lease_pb2 as pb
 from coordinator.net.rpc import Bidi, Call, Service, Stream, Unary, deadline_of
-from coordinator.node.interface import Node
+from coordinator.node.interface import PERIODIC_S, Node
 from coordinator.node.messages import ONLY_LOOK
 from coordinator.state.commands import SessionClose, SessionOpen
 from coordinator.state.model import session_id, signed_id
@@ -78,12 +79,15 @@ class LeaseService:
         self, stream: Stream[pb.LeaseKeepAliveRequest, pb.LeaseKeepAliveResponse]
     ) -> None:
         """Renews sessions, one for each message. A TTL of 0 in the reply means that the lease has ended."""
-        node = self._node
+        node, clock = self._node, asyncio.get_running_loop().time
+        answered_at = math.inf
         while (request := await stream.receive()) is not None:
             # Made before the renewal: the reply must not have a revision at which the session has already ended.
             header = render.header(node)
             session = session_id(request.ID)
-            (renewal,) = await node.keep_alive([session], self._deadline(stream))
+            periodic = clock() - answered_at >= PERIODIC_S
+            (renewal,) = await node.keep_alive([session], self._deadline(stream), periodic=periodic)
+            answered_at = clock()
             response = pb.LeaseKeepAliveResponse(
                 header=header, ID=request.ID, TTL=renewal.ttl_ms // 1000
             )

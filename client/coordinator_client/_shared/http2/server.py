@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from collections import deque
-
 from coordinator_client._shared.http2.connection import JOINED_SIZE_BYTES_MAX, Connection, Stream
 from coordinator_client._shared.http2.errors import (
     ConnectionFailure,
@@ -46,7 +44,7 @@ class ServerConnection(Connection):
         # The last stream that is served, once that is decided.
         self._final_stream_id: int | None = None
         # Ranges of stream ids that the client skipped.
-        self._gaps: deque[tuple[int, int]] = deque(maxlen=GAPS_MAX)
+        self._gaps: tuple[tuple[int, int], ...] = ()
 
     @property
     def first_bytes(self) -> bytes:
@@ -131,7 +129,7 @@ class ServerConnection(Connection):
             self._receive_later_block(flags, stream_id, raw, events)
             return
         if stream_id - self._last_stream_id > 2:
-            self._gaps.append((self._last_stream_id, stream_id))
+            self._gaps = (*self._gaps, (self._last_stream_id, stream_id))[-GAPS_MAX:]
         self._last_stream_id = stream_id
         # Every block is decoded, as it may change the dynamic table.
         try:

@@ -923,7 +923,8 @@ class StreamCall(FrontCall):
         self, connection: FrontConnection, stream_id: int, headers: RequestHeaders, route: Route
     ) -> None:
         super().__init__(connection, stream_id, headers, route)
-        self._messages: deque[bytes] = deque()
+        self._messages: deque[bytes] | None = None
+        """None instead of an empty queue, which would take more memory than the rest of an idle stream."""
         self._message_arrived: asyncio.Future[None] | None = None
         self._unreturned = 0
         """Received bytes that were not returned to the client's windows yet."""
@@ -958,6 +959,8 @@ class StreamCall(FrontCall):
 
     def take(self, message: bytes) -> None:
         """Queues a message until the method calls `receive`."""
+        if self._messages is None:
+            self._messages = deque()
         self._messages.append(message)
 
     def _return_credit(self) -> None:
@@ -983,13 +986,14 @@ class StreamCall(FrontCall):
                 self._message_arrived = None
         message = self._messages.popleft()
         if not self._messages:
+            self._messages = None
             self._return_credit()
         return self.route.parse(message)
 
     def discard_messages(self) -> None:
         """Discards messages that the method did not receive."""
         super().discard_messages()
-        self._messages.clear()
+        self._messages = None
         self._return_credit()
 
     # --- responses ----------------------------------------------------------------------------------

@@ -17,12 +17,12 @@ from coordinator.net.grpc.front.metrics import Statistics
 from coordinator.net.grpc.front.new_connection import NewConnection
 from coordinator.net.grpc.front.server_state import Http1Factory, ServerState
 from coordinator.net.grpc.front.users import Users
-from coordinator.net.listening import listen
+from coordinator.net.listening import listen, waiting_connections
 from coordinator.net.rpc import Service
 from coordinator.net.tls_listener import TlsListener
 from coordinator.settings.core import Limits, Timing
 
-BACKLOG = 1024
+BACKLOG = 4096
 """How many connections the system queues until they are accepted."""
 CHECK_INTERVAL_S = 1.0
 """How often all connections are checked for silent and slow clients."""
@@ -66,6 +66,7 @@ class FrontServer:
             *reflection.Reflection(names).services(),
         )
         self._sockets: list[socket.socket] = []
+        self._listening: list[socket.socket] = []
         self._servers: list[asyncio.Server | TlsListener] = []
         self._state: ServerState | None = None
         self._checking: asyncio.TimerHandle | None = None
@@ -112,8 +113,12 @@ class FrontServer:
             else:
                 server = await loop.create_server(make_connection, sock=bound, backlog=BACKLOG)
                 self._servers.append(server)
-        self._sockets.clear()
+        self._listening, self._sockets = self._sockets, []
         self._check_connections()
+
+    def backlog(self) -> int:
+        """Returns how many connections wait to be accepted."""
+        return sum(map(waiting_connections, self._listening or self._sockets))
 
     def _check_connections(self) -> None:
         """Checks all connections and the TLS certificate; repeats itself."""
@@ -165,6 +170,7 @@ class FrontServer:
         state = self._state
         if state is None or state.stopping.is_set():
             return
+        self._listening = []
         ends_at = state.loop.time() + grace_s
         self._health.shut()
         state.begin_stopping()

@@ -88,8 +88,8 @@ async def test_a_lease_exists_at_the_revision_of_its_renewal(
     await etcd.put(b"a", lease=5)
     renew = etcd.node.keep_alive
 
-    async def renew_and_end(*arguments: Any) -> Any:
-        renewals = await renew(*arguments)
+    async def renew_and_end(*arguments: Any, **named: Any) -> Any:
+        renewals = await renew(*arguments, **named)
         await lease(etcd, "LeaseRevoke", pb.LeaseRevokeRequest(ID=5))
         return renewals
 

@@ -1,0 +1,163 @@
+"""The overload of members does not count against sessions, and waiting work begins in order of priority."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator
+
+import pytest
+
+from coordinator.node import load, pacer, roll_call
+from coordinator.node.load import Load, Overloads
+from coordinator.node.messages import Progress, ProgressQuestion, decode_message, encode_message
+from coordinator.state.commands import SessionOpen
+from tests.bus import Bus
+from tests.clocks import freeze, now
+from tests.waiting import soon, until
+
+pytestmark = pytest.mark.virtual_clock
+
+
+@pytest.fixture
+async def bus() -> AsyncIterator[Bus]:
+    async with Bus() as bus:
+        yield bus
+
+
+async def tied(bus: Bus, session: int, node: int = 1, number: int = 0) -> int:
+    """Opens a session with a TTL of 4 s and a grace of 0.25 s if necessary; returns the number of its stream."""
+    if bus.nodes[0].state.session(session) is None:
+        await bus.nodes[0].propose(SessionOpen(session, 4_000, 250), soon())
+    (renewal,) = await bus.nodes[node].keep_alive([session], soon(), [number])
+    return renewal.attachment
+
+
+async def lifetime_s(bus: Bus, session: int) -> float:
+    began = now()
+    await until(lambda: bus.nodes[0].state.session(session) is None, 100)
+    return now() - began
+
+
+def test_overlapping_overloads_count_once_and_old_ones_not_at_all() -> None:
+    overloads = Overloads([(95, 97), (10, 41), (90, 96), (91, 92)], 100)
+    assert [overloads.since(moment) for moment in (0, 50, 94, 97)] == [8, 7, 3, 0]
+
+
+async def test_late_timers_and_waiting_connections_are_overloads() -> None:
+    measured = Load()
+    measured.tick(1.0, 1.25)
+    measured.tick(1.26, 1.5)
+    assert measured.overloads(1.5) == []
+    assert measured.overloads(1.75) == [(1.5, 1.75)], "the timer has not run yet"
+    measured.tick(2.0, 2.25)
+    measured.tick(2.25, 2.5)
+    measured.backlog = lambda: load.BACKLOG_MIN
+    measured.tick(2.5, 2.75)
+    assert measured.overloads(2.5) == [(1.5, 2.0), (2.25, 2.5)]
+
+
+@pytest.mark.parametrize(("clients", "spread_ms"), [(99, 0), (3_000, 3_000), (10**6, 5_000)])
+async def test_the_spread_grows_with_the_clients(clients: int, spread_ms: int) -> None:
+    measured = Load()
+    measured.connections = lambda: clients
+    assert measured.spread_ms == spread_ms
+
+
+async def test_a_stall_does_not_count_towards_a_grace(bus: Bus) -> None:
+    bus.nodes[1].connection_lost({7: await tied(bus, 7)})
+    await bus.settle()
+    freeze(0.9)
+    assert 0.15 < await lifetime_s(bus, 7) < 0.3
+
+
+async def test_the_overload_of_a_follower_delays_the_end_by_a_limited_time(
+    bus: Bus, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(load, "WINDOW_S", 2.0)
+    await bus.nodes[0].propose(SessionOpen(7, 500), soon())
+    bus.nodes[2].load.backlog = lambda: 1_000
+    assert await lifetime_s(bus, 7) == pytest.approx(0.5 + load.WINDOW_S, abs=0.2)
+
+
+async def test_only_the_first_roll_call_waits_for_a_silent_member(bus: Bus) -> None:
+    bus.tap = lambda origin, member, payload: origin != 3
+    for session, delay_s in ((7, roll_call.REPLY_S), (8, 0)):
+        bus.nodes[1].connection_lost({session: await tied(bus, session)})
+        assert await lifetime_s(bus, session) == pytest.approx(0.25 + delay_s, abs=0.05)
+
+
+async def test_a_keep_alive_during_a_roll_call_saves_the_session(bus: Bus) -> None:
+    bus.tap = lambda origin, member, payload: origin != 3
+    bus.nodes[1].connection_lost({7: await tied(bus, 7)})
+    await asyncio.sleep(1)
+    await tied(bus, 7)
+    assert await lifetime_s(bus, 7) >= 4
+
+
+async def test_impossible_overloads_of_a_member_are_ignored(bus: Bus) -> None:
+    def lie(origin: int, member: int, payload: bytes) -> bool:
+        question = decode_message(payload)
+        if not isinstance(question, ProgressQuestion) or not question.overloads:
+            return True
+        reply = Progress(question.number, 0, overloads=((0, -(10**9)), (5, 10**6)))
+        asyncio.get_running_loop().call_soon(
+            bus.nodes[0].message_received, member, encode_message(reply)
+        )
+        return False
+
+    bus.tap = lie
+    bus.nodes[1].connection_lost({7: await tied(bus, 7)})
+    assert await lifetime_s(bus, 7) < 0.3
+
+
+@pytest.mark.parametrize(("count", "seconds"), [(20, 0.25), (220, 1.0)])
+async def test_clients_get_more_time_if_many_streams_break_at_once(
+    bus: Bus, count: int, seconds: float
+) -> None:
+    numbers = {session: await tied(bus, session) for session in range(1, count + 1)}
+    for session, number in numbers.items():
+        bus.nodes[1].connection_lost({session: number})
+    assert await lifetime_s(bus, 1) == pytest.approx(seconds, abs=0.06)
+
+
+@pytest.mark.parametrize("moved", [True, False])
+async def test_a_member_that_stalled_takes_no_session_back(bus: Bus, moved: bool) -> None:
+    old = await tied(bus, 7)
+    if moved:
+        await tied(bus, 7, node=2)
+    freeze(2)
+    bus.nodes[1].connection_lost({7: await tied(bus, 7, number=old)})
+    assert await lifetime_s(bus, 7) == pytest.approx(4 if moved else 0.25, abs=0.06)
+
+
+async def test_resumed_watches_begin_before_new_work_which_is_not_starved() -> None:
+    paced, begun = pacer.Pacer(), []
+
+    async def begin(resumed: bool) -> None:
+        await paced.turn(resumed=resumed)
+        begun.append(resumed)
+
+    tasks = [asyncio.create_task(begin(resumed)) for resumed in [False] * 1_000 + [True] * 200]
+    await asyncio.sleep(0)
+    assert len(begun) == pacer.PER_TURN and paced.retry_after_ms > 0
+    tasks[500].cancel()
+    await asyncio.wait(tasks)
+    assert begun[pacer.PER_TURN : 2 * pacer.PER_TURN].count(False) == pacer.NEW_PER_TURN
+    assert begun[: 5 * pacer.PER_TURN].count(True) == 200
+    await asyncio.sleep(0.001)
+    assert not paced.crowded and not paced.retry_after_ms
+
+
+async def test_periodic_keep_alives_wait_for_each_other_and_others_do_not(bus: Bus) -> None:
+    await tied(bus, 7)
+    sent = []
+    bus.tap = lambda origin, member, payload: origin != 2 or not sent.append(payload)
+    calls = []
+    for _ in range(20):
+        calls.append(asyncio.create_task(bus.nodes[1].keep_alive([7], soon(), periodic=True)))
+        await asyncio.sleep(0.002)
+    await asyncio.gather(*calls)
+    assert len(sent) == 1
+    began = now()
+    await bus.nodes[1].keep_alive([7], soon())
+    assert now() - began < 0.005
