@@ -17,6 +17,7 @@ from coordinator_client._async.keepalive import KeepAlive
 from coordinator_client._model import calls
 from coordinator_client._model.keepalive_schedule import Lifetime
 from coordinator_client._transport import io_async as io
+from coordinator_client._transport.crowd import Crowd
 from tests.bus import Bus
 from tests.simulation.loop import Life, SimLoop, simulated
 
@@ -87,6 +88,7 @@ class World:
         self.node = 1
         self.wires: list[Wire] = []
         self.lost: list[str] = []
+        self.crowd = Crowd()
 
     def open_stream(self, method):
         def connect(receiver):
@@ -97,6 +99,9 @@ class World:
 
     async def log_in_again(self, endpoint, failure, number):
         return failure
+
+    def note_renewal(self, endpoint, member_id) -> None:
+        pass
 
     def leave(self, endpoint: str, began_s: float | None = None) -> None:
         self.node = (int(endpoint) + 1) % 3

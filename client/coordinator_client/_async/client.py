@@ -57,8 +57,8 @@ class Client(Coordination, Configuration, Administration, Accounts, Quotas, Webh
     """A client of one cluster; made by `connect`.
 
     Use it as a context manager, or call `close`. It uses one endpoint as long as that works, and then the next one;
-    calls go to the leader as soon as it is known to be one of the endpoints. Each call takes at most `timeout_s`
-    seconds, by default those given to `connect`.
+    while it makes many calls, these go to the leader if that is one of the endpoints. Each call takes at most
+    `timeout_s` seconds, by default those given to `connect`.
 
     Writes are numbered under a session that the first write opens. So they are sent again when an answer is lost, and
     are still applied only once; `connect` can turn this off.

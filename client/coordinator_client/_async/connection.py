@@ -5,6 +5,7 @@ from __future__ import annotations
 import random
 import weakref
 from collections.abc import Callable, Sequence
+from typing import ParamSpec
 
 import grpc
 from google.protobuf.message import Message
@@ -26,6 +27,7 @@ from coordinator_client._shared.tls import Tls, explain, is_distrust, is_unclear
 from coordinator_client._transport import io_async as io
 from coordinator_client._transport.choice import choose
 from coordinator_client._transport.credentials import Credentials
+from coordinator_client._transport.crowd import Crowd
 from coordinator_client._transport.failures import (
     DEFECT_ATTEMPTS_MAX,
     RETRY_TIME_S_MIN,
@@ -43,6 +45,8 @@ from coordinator_client._transport.reconnects import Reconnects
 from coordinator_client._transport.sockets import CONNECT_TIMEOUT_S
 from coordinator_client._transport.tls_probe import find_tls_fault
 
+Arguments = ParamSpec("Arguments")
+
 FIND_LEADER_TIMEOUT_S = 0.5
 """How long a node may take to answer which node leads."""
 FIND_CLUSTER_TIMEOUT_S = 1.0
@@ -55,15 +59,19 @@ SILENCE_S = 12.0
 SILENCE_S_ONE_ENDPOINT = 1.5
 """The same for a client with one endpoint, which probably is a load balancer."""
 PROBE_ANSWER_S = 2.0
+DIRECT_CALLS, DIRECT_S = 16, 4.0
+"""A client that makes so many calls within this time sends them to the leader, over a second connection."""
+REST_S = 5.0
+"""What was not used for one or two such periods is closed: a pipeline, or the connection to a second node."""
 
 
-def _unless_gone(method: Callable[[str], None]) -> Callable[[str], None]:
+def _unless_gone(method: Callable[Arguments, None]) -> Callable[Arguments, None]:
     """Returns a function that calls a method, but does not keep its object: a client may be dropped without `close`."""
     found = weakref.WeakMethod(method)
 
-    def call(argument: str) -> None:
+    def call(*arguments: Arguments.args, **named: Arguments.kwargs) -> None:
         if (kept := found()) is not None:
-            kept(argument)
+            kept(*arguments, **named)
 
     return call
 
@@ -71,8 +79,8 @@ def _unless_gone(method: Callable[[str], None]) -> Callable[[str], None]:
 class Connection:
     """Makes the calls and streams of a client, on one endpoint as long as it works, then on the next.
 
-    Calls go to the leader as soon as a node has reported its address, if that is one of the endpoints. Streams go to
-    any endpoint, so that the nodes share them.
+    Each client uses the endpoints in a random order of its own, so that the nodes share the clients, also those of a
+    node that fails. While it makes many calls, these go to the leader, if its address is one of the endpoints.
     """
 
     def __init__(
@@ -95,7 +103,18 @@ class Connection:
         self._shuffle = shuffle
         self._current = 0
         """The index of the endpoint in use."""
+        self._order = list(range(len(self.endpoints)))
+        """The indexes of the endpoints, in the order in which they are used."""
         self._choose_first()
+        self.crowd = Crowd()
+        self._direct = False
+        """Whether calls go to the leader."""
+        self._call_count, self._counted_since_s = 0, io.now_s()
+        self._used: set[str] = set()
+        self._used_before: set[str] = set()
+        """The endpoints that were used since the last `tidy`, and in the period before."""
+        self._tidy_at_s = 0.0
+        self._settling = SingleFlight()
         self._leader: str | None = None
         """The leader's endpoint, which answers calls fastest; None: not known, or not one of the endpoints."""
         self._failed: dict[str, float] = {}
@@ -115,7 +134,8 @@ class Connection:
 
     def _choose_first(self) -> None:
         if self._shuffle:
-            self._current = random.randrange(len(self.endpoints))
+            random.shuffle(self._order)
+            self._current = self._order[0]
 
     def restart_in_child(self) -> None:
         """See `forks`: the child makes its own connections."""
@@ -127,7 +147,7 @@ class Connection:
     def endpoint(self) -> str:
         """The endpoint that the next call goes to."""
         leader = self._leader
-        if leader is not None:
+        if leader is not None and self._direct:
             probe_at_s = self._failed.get(leader)
             if probe_at_s is None:
                 return leader
@@ -161,11 +181,13 @@ class Connection:
         return self.endpoints[self._current]
 
     def note_leader(self, address: str) -> None:
-        """Called with the leader's address when a node reports it: calls go there if it is one of the endpoints."""
+        """Called with the leader's address when a node reports it; calls can go there if it is one of the endpoints."""
         self._leader = address if address in self.endpoints else None
 
     def _note_silence(self, endpoint: str) -> None:
         """Called when a node does not answer: it may hang, and another one may lead by now."""
+        if endpoint != self._leader and self.crowd.tolerates_silence(io.now_s()):
+            return
         if len(self.endpoints) == 1 or self._closed.is_set() or not self._leader_search.begin():
             return
 
@@ -185,6 +207,7 @@ class Connection:
                 leader = await self._link(endpoint).find_leader(FIND_LEADER_TIMEOUT_S)
                 if leader not in ("", silent) and leader in self.endpoints:
                     self.note_leader(leader)
+                    self._direct = True
                     self._link(silent).give_up()
             except CallFailed:
                 continue
@@ -206,8 +229,9 @@ class Connection:
         with self._mutex:
             now_s = io.now_s()
             self._failed[endpoint] = now_s + LEADER_PAUSE_S
+            self.crowd.lost_node(now_s)
             if self.endpoints[self._current] == endpoint:
-                self._current = (self._current + 1) % len(self.endpoints)
+                self._use(self._order[(self._order.index(self._current) + 1) % len(self._order)])
             link = self._links.get(endpoint)
             if began_s is None or link is None or self.closed:
                 return
@@ -215,6 +239,63 @@ class Connection:
                 self._watch_streams.pop(endpoint, None)
         if connect_s:
             link.reconnect(min(connect_s, max(timeout_s, self.timeout_s, CONNECT_TIMEOUT_S)))
+
+    def _use(self, index: int) -> None:
+        """Opens streams on another endpoint from now on. The caller holds the mutex."""
+        self._used.add(self.endpoints[self._current])
+        self._current = index
+
+    def note_renewal(self, endpoint: str, member_id: int) -> None:
+        """Called when a member has answered a keep-alive."""
+        if (stream := self._watch_streams.get(endpoint)) is not None:
+            stream.vouch_for(member_id)
+        self.tidy()
+
+    def tidy(self) -> None:
+        """Brings a client at rest back to one connection, on its first endpoint. Its streams call this regularly."""
+        now_s = io.now_s()
+        if now_s < self._tidy_at_s or self.closed:
+            return
+        with self._mutex:
+            self._tidy_at_s = now_s + REST_S
+            unused = self._used_before - self._used
+            self._used_before, self._used = self._used, set()
+        for endpoint in unused:
+            self._direct = self._direct and endpoint != self._leader
+            if (link := self._links.get(endpoint)) is not None:
+                link.rest(disconnect=endpoint != self.stream_endpoint)
+        displaced = self._shuffle and bool(self._streams_beside(self.endpoints[self._order[0]]))
+        if self.crowd.settle_due(now_s, displaced) and self._settling.begin():
+            io.Worker(self._settle, "coordinator-settle")
+
+    def _streams_beside(self, endpoint: str) -> list[WatchStream | KeepAlive]:
+        """Returns the watch streams and keep-alives that use other endpoints."""
+        with self._mutex:
+            streams: list[WatchStream | KeepAlive] = [
+                *self._watch_streams.values(),
+                *self._keep_alives,
+            ]
+        return [
+            each for each in streams if not each.ended and each.endpoint not in (None, endpoint)
+        ]
+
+    async def _settle(self) -> None:
+        """Moves all streams to the first endpoint if that works again, or else to the one in use."""
+        try:
+            for index in (self._order[0], self._current):
+                if not (streams := self._streams_beside(self.endpoints[index])):
+                    return
+                cluster_id = await self.find_cluster(self.endpoints[index])
+                if cluster_id and self.cluster.id in (0, cluster_id):
+                    with self._mutex:
+                        self._use(index)
+                    for stream in streams:
+                        stream.move()
+                    return
+        except errors.Closed:
+            pass
+        finally:
+            self._settling.finish()
 
     def liveness(self) -> Liveness:
         """Returns when a stream's node gets a probe: a proxy answers PINGs for a node that hangs."""
@@ -256,6 +337,7 @@ class Connection:
 
     def _link(self, endpoint: str) -> io.Link:
         self.check_open()
+        self._used.add(endpoint)
         link = self._links.get(endpoint)
         if link is not None:
             return link
@@ -378,7 +460,9 @@ class Connection:
                 raise error_of(failure, safe=safe)
             if failure.code is grpc.StatusCode.UNAVAILABLE:
                 unreachable = failure
-            pause_s = backoff.next_s()
+            if pause_s := backoff.next_s():
+                now_s = io.now_s()
+                pause_s = max(pause_s, min(self.crowd.wait_s(now_s), (deadline_s - now_s) / 4))
             too_late = io.now_s() + pause_s + RETRY_TIME_S_MIN >= deadline_s
             if too_late or await self._closed.wait(pause_s):
                 if safe and unreachable and failure.code is grpc.StatusCode.DEADLINE_EXCEEDED:
@@ -413,6 +497,11 @@ class Connection:
         `safe`: the call can be repeated, so it fails early if this node does not answer and another one leads. Every
         call fails if the endpoint belongs to another cluster than the client.
         """
+        self._call_count += 1
+        if self._call_count >= DIRECT_CALLS:
+            now_s = io.now_s()
+            self._direct = now_s - self._counted_since_s < DIRECT_S
+            self._call_count, self._counted_since_s = 0, now_s
         reply = await self._call_as_user(endpoint, method, request, timeout_s, safe=safe)
         cluster_id: int = reply.header.cluster_id  # type: ignore[attr-defined]  # every reply has the field
         if cluster_id == self.cluster.id:
@@ -453,17 +542,28 @@ class Connection:
 
     def open_stream(self, method: Method[Request, Reply]) -> io.Stream[Request, Reply]:
         """Opens a stream on the endpoint in use."""
-        return self._link(self.stream_endpoint).open_stream(method)
+        return self._stream_link().open_stream(method)
+
+    def _stream_link(self) -> io.Link:
+        link = self._link(self.stream_endpoint)
+        if self.crowd.spread_s:
+            link.allow(CONNECT_TIMEOUT_S + self.crowd.spread_s)
+        return link
 
     def open_watch(self) -> Subscription:
         """Returns a subscription for a watch on the endpoint in use, if possible on the stream of earlier ones."""
-        endpoint = self.stream_endpoint
-        link = self._link(endpoint)
+        link = self._stream_link()
+        endpoint = link.endpoint
         with self._mutex:
             stream = self._watch_streams.get(endpoint)
             subscription = None if stream is None else stream.subscribe()
             if subscription is None:
-                stream = WatchStream(link.open_stream(calls.WATCH), self.liveness())
+                stream = WatchStream(
+                    link.open_stream(calls.WATCH),
+                    self.liveness(),
+                    self.crowd,
+                    _unless_gone(self.tidy),
+                )
                 self._watch_streams[endpoint] = stream
                 subscription = stream.subscribe()
                 assert subscription is not None  # a new stream has room

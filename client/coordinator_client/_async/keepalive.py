@@ -20,6 +20,7 @@ from coordinator_client._model import calls
 from coordinator_client._model.calls import Method, Reply, Request
 from coordinator_client._model.keepalive_schedule import KeepAliveSchedule, Lifetime
 from coordinator_client._transport import io_async as io
+from coordinator_client._transport.crowd import Crowd
 from coordinator_client._transport.failures import CallFailed, Failure
 from coordinator_client.pb import session_pb2
 
@@ -28,6 +29,9 @@ SESSIONS_MAX = 1_000
 
 ENDING_MAX = 16
 """Streams that were left, and that their nodes have not ended yet; with more, the oldest is cancelled."""
+
+HURRIED_MAX = 3
+"""After a stream broke, a disconnect grace may be running, so this many nodes are tried without a pause."""
 
 CLUSTER_REPLACED = "its cluster was recreated or restored from a backup"
 """Why a session is lost."""
@@ -43,6 +47,7 @@ class Nodes(Protocol):
 
     cluster: ClusterIdentity
     login: Login
+    crowd: Crowd
 
     @property
     def closed(self) -> bool:
@@ -56,6 +61,9 @@ class Nodes(Protocol):
 
     def leave(self, endpoint: str, began_s: float | None = None) -> None:
         """Uses another node from now on, as this one failed."""
+
+    def note_renewal(self, endpoint: str, member_id: int) -> None:
+        """Called when a member has answered a keep-alive."""
 
     def shun(self, endpoint: str) -> None:
         """Like `leave`, for a node of another cluster."""
@@ -73,6 +81,9 @@ class KeepAlive:
         """By session id."""
         self._ended = False
         self._woken = False
+        self._moving = False
+        self._failures = 0
+        """Streams that failed since the last answer."""
         self._refusal = ""
         """Why the cluster refused the last stream, if it did; the reason when sessions are lost for it."""
         self._stream: _Stream | None = None
@@ -120,6 +131,10 @@ class KeepAlive:
             ended = self._ended
         if ended:
             self.wake()
+
+    def move(self) -> None:
+        """Continues on the endpoint in use, after the next answer."""
+        self._moving = True
 
     def wake(self) -> None:
         """Makes the background work look at the schedule again."""
@@ -172,7 +187,7 @@ class KeepAlive:
         if late:
             self._leave_node(now_s)
         with self._mutex:
-            ids = self._schedule.due(now_s)
+            ids = self._schedule.due(now_s, self._nodes.crowd.spread_s)
         if ids:
             self._send(ids)
         with self._mutex:
@@ -186,7 +201,7 @@ class KeepAlive:
                 stream = self._nodes.open_stream(calls.SESSION_KEEP_ALIVE)
             except errors.Closed:
                 return  # `_do_due_work` will notice that the client is closed
-            self._stream = stream
+            self._stream, self._moving = stream, False
             self._listen(stream, login_number)
         stream.send(session_pb2.SessionKeepAliveRequest(ids=ids))
 
@@ -210,20 +225,26 @@ class KeepAlive:
         if isinstance(message, Failure):
             refused = message.code is grpc.StatusCode.UNAUTHENTICATED
             self._refusal = message.message if refused else ""
-            self._leave_node(now_s)
+            self._failures += 1
+            # A node that gives a reason has ended the stream itself, which starts no grace.
+            orderly = bool(message.reason) and stream is self._confirmed
+            broke = not orderly and not refused and self._failures <= HURRIED_MAX
+            self._leave_node(now_s, broke=broke, spread=True)
             self._forget(stream)
             return
-        self._refusal = ""
+        self._refusal, self._failures = "", 0
         if message.header.cluster_id not in (0, self.cluster_id) and self.cluster_id:
             await self._change_cluster(stream.endpoint, message.header.cluster_id)
             return
         self._confirm(stream)
         with self._mutex:
             ended = self._schedule.answered(message.results, now_s)
-            renew = stream.long and not self._schedule.unanswered
+            renew = (stream.long or self._moving) and not self._schedule.unanswered
         if renew:
             self._drop_stream()
         self._lose(ended, "it expired or was closed by someone else")
+        self._nodes.crowd.advised(message.spread_ms)
+        self._nodes.note_renewal(stream.endpoint, message.header.member_id)
 
     def _receive_late(
         self, stream: _Stream, message: session_pb2.SessionKeepAliveResponse | Failure
@@ -246,13 +267,15 @@ class KeepAlive:
             self._nodes.shun(endpoint)
             self._leave_node(io.now_s())
 
-    def _leave_node(self, now_s: float) -> None:
+    def _leave_node(self, now_s: float, *, broke: bool = False, spread: bool = False) -> None:
+        """`spread`: others may have lost the node at the same moment. `broke`: see `KeepAliveSchedule.failed`."""
         stream = self._stream
         if stream is not None:
             self._nodes.leave(stream.endpoint, None if self._refusal else stream.opened_s)
         self._drop_stream()
+        wait_s = self._nodes.crowd.wait_s(now_s) if spread else 0.0
         with self._mutex:
-            self._schedule.failed(now_s)
+            self._schedule.failed(now_s, wait_s, broke=broke)
 
     def _drop_stream(self) -> None:
         stream, self._stream = self._stream, None

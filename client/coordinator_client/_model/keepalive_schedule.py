@@ -188,8 +188,11 @@ class KeepAliveSchedule:
         self._ready.pop(session_id, None)
         self._queue(session_id, entry)
 
-    def due(self, now_s: float) -> list[int]:
-        """Returns the sessions whose keep-alives the caller has to send now, in one message; they count as sent."""
+    def due(self, now_s: float, spread_s: float = 0.0) -> list[int]:
+        """Returns the sessions whose keep-alives the caller has to send now, in one message; they count as sent.
+
+        `spread_s`: the answer may take this much longer, as long as half of the time is left for other nodes.
+        """
         self._collect_ready(now_s)
         due = []
         for session_id, entry in list(self._ready.items()):
@@ -210,7 +213,8 @@ class KeepAliveSchedule:
             life = entry.life
             entry.pending, entry.untied, entry.repeat = True, False, False
             life.sent(now_s)
-            timeout_s = min(timeout_s, life.answer_timeout_s, life.remaining_s(now_s))
+            answer_s, left_s = life.answer_timeout_s, life.remaining_s(now_s)
+            timeout_s = min(timeout_s, answer_s + spread_s, max(answer_s, left_s / 2), left_s)
             self._requeue(session_id, entry)
         ids = [session_id for session_id, _ in due]
         self._requests.append(_Request(ids, now_s, timeout_s))
@@ -252,16 +256,21 @@ class KeepAliveSchedule:
                 entry.due_s, entry.repeat = min(entry.due_s, now_s), True
                 self._queue(session_id, entry)
 
-    def failed(self, now_s: float) -> None:
-        """Called when the stream has ended. All sessions need a keep-alive on another stream at once.
+    def failed(self, now_s: float, wait_s: float = 0.0, *, broke: bool = False) -> None:
+        """Called when the stream has ended. All sessions need a keep-alive on another stream.
 
-        The cluster may also have noticed that the stream ended, and then gives sessions only their disconnect grace.
+        They wait for `wait_s`, or a third of their time. `broke`: the cluster may have noticed that the stream ended,
+        so those with a disconnect grace don't wait at all.
         """
         self._requests.clear()
         self._heap.clear()
         self._ready.clear()
         for session_id, entry in self._entries.items():
-            entry.due_s = now_s + (entry.life.pause_s if entry.pending else 0)
+            life = entry.life
+            pause_s = max(
+                life.pause_s if entry.pending else 0, min(wait_s, life.remaining_s(now_s) / 3)
+            )
+            entry.due_s = now_s if broke and entry.tied else now_s + pause_s
             entry.pending, entry.last_look_s = False, 0.0
             entry.queued_s = math.inf
             self._queue(session_id, entry)

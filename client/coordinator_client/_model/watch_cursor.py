@@ -89,6 +89,14 @@ class NodeUnsuited(Exception):
     """The node can't serve the watch now; another one may be able to."""
 
 
+class NodeBusy(Exception):
+    """The node is overloaded, and asks to try again later."""
+
+    def __init__(self, message: str, retry_after_s: float) -> None:
+        super().__init__(message)
+        self.retry_after_s = retry_after_s
+
+
 class OtherCluster(Exception):
     """The node serves another cluster than the one that the watch belongs to."""
 
@@ -140,6 +148,7 @@ class WatchCursor:
             no_put=not spec.puts,
             no_delete=not spec.deletes,
             progress_notify=True,
+            progress_sparse=not spec.progress,
             min_revision=self._min_revision(),
             local=spec.local,
             readable_only=spec.readable_only,
@@ -159,7 +168,7 @@ class WatchCursor:
         """Applies an update; `take` returns the batches that it completes.
 
         When the node cancels the watch, this raises Compacted, InvalidArgument, LimitExceeded, PermissionDenied,
-        OtherCluster, or NodeUnsuited.
+        OtherCluster, NodeBusy, or NodeUnsuited.
         """
         known = self._cluster_id
         if known and update.cluster_id not in (0, known):
@@ -239,5 +248,7 @@ class WatchCursor:
                 raise errors.PermissionDenied(message, "PERMISSION_DENIED")
             case watch_pb2.WatchCanceled.REASON_CLUSTER:
                 raise OtherCluster(message, self._cluster_id)
+            case _ if canceled.retry_after_ms:
+                raise NodeBusy(message, canceled.retry_after_ms / 1000)
             case _:
                 raise NodeUnsuited(message)

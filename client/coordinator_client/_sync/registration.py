@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import enum
 import logging
 from collections.abc import Callable
@@ -205,7 +206,7 @@ class Registration(io.LoopBound):
         name = f"coordinator-register-{self._instance.id}"
         if self._wait_s is None:
             try:
-                self._register()
+                self._register_first()
             except BaseException:
                 self._opened = False
                 session, self._session = self._session, None
@@ -388,6 +389,13 @@ class Registration(io.LoopBound):
                 "can't register %s now, trying again until it works: %s",
                 self._name, error,
             )  # fmt: skip
+
+    def _register_first(self) -> None:
+        """Like `_register`; a session that ends before the instance is written is replaced a few times."""
+        for _ in range(REGISTER_ATTEMPTS_MAX - 1):
+            with contextlib.suppress(errors.SessionNotFound):
+                return self._register()
+        return self._register()
 
     def _register(self, timeout_s: float | None = None) -> None:
         """Opens a session if there is none, within `timeout_s` seconds, and writes the instance if necessary."""

@@ -4,6 +4,7 @@
 from __future__ import annotations
 
 import math
+import random
 from collections.abc import Callable
 from dataclasses import replace
 from types import TracebackType
@@ -13,6 +14,7 @@ from coordinator_client import errors
 from coordinator_client._model.compares import describe
 from coordinator_client._model.values import EventBatch
 from coordinator_client._model.watch_cursor import (
+    NodeBusy,
     NodeUnsuited,
     OtherCluster,
     WatchCursor,
@@ -258,6 +260,10 @@ class Watch(io.LoopBound):
             return not deadline.passed
         except OtherCluster as other:
             return self._change_cluster(subscription, other, deadline)
+        except NodeBusy as busy:
+            self._drop_subscription()
+            self._closed.wait(deadline.limit_s(busy.retry_after_s * random.uniform(0.5, 1.5)))
+            return not deadline.passed
         except NodeUnsuited:
             return self._try_next_node(subscription.endpoint, deadline)
         except CallFailed as failed:
@@ -329,9 +335,11 @@ class Watch(io.LoopBound):
             self._end()
             raise errors.Closed("the watch is closed")
         subscription.begin(self._cursor.request())
-        now_s = io.now_s()
-        self._patience = Patience(self._create_timeout_s, now_s)
-        self._ask_cluster_at_s = now_s + SILENCE_S if self._cursor.cluster_id else math.inf
+        now_s, spread_s = io.now_s(), self._connection.crowd.spread_s
+        self._patience = Patience(self._create_timeout_s + spread_s, now_s)
+        self._ask_cluster_at_s = (
+            now_s + SILENCE_S + spread_s if self._cursor.cluster_id else math.inf
+        )
         return subscription
 
     def _change_cluster(
@@ -354,7 +362,8 @@ class Watch(io.LoopBound):
 
     def _try_next_node(self, endpoint: str, deadline: Deadline) -> bool:
         self._leave_node(endpoint)
-        self._closed.wait(deadline.limit_s(self._backoff.next_s()))
+        pause_s = max(self._backoff.next_s(), self._connection.crowd.wait_s(io.now_s()))
+        self._closed.wait(deadline.limit_s(pause_s))
         return not deadline.passed
 
     def _leave_node(self, endpoint: str) -> None:

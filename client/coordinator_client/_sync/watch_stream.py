@@ -4,10 +4,13 @@
 from __future__ import annotations
 
 import itertools
+import math
+from collections.abc import Callable
 
 from coordinator_client._model.watch_cursor import Update, read_updates
 from coordinator_client._process.clock import Liveness
 from coordinator_client._transport import io_sync as io
+from coordinator_client._transport.crowd import Crowd
 from coordinator_client._transport.failures import UNANSWERED, CallFailed, Failure
 from coordinator_client.pb import watch_pb2
 
@@ -18,6 +21,8 @@ PENDING_SIZE_BYTES_MAX = 4 * 1024 * 1024
 """How much a slow reader may leave waiting, approximately; with more, its watch is canceled, and starts again where the
 reader is.
 """
+VOUCHED_S_MAX = 60.0
+"""A stream that is silent for so long gets a probe even if its node answers keep-alives: a proxy may have lost it."""
 
 _PROBE = watch_pb2.WatchRequest(
     create=watch_pb2.WatchCreate(watch_id=1 << 62, start_revision=-1, local=True, grouped=True)
@@ -26,7 +31,7 @@ _PROBE = watch_pb2.WatchRequest(
 
 
 class Lagged(Exception):
-    """The reader was too slow: the watch has to start again, at the revision that the reader has reached."""
+    """The watch has to start again where its reader is: that was too slow, or the client moves to another node."""
 
 
 class Subscription:
@@ -115,8 +120,18 @@ class WatchStream:
     """One stream and the watches that share it. It ends with its last watch."""
 
     def __init__(
-        self, stream: io.Stream[watch_pb2.WatchRequest, watch_pb2.WatchResponse], liveness: Liveness
+        self,
+        stream: io.Stream[watch_pb2.WatchRequest, watch_pb2.WatchResponse],
+        liveness: Liveness,
+        crowd: Crowd,
+        tidy: Callable[[], None],
     ) -> None:
+        """`tidy` is called after each message."""
+        self._crowd = crowd
+        self._tidy = tidy
+        self._member_id = 0
+        self._heard_s = io.now_s()
+        self._vouched_s = -math.inf
         self._stream = stream
         self.opened_s = stream.opened_s
         self._liveness = liveness
@@ -133,6 +148,22 @@ class WatchStream:
     def endpoint(self) -> str:
         """The node's address."""
         return self._stream.endpoint
+
+    @property
+    def ended(self) -> bool:
+        """Whether it has ended."""
+        return self._ended is not None
+
+    def vouch_for(self, member_id: int) -> None:
+        """Called when a member has answered on another stream. If it serves this one, too, that saves a probe."""
+        now_s = io.now_s()
+        if member_id == self._member_id and now_s - self._heard_s < VOUCHED_S_MAX:
+            self._vouched_s = now_s
+
+    def move(self) -> None:
+        """Ends the stream; its watches continue on the endpoint in use."""
+        self._end(io.CANCELED, Lagged())
+        self._stream.cancel()
 
     def subscribe(self) -> Subscription | None:
         """Returns a subscription for a new watch; None if the stream has ended, is full, or accepts no more watches."""
@@ -170,25 +201,40 @@ class WatchStream:
 
     def _run(self) -> None:
         try:
-            while wait_s := self._liveness.wait_s(io.now_s(), lambda: self.send(_PROBE)):
+            while wait_s := self._wait_s():
                 try:
                     message = self._stream.next(wait_s)
                 except TimeoutError:
                     continue
-                self._liveness.heard(io.now_s())
+                self._heard_s = io.now_s()
+                self._liveness.heard(self._heard_s)
                 self._distribute(message)
+                self._tidy()
             self._stream.cancel()
             raise CallFailed(UNANSWERED)
         except CallFailed as failed:
-            with self._mutex:
-                self._ended = failed.failure
-                subscriptions = list(self._subscriptions.values())
-                self._subscriptions.clear()
-            for subscription in subscriptions:
-                subscription.end(failed.failure)
+            self._end(failed.failure, failed.failure)
+
+    def _wait_s(self) -> float:
+        """Probes the node if that is due. Returns how long to wait for a message; 0: the node does not answer."""
+        vouched_s, self._vouched_s = self._vouched_s, -math.inf
+        if vouched_s > self._heard_s:
+            self._liveness.heard(vouched_s)
+        return self._liveness.wait_s(io.now_s(), lambda: self.send(_PROBE))
+
+    def _end(self, failure: Failure, reason: Failure | Lagged) -> None:
+        with self._mutex:
+            self._ended = failure
+            subscriptions = list(self._subscriptions.values())
+            self._subscriptions.clear()
+        for subscription in subscriptions:
+            subscription.end(reason)
 
     def _distribute(self, message: watch_pb2.WatchResponse) -> None:
         for update, watch_ids in read_updates(message):
+            if update.kind in ("created", "canceled"):
+                self._member_id = message.header.member_id
+                self._crowd.advised(message.spread_ms)
             for watch_id in watch_ids:
                 subscription = self._subscriptions.get(watch_id)
                 if subscription is not None and not subscription.add(update):

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import socket
+import sys
 import threading
 from concurrent.futures import Future
 from typing import cast
@@ -23,12 +24,16 @@ from coordinator_client._transport.grpc_connection import (
     deliver,
 )
 from coordinator_client._transport.interface import Metadata, Receiver
+from coordinator_client._transport.mailbox_async import Mailbox
 from coordinator_client._transport.outcomes import LATE, NEVER_SENT, NO_REPLY, REFUSED, check_size
 from coordinator_client._transport.sockets import (
     TIMED_OUT,
+    Attempt,
     NotConnected,
     broken_rules,
+    literal_address,
     no_thread,
+    not_connected,
     peer_of,
     reason_of,
 )
@@ -69,7 +74,7 @@ class Wire(asyncio.Protocol):
     async def _connect(self) -> None:
         secured = self._destination.secured
         try:
-            connected = await _connect_aside(self._destination)
+            connected = await _connect(self._destination)
         except NotConnected as error:
             self._end(error.failure)
             return
@@ -242,6 +247,36 @@ class Wire(asyncio.Protocol):
             forks.drop_descriptor(self._transport.get_extra_info("socket").fileno())
 
 
+async def _connect(destination: Destination) -> socket.socket:
+    """Connects; raises NotConnected. Only a name needs a thread, which is slow to start on a busy machine."""
+    # The default event loop of Windows can't watch a socket.
+    literal = None if sys.platform == "win32" else literal_address(destination.endpoint)
+    if literal is None:
+        return await _connect_aside(destination)
+    attempt = Attempt(*literal)
+    try:
+        if attempt.pending and not await _writable(attempt.socket, destination.connect_s):
+            raise not_connected(attempt.name, TIMED_OUT)
+    except BaseException:
+        attempt.socket.close()
+        raise
+    return attempt.result()
+
+
+async def _writable(connecting: socket.socket, timeout_s: float) -> bool:
+    """Waits until a socket is writable; returns False after the timeout."""
+    loop, ready = asyncio.get_running_loop(), Mailbox[bool]()
+    patience = Patience(timeout_s, loop.time())
+    loop.add_writer(connecting.fileno(), ready.put, True)
+    try:
+        while wait_s := patience.wait_s(loop.time()):
+            with contextlib.suppress(TimeoutError):
+                return await ready.next(wait_s)
+        return False
+    finally:
+        loop.remove_writer(connecting.fileno())
+
+
 async def _connect_aside(destination: Destination) -> socket.socket:
     """Connects in a thread that is not awaited, because looking up a name can take long."""
     loop = asyncio.get_running_loop()
@@ -337,6 +372,10 @@ class Http2Transport:
             wire = Wire(self._destination, self)
             self._wires[wire] = None
         return wire or usable[0]
+
+    def allow(self, connect_s: float) -> None:
+        """Lets the next connection take at least `connect_s` seconds."""
+        self._destination.connect_s = max(self._destination.connect_s, connect_s)
 
     def reconnect(self, connect_s: float) -> None:
         """Makes new calls use a new connection, which may take `connect_s` seconds."""

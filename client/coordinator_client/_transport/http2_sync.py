@@ -516,6 +516,10 @@ class Http2Transport:
             self._wire = wire or usable[0]
             return self._wire
 
+    def allow(self, connect_s: float) -> None:
+        """Lets the next connection take at least `connect_s` seconds."""
+        self._destination.connect_s = max(self._destination.connect_s, connect_s)
+
     def reconnect(self, connect_s: float) -> None:
         """Makes new calls use a new connection, which may take `connect_s` seconds."""
         self._destination.connect_s = connect_s

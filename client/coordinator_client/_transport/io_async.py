@@ -20,6 +20,7 @@ from coordinator_client._process.clock import now_s
 from coordinator_client._shared import validation
 from coordinator_client._transport.failures import CANCELED
 from coordinator_client._transport.link_async import Link, Stream
+from coordinator_client._transport.mailbox_async import Mailbox
 
 __all__ = [
     "CANCELED",
@@ -205,29 +206,6 @@ class Listing(Generic[Result]):
 
     def __bool__(self) -> NoReturn:
         raise TypeError(LISTING_TRUTH)
-
-
-class Mailbox(Generic[Result]):
-    """An unbounded queue with one reader."""
-
-    def __init__(self) -> None:
-        self._queue: asyncio.Queue[Result] = asyncio.Queue()
-
-    def __len__(self) -> int:
-        return self._queue.qsize()
-
-    def put(self, item: Result) -> None:
-        """Adds an item; never waits."""
-        self._queue.put_nowait(item)
-
-    async def next(self, timeout_s: float | None = None) -> Result:
-        """Removes and returns the next item; raises TimeoutError."""
-        if not self._queue.empty():
-            return self._queue.get_nowait()
-        if timeout_s is None:
-            return await self._queue.get()
-        async with asyncio.timeout(timeout_s):
-            return await self._queue.get()
 
 
 class Worker:

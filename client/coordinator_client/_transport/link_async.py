@@ -20,7 +20,9 @@ from coordinator_client._transport.failures import CANCELED, CallFailed, Failure
 from coordinator_client._transport.grpcio_async import GrpcioTransport
 from coordinator_client._transport.http2_async import Http2Transport
 from coordinator_client._transport.interface import STREAM_SIZE_BYTES, ByteStream, Receiver
+from coordinator_client._transport.mailbox_async import Mailbox
 from coordinator_client._transport.pipeline_async import Pipeline
+from coordinator_client._transport.sockets import CONNECT_TIMEOUT_S
 
 STREAM_MESSAGES_MAX = 4
 """How many messages of a stream wait for a slow reader; after that, the sender has to wait."""
@@ -125,12 +127,26 @@ class Link:
         if self._pipeline is not None:
             self._pipeline.give_up()
 
+    def allow(self, connect_s: float) -> None:
+        """Lets the next connection take at least `connect_s` seconds. Has no effect with grpcio."""
+        if isinstance(self._transport, Http2Transport):
+            self._transport.allow(connect_s)
+
+    def rest(self, *, disconnect: bool) -> None:
+        """Ends the pipeline after its last call; with `disconnect`, also the connection after its last stream."""
+        self._retire_pipeline()
+        if disconnect and isinstance(self._transport, Http2Transport):
+            self._transport.reconnect(CONNECT_TIMEOUT_S)
+
     def reconnect(self, connect_s: float) -> None:
         """Makes new calls and streams use a new connection, which may take `connect_s` seconds."""
+        self._retire_pipeline()
+        self._transport.reconnect(connect_s)
+
+    def _retire_pipeline(self) -> None:
         if self._pipeline is not None and self._pipeline.failure is None:
             self._pipeline.retire()
             self._pipeline = None
-        self._transport.reconnect(connect_s)
 
     async def _call_unary(
         self, method: Method[Request, Reply], request: Request, timeout_s: float
@@ -178,7 +194,7 @@ class Stream(Generic[Request, Reply]):
         self.opened_s = now_s()
         self._sent_bytes = 0
         self._method = method
-        self._mailbox: asyncio.Queue[Reply | Failure] = asyncio.Queue()
+        self._mailbox: Mailbox[Reply | Failure] = Mailbox()
         self._outgoing: deque[Request] = deque()
         """Messages that wait until the stream is writable."""
         self._paused = False
@@ -207,8 +223,8 @@ class Stream(Generic[Request, Reply]):
         except Exception as error:
             self._break(Failure(grpc.StatusCode.INTERNAL, f"a message can't be decoded: {error!r}"))
             return
-        self._mailbox.put_nowait(reply)
-        if self._mailbox.qsize() >= STREAM_MESSAGES_MAX and not self._paused:
+        self._mailbox.put(reply)
+        if len(self._mailbox) >= STREAM_MESSAGES_MAX and not self._paused:
             self._paused = True
             self._stream.pause()
 
@@ -216,7 +232,7 @@ class Stream(Generic[Request, Reply]):
         """Called when the stream has ended."""
         if not self._over:
             self._over = True
-            self._mailbox.put_nowait(failure or pipelining.ENDED)
+            self._mailbox.put(failure or pipelining.ENDED)
 
     # --- for its user ---------------------------------------------------------------------------
 
@@ -252,13 +268,9 @@ class Stream(Generic[Request, Reply]):
     async def next(self, timeout_s: float | None = None) -> Reply:
         """Returns the next message; raises TimeoutError, or CallFailed when the stream has ended."""
         if self._ended is None:
-            if self._mailbox.empty():
-                async with asyncio.timeout(timeout_s):
-                    event = await self._mailbox.get()
-            else:
-                event = self._mailbox.get_nowait()
+            event = await self._mailbox.next(timeout_s)
             if not isinstance(event, Failure):
-                if self._paused and self._mailbox.qsize() < STREAM_MESSAGES_MAX:
+                if self._paused and len(self._mailbox) < STREAM_MESSAGES_MAX:
                     self._paused = False
                     self._stream.resume()
                 return event
@@ -277,6 +289,5 @@ class Stream(Generic[Request, Reply]):
             self._over = True
             self._stream.cancel()
         self._ended = self._ended or CANCELED
-        while not self._mailbox.empty():
-            self._mailbox.get_nowait()
-        self._mailbox.put_nowait(CANCELED)
+        self._mailbox.clear()
+        self._mailbox.put(CANCELED)

@@ -22,6 +22,7 @@ from coordinator_client._transport.grpcio_sync import GrpcioTransport
 from coordinator_client._transport.http2_sync import Http2Transport
 from coordinator_client._transport.interface import STREAM_SIZE_BYTES, ByteStream, Receiver
 from coordinator_client._transport.pipeline_sync import Pipeline, Retired
+from coordinator_client._transport.sockets import CONNECT_TIMEOUT_S
 
 STREAM_MESSAGES_MAX = 4
 """How many messages of a stream wait for a slow reader; after that, the sender has to wait."""
@@ -135,13 +136,29 @@ class Link:
         if pipeline is not None:
             pipeline.give_up()
 
+    def allow(self, connect_s: float) -> None:
+        """Lets the next connection take at least `connect_s` seconds. Has no effect with grpcio."""
+        if isinstance(self._transport, Http2Transport):
+            self._transport.allow(connect_s)
+
+    def rest(self, *, disconnect: bool) -> None:
+        """Ends the pipeline after its last call; with `disconnect`, also the connection after its last stream."""
+        with self._lock:
+            self._retire_pipeline()
+            if disconnect and isinstance(self._transport, Http2Transport):
+                self._transport.reconnect(CONNECT_TIMEOUT_S)
+
     def reconnect(self, connect_s: float) -> None:
         """Makes new calls and streams use a new connection, which may take `connect_s` seconds."""
         with self._lock:
-            if self._pipeline is not None and self._pipeline.failure is None:
-                self._pipeline.retire()
-                self._pipeline = None
+            self._retire_pipeline()
             self._transport.reconnect(connect_s)
+
+    def _retire_pipeline(self) -> None:
+        """The caller holds the lock."""
+        if self._pipeline is not None and self._pipeline.failure is None:
+            self._pipeline.retire()
+            self._pipeline = None
 
     def _call_unary(
         self, method: Method[Request, Reply], request: Request, timeout_s: float

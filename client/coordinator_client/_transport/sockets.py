@@ -87,10 +87,51 @@ def connect(
         raise NotConnected(Failure(grpc.StatusCode.UNAVAILABLE, text)) from None
     found.sort(key=lambda entry: failed_at.get(entry[4], 0.0))
     with _Race(timeout_s) as race:
-        for family, kind, protocol, _, address in found:
-            if race.start(family, kind, protocol, address) or race.wait(NEXT_ADDRESS_S):
+        for family, _, protocol, _, address in found:
+            if race.start(family, protocol, address) or race.wait(NEXT_ADDRESS_S):
                 break
         return race.result()
+
+
+def literal_address(endpoint: str) -> tuple[int, tuple[str, int]] | None:
+    """Returns the family and the address of an endpoint that needs no lookup; None if its host is a name."""
+    host, _, port = endpoint.rpartition(":")
+    host = host.strip("[]")
+    family = socket.AF_INET6 if ":" in host else socket.AF_INET
+    try:
+        socket.inet_pton(family, host)
+    except (OSError, ValueError):
+        return None
+    return family, (host, int(port))
+
+
+class Attempt:
+    """An attempt to connect to one address, which does not block."""
+
+    def __init__(self, family: int, address: tuple[object, ...], protocol: int = 0) -> None:
+        """Begins to connect; raises NotConnected."""
+        host = f"[{address[0]}]" if family == socket.AF_INET6 else address[0]
+        self.name = f"{'ipv6' if family == socket.AF_INET6 else 'ipv4'}:{host}:{address[1]}"
+        try:
+            self.socket = socket.socket(family, socket.SOCK_STREAM, protocol)
+        except OSError as error:
+            raise not_connected(self.name, reason_of(error)) from None
+        self.socket.setblocking(False)
+        with contextlib.suppress(OSError):
+            self.socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        self._error = self.socket.connect_ex(address)
+        self.pending = self._error in (errno.EINPROGRESS, errno.EWOULDBLOCK)
+        """Whether the result is only known once the socket is writable."""
+
+    def result(self) -> socket.socket:
+        """Returns the connected socket; or closes it, and raises NotConnected."""
+        if self.pending:
+            self._error = self.socket.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR)
+        if self._error:
+            self.socket.close()
+            why = f"Failed to connect to remote host: {os.strerror(self._error)}"
+            raise not_connected(self.name, why)
+        return self.socket
 
 
 def peer_of(connected: socket.socket) -> object:
@@ -107,8 +148,7 @@ class _Race:
     def __init__(self, timeout_s: float) -> None:
         self._patience = Patience(timeout_s, time.monotonic())
         self._selector = selectors.DefaultSelector()
-        self._open: dict[socket.socket, str] = {}
-        """Attempts in progress, with their addresses."""
+        self._open: list[Attempt] = []
         self._connected: socket.socket | None = None
         self._error: NotConnected | None = None
 
@@ -118,35 +158,28 @@ class _Race:
     def __exit__(self, *exc: object) -> None:
         self._selector.close()
         for attempt in self._open:
-            attempt.close()
+            attempt.socket.close()
 
-    def start(self, family: int, kind: int, protocol: int, address: tuple[object, ...]) -> bool:
+    def start(self, family: int, protocol: int, address: tuple[object, ...]) -> bool:
         """Begins to connect to an address; returns whether there is a connection already."""
-        host = f"[{address[0]}]" if family == socket.AF_INET6 else address[0]
-        name = f"{'ipv6' if family == socket.AF_INET6 else 'ipv4'}:{host}:{address[1]}"
         try:
-            attempt = socket.socket(family, kind, protocol)
-        except OSError as error:
-            self._error = not_connected(name, reason_of(error))
+            attempt = Attempt(family, address, protocol)
+        except NotConnected as error:
+            self._error = error
             return False
-        self._open[attempt] = name
-        attempt.setblocking(False)
-        with contextlib.suppress(OSError):
-            attempt.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-        number = attempt.connect_ex(address)
-        if number in (errno.EINPROGRESS, errno.EWOULDBLOCK):
-            self._selector.register(attempt, selectors.EVENT_WRITE)
+        self._open.append(attempt)
+        if attempt.pending:
+            self._selector.register(attempt.socket, selectors.EVENT_WRITE, attempt)
             return False
-        return self._finish(attempt, number)
+        return self._finish(attempt)
 
-    def _finish(self, attempt: socket.socket, number: int) -> bool:
-        name = self._open.pop(attempt)
-        if number:
-            attempt.close()
-            why = f"Failed to connect to remote host: {os.strerror(number)}"
-            self._error = not_connected(name, why)
+    def _finish(self, attempt: Attempt) -> bool:
+        self._open.remove(attempt)
+        try:
+            self._connected = attempt.result()
+        except NotConnected as error:
+            self._error = error
             return False
-        self._connected = attempt
         return True
 
     def wait(self, timeout_s: float) -> bool:
@@ -157,18 +190,16 @@ class _Race:
             if (left_s := min(until - now, self._patience.wait_s(now))) <= 0:
                 break
             for key, _ in self._selector.select(left_s):
-                attempt = key.fileobj
-                assert isinstance(attempt, socket.socket)
-                self._selector.unregister(attempt)
-                if self._finish(attempt, attempt.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR)):
+                self._selector.unregister(key.fileobj)
+                if self._finish(key.data):
                     return True
         return False
 
     def result(self) -> socket.socket:
         """Waits for the attempts that are left; raises NotConnected if all have failed."""
         if self._connected is None and not self.wait(math.inf):
-            for name in self._open.values():
-                self._error = not_connected(name, TIMED_OUT)
+            for attempt in self._open:
+                self._error = not_connected(attempt.name, TIMED_OUT)
             assert self._error is not None
             raise self._error
         assert self._connected is not None

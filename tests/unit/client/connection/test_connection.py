@@ -341,8 +341,9 @@ async def test_timeouts_are_checked(timeout_s: float) -> None:
         aio.connect("127.0.0.1:1", timeout_s=timeout_s)
 
 
-def test_calls_go_to_the_leader_and_streams_stay() -> None:
+def test_many_calls_go_to_the_leader_and_streams_stay() -> None:
     connection = Connection(["a:1", "b:2", "c:3"], 5.0, shuffle=False)
+    connection._direct = True
     assert connection.endpoint == connection.stream_endpoint == "a:1"
     connection.note_leader("c:3")
     assert connection.endpoint == "c:3" and connection.stream_endpoint == "a:1"
@@ -373,7 +374,7 @@ async def test_calls_use_a_leader_that_failed_again_once_it_answers(
     follower.on_call(calls.PUT, written)
     async with to(follower, leader) as client:
         connection = client._connection
-        connection.cluster.id = 7
+        connection.cluster.id, connection._direct = 7, True
         connection.leave(leader.endpoint)
         connection.note_leader(leader.endpoint)
         await client.put("/a")

@@ -13,6 +13,7 @@ from coordinator_client._async import watch_stream
 from coordinator_client._model import calls
 from coordinator_client._process.clock import Liveness, now_s
 from coordinator_client._sync import watch_stream as blocking_watch_stream
+from coordinator_client._transport.crowd import Crowd
 from coordinator_client._transport.failures import CallFailed, Failure
 from coordinator_client.pb import common_pb2, watch_pb2
 from tests.unit.client.scripted import Context, scripted
@@ -233,7 +234,7 @@ async def test_the_immediate_failure_of_a_stream_reaches_its_watch() -> None:
         async def next(self, timeout_s: float) -> None:
             raise CallFailed(Failure(grpc.StatusCode.UNAVAILABLE))
 
-    shared = watch_stream.WatchStream(Failed(), Liveness(60, 60, now_s()))
+    shared = watch_stream.WatchStream(Failed(), Liveness(60, 60, now_s()), Crowd(), lambda: None)
     for _ in range(3):
         await asyncio.sleep(0)
     subscription = shared.subscribe()

@@ -10,6 +10,7 @@ import ssl
 import threading
 import time
 from pathlib import Path
+from types import SimpleNamespace
 
 import grpc
 import pytest
@@ -33,6 +34,7 @@ from coordinator_client._transport import (
     sockets,
 )
 from coordinator_client._transport.failures import CallFailed, Failure
+from coordinator_client._transport.http2_async import Http2Transport
 from tests.certificates import Authority, needs_openssl
 from tests.unit.client.children import Child
 from tests.unit.client.stage import StageThread
@@ -201,18 +203,27 @@ def no_more_threads(_: threading.Thread) -> None:
     ("owner", "name", "refuse"),
     [
         (sockets, "_Race", no_more_files),
+        (sockets, "socket", SimpleNamespace(**vars(socket) | {"socket": no_more_files})),
         (http2_sync, "poller_for", no_more_files),
         (threading.Thread, "start", no_more_threads),
     ],
 )
 def test_the_system_allows_no_more(kind: Kind, owner: object, name: str, refuse: object) -> None:
     with BareNode(answer_all) as node, calling(kind, node) as caller:
-        if name != "poller_for" or kind is BlockingCaller:
+        if name == "socket" or kind is BlockingCaller:
             with pytest.MonkeyPatch.context() as patch:
                 patch.setattr(owner, name, refuse)
                 failure = failure_of(caller)
             assert failure.code is grpc.StatusCode.UNAVAILABLE and failure.surely_not_applied
         assert caller.call()
+
+
+async def test_a_name_needs_a_thread(monkeypatch: pytest.MonkeyPatch) -> None:
+    transport = Http2Transport("localhost:1", None)
+    monkeypatch.setattr(threading.Thread, "start", no_more_threads)
+    with pytest.raises(CallFailed, match="can't start a thread"):
+        await transport.call("/a/b", b"", 10.0, None)
+    await transport.close()
 
 
 @every

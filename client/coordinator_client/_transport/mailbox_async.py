@@ -1,0 +1,54 @@
+"""The asyncio client's queue. A program at rest does little else than wait in these with a timeout."""
+
+from __future__ import annotations
+
+import asyncio
+from collections import deque
+from typing import Generic, TypeVar
+
+Item = TypeVar("Item")
+
+
+class Mailbox(Generic[Item]):
+    """An unbounded queue. `asyncio.Queue` with `asyncio.timeout` takes several times the time and the memory."""
+
+    __slots__ = ("_items", "_waiters")
+
+    def __init__(self) -> None:
+        self._items: deque[Item] = deque()
+        self._waiters: list[asyncio.Future[bool]] = []
+
+    def __len__(self) -> int:
+        return len(self._items)
+
+    def put(self, item: Item) -> None:
+        """Adds an item; never waits."""
+        self._items.append(item)
+        for waiter in self._waiters:
+            _wake(waiter, True)
+
+    def clear(self) -> None:
+        """Removes all items."""
+        self._items.clear()
+
+    async def next(self, timeout_s: float | None = None) -> Item:
+        """Removes and returns the next item; raises TimeoutError."""
+        while not self._items:
+            loop = asyncio.get_running_loop()
+            waiter: asyncio.Future[bool] = loop.create_future()
+            timer = None if timeout_s is None else loop.call_later(timeout_s, _wake, waiter, False)
+            self._waiters.append(waiter)
+            try:
+                in_time = await waiter
+            finally:
+                self._waiters.remove(waiter)
+                if timer is not None:
+                    timer.cancel()
+            if not in_time and not self._items:
+                raise TimeoutError
+        return self._items.popleft()
+
+
+def _wake(waiter: asyncio.Future[bool], in_time: bool) -> None:
+    if not waiter.done():
+        waiter.set_result(in_time)

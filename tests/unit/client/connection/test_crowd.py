@@ -1,0 +1,195 @@
+"""A client as one of many: it has one connection at rest, returns after a random time, and goes back to its node."""
+
+from __future__ import annotations
+
+import asyncio
+import random
+
+import pytest
+
+import coordinator_client
+from coordinator.node.pacer import Pacer
+from coordinator_client import aio
+from coordinator_client._async import connection as asyncio_connection
+from coordinator_client._async import registration
+from coordinator_client._async.connection import Connection
+from coordinator_client._model.keepalive_schedule import KeepAliveSchedule, Lifetime
+from coordinator_client._sync import connection as blocking_connection
+from coordinator_client._transport import crowd
+from coordinator_client._transport.crowd import Crowd
+from tests.unit.client.stage import Stage, StageThread
+from tests.waiting import until, wait_until
+
+WAIT_S = 30
+
+
+def crowded(stage: Stage) -> None:
+    for node in stage.bus.nodes:
+        node.load.connections = lambda: 100
+
+
+def connected(client) -> set[str]:
+    """Returns the endpoints to which a client has connections."""
+    links = dict(client._connection._links)
+    return {endpoint for endpoint, link in links.items() if link._transport._wires}
+
+
+def test_all_streams_of_a_client_return_at_one_random_time() -> None:
+    waits_s = []
+    for _ in range(100):
+        one = Crowd()
+        one.advised(3_000)
+        one.lost_node(10.0)
+        waits_s.append(one.wait_s(10.0))
+        one.lost_node(10.0)
+        assert one.wait_s(10.0) == waits_s[-1]
+    assert 0 <= min(waits_s) < 1 and 2 < max(waits_s) <= 3
+
+
+def test_a_few_clients_neither_wait_nor_move() -> None:
+    one = Crowd()
+    one.lost_node(10.0)
+    assert not one.wait_s(10.0) and not one.tolerates_silence(10.0)
+    assert not any(one.settle_due(now_s, True) for now_s in range(100))
+
+
+def test_a_crowded_node_may_be_silent_for_the_spread() -> None:
+    one = Crowd()
+    one.advised(1_000)
+    assert [one.tolerates_silence(now_s) for now_s in (0.0, 0.5, 1.1, 9.0)] == [
+        True,
+        True,
+        False,
+        True,
+    ]
+
+
+def test_the_clients_of_a_failed_node_go_to_all_others() -> None:
+    following = set()
+    for _ in range(300):
+        connection = Connection(["a:1", "b:2", "c:3"], 5.0, shuffle=True)
+        if connection.stream_endpoint == "a:1":
+            connection.leave("a:1")
+            following.add(connection.stream_endpoint)
+    assert following == {"b:2", "c:3"}
+
+
+@pytest.mark.parametrize(
+    ("tied", "broke", "wait_s", "due_s"),
+    [
+        (True, True, 1.0, 0.0),
+        (True, False, 1.0, 1.0),
+        (False, True, 1.0, 1.0),
+        (False, True, 9.0, 2.0),
+    ],
+)
+def test_keep_alives_wait_unless_a_grace_may_be_running(tied, broke, wait_s, due_s) -> None:
+    schedule = KeepAliveSchedule()
+    schedule.add(7, Lifetime(10.0, 0.0), 0.0, tied)
+    assert schedule.due(4.0) == [7]
+    schedule.failed(4.0, wait_s, broke=broke)
+    assert schedule.wait_s(4.0) == pytest.approx(due_s)
+
+
+@pytest.mark.parametrize(("spread_s", "late_after_s"), [(0.0, 2.0), (0.5, 2.5), (5.0, 3.0)])
+def test_a_crowded_node_has_longer_to_answer(spread_s, late_after_s) -> None:
+    schedule = KeepAliveSchedule()
+    schedule.add(7, Lifetime(10.0, 0.0), 0.0)
+    schedule.due(4.0, spread_s)
+    late = next(step / 10 for step in range(100) if schedule.late(4.0 + step / 10))
+    assert late == pytest.approx(late_after_s, abs=0.11)
+
+
+async def test_only_a_busy_client_has_a_connection_to_the_leader(stage: Stage, monkeypatch) -> None:
+    monkeypatch.setattr(asyncio_connection, "DIRECT_S", 1e6)
+    leader, own = stage.endpoints[:2]
+    stage.bus.addresses[1] = leader
+    async with (
+        aio.connect([own, leader], shuffle=False, transport="http2") as client,
+        client.register("web", "127.0.0.1", 80, ttl=1.5),
+    ):
+        assert connected(client) == {own}
+        for _ in range(asyncio_connection.DIRECT_CALLS + 1):
+            await client.get("/a")
+        assert connected(client) == {own, leader}
+        monkeypatch.setattr(asyncio_connection, "REST_S", 0.0)
+        client._connection._tidy_at_s = 0.0
+        await until(lambda: connected(client) == {own}, WAIT_S)
+        await until(lambda: client._connection._links[own]._pipeline is None, WAIT_S)
+        assert client.endpoint == own and await client.get("/a") is None
+
+
+def test_a_blocking_client_at_rest_closes_its_second_connection(
+    stage_thread: StageThread, monkeypatch
+) -> None:
+    monkeypatch.setattr(blocking_connection, "DIRECT_S", 1e6)
+    # On a busy machine, a slow call would make it change nodes.
+    monkeypatch.setattr(blocking_connection.Connection, "_note_silence", lambda *_: None)
+    leader, own = stage_thread.stage.endpoints[:2]
+    stage_thread.stage.bus.addresses[1] = leader
+    with coordinator_client.connect([own, leader], shuffle=False, transport="http2") as client:
+        for _ in range(2 * blocking_connection.DIRECT_CALLS):
+            client.get("/a")
+        assert leader in connected(client)
+        for _ in range(2):
+            client._connection._tidy_at_s = 0.0
+            client._connection.tidy()
+        wait_until(lambda: leader not in connected(client))
+        assert client.get("/a") is None
+
+
+async def test_a_client_goes_back_to_its_node_and_misses_nothing(stage: Stage, monkeypatch) -> None:
+    monkeypatch.setattr(asyncio_connection, "REST_S", 0.0)
+    monkeypatch.setattr(crowd, "SETTLE_S", (0.0, 0.0))
+    monkeypatch.setattr(random, "shuffle", list.reverse)
+    crowded(stage)
+    first = stage.endpoints[2]
+    async with (
+        aio.connect(stage.addresses, transport="http2") as client,
+        client.register("web", "127.0.0.1", 80, ttl=2) as mine,
+        client.discover("web") as view,
+    ):
+        session = mine.session
+        await until(lambda: session.endpoint == first, WAIT_S)
+        await stage.stop_front(first)
+        await until(lambda: not view.stale and first not in connected(client), WAIT_S)
+        await stage.start_front(first)
+        await until(lambda: session.endpoint == first and connected(client) == {first}, WAIT_S)
+        async with client.register("web", "127.0.0.1", 81):
+            await view.wait_for(2, WAIT_S)
+        assert mine.session is session and mine.registered
+
+
+async def test_a_watch_that_is_told_to_retry_stays_on_its_node(stage: Stage, monkeypatch) -> None:
+    answers = [0, 5, 5]
+    monkeypatch.setattr(Pacer, "retry_after_ms", property(lambda _: answers.pop()))
+    async with aio.connect(stage.addresses, shuffle=False) as client, client.watch("/a") as watch:
+        assert watch.endpoint == stage.endpoints[0] and not answers
+
+
+async def test_keep_alives_save_the_probes_of_watches(stage: Stage) -> None:
+    async with aio.connect(stage.addresses, shuffle=False) as client, client.watch("/a"):
+        (stream,) = client._connection._watch_streams.values()
+        probes = []
+        stream.send = probes.append
+        for member, probed in ((1, False), (2, True)):
+            stream._heard_s -= asyncio_connection.SILENCE_S
+            stream._liveness.heard(stream._heard_s)
+            client._connection.note_renewal(stream.endpoint, member)
+            assert stream._wait_s() and bool(probes) is probed
+
+
+async def test_register_survives_the_loss_of_its_first_session(
+    client: aio.Client, monkeypatch
+) -> None:
+    write, ended = registration.Registration._write, []
+
+    async def write_too_late(self, session):
+        if not ended:
+            ended.append(session.id)
+            await asyncio.wait_for(session._end(WAIT_S), WAIT_S)
+        return await write(self, session)
+
+    monkeypatch.setattr(registration.Registration, "_write", write_too_late)
+    async with client.register("web", "127.0.0.1", 80) as mine:
+        assert mine.registered and mine.session.id not in ended
