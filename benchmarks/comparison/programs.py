@@ -1,0 +1,278 @@
+"""The programs of the fleet study, and the processes that run thousands of them.
+
+Each program has a client of its own, registers an instance, and follows three services. Programs for Coordinator use
+its client library. Those for etcd do the same with a lease, two keys and four watches (a registration watches its own
+key), on the library's HTTP/2 transport. They go to a random other member at once when theirs fails.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import gc
+import logging
+import os
+import random
+import socket
+import time
+from collections.abc import Callable, Coroutine, Sequence
+from dataclasses import dataclass
+from multiprocessing.connection import Connection
+from typing import Any
+
+import uvloop
+
+from coordinator.gateways.etcd.pb import kv_pb2, lease_pb2, watch_pb2
+from coordinator_client import aio
+from coordinator_client._model.calls import Method, Reply, Request
+from coordinator_client._transport.failures import Backoff, CallFailed
+from coordinator_client._transport.link_async import Link
+
+TTL_S = 10
+ANSWER_S = 2.0
+"""How long a program waits for etcd's answer to a keep-alive; as in the client library."""
+CALL_S = 10.0
+STARTING_MAX = 16
+"""Programs of one process that start at the same time."""
+SHARED = "shared"
+"""The service that all programs follow."""
+INSTANCES_PER_SERVICE = 5
+INSTANCE = b'{"address":"127.0.0.1","port":8000}'
+
+GRANT = Method(
+    "/etcdserverpb.Lease/LeaseGrant", lease_pb2.LeaseGrantRequest, lease_pb2.LeaseGrantResponse
+)
+RENEW = Method(
+    "/etcdserverpb.Lease/LeaseKeepAlive",
+    lease_pb2.LeaseKeepAliveRequest,
+    lease_pb2.LeaseKeepAliveResponse,
+)
+TXN = Method("/etcdserverpb.KV/Txn", kv_pb2.TxnRequest, kv_pb2.TxnResponse)
+WATCH = Method("/etcdserverpb.Watch/Watch", watch_pb2.WatchRequest, watch_pb2.WatchResponse)
+
+
+@dataclass(frozen=True)
+class Fleet:
+    """What all programs have in common."""
+
+    system: str
+    endpoints: Sequence[str]
+    count: int
+    grace_s: float
+
+    def services_of(self, number: int) -> tuple[str, list[str]]:
+        """Returns the service of a program, and those that it follows."""
+        services = max(self.count // INSTANCES_PER_SERVICE, 1)
+        own, *others = (f"s{(number + step) % services}" for step in range(3))
+        return own, [*others, SHARED]
+
+
+class EtcdProgram:
+    """A client of etcd's API with one connection, which moves to another member when that fails."""
+
+    def __init__(self, endpoints: Sequence[str]) -> None:
+        self._links = [
+            Link(each, transport="http2") for each in random.sample(endpoints, len(endpoints))
+        ]
+        self._tasks: list[asyncio.Task[None]] = []
+
+    def _spawn(self, work: Coroutine[Any, Any, None]) -> None:
+        self._tasks.append(asyncio.create_task(work))
+
+    async def _leave(self, link: Link, backoff: Backoff) -> None:
+        if link is self._links[0]:
+            self._links.append(self._links.pop(0))
+        await asyncio.sleep(backoff.next_s())
+
+    async def _call(self, method: Method[Request, Reply], request: Request) -> Reply:
+        backoff = Backoff(len(self._links))
+        while True:
+            link = self._links[0]
+            try:
+                return await link.call(method, request, CALL_S)
+            except CallFailed as failed:
+                if "lease not found" in failed.failure.message:
+                    raise
+                await self._leave(link, backoff)
+
+    async def put(self, keys: Sequence[str], lease: int = 0) -> None:
+        """Writes keys in one transaction."""
+        puts = [kv_pb2.PutRequest(key=key.encode(), value=INSTANCE, lease=lease) for key in keys]
+        await self._call(
+            TXN, kv_pb2.TxnRequest(success=[kv_pb2.RequestOp(request_put=p) for p in puts])
+        )
+
+    async def register(self, keys: Sequence[str]) -> None:
+        """Writes keys under a lease, keeps that alive, and writes them again if it ends."""
+
+        async def grant() -> int:
+            while True:
+                lease: int = (await self._call(GRANT, lease_pb2.LeaseGrantRequest(TTL=TTL_S))).ID
+                with contextlib.suppress(CallFailed):
+                    await self.put(keys, lease)
+                    return lease
+
+        async def stay(lease: int) -> None:
+            while True:
+                await self._keep_alive(lease)
+                lease = await grant()
+
+        self._spawn(stay(await grant()))
+
+    async def _keep_alive(self, lease: int) -> None:
+        """Returns when the lease has ended."""
+        backoff = Backoff(len(self._links))
+        while True:
+            link = self._links[0]
+            stream = link.open_stream(RENEW)
+            with contextlib.suppress(CallFailed, TimeoutError):
+                while True:
+                    stream.send(lease_pb2.LeaseKeepAliveRequest(ID=lease))
+                    if (await stream.next(ANSWER_S)).TTL <= 0:
+                        stream.cancel()
+                        return
+                    backoff = Backoff(len(self._links))
+                    with contextlib.suppress(TimeoutError):
+                        await stream.next(TTL_S / 3)
+            stream.cancel()
+            await self._leave(link, backoff)
+
+    async def watch(self, prefixes: Sequence[str], take: Callable[[Any], None]) -> None:
+        """Calls `take` with each event below the prefixes; returns once the watches have started."""
+        started = asyncio.Event()
+        self._spawn(self._follow(prefixes, take, started))
+        await started.wait()
+
+    async def _follow(
+        self, prefixes: Sequence[str], take: Callable[[Any], None], started: asyncio.Event
+    ) -> None:
+        starts = dict.fromkeys(range(1, len(prefixes) + 1), 0)
+        backoff = Backoff(len(self._links))
+        while True:
+            link = self._links[0]
+            stream = link.open_stream(WATCH)
+            for (id, start), prefix in zip(starts.items(), prefixes, strict=True):
+                key = prefix.encode()
+                create = watch_pb2.WatchCreateRequest(
+                    key=key, range_end=key + b"\xff", start_revision=start, watch_id=id
+                )
+                stream.send(watch_pb2.WatchRequest(create_request=create))
+            with contextlib.suppress(CallFailed):
+                while not (reply := await stream.next()).canceled:
+                    if reply.created:
+                        backoff = Backoff(len(self._links))
+                        starts[reply.watch_id] = starts[reply.watch_id] or reply.header.revision + 1
+                        if all(starts.values()):
+                            started.set()
+                    for event in reply.events:
+                        starts[reply.watch_id] = event.kv.mod_revision + 1
+                        take(event)
+            stream.cancel()
+            await self._leave(link, backoff)
+
+    async def close(self) -> None:
+        """Ends its work and its connections."""
+        for task in self._tasks:
+            task.cancel()
+        for link in self._links:
+            await link.close()
+
+
+class Programs:
+    """Those of one process. The study calls the public methods."""
+
+    def __init__(self, fleet: Fleet) -> None:
+        self._fleet = fleet
+        self._kept: list[object] = []
+        self._seen_at: list[float] = []
+        self._count = 0
+
+    async def start(self, numbers: range) -> None:
+        """Starts programs; returns when all are registered and follow their services."""
+        start = self._start_for_etcd if self._fleet.system == "etcd" else self._start
+        self._count += len(numbers)
+        waiting = iter(numbers)
+
+        async def start_some() -> None:
+            for number in waiting:
+                await start(number, *self._fleet.services_of(number))
+
+        await asyncio.gather(*(start_some() for _ in range(STARTING_MAX)))
+
+    async def _start(self, number: int, service: str, followed: list[str]) -> None:
+        client = aio.connect(self._fleet.endpoints, timeout_s=60)
+        registration = client.register(
+            service, "127.0.0.1", 8000, id=f"i{number}", disconnect_grace=self._fleet.grace_s
+        )
+        await registration.open()
+        views = [await client.discover(name).open() for name in followed]
+
+        async def look() -> None:
+            async for _ in views[-1]:
+                self._seen_at.append(time.monotonic())
+
+        self._kept += [client, registration, views, asyncio.create_task(look())]
+
+    async def _start_for_etcd(self, number: int, service: str, followed: list[str]) -> None:
+        def take(event: Any) -> None:
+            if event.kv.key.startswith(f"/services/{SHARED}/".encode()):
+                self._seen_at.append(time.monotonic())
+
+        program = EtcdProgram(self._fleet.endpoints)
+        keys = [f"/services/{service}/{kind}/i{number}" for kind in ("instances", "state")]
+        await program.register(keys)
+        await program.watch([keys[0], *(f"/services/{name}/" for name in followed)], take)
+        self._kept.append(program)
+
+    async def last_to_see(self, timeout_s: float) -> float:
+        """Returns when the last program saw the new instance of the shared service; infinity if one did not."""
+        deadline = time.monotonic() + timeout_s
+        while (
+            len(self._seen_at) < self._count and time.monotonic() < deadline
+        ):  # no cost for programs
+            await asyncio.sleep(0.1)
+        seen_at, self._seen_at = self._seen_at, []
+        return max(seen_at) if len(seen_at) >= self._count else float("inf")
+
+    async def cut(self, count: int, pause_s: float) -> int:
+        """Breaks connections one after the other, as a proxy might, until it has broken `count`; returns how many."""
+        done = 0
+        while done < count:
+            for number in map(int, os.listdir("/proc/self/fd")):
+                if done < count and _break_connection(number):
+                    done += 1
+                    if pause_s:
+                        await asyncio.sleep(pause_s)
+            if not pause_s:
+                break
+            await asyncio.sleep(pause_s)
+        return done
+
+
+def _break_connection(descriptor: int) -> bool:
+    """Returns whether the descriptor is that of a TCP connection."""
+    with contextlib.suppress(OSError):
+        found = socket.socket(fileno=descriptor)
+        try:
+            if found.family == socket.AF_INET:
+                found.shutdown(socket.SHUT_RDWR)
+                return True
+        finally:
+            found.detach()
+    return False
+
+
+def serve(fleet: Fleet, study: Connection) -> None:
+    """Runs programs; carries out the calls of `Programs` that the study sends, until that ends."""
+
+    async def run() -> None:
+        programs = Programs(fleet)
+        with contextlib.suppress(EOFError):
+            while True:
+                name, arguments = await asyncio.to_thread(study.recv)
+                study.send(await getattr(programs, name)(*arguments))
+        os._exit(0)
+
+    logging.disable(logging.WARNING)
+    gc.disable()  # Real programs don't share a heap, so they don't share its pauses.
+    uvloop.run(run())

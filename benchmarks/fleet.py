@@ -1,0 +1,261 @@
+"""The fleet study: `python benchmarks/fleet.py` runs 10,000 programs on three nodes, and then on three members of etcd.
+
+`comparison/programs.py` describes the programs. They run in two processes, on the same machine as the nodes. The study
+measures their cost at rest, and the time until all have seen a new instance. Then it counts the live instances that are
+removed, or marked by the guard, when the leader is killed, when it is paused, when all three nodes are killed and
+started, and when all connections break at once. It exits with 1 if Coordinator removes one.
+
+    --reconnects   instead: 100 programs with a disconnect grace of 0.25 s, whose connections are broken 10,000 times
+"""
+
+from __future__ import annotations
+
+import argparse
+import asyncio
+import contextlib
+import multiprocessing
+import os
+import resource
+import signal
+import statistics
+import sys
+import tempfile
+import time
+from collections.abc import AsyncIterator, Awaitable
+from multiprocessing.connection import Connection
+from pathlib import Path
+from typing import Any
+
+sys.path.insert(0, str(Path(__file__).resolve().parent.parent))
+
+import uvloop
+
+from benchmarks.comparison.programs import SHARED, TTL_S, EtcdProgram, Fleet, serve
+from benchmarks.comparison.systems import MEMBERS, SYSTEMS, System
+from benchmarks.comparison.usage import cpu_s, resident_mib
+from coordinator.gateways.etcd.pb import mvcc_pb2
+
+PROCESSES = 2
+SETTLE_S = 14.0
+"""After this time, programs have closed what they only needed to start."""
+REST_S = 10.0
+FAULT_S = 1.5 * TTL_S
+"""How long removals are awaited after a fault."""
+SPREAD_S = 45.0
+"""How long programs take to go back to a node that has returned."""
+CHANGE_S_MAX = 30.0
+CRASHES = 3
+CRASH_S_MAX = {1.0: 1.2, 0.25: 0.5}
+"""By disconnect grace: the time after which a crashed program must be gone."""
+RECONNECTS, RECONNECTING, RECONNECT_PAUSE_S = 10_000, 100, 0.012
+"""Each process breaks a connection after each pause, so a program has more than its grace between two breaks."""
+
+
+class Process:
+    """A process with programs."""
+
+    def __init__(self, fleet: Fleet) -> None:
+        context = multiprocessing.get_context("spawn")
+        self._pipe: Connection
+        self._pipe, other = context.Pipe()
+        self._process = context.Process(target=serve, args=(fleet, other), daemon=True)
+        self._process.start()
+        other.close()
+        assert self._process.pid is not None
+        self.pid = self._process.pid
+
+    async def call(self, name: str, *arguments: object) -> Any:
+        """Calls a method of its `Programs`."""
+        self._pipe.send((name, arguments))
+        return await asyncio.to_thread(self._pipe.recv)
+
+    def kill(self) -> None:
+        """Ends it as a crash would."""
+        self._process.kill()
+
+
+class Study:
+    """One system with its fleet."""
+
+    def __init__(self, system: System, fleet: Fleet) -> None:
+        self._system, self._fleet = system, fleet
+        self._processes = [Process(fleet) for _ in range(PROCESSES)]
+        self._observer = EtcdProgram(fleet.endpoints)
+        self._removed_at: dict[bytes, float] = {}
+        self._changes = 0
+        self.missed = False
+        """Whether a target was missed."""
+
+    def _report(self, what: str, value: object) -> None:
+        print(f"{self._system.name:12} {what:62} {value}", flush=True)
+
+    async def _all(self, name: str, *arguments: object) -> list[Any]:
+        return await asyncio.gather(*(each.call(name, *arguments) for each in self._processes))
+
+    def _note(self, event: Any) -> None:
+        if event.type == mvcc_pb2.Event.DELETE or b'"guarded":true' in event.kv.value:
+            self._removed_at.setdefault(event.kv.key.rpartition(b"/")[2], time.monotonic())
+
+    def _memory_mib(self) -> float:
+        return sum(map(resident_mib, self._system.processes))
+
+    def _report_files(self, when: str) -> None:
+        counts = [len(os.listdir(f"/proc/{pid}/fd")) for pid in self._system.processes]
+        self._report(f"open files of the nodes {when}", counts)
+
+    async def start(self) -> None:
+        """Starts the programs, and measures their cost at rest."""
+        count = self._fleet.count
+        before_mib, began = self._memory_mib(), time.monotonic()
+        await asyncio.gather(
+            *(
+                each.call("start", range(at, count, PROCESSES))
+                for at, each in enumerate(self._processes)
+            )
+        )
+        self._report(f"{count} programs start (s)", round(time.monotonic() - began, 1))
+        await self._observer.watch(["/services/"], self._note)
+        await asyncio.sleep(SETTLE_S)
+        groups = {
+            "nodes": self._system.processes,
+            "programs": [each.pid for each in self._processes],
+        }
+        used_s = {name: cpu_s(pids) for name, pids in groups.items()}
+        await asyncio.sleep(REST_S)
+        for name, pids in groups.items():
+            self._report(
+                f"processor use of the {name} at rest (cores)",
+                round((cpu_s(pids) - used_s[name]) / REST_S, 2),
+            )
+        self._report("memory of a node (MiB)", round(self._memory_mib() / MEMBERS))
+        self._report(
+            "memory of all nodes for each program (KiB)",
+            round(1024 * (self._memory_mib() - before_mib) / count),
+        )
+        self._report_files("at rest")
+
+    async def change(self, when: str) -> None:
+        """Measures the time until all programs have seen a new instance."""
+        self._changes += 1
+        began = time.monotonic()
+        await self._observer.put([f"/services/{SHARED}/instances/c{self._changes}"])
+        last = max(await self._all("last_to_see", CHANGE_S_MAX))
+        self._report(f"all see a change {when} (s)", round(last - began, 2))
+
+    async def crash(self) -> None:
+        """Measures the time until a program that was killed is gone. etcd only notices that after the TTL."""
+        times_s = []
+        for number in range(
+            self._fleet.count, self._fleet.count + (1 if self._fleet.system == "etcd" else CRASHES)
+        ):
+            process = Process(self._fleet)
+            await process.call("start", range(number, number + 1))
+            await asyncio.sleep(0.5)
+            process.kill()
+            began, id = time.monotonic(), b"i%d" % number
+            while id not in self._removed_at:  # the time is taken elsewhere
+                await asyncio.sleep(0.1)
+            times_s.append(self._removed_at.pop(id) - began)
+        self._report("a crashed program is gone after (s)", round(statistics.median(times_s), 2))
+        self.missed |= statistics.median(times_s) > CRASH_S_MAX.get(self._fleet.grace_s, TTL_S)
+
+    async def count_removals(
+        self, when: str, fault: Awaitable[object], seconds: float = FAULT_S
+    ) -> None:
+        """Causes a fault, and reports how many instances were removed since the last report."""
+        await fault
+        await asyncio.sleep(seconds)
+        # This also shows that the observer has caught up.
+        await self.change(f"after {when}")
+        self._report(f"live instances removed when {when}", len(self._removed_at))
+        self.missed |= bool(self._removed_at)
+        self._removed_at.clear()
+
+    async def _signal(self, members: list[int], number: signal.Signals) -> None:
+        processes = self._system.processes
+        for member in members:
+            os.kill(processes[member], number)
+
+    async def _restart_all(self) -> None:
+        await self._signal(list(range(MEMBERS)), signal.SIGKILL)
+        began = time.monotonic()
+        await asyncio.gather(
+            *(asyncio.to_thread(self._system.revive, each) for each in range(MEMBERS))
+        )
+        await self._observer.put(["/restarted"])
+        self._report(
+            "writes resume after all nodes are killed and started (s)",
+            round(time.monotonic() - began, 1),
+        )
+
+    async def faults(self, spread_s: float) -> None:
+        """Causes one fault after the other."""
+        leader = await self._system.find_leader()
+        await self.count_removals("the leader is killed", self._signal([leader], signal.SIGKILL))
+        await asyncio.to_thread(self._system.revive, leader)
+        await asyncio.sleep(spread_s)
+        self._report_files(f"{spread_s:g} s after it has returned")
+        leader = await self._system.find_leader()
+        await self.count_removals("the leader is paused", self._signal([leader], signal.SIGSTOP))
+        await self.count_removals("it resumes", self._signal([leader], signal.SIGCONT))
+        await self.count_removals("all connections break", self._all("cut", sys.maxsize, 0.0))
+        await self.count_removals("all nodes restart", self._restart_all(), 2 * FAULT_S)
+
+    async def reconnects(self) -> None:
+        """Breaks connections, one at a time."""
+        cuts = self._all("cut", RECONNECTS // PROCESSES, RECONNECT_PAUSE_S)
+        await self.count_removals(f"{RECONNECTS} connections break in turn", cuts, 1.0)
+
+    async def aclose(self) -> None:
+        """Ends the programs."""
+        for process in self._processes:
+            process.kill()
+        await self._observer.close()
+
+
+@contextlib.asynccontextmanager
+async def study_of(name: str, count: int, grace_s: float) -> AsyncIterator[Study]:
+    """Runs a system and its programs."""
+    with tempfile.TemporaryDirectory() as folder:
+        system = SYSTEMS[name](Path(folder) / name)
+        try:
+            await (await system.connect()).close()
+            fleet = Fleet(name, system.etcd_endpoints, count, grace_s)
+            async with contextlib.aclosing(Study(system, fleet)) as study:
+                await study.start()
+                yield study
+        finally:
+            system.stop()
+
+
+async def main(options: argparse.Namespace) -> bool:
+    """Returns whether Coordinator missed a target."""
+    if options.reconnects:
+        async with study_of("coordinator", RECONNECTING, 0.25) as study:
+            await study.crash()
+            await study.reconnects()
+            return study.missed
+    missed = False
+    for name in options.systems.split(","):
+        async with study_of(name, options.programs, options.grace) as study:
+            await study.change("at rest")
+            await study.crash()
+            await study.faults(options.spread)
+            missed |= study.missed and name != "etcd"
+    return missed
+
+
+if __name__ == "__main__":
+    parser = argparse.ArgumentParser(
+        description=__doc__, formatter_class=argparse.RawTextHelpFormatter
+    )
+    parser.add_argument("--programs", type=int, default=10_000)
+    parser.add_argument("--systems", default="coordinator,etcd")
+    parser.add_argument("--grace", type=float, default=1.0, help="the disconnect grace, in seconds")
+    parser.add_argument(
+        "--spread", type=float, default=SPREAD_S, help="seconds to wait after a node has returned"
+    )
+    parser.add_argument("--reconnects", action="store_true")
+    most = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
+    resource.setrlimit(resource.RLIMIT_NOFILE, (most, most))
+    sys.exit(uvloop.run(main(parser.parse_args())))
