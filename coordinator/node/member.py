@@ -326,7 +326,7 @@ class MemberNode:
         delay_s = max(0.0, now - self._check_due)
         if self._check_due:
             self.measures.loop_delay.observe(delay_s)
-        busy = delay_s > period_s / 2 or self._has_work()
+        busy = delay_s > 2 * period_s or self._has_work()
         self._idle_checks = 0 if busy else self._idle_checks + 1
         self._checked_revision = self.state.revision
         self.resting = self._idle_checks >= CHECKS_BEFORE_REST

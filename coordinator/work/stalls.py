@@ -70,7 +70,7 @@ class StallMonitor:
             if now > self._logged_at + LOG_PAUSE_S or delay_s > 2 * self._logged_s:
                 self._logged_at, self._logged_s = now, delay_s
                 self._report(delay_s, used_s)
-        idle = delay_s < PERIOD_S and used_s < RESTING_SHARE * self._period_s and self._resting()
+        idle = delay_s <= STALL_S and used_s < RESTING_SHARE * self._period_s and self._resting()
         self._period_s = RESTING_PERIOD_S if idle else PERIOD_S
         self._ticks += 1
         self._wait(loop)
