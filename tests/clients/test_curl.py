@@ -86,6 +86,15 @@ def test_http2_requests_of_etcds_api(node: Node) -> None:
     assert curl(http2, *GRPC, f"{base}/version")[1] == "405 2"
 
 
+def test_responses_in_parts_over_http2(node: Node) -> None:
+    """Browsers use HTTP/2 wherever there is TLS."""
+    base, http2 = f"http://{node.client}/api/v1", "--http2-prior-knowledge"
+    curl(http2, "-X", "PUT", "--data", "needle", f"{base}/keys/hay/1")
+    for path in ("search?text=needle", "export?prefix=/hay/"):
+        text, how = curl(http2, f"{base}/{path}")
+        assert how == "200 2" and b"/hay/1" in text
+
+
 def test_a_watch_over_http2(node: Node) -> None:
     base = f"http://{node.client}"
     command = ["curl", "--silent", "--no-buffer", "--http2-prior-knowledge", f"{base}/v3/watch"]

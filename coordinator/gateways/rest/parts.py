@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncGenerator, Callable
+from collections.abc import AsyncGenerator
 from contextlib import aclosing
 
 from aiohttp import web
@@ -62,6 +62,8 @@ async def send_part(call: HttpCall, response: web.StreamResponse, part: bytes) -
 
 def _is_empty(transport: asyncio.Transport) -> bool:
     """Returns whether the client has been sent all that was written so far."""
-    size: Callable[[], int] | None = getattr(transport, "get_write_buffer_size", None)
-    # Requests over HTTP/2 share the buffer of their connection, which says when to wait.
-    return size is not None and size() == 0
+    try:
+        return transport.get_write_buffer_size() == 0
+    except NotImplementedError:
+        # Requests over HTTP/2 share the buffer of their connection, which says when to wait.
+        return False
