@@ -22,12 +22,19 @@ class Feed:
     """One watch."""
 
     def __init__(
-        self, node: Node, selector: Selector, start: int, *, snapshot: bool = False
+        self,
+        node: Node,
+        selector: Selector,
+        start: int,
+        *,
+        snapshot: bool = False,
+        readable: bool = False,
     ) -> None:
-        """See `WatchStream.create`. The caller must `close` it."""
+        """See `WatchStream.create`. The caller must `close` it. `readable`: only the keys that the user may read."""
         self._node = node
         self._watches = node.open_watch_stream()
-        self._watcher = self._watches.create(1, Filter(selector), start, snapshot=snapshot)
+        wanted = Filter(selector, parts=self._watches.readable_parts(selector) if readable else ())
+        self._watcher = self._watches.create(1, wanted, start, snapshot=snapshot)
         self._loop = asyncio.get_running_loop()
         self._ends_at = 0.0
         self._timer: asyncio.TimerHandle | None = None
@@ -94,7 +101,9 @@ class Feed:
         self._watches.close()
 
 
-def follow(node: Node, selector: Selector, start: int) -> AbstractContextManager[Feed]:
+def follow(
+    node: Node, selector: Selector, start: int, *, readable: bool = False
+) -> AbstractContextManager[Feed]:
     """Watches keys for a client from a revision on, which the caller chose without awaiting since.
 
     Raises RequestError.
@@ -103,7 +112,7 @@ def follow(node: Node, selector: Selector, start: int) -> AbstractContextManager
         raise RequestError(
             Status.RESOURCE_EXHAUSTED, "LIMIT_EXCEEDED", "too many watches on this member"
         )
-    return closing(Feed(node, selector, start))
+    return closing(Feed(node, selector, start, readable=readable))
 
 
 @dataclass(frozen=True)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from collections import deque
 from collections.abc import AsyncGenerator, Sequence
 from typing import Annotated
 
@@ -11,13 +12,13 @@ from msgspec import Meta, Struct
 
 from coordinator.gateways.rest.calls import HttpCall
 from coordinator.gateways.rest.endpoints import Endpoint
-from coordinator.gateways.rest.selection import Prefix
+from coordinator.gateways.rest.selection import Prefix, Readable
 from coordinator.gateways.rest.server_sent_events import EVENT_STREAM, event, ping, send_events
 from coordinator.gateways.rest.values import entry
 from coordinator.node.failures import error_of
 from coordinator.node.interface import Node
 from coordinator.state.commands import Range, Selector
-from coordinator.state.model import KeyValue
+from coordinator.state.model import Access, KeyValue
 from coordinator.state.results import Failure
 from coordinator.state.view import with_prefix
 
@@ -38,6 +39,7 @@ class SearchQuery(Struct, kw_only=True):
     value_limit: Annotated[
         int, Meta(ge=0, description="Cut values that are longer than this many bytes.")
     ] = 1000
+    readable: Readable = False
 
 
 class End(Struct, kw_only=True):
@@ -65,18 +67,20 @@ class Search:
         """
         selector = with_prefix(query.prefix or b"")
         await call.read(local=True)
-        call.node.require(Range(selector))
-        return await send_events(call, self._search(call.node, selector, query))
+        if not query.readable:
+            call.node.require(Range(selector))
+        parts = call.node.require_some(Access.READ, selector)
+        return await send_events(call, self._search(call.node, parts, query))
 
     async def _search(
-        self, node: Node, selector: Selector, query: SearchQuery
+        self, node: Node, parts: Sequence[Selector], query: SearchQuery
     ) -> AsyncGenerator[bytes]:
-        hits = _Hits(query)
+        hits = _Hits(query, parts)
         yield ping()
         while not hits.ended:
             # All searches together take one slice in each turn of the event loop.
             async with self._turn:
-                found = hits.look(node, selector)
+                found = hits.look(node)
                 await asyncio.sleep(0)
             if found:
                 yield found
@@ -85,23 +89,28 @@ class Search:
 class _Hits:
     """The position of a search."""
 
-    def __init__(self, query: SearchQuery) -> None:
+    def __init__(self, query: SearchQuery, parts: Sequence[Selector]) -> None:
         self._query = query
+        self._parts = deque(parts)
+        """The ranges of keys that were not searched to their end."""
         self._text = query.text.lower()
         self._after = b""
         self._left = query.limit
         self._searched = 0
         self.ended = False
 
-    def look(self, node: Node, selector: Selector) -> bytes:
+    def look(self, node: Node) -> bytes:
         """Searches the next slice; returns events for what it finds."""
-        wanted = Range(selector, limit=SLICE_KEYS, start_after=self._after)
+        wanted = Range(self._parts[0], limit=SLICE_KEYS, start_after=self._after)
         found = node.state.range(wanted, SLICE_SIZE_BYTES, counted=False)
         if isinstance(found, Failure):
             raise error_of(found)
         hits = _matching(found.kvs, self._text)
         self._searched += len(found.kvs)
-        complete = not found.more and len(hits) <= self._left
+        self._after = found.kvs[-1].key if found.more else b""
+        if not found.more:
+            self._parts.popleft()
+        complete = not self._parts and len(hits) <= self._left
         hits = hits[: self._left]
         self._left -= len(hits)
         value_limit = self._query.value_limit
@@ -109,8 +118,6 @@ class _Hits:
         if complete or not self._left:
             events.append(event("end", End(searched=self._searched, complete=complete)))
             self.ended = True
-        else:
-            self._after = found.kvs[-1].key
         return b"".join(events)
 
 

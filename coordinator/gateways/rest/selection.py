@@ -27,6 +27,9 @@ Local = Annotated[
 Search = Annotated[
     str, Meta(max_length=512, description="Only those with this text, whatever its case.")
 ]
+Readable = Annotated[
+    bool, Meta(description="Leave out keys that the user may not read, instead of refusing all.")
+]
 Wait = Annotated[
     int, Meta(ge=0, le=WAIT_S_MAX, description="Wait for a change, up to this many seconds.")
 ]

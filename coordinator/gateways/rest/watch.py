@@ -13,7 +13,7 @@ from coordinator.errors import invalid
 from coordinator.gateways.kit.long_polls import wait_for_change
 from coordinator.gateways.rest.calls import HttpCall
 from coordinator.gateways.rest.endpoints import Endpoint
-from coordinator.gateways.rest.selection import Key, Prefix, Service, ValueLimit, select
+from coordinator.gateways.rest.selection import Key, Prefix, Readable, Service, ValueLimit, select
 from coordinator.gateways.rest.server_sent_events import (
     EVENT_STREAM,
     PING_S,
@@ -36,7 +36,7 @@ from coordinator.node.feed import compacted, follow
 from coordinator.node.interface import Node
 from coordinator.node.watches import MatchedBatch
 from coordinator.state.commands import Range, Selector
-from coordinator.state.model import Event
+from coordinator.state.model import Access, Event
 from coordinator.state.results import Code, Failure
 
 LAST_EVENT_ID = "Last-Event-ID"
@@ -90,6 +90,7 @@ class Watch(Struct, kw_only=True):
         | None
     ) = msgspec.field(name="from", default=None)
     value_limit: ValueLimit | None = None
+    readable: Readable = False
     wait: (
         Annotated[
             int,
@@ -111,10 +112,16 @@ async def watch(call: HttpCall, query: Watch) -> Poll | web.StreamResponse:
     """
     selector = select(call.node.limits, query.prefix, query.key, query.service)
     start = await _start(call, query.start)
-    call.node.require(Range(selector))
+    if not query.readable:
+        call.node.require(Range(selector))
+    elif query.wait is None:
+        call.node.require_some(Access.READ, selector)
+    else:
+        # A change of rights between two polls would go unnoticed.
+        raise invalid("readable", "excludes wait")
     if query.wait is not None:
         return await _poll(call, selector, start, query.wait, query.value_limit)
-    return await send_events(call, _events(call.node, selector, start, query.value_limit))
+    return await send_events(call, _events(call.node, selector, start, query))
 
 
 async def _start(call: HttpCall, wanted: int | None) -> int:
@@ -152,14 +159,14 @@ async def _poll(
 
 
 async def _events(
-    node: Node, selector: Selector, start: int, value_limit: int | None
+    node: Node, selector: Selector, start: int, query: Watch
 ) -> AsyncGenerator[bytes]:
-    with follow(node, selector, start) as feed:
+    with follow(node, selector, start, readable=query.readable) as feed:
         yield event("start", {"revision": start - 1}, start - 1)
         while True:
             piece = bytearray()
             for matched in await feed.take(PING_S):
-                piece += _encode(matched, value_limit)
+                piece += _encode(matched, query.value_limit)
                 if len(piece) >= PIECE_SIZE_BYTES:
                     yield bytes(piece)
                     piece.clear()
