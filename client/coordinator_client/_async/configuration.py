@@ -3,15 +3,14 @@
 from __future__ import annotations
 
 import os
-import secrets
 import socket
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any, overload
 
 from coordinator_client import errors
-from coordinator_client._async.fault_reporter import FaultReporter
 from coordinator_client._async.keys import KeySpace
 from coordinator_client._async.live_config import KEEP_WAIT_S, LiveConfig
+from coordinator_client._async.reporter import Reporter
 from coordinator_client._async.session import Session, open_request
 from coordinator_client._async.view_saver import ViewSaver
 from coordinator_client._services.stored_views import path_of
@@ -21,6 +20,7 @@ from coordinator_client._shared.configuration.keys import (
     DEFAULT_PROFILE,
     faults_of,
     prefix_of,
+    programs_of,
 )
 from coordinator_client._shared.configuration.rollouts import Program
 from coordinator_client._shared.configuration.sources import Request
@@ -47,6 +47,7 @@ class Configuration(KeySpace):
         instance: str | None = None,
         instance_labels: Mapping[str, str] | None = None,
         strict: bool = False,
+        report_version: bool = True,
     ) -> LiveConfig[dict[str, Any]]: ...
 
     @overload
@@ -64,6 +65,7 @@ class Configuration(KeySpace):
         instance: str | None = None,
         instance_labels: Mapping[str, str] | None = None,
         strict: bool = False,
+        report_version: bool = True,
     ) -> LiveConfig[SettingsT]: ...
 
     def config(
@@ -80,6 +82,7 @@ class Configuration(KeySpace):
         instance: str | None = None,
         instance_labels: Mapping[str, str] | None = None,
         strict: bool = False,
+        report_version: bool = True,
     ) -> LiveConfig[Any]:
         """Returns the configuration of an application: a context manager that is updated in the background.
 
@@ -96,6 +99,9 @@ class Configuration(KeySpace):
 
         `strict`: refuse settings with a placeholder that has no value, such as `${DB_PASSWORD}`. Otherwise it stays as
         it is, and is reported in the log and by `coordctl config faults`.
+
+        `report_version`: let the dashboard show which version this program uses. That takes a session, and a write
+        after each change.
         """
         profiles = (profile,) if isinstance(profile, str) else validation.texts(profile, "profile")
         request = Request(
@@ -123,16 +129,17 @@ class Configuration(KeySpace):
             on_error,
             saver,
             validation.wait(keep_wait_s, "keep_wait_s"),
-            self._fault_reporter(application),
+            self._reporter(faults_of(application)),
+            self._reporter(programs_of(application), routine=True) if report_version else None,
             strict,
         )
 
-    def _fault_reporter(self, application: str) -> FaultReporter:
+    def _reporter(self, prefix: str, *, routine: bool = False) -> Reporter:
         def make_session(on_lost: Callable[[Session], None]) -> Session:
             request = open_request(REPORT_TTL_S, 1.0, {"purpose": "configuration"}, 0)
             return Session(self._connection, request, on_lost, self._writes)
 
-        return FaultReporter(f"{faults_of(application)}{secrets.token_hex(8)}", make_session)
+        return Reporter(prefix, make_session, routine=routine)
 
 
 def _name(value: str, name: str) -> str:

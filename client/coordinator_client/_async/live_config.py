@@ -14,15 +14,16 @@ from typing import Generic, Self
 from coordinator_client import errors
 from coordinator_client._async.cache import FILL_TIMEOUT_S
 from coordinator_client._async.deadline import Deadline
-from coordinator_client._async.fault_reporter import FaultReporter
 from coordinator_client._async.joint_keys import JointKeys
 from coordinator_client._async.live_view import JOIN_TIMEOUT_S, OnError
+from coordinator_client._async.reporter import Reporter
 from coordinator_client._async.view_saver import ViewSaver
 from coordinator_client._async.watch import Watch
 from coordinator_client._model.values import EventBatch, KeyValue
 from coordinator_client._process import forks
 from coordinator_client._shared.configuration.keys import prefix_of
 from coordinator_client._shared.configuration.merged import Merged
+from coordinator_client._shared.configuration.reports import report_of
 from coordinator_client._shared.configuration.sources import Request, find_sources
 from coordinator_client._shared.configuration.text import InvalidDocument
 from coordinator_client._shared.configuration.typed import Binding, SettingsT, bind
@@ -44,6 +45,8 @@ class _Loaded(Generic[SettingsT]):
     properties: Properties
     binding: Binding[SettingsT]
     revision: int
+    documents: frozenset[str]
+    """The keys of those that apply."""
 
 
 class LiveConfig(io.LoopBound, Generic[SettingsT]):
@@ -66,10 +69,11 @@ class LiveConfig(io.LoopBound, Generic[SettingsT]):
         on_error: OnError | None,
         saver: ViewSaver | None,
         keep_wait_s: float,
-        reporter: FaultReporter,
+        reporter: Reporter,
+        version_reporter: Reporter | None,
         strict: bool = False,
     ) -> None:
-        """`open_watch`: returns a watch of a prefix."""
+        """`open_watch`: returns a watch of a prefix. `reporter`: for faults."""
         self._request = request
         prefixes = [prefix_of(application) for application in request.all_applications]
         self._keys = JointKeys({each: open_watch(each) for each in prefixes}, self._report_error)
@@ -80,6 +84,7 @@ class LiveConfig(io.LoopBound, Generic[SettingsT]):
         self._saver = saver
         self._keep_wait_s = keep_wait_s
         self._reporter = reporter
+        self._version_reporter = version_reporter
         self._stored_at_s = 0.0
         """When the file was written that it started with, since 1970; 0: it started with a node."""
         self._loaded: _Loaded[SettingsT] | None = None
@@ -177,7 +182,7 @@ class LiveConfig(io.LoopBound, Generic[SettingsT]):
                 self._refuse(error)
         except BaseException:
             await self._keys.close()
-            await self._reporter.close()
+            await self._close_reporters()
             raise
         if self._saver is not None:
             self._saver.start()
@@ -201,9 +206,14 @@ class LiveConfig(io.LoopBound, Generic[SettingsT]):
         worker, self._worker = self._worker, None
         if worker is not None:
             await worker.join(JOIN_TIMEOUT_S)
-        await self._reporter.close()
+        await self._close_reporters()
         if self._saver is not None:
             await self._saver.close()
+
+    async def _close_reporters(self) -> None:
+        await self._reporter.close()
+        if self._version_reporter is not None:
+            await self._version_reporter.close()
 
     # --- changes --------------------------------------------------------------------------------
 
@@ -245,7 +255,10 @@ class LiveConfig(io.LoopBound, Generic[SettingsT]):
                 binding = bind(merged, self._into, strict=self._strict)
         except InvalidDocument as error:
             raise errors.InvalidConfig(str(error)) from None
-        return _Loaded(properties, binding, max((kv.mod_revision for kv in kvs), default=0))
+        revision = max((kv.mod_revision for kv in kvs), default=0)
+        return _Loaded(
+            properties, binding, revision, frozenset(each.place.key for each in merged.sources)
+        )
 
     async def _load(self, kvs: Sequence[KeyValue]) -> None:
         """Replaces the settings by those in these documents. Raises InvalidConfig."""
@@ -259,6 +272,10 @@ class LiveConfig(io.LoopBound, Generic[SettingsT]):
             fault = f"a placeholder stays as it is: {binding.unresolved}"
             _log.warning("%s", fault)
             self._report_fault(fault)
+        if self._version_reporter is not None:
+            keys = [(kv.key, kv.value, kv.mod_revision) for kv in kvs]
+            report = report_of(self._request, keys, loaded.documents)
+            self._version_reporter.note(report.encode())
         if self._saver is not None:
             self._saver.note(EventBatch(revision, snapshot=True, kvs=tuple(kvs)))
 

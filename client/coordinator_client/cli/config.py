@@ -10,6 +10,7 @@ from typing import Any, BinaryIO
 import click
 
 from coordinator_client import Client, Delete, InvalidArgument, Key, KeyValue, PermissionDenied, Put
+from coordinator_client._shared.configuration import review
 from coordinator_client._shared.configuration.documents import FORMATS
 from coordinator_client._shared.configuration.keys import (
     DEFAULT_LABEL,
@@ -28,9 +29,8 @@ from coordinator_client._shared.configuration.sources import Request, find_sourc
 from coordinator_client._shared.configuration.text import InvalidDocument, decode
 from coordinator_client._shared.validation import json_object
 from coordinator_client.cli import arguments, output
-from coordinator_client.cli.config_files import review
 from coordinator_client.cli.config_files.stored import SCHEMAS
-from coordinator_client.cli.options import EXIT_FAILED, options, print_error, shared_options
+from coordinator_client.cli.options import EXIT_FAILED, options, print_error, shared_options, warn
 
 
 def _profile_option(command: Any) -> Any:
@@ -237,7 +237,7 @@ def put(application: str, file: BinaryIO, profile: str, label: str, format: str 
         _written(place.key, client.put(place.key, text).revision)
     key = place.key.encode()
     for warning in review.warnings(place, entries.get(key), entries | {key: text.encode()}):
-        review.warn(warning)
+        warn(warning)
 
 
 def _find_document(client: Client, application: str, profile: str, label: str) -> KeyValue:

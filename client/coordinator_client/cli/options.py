@@ -313,3 +313,8 @@ class ErrorExits(click.Group):
             drop_output()
         except KeyboardInterrupt:
             context.exit(EXIT_INTERRUPTED)
+
+
+def warn(message: str) -> None:
+    """Prints a warning to standard error."""
+    print_error(f"warning: {message}")

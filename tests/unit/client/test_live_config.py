@@ -58,8 +58,8 @@ async def test_it_follows_all_documents(client: aio.Client) -> None:
         # Neither concerns this program.
         await client.put("/config/orders/dev.yaml", "port: x")
         await client.put("/config/other/default.yaml", "port: 2")
-        await client.put("/config/orders/default.yaml", "port: 3")
-        await until(lambda: config.revision == put.revision + 3)
+        put = await client.put("/config/orders/default.yaml", "port: 3")
+        await until(lambda: config.revision == put.revision)
         assert len(seen) == 1
     assert config.current.port == 8080 and config.stale
 
@@ -109,6 +109,30 @@ async def test_a_placeholder_without_a_value(
         await client.put(key, "password: x")
         await watch.next(WAIT_S)
         assert not (await client.range(reports, prefix=True)).kvs
+
+
+async def test_a_program_reports_its_version(
+    client: aio.Client, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("coordinator_client._async.reporter.ROUTINE_DELAY_S", 0)
+    reports = "/system/config/programs/orders/"
+    # The rollout of another profile does not concern it.
+    await client.put("/config/orders/prod.yaml+next", '{"document": "", "percent": 100}')
+    async with (
+        client.watch(reports, prefix=True) as watch,
+        client.config("orders", report_version=False),
+        client.config("orders", instance="web-1"),
+    ):
+        await watch.next(WAIT_S)
+        put = await client.put("/config/orders/default.yaml", "port: 1")
+        await watch.next(WAIT_S)
+        (found,) = (await client.range(reports, prefix=True)).kvs
+        report = json.loads(found.value)
+        assert (report["instance"], report["next"]) == ("web-1", [])
+        assert report["versions"]["orders"] == {"revision": put.revision, "keys": 2}
+    async with asyncio.timeout(WAIT_S):
+        while (await client.range(reports, prefix=True)).kvs:
+            await idle(0.01)
 
 
 async def test_a_program_starts_without_nodes(

@@ -29,6 +29,8 @@ FILES = "files/"
 
 FAULTS = "/system/config/faults/"
 """Below it, programs report changes that they can't use: the application, `/` and a name of the program."""
+PROGRAMS = "/system/config/programs/"
+"""Below it, in the same way, they report which version they use."""
 
 _RESERVED = re.compile(r"[%/@+\x00-\x1f\x7f]")
 
@@ -66,8 +68,13 @@ def prefix_of(application: str) -> str:
 
 
 def faults_of(application: str) -> str:
-    """Returns what the keys of all reports by programs of an application begin with."""
+    """Returns what the keys of all reports of faults by programs of an application begin with."""
     return f"{FAULTS}{_encode(application)}/"
+
+
+def programs_of(application: str) -> str:
+    """Returns what the keys begin with in which the programs of an application report their versions."""
+    return f"{PROGRAMS}{_encode(application)}/"
 
 
 def place_of(key: bytes) -> Place | None:

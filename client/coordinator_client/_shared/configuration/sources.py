@@ -245,4 +245,4 @@ def _errors_of(place: Place) -> Iterator[None]:
     try:
         yield
     except InvalidDocument as error:
-        raise InvalidDocument(f"{place.key}: {error}") from None
+        raise InvalidDocument(f"{place.key}: {error}") from error

@@ -11,6 +11,7 @@ from typing import Any, NoReturn
 import click
 
 from coordinator_client import Client, Delete, Key, LimitExceeded, PermissionDenied, Put
+from coordinator_client._shared.configuration import review
 from coordinator_client._shared.configuration.changes import show_difference
 from coordinator_client._shared.configuration.documents import FORMATS
 from coordinator_client._shared.configuration.keys import (
@@ -22,7 +23,6 @@ from coordinator_client._shared.configuration.keys import (
 from coordinator_client._shared.configuration.rollouts import NEXT
 from coordinator_client._shared.configuration.text import InvalidDocument
 from coordinator_client.cli import arguments, output
-from coordinator_client.cli.config_files import review
 from coordinator_client.cli.config_files.folder import Folder, read_folder
 from coordinator_client.cli.config_files.layout import (
     Match,
@@ -33,7 +33,6 @@ from coordinator_client.cli.config_files.layout import (
     shows_application,
     usual_paths,
 )
-from coordinator_client.cli.config_files.review import warn
 from coordinator_client.cli.config_files.stored import Stored, read_schemas, read_stored
 from coordinator_client.cli.options import (
     EXIT_FAILED,
@@ -41,6 +40,7 @@ from coordinator_client.cli.options import (
     options,
     print_error,
     shared_options,
+    warn,
 )
 
 

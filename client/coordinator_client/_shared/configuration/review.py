@@ -11,7 +11,6 @@ from coordinator_client._shared.configuration.merged import Merged
 from coordinator_client._shared.configuration.rollouts import NEXT
 from coordinator_client._shared.configuration.sources import Documents, Request
 from coordinator_client._shared.configuration.text import InvalidDocument, decode
-from coordinator_client.cli.options import print_error
 
 NAMES_SHOWN = 5
 
@@ -26,13 +25,10 @@ def checked(place: Place, content: bytes) -> str:
     try:
         _documents(place, {place.key.encode(): content}).parts(place)
     except InvalidDocument as error:
-        raise InvalidDocument(str(error).removeprefix(f"{place.key}: ")) from None
+        # Its cause does not name the key.
+        cause = error.__cause__
+        raise cause if isinstance(cause, InvalidDocument) else error from None
     return normalised(place.format, content)
-
-
-def warn(message: str) -> None:
-    """Prints a warning to standard error."""
-    print_error(f"warning: {message}")
 
 
 def warnings(place: Place, before: bytes | None, entries: Mapping[bytes, bytes]) -> Iterator[str]:

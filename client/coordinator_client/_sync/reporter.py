@@ -1,9 +1,11 @@
-# Generated from coordinator_client/_async/fault_reporter.py by scripts/unasync.py; edit that file instead.
-"""Reports to the cluster that a program can't use a change of its configuration, so that operators see it."""
+# Generated from coordinator_client/_async/reporter.py by scripts/unasync.py; edit that file instead.
+"""Reports to the cluster how a program fares with its configuration, so that operators see it."""
 
 from __future__ import annotations
 
 import logging
+import random
+import secrets
 from collections.abc import Callable
 
 from coordinator_client import errors
@@ -13,18 +15,30 @@ from coordinator_client._transport import io_sync as io
 
 RETRY_S = 10.0
 JOIN_TIMEOUT_S = 10.0
+ROUTINE_DELAY_S = 3.0
+"""The longest wait before a routine report, so that programs don't all write while a change reaches them."""
+ROUTINE_JOIN_TIMEOUT_S = 1.0
 
 _log = logging.getLogger("coordinator_client")
 
 
-class FaultReporter:
+class Reporter:
     """Writes a key while there is something to report. It belongs to a session, so it ends with the program."""
 
     def __init__(
-        self, key: str, make_session: Callable[[Callable[[Session], None]], Session]
+        self,
+        prefix: str,
+        make_session: Callable[[Callable[[Session], None]], Session],
+        *,
+        routine: bool = False,
     ) -> None:
-        """`make_session` takes a function that is called when the session is lost."""
-        self._key = key
+        """`prefix`: that of the key. `make_session` takes a function that is called when the session is lost.
+
+        `routine`: reports are written a little later, and not at all if the user lacks the right.
+        """
+        self._prefix = prefix
+        self._key = prefix + secrets.token_hex(8)
+        self._routine = routine
         self._make_session = make_session
         self._session: Session | None = None
         self._report: bytes | None = None
@@ -36,6 +50,7 @@ class FaultReporter:
 
     def restart_in_child(self) -> None:
         """See `forks`: the session is that of the parent, and so is its report."""
+        self._key = self._prefix + secrets.token_hex(8)
         self._session = None
         self._worker = None
         self._changed.clear()
@@ -54,16 +69,24 @@ class FaultReporter:
         self._stop.set()
         self._changed.set()
         if self._worker is not None:
-            self._worker.join(JOIN_TIMEOUT_S)
+            self._worker.join(ROUTINE_JOIN_TIMEOUT_S if self._routine else JOIN_TIMEOUT_S)
 
     def _run(self) -> None:
         while not self._stop.is_set():
+            if self._routine and self._stop.wait(random.uniform(0.3, 1) * ROUTINE_DELAY_S):
+                break
             self._changed.clear()
             try:
                 self._write(self._report)
                 pause_s = None
             except errors.CoordinatorError as error:
-                if not self._refused:
+                if isinstance(error, errors.Closed):
+                    break
+                if self._routine:
+                    _log.info("the version of the configuration can't be reported: %s", error)
+                    if isinstance(error, errors.PermissionDenied):
+                        break
+                elif not self._refused:
                     _log.warning("a fault of the configuration can't be reported: %s", error)
                 self._refused = True
                 pause_s = RETRY_S
