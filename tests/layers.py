@@ -117,7 +117,8 @@ PACKAGES = {
     ),
     "features.flags": allow(
         f"net.http access audit.entries gateways.rest {GATEWAY}",
-        "aiohttp msgspec structlog coordinator_client._shared.flags",
+        "aiohttp msgspec structlog coordinator_client._shared.flags "
+        "coordinator_client._shared.configuration.text coordinator_client._shared.files.json_text",
     ),
     "gateways.eureka": allow(GATEWAY, "aiohttp msgspec coordinator_client._shared.service_rules"),
     "gateways.kit": allow(NODE, ""),
@@ -128,12 +129,12 @@ PACKAGES = {
         "msgspec prometheus_client structlog",
     ),
     "gateways.rest": allow(
-        f"metrics.measures net.http access audit {GATEWAY}",
+        f"metrics.measures net.http net.naming access audit {GATEWAY}",
         "aiohttp msgspec coordinator_client._shared.service_rules "
         "coordinator_client._shared.configuration.text coordinator_client._shared.files.json_text",
     ),
     "features.configuration": allow(
-        f"net.http net.outbound access checks gateways.rest features.webhooks state.schemas {GATEWAY}",
+        f"net.http net.outbound access checks gateways.rest features.webhooks schemas state.schemas {GATEWAY}",
         "aiohttp msgspec structlog yaml coordinator_client._shared.configuration",
     ),
     "features.doctor": allow(

@@ -235,6 +235,10 @@ class Host(Background, Protocol):
         """Whether clients must use TLS."""
         ...
 
+    def addresses(self) -> Iterable[tuple[str, str]]:
+        """Yields the addresses of all gateways: the name of the setting without `_address`, and its value."""
+        ...
+
     @property
     def logins(self) -> Logins:
         """For protocols that hand out tokens or set passwords; others use `Caller.log_in`."""

@@ -9,6 +9,20 @@ TESTS = "tests/unit/gateways/rest"
 
 MUTATIONS = [
     Mutation(
+        "no-change-is-based-on-a-stale-state",
+        f"{REST}/calls.py",
+        "if not local and only_reads and ",
+        "if not local and ",
+        f"{TESTS}/test_outage.py",
+    ),
+    Mutation(
+        "stale-reads-must-be-asked-for",
+        f"{REST}/calls.py",
+        ' and self.request.headers.get(STALE) == "allow"',
+        "",
+        f"{TESTS}/test_outage.py",
+    ),
+    Mutation(
         "pages-of-other-sites-change-nothing",
         "coordinator/access/browsers.py",
         "    if not hmac.compare_digest(given, page_token(node).encode()):",

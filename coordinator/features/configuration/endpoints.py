@@ -8,12 +8,16 @@ from msgspec import UNSET, Meta, Raw, Struct, UnsetType
 
 from coordinator.errors import RequestError, Status, invalid
 from coordinator.features.configuration import jobs
-from coordinator.features.configuration.reading import check_size, read_entries, read_keys, run
+from coordinator.features.configuration.reading import (
+    check_size,
+    may_read,
+    read_entries,
+    readable_keys,
+    run,
+)
 from coordinator.gateways.rest.calls import HttpCall
 from coordinator.gateways.rest.endpoints import Endpoint
 from coordinator.gateways.rest.values import Base64Value, TextValue, signature, text_of
-from coordinator.state.accounts import needs_of
-from coordinator.state.commands import Range, Selector
 from coordinator.state.model import KeyValue
 from coordinator.state.schemas import schema_key
 from coordinator.work.steps import Pace
@@ -49,11 +53,11 @@ class Applications(Struct, kw_only=True):
 
 
 async def list_applications(call: HttpCall) -> Applications:
-    """Returns the applications that have configuration."""
+    """Returns the applications that have configuration which the user may read."""
     await call.read()
     found: dict[str, list[tuple[Place, KeyValue]]] = {}
     pace = Pace(call.node.user)
-    for kv in read_keys(call.node, ROOT):
+    for kv in readable_keys(call.node, ROOT):
         if pace.due:
             await pace.pause()
         if (place := place_of(kv.key)) is not None:
@@ -117,9 +121,9 @@ class Documents(Struct, kw_only=True):
 
 
 async def list_documents(call: HttpCall, query: ApplicationPath) -> Documents:
-    """Returns the documents and single values of an application. Write them as keys."""
+    """Returns the documents and single values of an application that the user may read. Write them as keys."""
     await call.read()
-    kvs = read_keys(call.node, prefix_of(query.application))
+    kvs = readable_keys(call.node, prefix_of(query.application))
     check_size(kvs)
     by_key, documents, pace = {kv.key: kv for kv in kvs}, [], Pace(call.node.user)
     for kv in kvs:
@@ -137,8 +141,7 @@ async def list_documents(call: HttpCall, query: ApplicationPath) -> Documents:
                 revision=following.mod_revision,
             )
         key = schema_key(kv.key)
-        readable = all(map(call.node.rights.allow, needs_of(Range(Selector(key)))))
-        if readable and call.node.state.get(key) is not None:
+        if may_read(call.node, key) and call.node.state.get(key) is not None:
             document.schema = key.decode()
         if place.format:
             try:

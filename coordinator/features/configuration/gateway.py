@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 from coordinator.features.configuration.changes import CHANGES
+from coordinator.features.configuration.checking import CHECKING
 from coordinator.features.configuration.endpoints import ENDPOINTS
+from coordinator.features.configuration.programs import PROGRAMS
 from coordinator.features.configuration.spring import SpringGateway
 from coordinator.gateways.interface import Host
 from coordinator.gateways.rest.gateway import RestGateway
@@ -11,5 +13,5 @@ from coordinator.gateways.rest.gateway import RestGateway
 
 def setup(host: Host) -> None:
     """Registers the endpoints."""
-    host.shared(RestGateway).add((*ENDPOINTS, *CHANGES))
+    host.shared(RestGateway).add((*ENDPOINTS, *CHANGES, *CHECKING, *PROGRAMS))
     SpringGateway(host)

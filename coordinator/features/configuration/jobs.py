@@ -13,7 +13,9 @@ import msgspec
 
 from coordinator.errors import RequestError, Status, invalid, too_large
 from coordinator_client._shared.budget import CHARACTERS_PER_STEP, spend
+from coordinator_client._shared.configuration import review
 from coordinator_client._shared.configuration.documents import read_properties
+from coordinator_client._shared.configuration.keys import place_of
 from coordinator_client._shared.configuration.merged import Merged
 from coordinator_client._shared.configuration.profiles import PROFILES_MAX
 from coordinator_client._shared.configuration.sources import Request, find_sources
@@ -80,3 +82,20 @@ def merged(entries: Entries, request: Request, resolve: bool) -> tuple[list[str]
     encode = msgspec.json.encode
     titles = [source.title for source in sources]
     return titles, checked(encode(properties)), checked(encode(found.settings()))
+
+
+def review_document(key: bytes, content: bytes, entries: Entries) -> tuple[str, int, list[str]]:
+    """Returns the fault of a document with its line, and warnings. `entries`: the keys of its application."""
+    place = place_of(key)
+    assert place is not None
+    before = dict(entries)
+    try:
+        with budgeted():
+            review.checked(place, content)
+    except InvalidDocument as error:
+        return str(error), error.line, []
+    try:
+        with budgeted():
+            return "", 0, list(review.warnings(place, before.get(key), before | {key: content}))
+    except InvalidDocument as error:
+        return "", 0, [str(error)]

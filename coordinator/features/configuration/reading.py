@@ -7,12 +7,14 @@ from contextlib import suppress
 from dataclasses import dataclass
 from typing import Any, TypeVar
 
+from coordinator.access.user_node import UserNode
 from coordinator.errors import too_large
 from coordinator.features.configuration.jobs import SIZE_BYTES_MAX, Entries
 from coordinator.gateways.rest.calls import HttpCall
 from coordinator.gateways.rest.many_keys import read_all
 from coordinator.node.interface import Node
-from coordinator.state.model import KeyValue
+from coordinator.state.commands import Range, Selector
+from coordinator.state.model import Access, KeyValue
 from coordinator.state.view import with_prefix
 from coordinator.work.steps import Pace
 from coordinator_client._shared.budget import OverBudget, limited
@@ -39,6 +41,21 @@ class Found:
 def read_keys(node: Node, prefix: str) -> tuple[KeyValue, ...]:
     """Returns all keys with a prefix. Raises RequestError."""
     return read_all(node, with_prefix(prefix.encode()))
+
+
+def readable_keys(node: UserNode, prefix: str) -> list[KeyValue]:
+    """Returns the keys with a prefix that the user may read. Raises RequestError if there can be none."""
+    kvs: list[KeyValue] = []
+    for part in node.require_some(Access.READ, with_prefix(prefix.encode())):
+        kvs += read_all(node, part)
+        if len(kvs) > (most := node.limits.import_keys_max):
+            raise too_large("the number of keys", len(kvs), most)
+    return kvs
+
+
+def may_read(node: UserNode, key: bytes) -> bool:
+    """Returns whether the user may read a key."""
+    return node.rights.missing(Range(Selector(key))) is None
 
 
 def read_entries(node: Node, request: Request) -> Found:

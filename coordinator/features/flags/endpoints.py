@@ -18,14 +18,17 @@ from coordinator.audit.entries import format_time
 from coordinator.errors import RequestError, Status, too_large
 from coordinator.features.flags import jobs
 from coordinator.features.flags.changes import change_flag
+from coordinator.features.flags.checking import FlagReview, review_flag
 from coordinator.features.flags.reader import (
     EVERY,
+    QUICK_BYTES,
     FlagReader,
     StoredFlag,
     check_reply_size,
     key_of,
 )
 from coordinator.features.flags.settings import FlagSettings
+from coordinator.features.flags.shares import Group, condition_met, groups_of
 from coordinator.features.flags.use import key_of_use
 from coordinator.gateways.rest.calls import HttpCall
 from coordinator.gateways.rest.conditions import Conditions
@@ -51,11 +54,19 @@ from coordinator.state.results import RangeResult
 from coordinator.work.steps import Pace
 from coordinator_client._shared.flags import definitions
 from coordinator_client._shared.flags.definitions import Definition, Rollout
-from coordinator_client._shared.flags.evaluation import new_definition
+from coordinator_client._shared.flags.evaluation import (
+    ERROR,
+    OFF,
+    PARSE_ERROR,
+    failed,
+    fit,
+    new_definition,
+)
 from coordinator_client._shared.flags.faults import Fault
 from coordinator_client._shared.flags.flagd import write_flagd
 from coordinator_client._shared.flags.rollouts import active, metric_fault, stop
 from coordinator_client._shared.flags.use import read_time
+from coordinator_client._shared.flags.values import user_id
 
 _CONDITIONS = ("If-Match", "If-None-Match")
 
@@ -103,6 +114,7 @@ class FlagSummary(Struct, kw_only=True):
     constant: (
         Annotated[bool, Meta(description="Whether all users get the same value.")] | UnsetType
     ) = UNSET
+    targeted: Annotated[bool, Meta(description="Whether it has a rule.")] | UnsetType = UNSET
     evaluated: (
         Annotated[
             str, Meta(description="When it was last evaluated, to about an hour. Missing: never.")
@@ -123,6 +135,26 @@ class FlagDetails(FlagSummary, kw_only=True):
     definition: (
         Annotated[Definition, Meta(description="As docs/guides/flags.md describes it.")] | UnsetType
     ) = UNSET
+    groups: (
+        Annotated[list[Group], Meta(description="Who gets what while it is enabled.")] | UnsetType
+    ) = UNSET
+
+
+class Context(Struct, kw_only=True, forbid_unknown_fields=True):
+    """A user of a program."""
+
+    user: Annotated[str | int | None, Meta(description="Its id.")] = None
+    attributes: dict[str, Any] = {}
+
+
+class Explanation(Struct, kw_only=True):
+    """The value of a flag for a user, and how it came about."""
+
+    value: Annotated[Any, Meta(description="null: the default in the program applies.")]
+    variant: str | None
+    reason: Annotated[str, Meta(description="As in OpenFeature, such as `SPLIT`.")]
+    when: Annotated[Any, Meta(description="The condition of the rule that the user meets.")] = UNSET
+    error: str | UnsetType = UNSET
 
 
 class MetricsReply(Struct, kw_only=True):
@@ -176,6 +208,8 @@ class FlagApi:
             ),
             Endpoint("DELETE", "/flags/{key}", self.delete_flag, headers=_CONDITIONS),
             Endpoint("POST", "/flags/{key}/metrics", self.post_metrics, authorise=_may_write),
+            Endpoint("POST", "/flags/{key}/explain", self.explain_flag, authorise=_may_read),
+            Endpoint("POST", "/check/flag", self.check_flag, authorise=_may_write),
             Endpoint("GET", "/flagd", self.export_flagd),
             Endpoint(
                 "POST",
@@ -208,8 +242,40 @@ class FlagApi:
         stored = await self._find(call, query.key)
         details = self._describe(stored, FlagDetails)
         if stored.flag is not None:
-            details.definition = stored.flag.definition
+            await Pace(call.node.user).pause()
+            details.definition, details.groups = stored.flag.definition, groups_of(stored.flag)
         return Reply(details, headers={"ETag": f'"{stored.kv.mod_revision}"'})
+
+    async def explain_flag(self, call: HttpCall, query: FlagPath, body: Context) -> Explanation:
+        """Returns the value of a flag for a user, with the reason. This does not count as a use of the flag."""
+        await call.read(only_reads=True)
+        stored = await self._find(call, query.key)
+        flag, user = stored.flag, user_id(body.user)
+        await Pace(call.node.user).pause()
+        found = (
+            failed(PARSE_ERROR, stored.fault)
+            if flag is None
+            else flag.evaluate(user, body.attributes)
+        )
+        explanation = Explanation(
+            value=fit(found.value, None)[0],
+            variant=found.variant,
+            reason=found.reason,
+            error=found.message or UNSET,
+        )
+        if flag is not None and found.reason not in (ERROR, OFF):
+            await Pace(call.node.user).pause()
+            explanation.when = condition_met(flag, user, body.attributes)
+        return explanation
+
+    async def check_flag(self, call: HttpCall, query: FlagPath, body: bytes) -> FlagReview:
+        """Returns whether a text is a valid definition, and who would get which variant. Writes nothing."""
+        if len(body) > QUICK_BYTES:
+            return await call.workers.run(
+                call.node.user, review_flag, query.key, body, limit_s=jobs.LIMIT_S
+            )
+        await Pace(call.node.user).pause()
+        return review_flag(query.key, body)
 
     async def write_flag(
         self, call: HttpCall, query: FlagPath, body: dict[str, Any]
@@ -307,6 +373,7 @@ class FlagApi:
                 flag.definition.state,
                 flag.constant,
             )
+            found.targeted = bool(flag.definition.targeting)
             found.rollout = flag.definition.rollout or UNSET
         return found
 
@@ -371,6 +438,10 @@ class FlagApi:
                 {"limit": str(most), "applied": "no"},
             )
         call.node.require_share("feature flags", most, total, held, new)
+
+
+def _may_read(node: UserNode, query: FlagPath) -> None:
+    node.require(Range(Selector(key_of(query.key))))
 
 
 def _may_write(node: UserNode, query: FlagPath) -> None:

@@ -27,6 +27,7 @@ from coordinator.gateways.rest import (
     users,
     watch,
 )
+from coordinator.gateways.rest.addresses import AddressList
 from coordinator.gateways.rest.audit import AuditReader
 from coordinator.gateways.rest.calls import STALE, HttpCall
 from coordinator.gateways.rest.endpoints import PREFIX, Endpoint, Reply, read_document, read_query
@@ -96,6 +97,7 @@ class RestGateway:
         system = host.acting_as(SYSTEM).node
         for reader in (InstanceReader(system), LockReader(system), AuditReader(host.audit)):
             self.add(reader.endpoints)
+        self.add(AddressList(host).endpoints)
         # Paths are matched here, as aiohttp decodes them first: then `%2F` and `/` would be the same in names.
         self.site.open_route("*", PREFIX + r"{path:(?:/[\s\S]*)?}", self._answer)
 

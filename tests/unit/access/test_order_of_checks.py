@@ -46,6 +46,7 @@ async def test_no_endpoint_parses_a_body_of_a_caller_without_rights(gated: Gated
     for each in with_body:
         path = "/api/v1" + re.sub(r"\{(/?)\w+\}", r"\1x", each.path)
         path += "?name=x" * (each.path == "/key")
+        path += "?key=x" * each.path.startswith("/check/")
         for body in (b"{broken", None):
             assert (await ask("", each.method, path, body))[0] == 401, path
         status, _ = await ask("eve", each.method, path, b"{broken")

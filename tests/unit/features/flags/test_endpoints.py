@@ -32,9 +32,11 @@ async def test_a_flag_is_written_and_read(stage: Stage) -> None:
         "state": "ENABLED",
         "rollout": {"variant": "on", "percent": 10.0},
         "constant": False,
+        "targeted": True,
         "revision": second,
     }
-    assert found.json == summary | {"definition": definition}
+    groups = [{"shares": [{"variant": "on", "percent": 100}]}]
+    assert found.json == summary | {"definition": definition, "groups": groups}
     listed = (await stage.ask("GET", FLAGS, node=1)).json
     assert [(each["key"], each["revision"]) for each in listed["flags"]] == [
         ("a/ü", first),

@@ -1,0 +1,54 @@
+"""Checks the text of a flag's definition before it is written, as `coordctl flag put` does."""
+
+from __future__ import annotations
+
+import re
+from typing import Annotated
+
+from msgspec import UNSET, Meta, UnsetType
+
+from coordinator.features.flags.shares import Group, groups_of
+from coordinator.gateways.rest.reviews import Review, line_of
+from coordinator_client._shared.configuration.text import InvalidDocument, decode
+from coordinator_client._shared.files.json_text import read_json
+from coordinator_client._shared.flags.definitions import check_bytes
+from coordinator_client._shared.flags.evaluation import new_definition, read_flag
+from coordinator_client._shared.flags.faults import Fault
+
+_PATH = re.compile(r"[\w.\[\]-]+(?=:| is | has | needs )")
+"""How faults of fields begin."""
+_QUOTED = re.compile(r"'([^']+)'")
+"""How faults of a rule name an operator or a variant."""
+
+
+class FlagReview(Review, kw_only=True):
+    """Whether a definition can be used, and what it would do."""
+
+    groups: (
+        Annotated[list[Group], Meta(description="Who would get what while it is enabled.")]
+        | UnsetType
+    ) = UNSET
+
+
+def review_flag(name: str, content: bytes) -> FlagReview:
+    """Returns whether a text is a valid definition."""
+    try:
+        check_bytes(content)
+        flag = read_flag(name, new_definition(name, read_json(decode(content))))
+    except InvalidDocument as error:
+        return FlagReview(fault=f"the definition is not JSON: {error}", line=error.line or UNSET)
+    except Fault as fault:
+        return FlagReview(fault=str(fault), line=_line_of(content, str(fault)))
+    return FlagReview(groups=groups_of(flag))
+
+
+def _line_of(content: bytes, fault: str) -> int | UnsetType:
+    if (path := _PATH.match(fault)) and (
+        line := line_of(content, re.findall(r"[A-Za-z_][\w-]*", path[0]))
+    ):
+        return line
+    rule, word = content.find(b'"targeting"'), _QUOTED.search(fault)
+    if rule < 0 or word is None:
+        return UNSET
+    position = content.find(f'"{word[1]}"'.encode(errors="replace"), rule)
+    return UNSET if position < 0 else content.count(b"\n", 0, position) + 1

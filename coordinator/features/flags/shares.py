@@ -1,0 +1,169 @@
+"""The shares of the users that really get each variant, with the rule, the rollout and the default together.
+
+They are calculated, not sampled. `fractional` and the rollout divide users by the same hash, so a part of the users is
+a range of hashes, written as fractions of all of them.
+"""
+
+from __future__ import annotations
+
+import re
+from collections import defaultdict
+from collections.abc import Iterator, Mapping
+from typing import Annotated, Any
+
+import msgspec
+from msgspec import UNSET, Meta, Struct, UnsetType
+
+from coordinator_client._shared.flags import targeting
+from coordinator_client._shared.flags.evaluation import Flag
+from coordinator_client._shared.flags.values import text
+
+_FLAG_KEY = msgspec.json.encode({"var": targeting.FLAG_KEY})
+_VARYING = re.compile(rb'"(?:var|missing|missing_some|fractional|map|filter|all|some|none)":')
+"""The operators whose results depend on the user, and those that repeat work."""
+
+
+class Share(Struct, kw_only=True):
+    """The users of a group who get a variant."""
+
+    variant: Annotated[str | None, Meta(description="null: the default in each program.")]
+    percent: float
+
+
+class Group(Struct, kw_only=True):
+    """The users who meet a condition of the rule, and no earlier one."""
+
+    when: Annotated[Any, Meta(description="The condition. Missing: all other users.")] = UNSET
+    shares: (
+        Annotated[
+            list[Share],
+            Meta(
+                description="Among users who have an id, and what the rule splits by. Missing: it depends on their "
+                "attributes."
+            ),
+        ]
+        | UnsetType
+    ) = UNSET
+
+
+class _Unknown(Exception):
+    """The result of a rule depends on more than the hash of a user."""
+
+
+def groups_of(flag: Flag) -> list[Group]:
+    """Returns who gets what while a flag is enabled, in the order in which it is decided."""
+    groups = []
+    for when, result in _branches(flag, flag.definition.targeting or None):
+        groups.append(group := Group(when=when))
+        try:
+            group.shares = _Tally(flag).of(result)
+        except _Unknown:
+            continue
+    return groups
+
+
+def condition_met(flag: Flag, user: str | None, attributes: Mapping[str, Any]) -> Any:
+    """Returns the first condition that a user meets, whose evaluation did not fail; UNSET: none."""
+    for when, _ in _branches(flag, flag.definition.targeting or None):
+        if when is UNSET or _evaluate(flag, {"!!": [when]}, user, attributes):
+            return when
+    return UNSET
+
+
+def _branches(flag: Flag, rule: Any) -> Iterator[tuple[Any, Any]]:
+    """Yields the conditions that depend on the user with their results, and last UNSET with the result for others."""
+    while (arguments := _arguments(rule, "if", "?:")) is not None:
+        rule = arguments[-1] if len(arguments) % 2 else None
+        for when, result in zip(arguments[::2], arguments[1::2], strict=False):
+            if not _is_constant(when):
+                yield when, result
+            elif _evaluate(flag, {"!!": [when]}):
+                rule = result
+                break
+    yield UNSET, rule
+
+
+def _arguments(rule: Any, *operators: str) -> list[Any] | None:
+    """Returns the arguments of a rule; None: it has another operator."""
+    if not isinstance(rule, dict):
+        return None
+    ((operator, given),) = rule.items()
+    if operator not in operators:
+        return None
+    return given if isinstance(given, list) else [given]
+
+
+def _is_constant(rule: Any) -> bool:
+    return not _VARYING.search(msgspec.json.encode(rule).replace(_FLAG_KEY, b""))
+
+
+def _evaluate(
+    flag: Flag, rule: Any, user: str | None = None, attributes: Mapping[str, Any] | None = None
+) -> Any:
+    """Returns the result of a part of a flag's rule; None if it fails."""
+    try:
+        return targeting.build({"if": [rule]}, flag.key, ())(user, attributes or {})
+    except Exception:
+        # As for the whole rule: constants can be anything.
+        return None
+
+
+class _Tally:
+    """Adds up who gets which variant."""
+
+    def __init__(self, flag: Flag) -> None:
+        self._flag = flag
+        self._shares: dict[str | None, float] = defaultdict(float)
+
+    def of(self, rule: Any) -> list[Share]:
+        """Returns the shares that a rule leads to, the largest first. Raises _Unknown."""
+        self._add(rule, 0.0, 1.0, None)
+        found = sorted(self._shares.items(), key=lambda item: -round(item[1], 9))
+        return [
+            Share(variant=variant, percent=percent)
+            for variant, share in found
+            if (percent := round(100 * share, 6))
+        ]
+
+    def _add(self, rule: Any, low: float, high: float, weight: float | None) -> None:
+        """Counts the users with hashes from `low` to `high`; `weight`: only this part of them, by another hash."""
+        when, rule = next(_branches(self._flag, rule))
+        if when is not UNSET:
+            raise _Unknown
+        if (arguments := _arguments(rule, "fractional")) is not None:
+            self._split(arguments, low, high, weight)
+            return
+        if isinstance(rule, dict | list):
+            rule = _evaluate(self._flag, rule) if _is_constant(rule) else None
+            if rule is None:
+                raise _Unknown
+        definition, scale = self._flag.definition, 1.0 if weight is None else weight
+        if rule is not None:
+            if text(rule) not in definition.variants:
+                raise _Unknown
+            self._shares[text(rule)] += (high - low) * scale
+            return
+        edge = low
+        if (rollout := definition.rollout) is not None:
+            edge = min(max(rollout.percent / 100, low), high)
+            self._shares[rollout.variant] += (edge - low) * scale
+        self._shares[definition.default_variant] += (high - edge) * scale
+
+    def _split(self, parts: list[Any], low: float, high: float, weight: float | None) -> None:
+        other_hash = not isinstance(parts[0], list)
+        if other_hash:
+            by, *parts = parts
+            # Two such hashes may be the same.
+            if weight is not None or _is_constant(by):
+                raise _Unknown
+        weights = [part[1] if len(part) == 2 else 1 for part in parts]
+        if any(isinstance(each, dict) for each in weights):
+            raise _Unknown
+        total, reached = sum(weights), 0
+        for part, each in zip(parts, weights, strict=True):
+            start, end = max(low, reached / total), min(high, (reached + each) / total)
+            reached += each
+            if other_hash:
+                self._add(part[0], low, high, each / total)
+            elif start < end:
+                self._add(part[0], start, end, weight)

@@ -1,0 +1,87 @@
+"""The addresses at which a node serves each protocol."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Annotated
+
+from msgspec import Meta, Struct
+
+from coordinator.gateways.interface import Host
+from coordinator.gateways.rest.calls import HttpCall
+from coordinator.gateways.rest.endpoints import PREFIX, Endpoint
+from coordinator.net.naming import reachable
+
+_PATHS = {
+    "HTTP API": PREFIX,
+    "etcd, JSON": "/v3",
+    "Eureka": "/eureka",
+    "Spring Cloud Config": "/spring",
+    "OpenFeature": "/ofrep/v1",
+}
+"""What is served wherever the HTTP API is."""
+_TITLES = {"dns": "DNS", "zookeeper": "ZooKeeper"}
+"""Of gateways whose names need more than a capital letter."""
+
+
+class Address(Struct, kw_only=True):
+    """Where a protocol is served."""
+
+    protocol: str
+    address: Annotated[str, Meta(description="`host:port`, or a URL. Empty: it is turned off.")]
+    tls: Annotated[bool, Meta(description="Whether it offers TLS.")]
+    setting: Annotated[str, Meta(description="The one that sets it.")]
+
+
+class Addresses(Struct, kw_only=True):
+    """The addresses of the node that replies."""
+
+    addresses: list[Address]
+
+
+class AddressList:
+    """Describes the addresses of a node."""
+
+    def __init__(self, host: Host) -> None:
+        self._host = host
+
+    @property
+    def endpoints(self) -> tuple[Endpoint, ...]:
+        """The endpoint for clients."""
+        return (Endpoint("GET", "/cluster/addresses", self.list_addresses),)
+
+    async def list_addresses(self, call: HttpCall) -> Addresses:
+        """Returns the addresses at which this node serves each protocol."""
+        call.node.require_user()
+        return Addresses(addresses=list(self._addresses()))
+
+    def _addresses(self) -> Iterator[Address]:
+        settings, node = self._host.settings, self._host.node
+        known = next((m.client_address for m in node.members() if m.peer.id == node.member.id), "")
+        secure = bool(settings.tls_cert_file)
+
+        def at(
+            protocol: str, setting: str, bound: str, tls: bool, path: str | None = None
+        ) -> Address:
+            address = known if setting == "client_address" and known else bound
+            address = address and reachable(address, known)
+            if address and path is not None:
+                address = f"http{'s' if tls else ''}://{address}{path}"
+            return Address(protocol=protocol, address=address, tls=tls, setting=setting)
+
+        client = ("client_address", settings.client_address, secure)
+        plain = ("http_address", settings.http_address, False)
+        front = settings.grpc_host == "front"
+        yield at("Coordinator, gRPC", *client)
+        yield at("etcd, gRPC", *client)
+        if front or not self._host.encrypted_only:
+            for protocol, path in _PATHS.items():
+                yield at(protocol, *(client if front else plain), path)
+        for name, bound in self._host.addresses():
+            # Eureka's address is only a further one, and DNS has no TLS.
+            if bound or name != "eureka":
+                title = _TITLES.get(name, name.title())
+                yield at(
+                    title, f"{name}_address", bound, secure and name != "dns", _PATHS.get(title)
+                )
+        yield at("Metrics", *(client if front and not settings.http_address else plain), "/metrics")
