@@ -67,6 +67,7 @@ def check_view(page, name: str) -> None:
     folder, before = os.environ.get("DASHBOARD_SHEETS"), page.viewport_size
     pictures = {"light": [], "dark": []}
     faults = []
+    page.mouse.move(0, 0)
     if not page.evaluate("'axe' in window"):
         page.evaluate(_axe())
     for width, height in SIZES:

@@ -200,6 +200,13 @@ def listen(page):
     page.get_by_label("Messages").get_by_role("listitem").nth(6).wait_for()
 
 
+def evaluate(page):
+    """Asks for the value of a flag for one user."""
+    page.get_by_label("User id").fill("user-42")
+    page.get_by_role("button", name="Evaluate").click()
+    page.get_by_text("of the rollout").wait_for()
+
+
 def main():
     """Runs a cluster, lets it live for a while, and takes all pictures."""
     life_s = float(sys.argv[1]) if len(sys.argv) > 1 else LIFE_S
@@ -226,12 +233,20 @@ def main():
         camera.take("key", key, DESK)
         camera.take("history", f"{key}&show=history", DESK, "dark")
         camera.take("config", "config/orders?show=history", DESK)
-        camera.take("flag", "flags/new-checkout", DESK)
+        camera.take("flag", "flags/new-checkout", DESK, act=evaluate)
         camera.take("channel", "channels/orders.created", DESK, act=listen)
         camera.take("events", "events", DESK)
         camera.take("phone-services", "services/payments", PHONE)
         camera.take("phone-keys", key, PHONE, "dark")
         camera.take("conflict", key, DESK, act=make_conflict(people["ben"]))
+        stopping.set()
+        living.join()
+        for number in (2, 3):
+            cluster.kill(number)
+        camera.take(
+            "outage", "cluster", DESK, act=lambda page: page.get_by_text("n3 is down").wait_for()
+        )
+        cluster.recover()
         browser.close()
 
 

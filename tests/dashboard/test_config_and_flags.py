@@ -3,14 +3,21 @@
 from __future__ import annotations
 
 import json
+from dataclasses import dataclass
 
 import pytest
 
 from coordinator_client import connect
+from tests.dashboard.checks import check_view, notice
 
 pytestmark = [pytest.mark.ci, pytest.mark.xdist_group("dashboard")]
 
 FLAG = {"variants": {"on": True, "off": False}, "defaultVariant": "off"}
+
+
+@dataclass
+class Settings:
+    port: int
 
 
 @pytest.fixture(scope="module")
@@ -39,6 +46,7 @@ def test_configuration_is_compared_and_rolled_back(page, client):
     dialog = page.get_by_role("dialog")
     dialog.locator(".removed").get_by_text("port: 81").wait_for()
     dialog.get_by_text("deleted").wait_for()
+    check_view(page, "config-history")
     assert client.get("/config/orders/default.yaml").text.startswith("port: 81")
     confirm(page, "Roll back")
     page.get_by_text("Rolled back").wait_for()
@@ -71,7 +79,11 @@ def test_new_version_goes_to_some_programs_first(page, client):
     page.request.post("/api/v1/config/mail/rollout", data=following)
     page.get_by_text("10 % of the instances").wait_for()
     page.locator(".added").get_by_text("port: 26").wait_for()
+    check_view(page, "config-rollout")
     page.get_by_role("button", name="Give it to all").click()
+    page.get_by_role("dialog").get_by_text("Every program gets").wait_for()
+    assert client.get("/config/mail/default.yaml").text == "port: 25\n"
+    confirm(page, "Give it to all")
     page.get_by_text("10 % of the instances").wait_for(state="detached")
     assert client.get("/config/mail/default.yaml").text == "port: 26\n"
 
@@ -111,3 +123,156 @@ def test_rollout_that_the_nodes_ended(page, client):
     page.request.post("/api/v1/flags/risky/metrics", data={"errors": 0.07})
     page.get_by_role("alert").get_by_text("errors is 0.07").wait_for()
     page.get_by_role("button", name="0 %", exact=True, pressed=True).wait_for()
+
+
+def review(page, key, text):
+    page.goto(f"/#/keys?key={key}")
+    page.get_by_role("heading", name=key).wait_for()
+    page.get_by_role("button", name="Edit").click()
+    page.get_by_role("textbox", name="Value").fill(text)
+    page.get_by_role("button", name="Review changes").click()
+
+
+def test_editor_refuses_what_programs_could_not_use(page, client):
+    client.put("/config/shop/default.yaml", "port: 80\n")
+    client.put("/flags/typo", json.dumps(FLAG))
+    save = page.get_by_role("button", name="Save", exact=True)
+    review(page, "/flags/typo", json.dumps(FLAG | {"defaultVariant": "of"}, indent=2))
+    page.get_by_role("alert").get_by_text("none of the variants").wait_for()
+    assert '"of"' in page.locator(".faulty").inner_text() and not save.count()
+    page.get_by_role("button", name="Back to editing").click()
+    page.get_by_role("button", name="Cancel").click()
+    review(page, "/config/shop/default.yaml", "port: 80\nhost: a: b\nworkers: 4\n")
+    page.get_by_role("alert").get_by_text("line 2").wait_for()
+    assert "host: a: b" in page.locator(".faulty").inner_text() and not save.count()
+    check_view(page, "editor-fault")
+    # The keyboard leads back to that line.
+    page.locator("button:focus", has_text="Back to editing").press("Enter")
+    page.locator("textarea:focus").wait_for()
+    page.keyboard.type("host: a")
+    page.keyboard.press("Control+Enter")
+    with notice(page, "Saved as revision"):
+        page.locator("button:focus", has_text="Save").press("Enter")
+    assert client.get("/config/shop/default.yaml").text == "port: 80\nhost: a\nworkers: 4\n"
+
+
+def test_secrets_are_masked_until_asked_for(page, client):
+    text = "db:\n  password: hunter2\n  url: pg://ann:hunter2@db/shop\ntoken_ttl: 60\n"
+    client.put("/config/vault/default.yaml", text.replace("hunter2", "hunter1"))
+    client.put("/config/vault/default.yaml", text)
+    main = page.locator("main")
+    for view in (
+        "config/vault?show=history",
+        "keys?folder=/config/vault/&search=password",
+        "events?prefix=/config/vault/",
+        "keys?key=/config/vault/default.yaml&show=history",
+        "keys?key=/config/vault/default.yaml",
+        "config/vault?show=values",
+    ):
+        page.goto(f"/#/{view}")
+        main.get_by_text("pg://ann:••••••••@db/shop").first.wait_for()
+        assert "hunter" not in main.inner_html(), view
+    page.get_by_role("row").filter(has_text="token_ttl").get_by_text("60").wait_for()
+    check_view(page, "config-values")
+    page.get_by_role("button", name="Show secrets").click()
+    main.get_by_text("hunter2", exact=True).wait_for()
+    page.get_by_role("button", name="History").click()
+    main.locator(".added").get_by_text("password: ••••••••").wait_for()
+
+
+def test_programs_and_their_versions(page, client):
+    client.put("/config/pay/default.yaml", "port: 80\n")
+    with (
+        client.config("pay", instance="pay-1"),
+        client.config("pay", instance="pay-2", into=Settings),
+    ):
+        page.goto("/#/config/pay?show=programs")
+        page.get_by_text("2 of 2 programs").wait_for()
+        revision = client.put("/config/pay/default.yaml", "port: high\n").revision
+        row = page.get_by_role("row").filter
+        row(has_text="pay-1").get_by_text(str(revision), exact=True).wait_for()
+        row(has_text="pay-2").get_by_text("refuses a change").wait_for()
+        page.get_by_text("1 of 2 programs").wait_for()
+        check_view(page, "config-programs")
+
+
+def test_shares_are_those_that_users_really_get(page, client):
+    flag = {
+        "variants": {"classic": "bm25", "neural": "bert"},
+        "defaultVariant": "classic",
+        "targeting": {"fractional": [["classic", 80], ["neural", 20]]},
+    }
+    client.put("/flags/ranking", json.dumps(flag))
+    page.goto("/#/flags/ranking")
+    page.get_by_role("button", name="100 %").click()
+    page.get_by_role("dialog").get_by_text("20 % get neural").wait_for()
+    check_view(page, "flag-confirmation")
+    with notice(page, "80 % get classic, 20 % get neural"):
+        confirm(page, "Change")
+    page.get_by_role("button", name="100 %", pressed=True).wait_for()
+    assert not page.get_by_text("100 % get").count()
+
+
+def test_rule_is_made_in_a_form_and_tried(page, client):
+    rule = lambda: json.loads(client.get("/flags/beta").text).get("targeting")  # noqa: E731
+    client.put("/flags/beta", json.dumps(FLAG | {"rollout": {"variant": "on", "percent": 25}}))
+    page.goto("/#/flags/beta")
+    page.get_by_role("button", name="Add a rule").press("Enter")
+    page.locator("input:focus").wait_for()
+    for text in ("email", "e", "@example.com"):
+        page.keyboard.type(text)
+        page.keyboard.press("Tab")
+    page.get_by_role("button", name="Add a condition").press("Enter")
+    page.get_by_label("Attribute", exact=True).nth(1).fill("plan")
+    page.get_by_label("Comparison").nth(1).select_option("is one of")
+    page.get_by_label("Value").nth(1).fill("pro, <b>")
+    check_view(page, "flag-rule")
+    page.get_by_label("Value").nth(1).press("Enter")
+    confirm(page, "Change")
+    page.get_by_text("If email ends with @example.com and plan is one of pro, <b>").wait_for()
+    page.get_by_label("User id").fill("ann")
+    both = [
+        {"ends_with": [{"var": "email"}, "@example.com"]},
+        {"in": [{"var": "plan"}, ["pro", "<b>"]]},
+    ]
+    assert rule() == {"if": [{"and": both}, "on"]}
+    page.keyboard.press("Enter")
+    page.get_by_text("the 25 % of the rollout").wait_for()
+    page.get_by_label("Attributes").fill('{"email": "ann@example.com", "plan": "pro"}')
+    page.keyboard.press("Enter")
+    page.get_by_text("The user meets the condition email ends with").wait_for()
+    check_view(page, "flag")
+    # The form follows the JSON, and leaves to it what it can't show.
+    page.get_by_role("button", name="Edit the rule").click()
+    page.get_by_label("As JSON").fill('{"if": [{">=": [{"var": "age"}, 18]}, "onn"]}')
+    page.get_by_role("button", name="Remove the condition").nth(1).wait_for(state="detached")
+    assert page.get_by_label("Value").input_value() == "18"
+    page.get_by_role("button", name="Review changes").click()
+    page.get_by_role("alert").get_by_text("'onn' is none of the variants").wait_for()
+    page.get_by_label("As JSON").fill('{"fractional": [["on", 1], ["off", 3]]}')
+    page.get_by_text("only the JSON can show").wait_for()
+    page.get_by_role("button", name="Review changes").click()
+    confirm(page, "Change")
+    page.get_by_role("heading", name="Who gets what").wait_for()
+    assert rule() == {"fractional": [["on", 1], ["off", 3]]}
+
+
+def test_ten_thousand_flags(page, client):
+    lines = (
+        json.dumps({"key": f"/flags/many-{n:04}", "value": json.dumps(FLAG)}) for n in range(10_000)
+    )
+    imported = page.request.post("/api/v1/import", data="\n".join(lines))
+    assert imported.ok, imported.text()
+    page.goto("/#/flags")
+    page.get_by_text("200 of 10,0").wait_for()
+    page.get_by_label("Filter flags").fill("MANY-9999")
+    link = page.get_by_role("link", name="many-9999")
+    link.wait_for()
+    asked = []
+    page.on("request", note := lambda request: asked.append(request.url))
+    link.click()
+    client.put("/flags/many-9999", json.dumps(FLAG | {"state": "DISABLED"}))
+    link.get_by_text("off").wait_for()
+    page.get_by_text("turned off", exact=True).wait_for()
+    page.remove_listener("request", note)
+    assert not [url for url in asked if "/flags?" in url]

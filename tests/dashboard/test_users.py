@@ -5,9 +5,10 @@ from __future__ import annotations
 import pytest
 
 from coordinator_client import connect
-from tests.dashboard.conftest import log_in, visit
+from tests.dashboard.checks import check_view
+from tests.dashboard.conftest import log_in
 
-pytestmark = [pytest.mark.full, pytest.mark.xdist_group("dashboard")]
+pytestmark = [pytest.mark.ci, pytest.mark.xdist_group("dashboard")]
 
 
 @pytest.fixture(scope="module")
@@ -37,16 +38,16 @@ def root(nodes):
 
 
 @pytest.fixture
-def page(browser, nodes, root):
-    with visit(browser, nodes.nodes[0].client) as page:
-        page.goto("/#/keys")
-        yield page
+def page(root, page):
+    page.goto("/#/keys")
+    return page
 
 
 def test_wrong_password(page):
     log_in(page, "ann", "wrong")
     page.get_by_role("alert").wait_for()
     assert page.get_by_role("button", name="Log in").is_enabled()
+    check_view(page, "login")
 
 
 def test_page_shows_only_what_a_user_may_read(page, root):
@@ -66,7 +67,7 @@ def test_page_shows_only_what_a_user_may_read(page, root):
     assert root.history("/shop/colour", limit=1)[0].author == "ann"
     page.goto("/#/keys?key=/news/today")
     page.get_by_text("read only").wait_for()
-    assert page.get_by_role("button", name="Edit").is_disabled()
+    assert page.locator(".detail .actions button").all_inner_texts() == ["Copy"]
     page.goto("/#/keys?key=/secret/plan")
     page.locator(".detail").get_by_text("may not").wait_for()
     page.get_by_role("button", name="Log out").click()
@@ -91,10 +92,49 @@ def test_configuration_and_flags_of_a_user(page, root):
     page.get_by_role("tree").get_by_text("/shop").wait_for()
     page.goto("/#/config")
     page.get_by_role("link", name="default.yaml").wait_for()
-    assert page.get_by_role("button", name="New document").is_disabled()
+    assert not page.get_by_text("payroll").count() and not page.locator("[data-changes]").count()
+    # The values also depend on the shared documents.
+    page.get_by_role("button", name="Values").click()
+    page.get_by_text("/config/application/, which all applications share").wait_for()
+    page.get_by_role("button", name="Programs").click()
+    page.get_by_text("/system/config/programs/orders/").wait_for()
+    page.get_by_role("button", name="History").click()
+    page.locator(".added").get_by_text("port: 80").wait_for()
     page.goto("/#/flags")
     page.get_by_role("heading", name="ads/banner").wait_for()
     page.get_by_text("read only").wait_for()
-    assert not page.get_by_text("payroll").count()
+    assert not page.get_by_text("payroll").count() and not page.locator("[data-changes]").count()
     page.goto("/#/channels")
     page.get_by_role("heading", name="Messages of all nodes").wait_for()
+
+
+def test_search_and_events_cover_all_that_a_user_may_read(page, root):
+    for key in ("/shop/colour", "/news/today", "/secret/plan"):
+        root.put(key, "purple")
+    log_in(page, "ann")
+    page.get_by_role("heading", name="What you may read").wait_for()
+    page.get_by_label("Search keys and values").fill("purple")
+    hits = page.locator(".hits .name")
+    hits.first.wait_for()
+    page.get_by_text("Searching").wait_for(state="detached")
+    assert hits.all_inner_texts() == ["/news/today", "/shop/colour"]
+    check_view(page, "keys-limited")
+    page.get_by_label("Search keys and values").fill("no such text")
+    page.get_by_text("Nothing found").wait_for()
+    page.goto("/#/events")
+    for key in ("/secret/plan", "/news/today", "/shop/colour"):
+        root.put(key, "orange")
+    names = page.locator("ol.events li").filter(has_text="orange").locator(".name")
+    names.filter(has_text="/shop/colour").wait_for()
+    assert names.all_inner_texts() == ["/shop/colour", "/news/today"]
+
+
+def test_page_follows_a_change_of_rights(page, root):
+    log_in(page, "ann")
+    tab = page.get_by_role("navigation").get_by_role("link", name="Flags")
+    tab.click()
+    page.get_by_role("heading", name="ads/banner").wait_for()
+    root.revoke_permission("shop", "/flags/ads/", prefix=True)
+    page.get_by_role("heading", name="No access").wait_for()
+    assert not tab.count()
+    root.grant_permission("shop", "read", "/flags/ads/", prefix=True)

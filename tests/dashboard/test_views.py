@@ -11,22 +11,6 @@ from tests.dashboard.checks import check_view
 
 pytestmark = [pytest.mark.ci, pytest.mark.xdist_group("dashboard")]
 
-VIEWS = (
-    "cluster",
-    "config/orders",
-    "config/orders?show=values",
-    "config/orders?show=history",
-    "flags/new-checkout",
-    "channels",
-    "channels/news",
-    "keys",
-    "keys?folder=/shop/",
-    "keys?key=/shop/settings",
-    "keys?key=/shop/settings&show=history",
-    "keys?search=blue",
-    "events",
-)
-
 
 @pytest.fixture(scope="module")
 def client(nodes):
@@ -51,6 +35,9 @@ def test_cluster(page, client, nodes):
     figures.get_by_text(f"{revision:,}", exact=True).wait_for()
     page.get_by_role("img", name="Commits: ").wait_for()
     page.get_by_text("leads in term").first.wait_for()
+    page.locator(".addresses").get_by_text(f"http://{nodes.nodes[0].client}/api/v1").wait_for()
+    page.locator(".findings, .no-findings .good").wait_for()
+    check_view(page, "cluster")
 
 
 def test_events_and_their_filters(page, client):
@@ -75,6 +62,18 @@ def test_events_and_their_filters(page, client):
     events.filter(has_text="/news/3").wait_for()
 
 
+def test_system_keys_are_hidden_unless_asked_for(page, client):
+    page.goto("/#/events")
+    client.put("/system/noise", "1")
+    client.put("/news/4", "signal")
+    events = page.locator("ol.events")
+    events.get_by_text("signal").wait_for()
+    assert not events.get_by_text("/system/").count()
+    check_view(page, "events")
+    page.get_by_label("System keys").press("Space")
+    events.get_by_text("/system/noise").wait_for()
+
+
 def test_messages_of_channels_reach_the_page_and_come_from_it(page, client, nodes):
     with client.subscribe("news") as messages:
         page.goto("/#/channels")
@@ -89,6 +88,7 @@ def test_messages_of_channels_reach_the_page_and_come_from_it(page, client, node
         page.get_by_label("Message", exact=True).fill("from the page")
         page.get_by_role("dialog").get_by_role("button", name="Publish").click()
         page.get_by_text("Delivered to 2 subscribers.").wait_for()
+        check_view(page, "channel")
         received = iter(messages)
         assert [next(received).text for _ in range(2)] == ["<b>hello</b>", "from the page"]
 
@@ -125,17 +125,21 @@ def test_keyboard_alone(page, client):
     page.keyboard.press("ArrowRight")
     page.keyboard.press("Enter")
     page.get_by_role("heading", name="/shop/<b>").wait_for()
+    check_view(page, "key")
+    page.keyboard.press("h")
+    page.locator(".history .changes").wait_for()
+    check_view(page, "key-history")
     page.keyboard.press("?")
     page.get_by_role("dialog", name="Keyboard shortcuts").wait_for()
     page.keyboard.press("Escape")
 
 
-@pytest.mark.full
-def test_accessible_and_without_overflow(page, client):
-    with client.register("web", "10.0.0.7", 8080, id="web-1"):
-        for number, view in enumerate(VIEWS):
-            # Another query, so that the page is loaded anew.
-            page.goto(f"/?{number}#/{view}")
-            page.locator("main > *").first.wait_for(state="attached")
-            page.locator("main").get_by_text("Loading").first.wait_for(state="detached")
-            check_view(page, view.replace("/", " "))
+def test_page_says_when_changes_do_not_arrive(page, client):
+    watch = "**/api/v1/watch?*"
+    page.route(watch, lambda route: route.abort("connectionreset"))
+    page.goto("/#/events")
+    banner = page.locator("#banner").get_by_text("Changes don't arrive")
+    banner.wait_for()
+    assert not page.get_by_text("Live", exact=True).count()
+    page.unroute(watch)
+    banner.wait_for(state="detached")

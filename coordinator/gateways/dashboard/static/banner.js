@@ -5,13 +5,22 @@ import { clock, duration } from "./lib/text.js";
 
 /** @typedef {import("./server/connection.js").Connection} Connection */
 
-const names = new Intl.ListFormat("en");
-const list = (members) => names.format(members.map((member) => member.name));
+/** @param {"conjunction" | "disjunction"} type */
+const list = (members, type = "conjunction") =>
+  new Intl.ListFormat("en", { type }).format(members.map((member) => member.name));
+
+function someOf(members, count) {
+  if (count === 1) return list(members, "disjunction");
+  return count < members.length ? `${count} of ${list(members)}` : list(members);
+}
 
 /** @param {Connection} connection */
 export function banner(connection) {
   if (connection.state === "stale") return withoutMajority(connection);
-  if (connection.state !== "lost") return null;
+  if (connection.state !== "lost") {
+    const { interruption } = connection;
+    return interruption && h("p", null, h("b", null, "Changes don't arrive: "), interruption);
+  }
   return h(
     "p",
     null,
@@ -40,7 +49,7 @@ function withoutMajority(connection) {
   return h(
     "div",
     { class: "outage" },
-    h("p", null, cause, age(connection), " Nothing can be changed here."),
+    h("p", null, cause, age(connection), " Changes are impossible."),
     h("p", null, lacking > 0 ? remedy(missing, lacking, reachable) : "See the logs of the nodes."),
   );
 }
@@ -55,7 +64,7 @@ function remedy(missing, lacking, reachable) {
     ];
   }
   return [
-    `Start ${lacking < missing.length ? `${lacking} of ` : ""}${list(missing)}, or repair the network. `,
+    `Start ${someOf(missing, lacking)}, or repair the network. `,
     "Only if they are lost for good, use ",
     h("code", null, "coordinator force-new-cluster"),
     ".",

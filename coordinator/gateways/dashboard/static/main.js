@@ -1,6 +1,7 @@
 /** Starts the page: finds out who the user is, and shows the view that the address names. */
 
 import { h, render } from "./lib/dom.js";
+import { revealed } from "./lib/secrets.js";
 import { currentRoute } from "./routes.js";
 import { account, identify } from "./server/account.js";
 import { credentials } from "./server/api.js";
@@ -73,6 +74,7 @@ async function start() {
     state = now.state;
     view?.draw?.();
   });
+  revealed.follow(() => view?.draw?.());
   account.follow(restart);
   setInterval(() => document.hidden || credentials.renew(), RIGHTS_MS);
   window.addEventListener("hashchange", show);

@@ -20,6 +20,7 @@ const byId = (id) => /** @type {HTMLElement} */ (document.getElementById(id));
 export class Shell {
   constructor() {
     this.view = "";
+    window.addEventListener("resize", () => this.#revealTab());
     account.follow(() => this.draw());
     connection.follow((now) => {
       document.body.classList.toggle("outdated", now.state === "stale" || now.state === "lost");
@@ -34,7 +35,11 @@ export class Shell {
     const title = VIEWS.find(({ name }) => name === view)?.title;
     document.title = title ? `${title} – Coordinator` : "Coordinator";
     this.draw();
-    // On phones, not all tabs have room.
+    this.#revealTab();
+  }
+
+  /** On phones, not all tabs have room. */
+  #revealTab() {
     const nav = /** @type {HTMLElement} */ (byId("top").querySelector("nav"));
     const tab = /** @type {HTMLElement | null} */ (nav.querySelector("[aria-current]"));
     if (tab) nav.scrollLeft = tab.offsetLeft - (nav.clientWidth - tab.offsetWidth) / 2;
@@ -76,7 +81,9 @@ export class Shell {
   }
 
   #state() {
-    const { state, node } = connection.value;
+    const { node, interruption } = connection.value;
+    const state =
+      interruption && connection.value.state === "live" ? "lost" : connection.value.state;
     return h(
       "span",
       { class: `connection ${state}`, title: node && `This page comes from the node ${node}.` },

@@ -4,11 +4,13 @@ import { fromUtf8, toHex } from "../lib/bytes.js";
 import { diff } from "../lib/diff.js";
 import { h } from "../lib/dom.js";
 import { format, isJson } from "../lib/json.js";
+import { masked, MASK } from "../lib/secrets.js";
 import { counted, visible } from "../lib/text.js";
 
 /** Unchanged lines around each change. */
 const CONTEXT = 3;
 const LINES_MAX = 2000;
+const LINE_LENGTH_MAX = 2000;
 
 /** @typedef {import("../lib/diff.js").Line} Line */
 
@@ -18,20 +20,59 @@ const LINES_MAX = 2000;
  *
  * @param {Uint8Array} before
  * @param {Uint8Array} after
+ * @param {string | undefined} key
  */
-function linesOf(before, after) {
+function linesOf(before, after, key) {
+  const compare = (old, now) => (key === undefined ? diff(old, now) : diffMasked(key, old, now));
   const texts = [fromUtf8(before), fromUtf8(after)];
-  if (texts.some((text) => text === null)) return diff(toHex(before), toHex(after));
+  if (texts.some((text) => text === null)) return compare(toHex(before), toHex(after));
   const [one, other] = /** @type {string[]} */ (texts);
   // After the line end of the last line, there is no further one.
-  const end = one.endsWith("\n") && other.endsWith("\n") ? -1 : undefined;
+  const end = [one, other].every((text) => !text || text.endsWith("\n")) ? -1 : undefined;
   const [old, now] = [one.slice(0, end), other.slice(0, end)];
   const both = [old, now].every((text) => /^\s*[{[]/.test(text) && isJson(text));
   if (both && [old, now].some((text) => !text.trim().includes("\n"))) {
-    const laidOut = diff(format(old), format(now));
+    const laidOut = compare(format(old), format(now));
     if (laidOut.some((line) => line.kind !== "same")) return laidOut;
   }
-  return diff(old, now);
+  const lines = compare(old, now);
+  // An empty value has no line at all.
+  return lines.filter(({ kind }) => (one || kind !== "removed") && (other || kind !== "added"));
+}
+
+/** Compares the real texts, so that the change of a secret is seen, and then masks the lines. */
+function diffMasked(key, old, now) {
+  const [olds, nows] = [old, now].map((text) => masked(key, text).split("\n"));
+  return diff(old, now).map((line) => ({
+    ...line,
+    text: (line.new ? nows[line.new - 1] : olds[(line.old ?? 0) - 1]) ?? MASK,
+  }));
+}
+
+/**
+ * Returns a text around one of its lines, which is marked.
+ *
+ * @param {string} text
+ * @param {number} number from 1
+ */
+export function showLine(text, number) {
+  const lines = text.split("\n");
+  const first = Math.max(1, Math.min(number, lines.length) - CONTEXT);
+  const rows = lines.slice(first - 1, number + CONTEXT).map((line, index) => {
+    const faulty = first + index === Math.min(number, lines.length);
+    return h(
+      "tr",
+      { class: faulty ? "faulty" : null },
+      h("td", { class: "line-number" }, first + index),
+      h(
+        "td",
+        { class: "sign" },
+        faulty && h("span", { role: "img", "aria-label": "mistake" }, "▶"),
+      ),
+      h("td", { class: "text" }, visible(line.slice(0, LINE_LENGTH_MAX))),
+    );
+  });
+  return h("div", { class: "changes" }, h("table", null, h("tbody", null, rows)));
 }
 
 /**
@@ -39,9 +80,10 @@ function linesOf(before, after) {
  *
  * @param {Uint8Array} before
  * @param {Uint8Array} after
+ * @param {string} [key] that of the values, if their secrets are to be masked
  */
-export function showChanges(before, after) {
-  const lines = linesOf(before, after);
+export function showChanges(before, after, key) {
+  const lines = linesOf(before, after, key);
   const changed = lines.flatMap((line, index) => (line.kind === "same" ? [] : [index]));
   if (!changed.length) return h("p", { class: "empty" }, "Nothing changed.");
   const shown = new Set(

@@ -1,15 +1,17 @@
 /**
- * Editing a value, in three steps: writing, looking at the changed lines, saving. If somebody else saved meanwhile, both
+ * Editing a value, in three steps: writing, a review of the changed lines and by the node, saving. If somebody else saved meanwhile, both
  * versions are shown, and nothing is overwritten.
  */
 
+import { changeButton } from "../controls.js";
+import { showGroups } from "../flags/groups.js";
 import { equal, fromHex, fromUtf8, toHex, toUtf8 } from "../lib/bytes.js";
 import { merge } from "../lib/diff.js";
 import { h } from "../lib/dom.js";
 import { faultIn, format } from "../lib/json.js";
 import { hiddenIn, inLine, number, when } from "../lib/text.js";
-import { showChanges } from "./comparison.js";
-import { readEntry, writeEntry } from "./entry.js";
+import { showChanges, showLine } from "./comparison.js";
+import { checkEntry, readEntry, writeEntry } from "./entry.js";
 
 /** @typedef {import("./entry.js").Entry} Entry */
 
@@ -31,6 +33,8 @@ export class Editor {
     /** What somebody else saved meanwhile, as far as it is known. */
     this.newer = /** @type {Entry | null} */ (null);
     this.fault = "";
+    /** What the node says about the text; null: nothing yet. */
+    this.verdict = /** @type {import("./entry.js").Review | null} */ (null);
     this.busy = false;
     /** Called when something is to be drawn, and when the user has finished; with the new revision if it was saved. */
     this.draw = () => {};
@@ -70,10 +74,31 @@ export class Editor {
     this.finish();
   }
 
-  review() {
-    this.fault = this.bytes ? "" : "These are not pairs of hexadecimal digits.";
-    if (!this.fault) this.step = "review";
+  async review() {
+    const { bytes, text } = this;
+    this.fault = bytes ? "" : "These are not pairs of hexadecimal digits.";
+    this.verdict = null;
+    if (bytes) this.step = "review";
     this.draw();
+    if (!bytes) return;
+    try {
+      const verdict = await checkEntry(this.key, bytes);
+      if (text === this.text) this.verdict = verdict;
+    } catch (error) {
+      this.fault = `It can't be checked: ${/** @type {Error} */ (error).message}`;
+    }
+    this.draw();
+  }
+
+  /** Gives the text field the focus, and selects the line with the fault. */
+  #focus(area) {
+    area.focus();
+    const line = this.verdict?.line;
+    if (!line || this.isHex) return;
+    const lines = this.text.split("\n").slice(0, line);
+    const end = lines.join("\n").length;
+    area.setSelectionRange(end - (lines.at(-1) ?? "").length, end);
+    area.scrollTop = line * parseFloat(getComputedStyle(area).lineHeight) - area.clientHeight / 2;
   }
 
   async save() {
@@ -113,8 +138,7 @@ export class Editor {
   #propose(bytes) {
     this.base = this.theirs;
     this.#take(bytes);
-    this.step = "review";
-    this.draw();
+    this.review();
   }
 
   view() {
@@ -159,7 +183,7 @@ export class Editor {
         spellcheck: "false",
         autocapitalize: "none",
         oninput: (event) => change(event.target.value),
-        created: (area) => requestAnimationFrame(() => area.focus()),
+        created: (area) => requestAnimationFrame(() => this.#focus(area)),
       }),
       h(
         "p",
@@ -206,11 +230,27 @@ export class Editor {
   }
 
   #review() {
+    const { verdict } = this;
+    const back = () => {
+      this.step = "write";
+      this.draw();
+    };
+    const focus = (button) => requestAnimationFrame(() => button.focus());
+    const refused = !!verdict?.fault || (!verdict && !!this.fault);
     return h(
       "div",
       { key: "review", class: "review" },
-      h("h2", null, this.base ? "Save these changes?" : "Create this key?"),
-      showChanges(this.base?.bytes ?? NOTHING, this.bytes ?? NOTHING),
+      h(
+        "h2",
+        null,
+        refused ? "This can't be saved" : this.base ? "Save these changes?" : "Create this key?",
+      ),
+      verdict?.fault && h("p", { class: "fault", role: "alert" }, inLine(verdict.fault)),
+      verdict?.line && !this.isHex
+        ? showLine(this.text, verdict.line)
+        : showChanges(this.base?.bytes ?? NOTHING, this.bytes ?? NOTHING),
+      verdict?.warnings.map((warning) => h("p", { class: "doubt" }, "Warning: ", inLine(warning))),
+      verdict?.groups && [h("h3", null, "While the flag is on"), showGroups(verdict.groups)],
       this.#fault(),
       h(
         "footer",
@@ -219,24 +259,25 @@ export class Editor {
           "button",
           {
             type: "button",
-            onclick: () => {
-              this.step = "write";
-              this.draw();
-            },
+            key: `back ${refused}`,
+            onclick: back,
+            created: refused ? focus : null,
           },
           "Back to editing",
         ),
-        h(
-          "button",
-          {
-            type: "button",
-            class: "primary",
-            disabled: this.busy,
-            onclick: () => this.save(),
-            created: (button) => button.focus(),
-          },
-          this.busy ? "Saving …" : "Save",
-        ),
+        !verdict && !refused && h("button", { type: "button", disabled: true }, "Checking …"),
+        verdict &&
+          changeButton(
+            !refused,
+            {
+              key: "save",
+              class: "primary",
+              disabled: this.busy,
+              onclick: () => this.save(),
+              created: focus,
+            },
+            this.busy ? "Saving …" : "Save",
+          ),
       ),
     );
   }

@@ -59,6 +59,30 @@ export async function writeEntry(key, bytes, entry) {
   return (await response.json()).revision;
 }
 
+/** @typedef {{fault?: string, line?: number, warnings: string[], groups?: any[]}} Review */
+
+/** The endpoints that check values, by the prefixes of their keys; and whether they take the key with that prefix. */
+const CHECKS = [
+  { prefix: "/config/", path: "/check/config", whole: true },
+  { prefix: "/flags/", path: "/check/flag", whole: false },
+];
+
+/**
+ * Asks the node whether programs could use a value. Throws a Failure if it does not say.
+ *
+ * @param {string} key
+ * @param {Uint8Array} bytes
+ * @returns {Promise<Review>}
+ */
+export async function checkEntry(key, bytes) {
+  const check = CHECKS.find(({ prefix }) => key.startsWith(prefix));
+  if (!check) return { warnings: [] };
+  const url = urlOf(check.path, {
+    key: keyToUrl(check.whole ? key : key.slice(check.prefix.length)),
+  });
+  return (await send(url, { method: "POST", body: /** @type {BodyInit} */ (bytes) })).json();
+}
+
 /**
  * @param {string} key
  * @param {Entry} entry

@@ -1,12 +1,21 @@
 /** All keys with a prefix: their values at a glance, and what changes all of them. */
 
+import { changeButton, readOnly } from "../controls.js";
 import { ask, attempt, notify } from "../lib/dialog.js";
 import { h } from "../lib/dom.js";
 import { icon } from "../lib/icons.js";
 import { folderOf, keyFields, keyFromText, keyIn, keyToUrl, textOfKey } from "../lib/keys.js";
+import { masked } from "../lib/secrets.js";
 import { counted, inLine, showKey, size } from "../lib/text.js";
 import { go, linkTo } from "../routes.js";
-import { mayWriteAll } from "../server/account.js";
+import {
+  endOf,
+  mayReadAll,
+  mayWrite,
+  mayWriteAll,
+  mayWriteSome,
+  readableBelow,
+} from "../server/account.js";
 import { change, read } from "../server/api.js";
 import { drafts, Editor } from "./editor.js";
 import { copyKeys, exportKeys, importKeys } from "./moving.js";
@@ -38,6 +47,7 @@ export class FolderPane {
   }
 
   async load() {
+    if (!mayReadAll(this.prefix)) return;
     try {
       const entries = [];
       let next;
@@ -93,19 +103,9 @@ export class FolderPane {
 
   view() {
     const writable = mayWriteAll(this.prefix);
-    const action = (name, label, run, { kind = "", free = false } = {}) =>
-      h(
-        "button",
-        {
-          type: "button",
-          class: kind,
-          disabled: !(writable || free),
-          title: writable || free ? null : "You may not change these keys.",
-          onclick: run,
-        },
-        icon(name),
-        label,
-      );
+    const readable = mayReadAll(this.prefix);
+    const action = (allowed, name, label, run, kind = "") =>
+      changeButton(allowed, { class: kind, onclick: run }, icon(name), label);
     const parent = folderOf(this.prefix);
     const up = parent === this.prefix ? null : { folder: keyToUrl(parent) };
     return [
@@ -128,18 +128,61 @@ export class FolderPane {
       h(
         "div",
         { class: "actions" },
-        action("add", "New key", () => createKey(this.prefix), { kind: "primary" }),
-        action("download", "Export", () => exportKeys(this.prefix), { free: true }),
-        action("upload", "Import", () => importKeys(this.prefix)),
-        this.prefix.length > 1 && [
-          action("copy", "Copy", () => this.#copy(false)),
-          action("rename", "Rename", () => this.#copy(true)),
-          action("remove", "Delete all", () => this.#delete(), { kind: "danger" }),
-        ],
-        !writable && h("span", { class: "badge" }, "read only"),
+        action(
+          mayWriteSome(this.prefix),
+          "add",
+          "New key",
+          () => createKey(this.prefix),
+          "primary",
+        ),
+        readable &&
+          h(
+            "button",
+            { type: "button", onclick: () => exportKeys(this.prefix) },
+            icon("download"),
+            "Export",
+          ),
+        action(writable, "upload", "Import", () => importKeys(this.prefix)),
+        readable &&
+          this.prefix.length > 1 && [
+            action(mayWriteSome(""), "copy", "Copy", () => this.#copy(false)),
+            action(writable, "rename", "Rename", () => this.#copy(true)),
+            action(writable, "remove", "Delete all", () => this.#delete(), "danger"),
+          ],
+        !mayWriteSome(this.prefix) && readOnly(),
       ),
-      this.#table(),
+      readable ? this.#table() : this.#parts(),
     ];
+  }
+
+  /** Returns the parts of the folder that the user may read. */
+  #parts() {
+    const parts = readableBelow(this.prefix);
+    if (!parts.length) return h("p", { class: "empty" }, "You may not read the keys here.");
+    const part = ({ start, end }) => {
+      const isKey = end === `${start}\0`;
+      const isPrefix = end === endOf(start);
+      const link = isKey ? { key: keyToUrl(start) } : { folder: keyToUrl(start) };
+      const extent = isKey
+        ? "this key"
+        : isPrefix
+          ? "all keys that begin with this"
+          : ["up to ", end === null ? "the last key" : showKey(end), ", through the search"];
+      const content = [
+        h("span", { class: "name" }, showKey(start)),
+        h("span", { class: "preview" }, extent),
+      ];
+      return h(
+        "li",
+        { key: start },
+        h(
+          isKey || isPrefix ? "a" : "div",
+          { href: isKey || isPrefix ? linkTo("keys", link) : null },
+          content,
+        ),
+      );
+    };
+    return [h("h2", null, "What you may read"), h("ul", { class: "entries" }, parts.map(part))];
   }
 
   #table() {
@@ -196,6 +239,10 @@ export async function createKey(folder) {
   });
   if (!answer?.key) return;
   const key = keyFromText(answer.key);
+  if (!mayWrite(key)) {
+    notify(["You may not write ", h("code", null, showKey(key)), "."], { failed: true });
+    return;
+  }
   if (!drafts.has(key)) new Editor(key, null);
   go(linkTo("keys", { key: keyToUrl(key) }));
 }
@@ -208,7 +255,11 @@ export function previewOf(entry) {
   return h(
     "span",
     { class: "preview" },
-    inLine(entry.value.trim().replace(/\s*\n\s*/g, " ")),
+    inLine(
+      masked(keyIn(entry), entry.value)
+        .trim()
+        .replace(/\s*\n\s*/g, " "),
+    ),
     entry.truncated && " …",
   );
 }

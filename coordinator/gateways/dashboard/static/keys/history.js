@@ -1,11 +1,13 @@
 /** The versions of a key: who changed what and when, and restoring one. */
 
+import { changeButton } from "../controls.js";
 import { notify } from "../lib/dialog.js";
 import { h } from "../lib/dom.js";
 import { icon } from "../lib/icons.js";
+import { hasSecret, shownOnce } from "../lib/secrets.js";
 import { inLine, number, size, when } from "../lib/text.js";
 import { showChanges } from "./comparison.js";
-import { readEntry, readVersions, writeEntry } from "./entry.js";
+import { checkEntry, readEntry, readVersions, writeEntry } from "./entry.js";
 
 /** @typedef {import("./entry.js").Version} Version */
 
@@ -23,7 +25,9 @@ export class History {
     this.versions = null;
     this.failure = "";
     /** The changed lines of opened versions, by revision. */
-    this.opened = /** @type {Map<number, import("../lib/dom.js").Child>} */ (new Map());
+    this.opened = /** @type {Map<number, () => import("../lib/dom.js").Child>} */ (new Map());
+    /** Whether one of them has had a secret. */
+    this.hasSecrets = false;
     this.load();
   }
 
@@ -49,7 +53,7 @@ export class History {
     const versions = this.versions ?? [];
     const { revision, deleted } = versions[index];
     if (!this.opened.delete(revision)) {
-      this.opened.set(revision, h("p", { class: "empty" }, "Loading …"));
+      this.opened.set(revision, () => h("p", { class: "empty" }, "Loading …"));
       this.draw();
       try {
         const [now, before] = await Promise.all([
@@ -57,12 +61,19 @@ export class History {
           this.#bytesOf(versions[index + 1]),
         ]);
         const same = !deleted && !now.length && !before.length;
+        this.hasSecrets ||= [before, now].some((bytes) => hasSecret(this.key, bytes));
         this.opened.set(
           revision,
-          same ? h("p", { class: "empty" }, "The value is empty.") : showChanges(before, now),
+          shownOnce(() =>
+            same
+              ? h("p", { class: "empty" }, "The value is empty.")
+              : showChanges(before, now, this.key),
+          ),
         );
       } catch (error) {
-        this.opened.set(revision, h("p", { class: "fault" }, /** @type {Error} */ (error).message));
+        this.opened.set(revision, () =>
+          h("p", { class: "fault" }, /** @type {Error} */ (error).message),
+        );
       }
     }
     this.draw();
@@ -75,6 +86,8 @@ export class History {
   async #restore(version, entry) {
     try {
       const { bytes } = await readEntry(this.key, version.revision);
+      const { fault } = await checkEntry(this.key, bytes);
+      if (fault) throw new Error(`That version can't be used: ${fault}`);
       await writeEntry(this.key, bytes, entry);
       notify(`The value of revision ${number(version.revision)} is restored.`);
     } catch (error) {
@@ -121,19 +134,17 @@ export class History {
             current
               ? h("span", { class: "badge" }, "current")
               : !version.deleted &&
-                  h(
-                    "button",
+                  changeButton(
+                    writable,
                     {
-                      type: "button",
                       class: "small",
-                      disabled: !writable,
                       "aria-label": `Restore revision ${version.revision}`,
                       onclick: () => this.#restore(version, entry),
                     },
                     "Restore",
                   ),
           ),
-          changes,
+          changes?.(),
         );
       }),
     );

@@ -1,12 +1,15 @@
 /** One key: its value, who wrote it, its history, and everything that changes it. */
 
+import { changeButton, readOnly } from "../controls.js";
 import { ask, attempt, notify } from "../lib/dialog.js";
 import { h } from "../lib/dom.js";
 import { icon } from "../lib/icons.js";
 import { folderOf, keyToUrl, textOfKey } from "../lib/keys.js";
+import { hasSecret, maskedBytes, secretsButton } from "../lib/secrets.js";
 import { counted, inLine, number, showKey, size, when } from "../lib/text.js";
 import { go, linkTo } from "../routes.js";
-import { mayWrite } from "../server/account.js";
+import { mayWrite, mayWriteSome } from "../server/account.js";
+import { hindrance } from "../server/connection.js";
 import { drafts, Editor } from "./editor.js";
 import { deleteEntry, readEntry } from "./entry.js";
 import { History } from "./history.js";
@@ -71,7 +74,7 @@ export class KeyPane {
   }
 
   edit() {
-    if (this.editor || !this.loaded || !mayWrite(this.key)) return;
+    if (this.editor || !this.loaded || !mayWrite(this.key) || hindrance()) return;
     this.editor = new Editor(this.key, this.entry);
     this.#connect(this.editor);
     this.draw();
@@ -162,19 +165,9 @@ export class KeyPane {
       key: keyToUrl(this.key),
       show: history ? null : "history",
     });
-    const button = (name, label, run, kind = "") =>
-      h(
-        "button",
-        {
-          type: "button",
-          class: kind,
-          disabled: !writable,
-          title: writable ? null : "You may not change this key.",
-          onclick: run,
-        },
-        icon(name),
-        label,
-      );
+    const button = (name, label, run, kind = "", allowed = writable) =>
+      changeButton(allowed, { class: kind, onclick: run }, icon(name), label);
+    const secret = history ? history.hasSecrets : entry && hasSecret(this.key, entry.bytes);
     return [
       h(
         "div",
@@ -192,11 +185,12 @@ export class KeyPane {
           "History",
         ),
         entry && [
-          button("copy", "Copy", () => this.#copy(false)),
+          button("copy", "Copy", () => this.#copy(false), "", mayWriteSome("")),
           button("rename", "Rename", () => this.#copy(true)),
           button("remove", "Delete", () => this.#delete(), "danger"),
         ],
-        !writable && h("span", { class: "badge" }, "read only"),
+        secret && secretsButton(),
+        !writable && readOnly(),
       ),
       entry ? this.#facts(entry) : h("p", { class: "empty" }, "This key does not exist."),
       history ? history.view(entry, writable) : entry && this.#value(entry),
@@ -225,7 +219,8 @@ export class KeyPane {
 
   /** @param {import("./entry.js").Entry} entry */
   #value(entry) {
-    const forms = formsOf(entry.bytes);
+    const bytes = maskedBytes(this.key, entry.bytes);
+    const forms = formsOf(bytes).filter((each) => each !== "hex" || bytes === entry.bytes);
     const form = this.form && forms.includes(this.form) ? this.form : forms[0];
     const choose = (chosen) => {
       this.form = chosen;
@@ -249,7 +244,7 @@ export class KeyPane {
               ),
             ),
         ),
-      showValue(entry.bytes, form, this.all, () => {
+      showValue(bytes, form, this.all, () => {
         this.all = true;
         this.draw();
       }),

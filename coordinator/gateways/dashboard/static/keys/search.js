@@ -2,6 +2,7 @@
 
 import { h } from "../lib/dom.js";
 import { keyIn, keyToUrl, textOfKey } from "../lib/keys.js";
+import { masked } from "../lib/secrets.js";
 import { inLine, inPart, showKey } from "../lib/text.js";
 import { linkTo } from "../routes.js";
 import { urlOf } from "../server/api.js";
@@ -24,7 +25,12 @@ export class Search {
     this.found = /** @type {Map<string, any>} */ (new Map());
     this.done = false;
     this.failure = "";
-    const parameters = { text: encodeURIComponent(text), prefix: keyToUrl(prefix), limit: HITS };
+    const parameters = {
+      text: encodeURIComponent(text),
+      prefix: keyToUrl(prefix),
+      limit: HITS,
+      readable: 1,
+    };
     this.stream = new Stream(
       urlOf("/search", parameters),
       ({ kind, data }) => {
@@ -36,7 +42,7 @@ export class Search {
         draw();
       },
       (failure) => {
-        this.failure = failure.message;
+        this.failure = failure.status === 403 ? "You may not read the keys here." : failure.message;
         draw();
       },
     );
@@ -105,7 +111,7 @@ export class Search {
   /** Returns the part of a value around the searched text. */
   #snippet(entry) {
     if (entry.value === undefined) return null;
-    const value = entry.value.replace(/\s+/g, " ");
+    const value = masked(keyIn(entry), entry.value).replace(/\s+/g, " ");
     const at = value.toLowerCase().indexOf(this.text.toLowerCase());
     const start = Math.max(0, at - BEFORE);
     return [start > 0 && "… ", this.#marked(value.slice(start, start + SNIPPET))];

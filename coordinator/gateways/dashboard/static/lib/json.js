@@ -1,6 +1,6 @@
 /** JSON with its tokens as they were written: large numbers and repeated names stay what they are. */
 
-const TOKEN = /"(?:[^"\\]|\\.)*"|[-0-9][-+.\w]*|true|false|null|[{}[\],:]/g;
+export const TOKEN = /"(?:[^"\\]|\\.)*"|[-0-9][-+.\w]*|true|false|null|[{}[\],:]/g;
 
 /** @param {string} text */
 export function isJson(text) {

@@ -119,15 +119,3 @@ export const mayReadAll = (prefix) => cover(account.value?.mayRead ?? [], prefix
  */
 export const readableBelow = (prefix) =>
   (account.value?.mayRead ?? []).filter(({ start }) => start.startsWith(prefix));
-
-/**
- * Returns the prefix of the readable keys among which a key is. Without a key, or if it is not readable: the first one.
- *
- * @param {string} [key]
- */
-export function readablePrefix(key = "") {
-  if (mayReadAll("")) return "";
-  const ranges = account.value?.mayRead ?? [];
-  const found = ranges.find(({ start, end }) => start <= key && (end === null || key < end));
-  return (found ?? ranges[0])?.start ?? "";
-}

@@ -17,6 +17,7 @@ const ANSWER_MS = 1500;
  * @property {Date | null} since when what the page shows was last known to be current; null: before the node started
  * @property {string} node its name
  * @property {any} cluster what it last said about the cluster; null: nothing yet
+ * @property {string} interruption why a view gets no changes although the node responds; empty: it does
  * @property {Member[]} reachable others that respond to this browser, while this node is of little use
  */
 
@@ -28,9 +29,12 @@ class ConnectionState extends Observable {
         since: new Date(),
         node: "",
         cluster: null,
+        interruption: "",
         reachable: [],
       }),
     );
+    /** Streams that keep failing, with the reason. */
+    this.interrupted = /** @type {Map<unknown, string>} */ (new Map());
     this.patience = 0;
     this.checking = /** @type {Promise<void> | null} */ (null);
   }
@@ -68,13 +72,17 @@ class ConnectionState extends Observable {
     const ageS = outage ? outage.age_s : 0;
     const state = outage ? "stale" : "live";
     const same = state === this.value.state;
+    // That explains why they failed.
+    if (this.value.state === "lost") this.interrupted.clear();
     const since = ageS === null ? null : new Date(Date.now() - ageS * 1000);
     this.set({
+      ...this.value,
       state,
       // Computed again, the time would flicker by a second.
       since: outage && same && isClose(since, this.value.since) ? this.value.since : since,
       node: cluster.node.name,
       cluster,
+      interruption: this.interrupted.size ? this.value.interruption : "",
       reachable: same ? this.value.reachable : [],
     });
   }
@@ -87,6 +95,19 @@ class ConnectionState extends Observable {
   /** Notes that a request got no response. */
   lose() {
     if (this.value.state !== "lost") this.check();
+  }
+
+  /**
+   * Notes why the node does not serve a stream at the moment; empty: it does again, or it is not needed any more.
+   *
+   * @param {unknown} stream
+   * @param {string} reason
+   */
+  interrupt(stream, reason) {
+    if (reason) this.interrupted.set(stream, reason);
+    else this.interrupted.delete(stream);
+    const [interruption = ""] = this.interrupted.values();
+    if (interruption !== this.value.interruption) this.set({ ...this.value, interruption });
   }
 
   #doubt() {

@@ -43,6 +43,7 @@ export class Stream {
 
   close() {
     this.closed = true;
+    connection.interrupt(this, "");
     document.removeEventListener("visibilitychange", this.noteVisibility);
     clearTimeout(this.hiding);
     this.attempt.abort();
@@ -59,6 +60,7 @@ export class Stream {
     let pauseMs = PAUSE_MS;
     while (!this.closed) {
       this.attempt = new AbortController();
+      let reason = "the stream of changes breaks off, perhaps at a proxy.";
       try {
         await this.#read(() => (pauseMs = PAUSE_MS));
       } catch (error) {
@@ -69,6 +71,7 @@ export class Stream {
           this.refused(error);
           return;
         }
+        if (error instanceof Failure && error.status) reason = error.message;
       }
       if (this.closed) return;
       if (document.hidden) {
@@ -76,6 +79,8 @@ export class Stream {
         continue;
       }
       connection.lose();
+      // One failure is usual, when a node restarts.
+      if (pauseMs > 2 * PAUSE_MS) connection.interrupt(this, reason);
       await new Promise((resolve) => {
         this.wake = () => resolve(undefined);
         setTimeout(resolve, pauseMs * (0.5 + Math.random()));
@@ -92,7 +97,6 @@ export class Stream {
       /** @type {Record<string, string>} */
       const headers = this.lastId ? { "Last-Event-ID": this.lastId } : {};
       const response = await send(this.url, { headers, signal });
-      connected();
       connection.gain();
       const reader = /** @type {ReadableStream<Uint8Array>} */ (response.body).getReader();
       const decoder = new TextDecoder();
@@ -100,6 +104,8 @@ export class Stream {
       for (;;) {
         const { done, value } = await reader.read();
         if (done || this.closed) return;
+        connected();
+        connection.interrupt(this, "");
         clearTimeout(silence);
         silence = setTimeout(() => this.attempt.abort(), this.silenceMs);
         const blocks = (rest + decoder.decode(value, { stream: true })).split("\n\n");

@@ -1,6 +1,7 @@
 /** Tells a view when keys have changed from which its data is made, so that it reads the data again. */
 
-import { mayReadAll } from "./account.js";
+import { keyIn } from "../lib/keys.js";
+import { mayReadSome } from "./account.js";
 import { urlOf } from "./api.js";
 import { Stream } from "./stream.js";
 
@@ -8,9 +9,15 @@ import { Stream } from "./stream.js";
 const SETTLE_MS = 250;
 const POLL_MS = 5000;
 
+/**
+ * @typedef {object} Changes
+ * @property {Set<string>} keys those that have changed
+ * @property {number} unknown any key may have changed up to this revision
+ */
+
 export class Updates {
   /**
-   * @param {() => void} notice called soon after changes
+   * @param {(changes: Changes) => void} notice called soon after changes
    * @param {{prefix?: string, pollMs?: number}} options `prefix`: that of the keys; none: calls regularly
    */
   constructor(notice, { prefix, pollMs = POLL_MS }) {
@@ -19,8 +26,8 @@ export class Updates {
     this.stream = /** @type {Stream | null} */ (null);
     this.settling = 0;
     this.polling = 0;
-    // There is no stream of only those keys that this user may see.
-    if (prefix && mayReadAll(prefix)) this.#follow(prefix);
+    this.changes = /** @type {Changes} */ ({ keys: new Set(), unknown: 0 });
+    if (prefix && mayReadSome(prefix)) this.#follow(prefix);
     else this.#poll();
   }
 
@@ -34,12 +41,26 @@ export class Updates {
   #follow(prefix) {
     const settle = () => {
       this.settling ||= setTimeout(() => {
+        const { changes } = this;
         this.settling = 0;
-        this.notice();
+        this.changes = { keys: new Set(), unknown: 0 };
+        this.notice(changes);
       }, SETTLE_MS);
     };
-    const url = urlOf("/watch", { prefix: encodeURIComponent(prefix), value_limit: 0 });
-    this.stream = new Stream(url, settle, (failure) => {
+    let begun = false;
+    const receive = ({ kind, data }) => {
+      if (kind === "change") for (const each of data.changes) this.changes.keys.add(keyIn(each));
+      else if (!begun) this.changes.unknown = Math.max(this.changes.unknown, data.revision);
+      begun = true;
+      settle();
+    };
+    const url = urlOf("/watch", {
+      prefix: encodeURIComponent(prefix),
+      value_limit: 0,
+      readable: 1,
+    });
+    this.stream = new Stream(url, receive, (failure) => {
+      this.changes.unknown = Infinity;
       settle();
       if (failure.isGap) this.#follow(prefix);
       else this.#poll();
@@ -47,6 +68,7 @@ export class Updates {
   }
 
   #poll() {
-    this.polling ||= setInterval(() => document.hidden || this.notice(), this.pollMs);
+    const notice = () => document.hidden || this.notice({ keys: new Set(), unknown: Infinity });
+    this.polling ||= setInterval(notice, this.pollMs);
   }
 }

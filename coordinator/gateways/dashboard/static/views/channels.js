@@ -7,7 +7,7 @@ import { icon } from "../lib/icons.js";
 import { keyFromText } from "../lib/keys.js";
 import { clock, counted, inLine, number, size } from "../lib/text.js";
 import { go } from "../routes.js";
-import { mayWrite } from "../server/account.js";
+import { mayRead, mayWrite } from "../server/account.js";
 import { read, send, urlOf } from "../server/api.js";
 import { Stream } from "../server/stream.js";
 import { SplitView } from "./split_view.js";
@@ -160,28 +160,32 @@ export class ChannelsView extends SplitView {
 
   detail() {
     this.chart.draw(this.samples, []);
-    const writable = mayWrite(keyFromText(`/channels/${this.name}`));
+    const key = keyFromText(`/channels/${this.name}`);
+    const writable = mayWrite(key);
     return [
       h(
         "div",
         { class: "actions" },
-        h(
-          "button",
-          {
-            type: "button",
-            "aria-pressed": !!this.stream,
-            title: "While it listens, this page is one of the subscribers.",
-            onclick: () => this.#listen(!this.stream),
-          },
-          icon(this.stream ? "pause" : "resume"),
-          this.stream ? "Stop listening" : "Listen",
-        ),
-        h(
-          "button",
-          { type: "button", disabled: !writable, onclick: () => this.#publish() },
-          icon("upload"),
-          "Publish",
-        ),
+        mayRead(key) &&
+          h(
+            "button",
+            {
+              type: "button",
+              "aria-pressed": !!this.stream,
+              title: "While it listens, this page is one of the subscribers.",
+              onclick: () => this.#listen(!this.stream),
+            },
+            icon(this.stream ? "pause" : "resume"),
+            this.stream ? "Stop listening" : "Listen",
+          ),
+        // Messages need no majority: they reach the members that this node does.
+        writable &&
+          h(
+            "button",
+            { type: "button", onclick: () => this.#publish() },
+            icon("upload"),
+            "Publish",
+          ),
       ),
       this.chart.element,
       (this.stream || this.messages.length > 0) && this.#messages(),

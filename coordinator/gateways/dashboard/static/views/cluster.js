@@ -3,12 +3,14 @@
 import { Chart, SPAN_MS } from "../lib/chart.js";
 import { h, oncePerFrame, render } from "../lib/dom.js";
 import { icon } from "../lib/icons.js";
-import { duration, number, size, when } from "../lib/text.js";
+import { counted, duration, inLine, inPart, number, size, when } from "../lib/text.js";
 import { read, urlOf } from "../server/api.js";
 import { connection } from "../server/connection.js";
 import { Stream } from "../server/stream.js";
 
 const ELECTIONS_MAX = 20;
+const FINDINGS_MS = 5000;
+const SEVERITIES = { critical: "bad", warning: "warning", info: "" };
 /** The node sends a sample each second. */
 const SILENCE_MS = 8000;
 
@@ -19,12 +21,21 @@ function milliseconds(value) {
   return `${value < 10 ? value.toFixed(1) : Math.round(value)} ms`;
 }
 
+/** Returns a text in which commands stand in backticks. */
+const withCode = (text) =>
+  text.split("`").map((part, index) => (index % 2 ? h("code", null, inPart(part)) : inPart(part)));
+
 export class ClusterView {
   /** @param {HTMLElement} main */
   constructor(main) {
     this.main = main;
-    /** What changes rarely: addresses, versions, alarms. */
-    this.cluster = /** @type {any} */ (null);
+    /** What `coordctl doctor` finds, or why that is not known. */
+    this.diagnosis = /** @type {{checks?: string[], findings?: any[], failure?: string} | null} */ (
+      null
+    );
+    /** @type {any[]} */
+    this.addresses = [];
+    this.closed = false;
     /** @type {any[]} */
     this.samples = [];
     /** @type {{time: string, term: number, leader: string}[]} */
@@ -43,31 +54,42 @@ export class ClusterView {
       ],
       milliseconds,
     );
-    this.draw = oncePerFrame(() => this.#draw());
+    this.draw = oncePerFrame(() => this.closed || this.#draw());
     this.stream = new Stream(
       urlOf("/cluster/live"),
       (event) => this.#receive(event),
       (failure) => this.#fail(failure),
       { silenceMs: SILENCE_MS },
     );
-    this.#load();
-    this.reloading = setInterval(() => document.hidden || this.#load(), 10_000);
+    this.unfollow = connection.follow(this.draw);
+    this.load();
+    this.diagnosing = setInterval(() => document.hidden || this.#diagnose(), FINDINGS_MS);
+  }
+
+  get cluster() {
+    return connection.value.cluster;
   }
 
   show() {}
 
   close() {
+    this.closed = true;
     this.stream.close();
-    clearInterval(this.reloading);
+    this.unfollow();
+    clearInterval(this.diagnosing);
   }
 
-  async #load() {
-    try {
-      this.cluster = await read("/cluster");
-      this.failure = "";
-    } catch (error) {
-      if (!this.cluster) this.#fail(/** @type {Error} */ (error));
-    }
+  async load() {
+    this.#diagnose();
+    this.addresses = await read("/cluster/addresses").then(
+      (found) => found.addresses,
+      () => this.addresses,
+    );
+    this.draw();
+  }
+
+  async #diagnose() {
+    this.diagnosis = await read("/cluster/findings").catch((error) => ({ failure: error.message }));
     this.draw();
   }
 
@@ -86,7 +108,7 @@ export class ClusterView {
     } else if (kind === "election") {
       this.elections.push(data);
       this.elections.splice(0, this.elections.length - ELECTIONS_MAX);
-      this.#load();
+      connection.check();
     }
     const oldest = (this.samples.at(-1)?.time ?? 0) - SPAN_MS;
     while (this.samples.length && this.samples[0].time < oldest) this.samples.shift();
@@ -107,23 +129,73 @@ export class ClusterView {
     render(
       this.main,
       h("h1", { class: "only-read-aloud" }, "Cluster"),
-      this.#alarms(),
       this.#figures(),
+      this.#findings(),
       h("div", { class: "charts" }, this.commits.element, this.latency.element),
       this.#members(),
+      this.#addresses(),
       this.#elections(),
     );
   }
 
-  #alarms() {
-    return this.cluster.alarms.map((alarm) =>
+  #findings() {
+    const { checks = [], findings, failure } = this.diagnosis ?? {};
+    const finding = ({ severity, member, problem, advice }) =>
       h(
-        "p",
-        { class: "alarm", role: "alert", key: `${alarm.kind} ${alarm.member}` },
-        icon("warning"),
-        alarm.member && h("b", null, `${alarm.member}: `),
-        alarm.message,
+        "li",
+        null,
+        h("span", { class: `badge ${SEVERITIES[severity]}` }, severity),
+        h(
+          "p",
+          null,
+          member && !problem.includes(member) && h("b", null, inLine(member), ": "),
+          withCode(problem),
+        ),
+        advice && h("p", { class: "quiet" }, withCode(advice)),
+      );
+    const summary = findings
+      ? [
+          h("span", { class: "dot good" }),
+          h(
+            "span",
+            { title: checks.join(", ") },
+            `${counted(checks.length, "check")} found no problem.`,
+          ),
+        ]
+      : [h("span", { class: "dot" }), failure ? `Not known. ${failure}` : "Checking …"];
+    return h(
+      "section",
+      null,
+      h("h2", null, "Findings"),
+      findings?.length
+        ? h("ul", { class: "findings" }, findings.map(finding))
+        : h("p", { class: "no-findings" }, summary),
+    );
+  }
+
+  #addresses() {
+    const address = ({ protocol, address, tls, setting }) => [
+      h("dt", null, protocol),
+      h(
+        "dd",
+        null,
+        address
+          ? [h("code", null, address), tls && [" ", h("span", { class: "badge" }, "TLS")]]
+          : h("span", { class: "quiet" }, "off; set ", h("code", null, setting)),
       ),
+    ];
+    return (
+      this.addresses.length > 0 &&
+      h(
+        "section",
+        null,
+        h("h2", null, `Addresses of ${this.cluster.node.name}`),
+        h(
+          "dl",
+          { class: "addresses" },
+          this.addresses.map((each) => h("div", null, address(each))),
+        ),
+      )
     );
   }
 
@@ -137,7 +209,7 @@ export class ClusterView {
         h("dt", null, label),
         h("dd", null, value, " ", note && h("small", null, note)),
       );
-    const leader = latest.leader ?? this.cluster.leader;
+    const leader = this.cluster.outage ? "" : (latest.leader ?? this.cluster.leader);
     return h(
       "dl",
       { class: "figures" },

@@ -1,23 +1,32 @@
 /** The configuration of applications: their documents, what programs get, and earlier versions of all of it. */
 
+import { nameInKeys, readReports, showPrograms } from "../config/programs.js";
+import { changeButton, readOnly } from "../controls.js";
 import { showChanges } from "../keys/comparison.js";
 import { toUtf8 } from "../lib/bytes.js";
 import { ask, attempt, notify, showDialog } from "../lib/dialog.js";
 import { h } from "../lib/dom.js";
 import { icon } from "../lib/icons.js";
 import { keyFromText, keyToUrl } from "../lib/keys.js";
-import { ago, counted, inLine, number, when } from "../lib/text.js";
+import { looksSecret, masked, secretsButton, shownOnce } from "../lib/secrets.js";
+import { badge, below, table } from "../lib/table.js";
+import { ago, counted, inLine, number, showKey, when } from "../lib/text.js";
 import { go, linkTo, textOf } from "../routes.js";
-import { mayReadAll, mayWrite, mayWriteAll, readableBelow } from "../server/account.js";
+import { mayReadAll, mayWrite, mayWriteAll, mayWriteSome } from "../server/account.js";
 import { change, read } from "../server/api.js";
 import { SplitView } from "./split_view.js";
 
 const PREFIX = "/config/";
-const TABS = { documents: "Documents", values: "Values", history: "History" };
+const TABS = { documents: "Documents", values: "Values", programs: "Programs", history: "History" };
+/** How often the reports of programs are read. */
+const REPORTS_MS = 3000;
+const FAULTS_SHOWN = 5;
+const SHARED = "/config/application/";
 /** What a document belongs to if its key names nothing else. */
 const DEFAULTS = { profile: "default", label: "main" };
 
 const bytesOf = (text) => toUtf8(text ?? "");
+const textOfValue = (value) => (typeof value === "string" ? value : JSON.stringify(value));
 const pathOf = (application) => `/config/${encodeURIComponent(application)}`;
 const linkToKey = (key) => linkTo("keys", { key: keyToUrl(keyFromText(key)) });
 
@@ -26,8 +35,21 @@ export class ConfigView extends SplitView {
   constructor(main) {
     super(main, { view: "config", prefix: PREFIX, noun: "applications", opensFirst: true });
     /** The differences of opened changes, by revision. */
-    this.opened = /** @type {Map<number, import("../lib/dom.js").Child>} */ (new Map());
+    this.opened = /** @type {Map<number, () => import("../lib/dom.js").Child>} */ (new Map());
+    /** Whether one of them has had a secret. */
+    this.openedSecrets = false;
     this.begun = false;
+    this.reporting = setInterval(() => document.hidden || this.#loadReports(), REPORTS_MS);
+  }
+
+  close() {
+    clearInterval(this.reporting);
+    super.close();
+  }
+
+  /** What the keys of the chosen application begin with. */
+  get prefix() {
+    return `${PREFIX}${nameInKeys(this.name)}/`;
   }
 
   get tab() {
@@ -42,56 +64,55 @@ export class ConfigView extends SplitView {
   show(route) {
     if (route.name !== this.name) {
       this.opened.clear();
-      this.begun = false;
+      this.begun = this.openedSecrets = false;
     }
     super.show(route);
   }
 
   async readItems() {
-    try {
-      return (await read("/config")).applications;
-    } catch (error) {
-      if (/** @type {import("../server/api.js").Failure} */ (error).status !== 403) throw error;
-      const names = readableBelow(PREFIX).map(({ start }) => start.split("/")[2]);
-      return [...new Set(names)]
-        .filter((name) => mayReadAll(`${PREFIX}${name}/`))
-        .map((name) => ({ name: textOf(name) }));
-    }
+    return (await read("/config")).applications;
   }
 
   async readItem(name) {
+    const { tab, prefix } = this;
     const path = pathOf(name);
-    const [{ documents }, { faults }] = await Promise.all([
-      read(path),
-      // Not everybody who may read documents may read what programs report.
-      read(`${path}/faults`).catch((error) => {
-        if (error.status !== 403) throw error;
-        return { faults: [] };
-      }),
-    ]);
     const item = {
-      documents,
-      faults,
+      tab,
+      documents: [],
+      reports: await readReports(name, tab === "programs"),
       merged: null,
       refused: "",
+      /** What the user would have to be allowed to read, for this tab. */
+      lacking: [prefix, ...(tab === "values" ? [SHARED] : [])].filter((each) => !mayReadAll(each)),
       changes: /** @type {any[]} */ ([]),
     };
-    if (this.tab === "history") {
-      item.changes = (await read(`${path}/history`)).changes;
-      if (!this.begun && item.changes.length) this.#toggle(item.changes[0].revision);
-      this.begun = true;
-    }
-    if (this.tab === "values") {
-      try {
-        item.merged = await read(`${path}/merged`, { profile: encodeURIComponent(this.profile) });
-      } catch (error) {
-        // Such as a placeholder for a value that does not exist, which each program would refuse, too.
-        const failure = /** @type {import("../server/api.js").Failure} */ (error);
-        if (failure.status !== 400) throw error;
-        item.refused = failure.message;
+    try {
+      item.documents = (await read(path)).documents;
+      if (tab === "documents" || tab === "programs") item.lacking = [];
+      if (item.lacking.length) return item;
+      if (tab === "history") {
+        item.changes = (await read(`${path}/history`)).changes;
+        if (!this.begun && item.changes.length) this.#toggle(item.changes[0].revision);
+        this.begun = true;
       }
+      if (tab === "values") {
+        item.merged = await read(`${path}/merged`, { profile: encodeURIComponent(this.profile) });
+      }
+    } catch (error) {
+      // Such as a placeholder for a value that does not exist, which each program would refuse, too.
+      const { status, message } = /** @type {import("../server/api.js").Failure} */ (error);
+      if (status !== 400 && status !== 403) throw error;
+      item.refused = message;
     }
     return item;
+  }
+
+  async #loadReports() {
+    const { item } = this;
+    if (!item) return;
+    // The banner says so if the node doesn't respond.
+    item.reports = await readReports(this.name, item.tab === "programs").catch(() => item.reports);
+    this.draw();
   }
 
   describe(application) {
@@ -117,17 +138,21 @@ export class ConfigView extends SplitView {
   }
 
   detail() {
-    const { faults } = this.item;
+    const { faults } = this.item.reports;
     return [
-      faults.map((fault) =>
-        h(
-          "p",
-          { class: "fault", role: "alert", key: fault.instance },
-          h("b", null, inLine(fault.instance)),
-          " keeps its earlier settings, as the newest ones don't fit it: ",
-          inLine(fault.error),
+      faults
+        .slice(0, FAULTS_SHOWN)
+        .map((fault) =>
+          h(
+            "p",
+            { class: "fault", role: "alert" },
+            h("b", null, inLine(fault.instance)),
+            " reports: ",
+            inLine(fault.error),
+          ),
         ),
-      ),
+      faults.length > FAULTS_SHOWN &&
+        h("p", { class: "cut" }, `And ${counted(faults.length - FAULTS_SHOWN, "more program")}.`),
       h(
         "div",
         { class: "actions" },
@@ -147,23 +172,51 @@ export class ConfigView extends SplitView {
           ),
         ),
         this.tab === "documents" &&
-          h(
-            "button",
-            {
-              type: "button",
-              disabled: !mayWriteAll(`${PREFIX}${this.name}/`),
-              onclick: () => this.#create(),
-            },
+          changeButton(
+            mayWriteSome(this.prefix),
+            { onclick: () => this.#create() },
             icon("add"),
             "New document",
           ),
+        this.#hasSecrets() && secretsButton(),
+        !mayWriteSome(this.prefix) && readOnly(),
       ),
-      {
-        documents: () => this.#documents(),
-        values: () => this.#values(),
-        history: () => this.#history(),
-      }[this.tab]?.(),
+      this.#content(),
     ];
+  }
+
+  #content() {
+    const { tab, lacking, refused, reports } = this.item;
+    if (tab !== this.tab) return h("p", { class: "empty" }, "Loading …");
+    if (lacking.length) {
+      return h(
+        "p",
+        { class: "empty" },
+        "This needs the right to read all keys below ",
+        lacking.map((prefix, index) => [index > 0 && " and ", h("code", null, showKey(prefix))]),
+        lacking.includes(SHARED) ? ", which all applications share." : ".",
+      );
+    }
+    if (tab === "values") return this.#values();
+    if (refused) return h("p", { class: "fault", role: "alert" }, inLine(refused));
+    if (tab === "programs") return showPrograms(this.name, reports);
+    return tab === "history" ? this.#history() : this.#documents();
+  }
+
+  /** Whether the tab has something that is masked. */
+  #hasSecrets() {
+    const { tab, documents, merged } = this.item;
+    if (tab === "history")
+      return (
+        this.openedSecrets || documents.some(({ key, value }) => looksSecret(key, value ?? ""))
+      );
+    if (tab === "documents") {
+      return documents.some(
+        ({ key, value, next }) => next && looksSecret(key, `${value}\n${next.value}`),
+      );
+    }
+    const properties = Object.entries(merged?.properties ?? {});
+    return properties.some(([name, { value }]) => looksSecret(name, textOfValue(value)));
   }
 
   async #create() {
@@ -173,7 +226,7 @@ export class ConfigView extends SplitView {
       "Continue",
       { fields: [{ name: "name", label: "Name", value: "default.yaml", code: true }] },
     );
-    if (answer?.name) go(linkToKey(`${PREFIX}${this.name}/${answer.name}`));
+    if (answer?.name) go(linkTo("keys", { key: keyToUrl(this.prefix + keyFromText(answer.name)) }));
   }
 
   // --- documents -----------------------------------------------------------------------------------
@@ -183,88 +236,59 @@ export class ConfigView extends SplitView {
     if (!documents.length) {
       return h("p", { class: "empty" }, "This application has no documents at the moment.");
     }
-    const titles = ["Document", "State", "Profile", "Changed", "By", "Revision"];
     return [
-      h(
-        "div",
-        { class: "scrolling" },
-        h(
-          "table",
-          { class: "rows documents" },
-          h(
-            "thead",
-            null,
+      table("Documents", documents, ({ key }) => key, [
+        {
+          title: "Document",
+          cell: ({ key, label }) => [
             h(
-              "tr",
-              null,
-              titles.map((title) =>
-                h("th", { scope: "col", class: title === "Revision" ? "number" : null }, title),
-              ),
+              "a",
+              { class: "code", href: linkToKey(key) },
+              inLine(key.slice(key.lastIndexOf("/") + 1)),
             ),
-          ),
-          h(
-            "tbody",
-            null,
-            documents.map((document) => this.#document(document)),
-          ),
-        ),
-      ),
+            label !== DEFAULTS.label && below("label ", inLine(label)),
+          ],
+        },
+        { title: "State", cell: stateOf },
+        { title: "Profile", cell: ({ profile }) => inLine(profile) },
+        { title: "Changed", cell: ({ time }) => ago(time), kind: "short" },
+        { title: "By", cell: ({ author }) => author && inLine(author) },
+        { title: "Revision", cell: ({ revision }) => number(revision), kind: "number" },
+      ]),
       documents.filter((document) => document.next).map((document) => this.#rollout(document)),
     ];
   }
 
-  #document(document) {
-    const { key, profile, label, schema, error } = document;
-    const cell = (title, value, kind = "") =>
-      h("td", { "data-title": title, class: value ? kind : "none" }, value);
-    return h(
-      "tr",
-      { key },
-      h(
-        "th",
-        { scope: "row" },
-        h(
-          "a",
-          { class: "code", href: linkToKey(key) },
-          inLine(key.slice(key.lastIndexOf("/") + 1)),
-        ),
-        label !== DEFAULTS.label && h("small", null, "label ", inLine(label)),
-      ),
-      h(
-        "td",
-        null,
-        error
-          ? [h("span", { class: "badge bad" }, "unreadable"), h("small", null, inLine(error))]
-          : document.next
-            ? h("span", { class: "badge warning" }, "rolling out")
-            : h("span", { class: "badge good" }, "in use"),
-        schema && [
-          " ",
-          h(
-            "a",
-            { class: "badge", href: linkToKey(schema), title: "What does not fit it is refused." },
-            "schema",
-          ),
-        ],
-      ),
-      cell("Profile", inLine(profile)),
-      cell("Changed", ago(document.time)),
-      cell("By", document.author && inLine(document.author)),
-      cell("Revision", number(document.revision), "number"),
-    );
-  }
-
   /** Returns the next version of a document, which some programs have already. */
   #rollout({ key, value, next }) {
-    const writable = mayWrite(key);
+    const writable = mayWrite(keyFromText(key)) && mayWrite(keyFromText(`${key}+next`));
+    const name = h("code", null, inLine(key.slice(key.lastIndexOf("/") + 1)));
     const labels = Object.entries(next.labels).map(([name, wanted]) => `${name}=${wanted}`);
     const button = (label, run, kind = "") =>
-      h("button", { type: "button", class: kind, disabled: !writable, onclick: run }, label);
+      changeButton(writable, { class: kind, onclick: run }, label);
     const send = (wanted) =>
       attempt(async () => {
         await change("POST", `${pathOf(this.name)}/rollout`, { key, ...wanted });
         await this.load();
       });
+    const finish = async () => {
+      const text = [
+        "Every program gets the new version of ",
+        name,
+        " at once, and the rollout ends. The history lets you roll back.",
+      ];
+      if (await ask("Give it to all instances?", text, "Give it to all"))
+        await send({ percent: 100 });
+    };
+    const withdraw = async () => {
+      const text = [
+        "The new version of ",
+        name,
+        " is deleted, and programs that have it return to the current one.",
+      ];
+      if (await ask("Withdraw the new version?", text, "Withdraw it", { danger: true }))
+        await send({ cancel: true });
+    };
     const widen = async () => {
       const answer = await ask(
         "Share of the instances",
@@ -272,7 +296,11 @@ export class ConfigView extends SplitView {
         "Roll out",
         { fields: [{ name: "percent", label: "Percent", value: String(next.percent) }] },
       );
-      if (answer) await send({ percent: Number(answer.percent) });
+      if (!answer) return;
+      const percent = Number(answer.percent.replace("%", "").trim() || NaN);
+      if (percent === 100) await finish();
+      else if (percent >= 0 && percent < 100) await send({ percent });
+      else notify("The share must be a number from 0 to 100.", { failed: true });
     };
     return h(
       "section",
@@ -283,15 +311,15 @@ export class ConfigView extends SplitView {
         `${next.percent} % of the instances`,
         labels.length > 0 && [", and those with ", inLine(labels.join(", ")), ","],
         " have a new version of ",
-        h("code", null, inLine(key.slice(key.lastIndexOf("/") + 1))),
+        name,
       ),
-      showChanges(bytesOf(value), bytesOf(next.value)),
+      showChanges(bytesOf(value), bytesOf(next.value), key),
       h(
         "div",
         { class: "actions" },
         button("Change the share", widen),
-        button("Give it to all", () => send({ percent: 100 }), "primary"),
-        button("Withdraw it", () => send({ cancel: true }), "danger"),
+        button("Give it to all", finish, "primary"),
+        button("Withdraw it", withdraw, "danger"),
       ),
     );
   }
@@ -355,11 +383,7 @@ export class ConfigView extends SplitView {
               "tr",
               { key: name },
               h("th", { scope: "row", class: "code" }, inLine(name)),
-              h(
-                "td",
-                { class: "code" },
-                inLine(typeof value === "string" ? value : JSON.stringify(value)),
-              ),
+              h("td", { class: "code" }, inLine(masked(name, textOfValue(value)))),
               h("td", { class: "quiet" }, inLine(source.replace(/^coordinator:/, ""))),
             ),
           ),
@@ -373,14 +397,14 @@ export class ConfigView extends SplitView {
   #history() {
     const { changes } = this.item;
     if (!changes.length) return h("p", { class: "empty" }, "No earlier versions are kept.");
-    const writable = mayWriteAll(`${PREFIX}${this.name}/`);
+    const writable = mayWriteAll(this.prefix);
     return h(
       "ol",
       { class: "history" },
       changes.map((each, index) => {
         const { revision, time, author, keys } = each;
         const shown = this.opened.get(revision);
-        const names = keys.map(({ key }) => key.slice(PREFIX.length + this.name.length + 1));
+        const names = keys.map(({ key }) => key.split("/").slice(3).join("/"));
         return h(
           "li",
           { key: revision },
@@ -403,19 +427,17 @@ export class ConfigView extends SplitView {
             ),
             index === 0
               ? h("span", { class: "badge" }, "current")
-              : h(
-                  "button",
+              : changeButton(
+                  writable,
                   {
-                    type: "button",
                     class: "small",
-                    disabled: !writable,
                     "aria-label": `Roll back to revision ${revision}`,
                     onclick: () => this.#rollBack(revision, changes[index - 1].revision - 1),
                   },
                   "Roll back",
                 ),
           ),
-          shown,
+          shown?.(),
         );
       }),
     );
@@ -424,16 +446,22 @@ export class ConfigView extends SplitView {
   /** Opens or closes what a revision changed. */
   async #toggle(revision) {
     if (!this.opened.delete(revision)) {
-      this.opened.set(revision, h("p", { class: "empty" }, "Loading …"));
+      this.opened.set(revision, () => h("p", { class: "empty" }, "Loading …"));
       this.draw();
       try {
         const range = { from: revision - 1, to: revision };
         const { differences } = await read(`${pathOf(this.name)}/diff`, range);
-        this.opened.set(revision, showDifferences(differences));
+        this.openedSecrets ||= differences.some(({ key, before, after }) =>
+          [before, after].some((text) => looksSecret(key, text ?? "")),
+        );
+        this.opened.set(
+          revision,
+          shownOnce(() => showDifferences(differences)),
+        );
       } catch (error) {
         const { isGap, message } = /** @type {import("../server/api.js").Failure} */ (error);
         const text = isGap ? "The version before this one is not kept any more." : message;
-        this.opened.set(revision, h("p", { class: "empty" }, text));
+        this.opened.set(revision, () => h("p", { class: "empty" }, text));
       }
     }
     this.draw();
@@ -490,6 +518,24 @@ export class ConfigView extends SplitView {
   }
 }
 
+/** Returns whether programs can read a document, and whether it has a schema. */
+const stateOf = ({ error, next, schema }) => [
+  error
+    ? badge("unreadable", "bad")
+    : next
+      ? badge("rolling out", "warning")
+      : badge("in use", "good"),
+  schema && [
+    " ",
+    h(
+      "a",
+      { class: "badge", href: linkToKey(schema), title: "What does not fit it is refused." },
+      "schema",
+    ),
+  ],
+  error && below(inLine(error)),
+];
+
 /** Returns the changed lines of each document. */
 const showDifferences = (differences) =>
   differences.length
@@ -505,7 +551,7 @@ const showDifferences = (differences) =>
               ? h("span", { class: "badge good" }, "new")
               : after === undefined && h("span", { class: "badge bad" }, "deleted"),
           ),
-          showChanges(bytesOf(before), bytesOf(after)),
+          showChanges(bytesOf(before), bytesOf(after), key),
         ),
       )
     : h("p", { class: "empty" }, "Nothing changed.");

@@ -6,7 +6,7 @@ import { keyFromText, keyFromUrl, keyIn, keyToUrl, textOfKey } from "../lib/keys
 import { counted, inLine, number, showKey, when } from "../lib/text.js";
 import { previewOf } from "../keys/folder_pane.js";
 import { currentRoute, go, linkTo, textOf } from "../routes.js";
-import { readablePrefix } from "../server/account.js";
+import { mayReadSome } from "../server/account.js";
 import { read, urlOf } from "../server/api.js";
 import { Stream } from "../server/stream.js";
 
@@ -16,6 +16,8 @@ const EVENTS_MAX = 1000;
 const BACK = 200;
 const PREVIEW_BYTES = 200;
 const TYPING_MS = 250;
+/** The keys of the cluster itself, many of which change all the time. */
+const SYSTEM = "/system/";
 
 /** @typedef {{revision: number, time?: string, author?: string, change: any, key: string, id: string}} Event */
 
@@ -29,6 +31,8 @@ export class EventsView {
     /** @type {Event[]} the newest first */
     this.events = [];
     this.prefix = /** @type {string | null} */ (null);
+    this.system = false;
+    this.closed = false;
     this.type = "";
     this.text = "";
     this.paused = false;
@@ -40,23 +44,25 @@ export class EventsView {
       { keys: "/", does: "Filter by key", run: () => main.querySelector("input")?.focus() },
       { keys: "p", does: "Pause or continue", run: () => this.#pause() },
     ];
-    this.draw = oncePerFrame(() => this.#draw());
+    this.draw = oncePerFrame(() => this.closed || this.#draw());
   }
 
   /** @param {import("../routes.js").Route} route */
   show({ parameters }) {
     this.type = parameters.type ?? "";
     this.text = textOf(parameters.text).toLowerCase();
-    const asked = parameters.prefix ? keyFromUrl(parameters.prefix) : "";
-    const prefix = asked || readablePrefix();
-    if (prefix !== this.prefix) {
+    const prefix = keyFromUrl(parameters.prefix ?? "");
+    const system = !!parameters.system || prefix.startsWith(SYSTEM.slice(0, -1));
+    if (prefix !== this.prefix || system !== this.system) {
       this.prefix = prefix;
+      this.system = system;
       this.#follow();
     }
     this.draw();
   }
 
   close() {
+    this.closed = true;
     this.stream?.close();
     clearTimeout(this.typing);
   }
@@ -64,6 +70,7 @@ export class EventsView {
   /** Begins with the latest changes, so that there is something to see. */
   async #follow() {
     const { prefix } = this;
+    const attempt = (this.attempt = {});
     this.stream?.close();
     this.events = [];
     this.waiting = [];
@@ -75,17 +82,19 @@ export class EventsView {
     } catch {
       // Without it, the stream begins now.
     }
-    if (prefix !== this.prefix) return;
+    if (attempt !== this.attempt || this.closed) return;
     const url = urlOf("/watch", {
       prefix: keyToUrl(prefix ?? ""),
       value_limit: PREVIEW_BYTES,
       from,
+      readable: 1,
     });
     this.stream = new Stream(
       url,
       ({ kind, data }) => kind === "change" && this.#receive(data),
       (failure) => {
         if (failure.isGap) this.#follow();
+        else if (failure.status === 403) this.failure = "You may read no keys with this prefix.";
         else this.failure = failure.message;
         this.draw();
       },
@@ -96,6 +105,8 @@ export class EventsView {
     const list = this.paused ? this.waiting : this.events;
     for (const change of changes) {
       const key = keyIn(change);
+      // Dropped at once, or they would push out all others.
+      if (!this.system && key.startsWith(SYSTEM)) continue;
       list.unshift({ revision, time, author, change, key, id: `${revision} ${key}` });
     }
     list.length = Math.min(list.length, EVENTS_MAX);
@@ -171,6 +182,25 @@ export class EventsView {
           choose("put", "Written"),
           choose("delete", "Deleted"),
         ),
+        mayReadSome(SYSTEM) &&
+          h(
+            "label",
+            { class: "check" },
+            h("input", {
+              type: "checkbox",
+              checked: this.system,
+              disabled: this.system && !parameters.system,
+              onchange: (event) =>
+                go(
+                  linkTo("events", {
+                    ...currentRoute().parameters,
+                    system: event.target.checked ? "1" : null,
+                  }),
+                  { replace: true },
+                ),
+            }),
+            "System keys",
+          ),
         h(
           "button",
           { type: "button", "aria-pressed": this.paused, onclick: () => this.#pause() },
@@ -181,7 +211,7 @@ export class EventsView {
       this.failure && h("p", { class: "empty" }, this.failure),
       !this.failure &&
         !shown.length &&
-        h("p", { class: "empty" }, "No changes yet. New ones appear here by themselves."),
+        h("p", { class: "empty" }, "No recent changes. New ones appear here by themselves."),
       h(
         "ol",
         { class: "events" },

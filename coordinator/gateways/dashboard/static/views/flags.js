@@ -1,5 +1,12 @@
 /** Feature flags: who gets which value, a rollout to a share of the users, and a switch that turns a flag off. */
 
+import { changeButton, readOnly } from "../controls.js";
+import { sentenceOf, showGroups } from "../flags/groups.js";
+import { FlagList, pathOf, PREFIX } from "../flags/list.js";
+import { confirmDefinition } from "../flags/preview.js";
+import { RuleEditor, textOfRule } from "../flags/rule_editor.js";
+import { isRounded } from "../flags/rules.js";
+import { Trial } from "../flags/trial.js";
 import { showValue } from "../keys/value.js";
 import { toUtf8 } from "../lib/bytes.js";
 import { ask, attempt, notify } from "../lib/dialog.js";
@@ -8,67 +15,41 @@ import { icon } from "../lib/icons.js";
 import { keyFromText, keyToUrl } from "../lib/keys.js";
 import { ago, counted, duration, inLine, number } from "../lib/text.js";
 import { go, linkTo } from "../routes.js";
-import { mayWrite, readableBelow } from "../server/account.js";
+import { mayWrite, mayWriteSome } from "../server/account.js";
 import { change, read } from "../server/api.js";
 import { SplitView } from "./split_view.js";
 
-const PREFIX = "/flags/";
 /** Shares that are offered as buttons. */
 const SHARES = [0, 1, 5, 10, 25, 50, 100];
 
-/** Of a rule that is shown in one line. */
-const RULE_LENGTH = 120;
-
-const pathOf = (name) => `/flags/${encodeURIComponent(name)}`;
 const isOff = (flag) => flag.state === "DISABLED";
 const textOfValue = (value) => (typeof value === "string" ? value : JSON.stringify(value));
-
-/** Returns a rule; a short one in one line. */
-function showRule(rule) {
-  const text = JSON.stringify(rule);
-  return showValue(toUtf8(text), text.length > RULE_LENGTH ? "json" : "text", true, () => {});
-}
 
 export class FlagsView extends SplitView {
   /** @param {HTMLElement} main */
   constructor(main) {
     super(main, { view: "flags", prefix: PREFIX, noun: "flags", opensFirst: true });
+    this.list = new FlagList((flags) => {
+      this.items = flags;
+      this.draw();
+    });
+    this.editor = /** @type {RuleEditor | null} */ (null);
+    this.trial = new Trial(this.draw);
   }
 
-  async readItems() {
-    try {
-      return await this.#readAll();
-    } catch (error) {
-      if (/** @type {import("../server/api.js").Failure} */ (error).status !== 403) throw error;
-      return this.#readNames();
-    }
+  /** @param {import("../routes.js").Route} route */
+  show(route) {
+    if (route.name !== this.name) this.editor = null;
+    super.show(route);
   }
 
-  /** Returns the flags that this user may read, without their states. */
-  async #readNames() {
-    const pages = await Promise.all(
-      readableBelow(PREFIX).map(({ start, end }) =>
-        read("/range", {
-          start: keyToUrl(start),
-          end: end === null ? null : keyToUrl(end),
-          keys_only: 1,
-        }),
-      ),
-    );
-    return pages.flatMap(({ entries }) =>
-      entries.map(({ key }) => ({ name: key.slice(PREFIX.length) })),
-    );
+  update(changes) {
+    this.list.note(changes);
+    super.update(changes);
   }
 
-  async #readAll() {
-    const flags = [];
-    let next;
-    do {
-      const page = await read("/flags", { next });
-      flags.push(...page.flags.map((flag) => ({ ...flag, name: flag.key })));
-      next = page.next;
-    } while (next);
-    return flags;
+  readItems() {
+    return this.list.read();
   }
 
   readItem(name) {
@@ -79,7 +60,11 @@ export class FlagsView extends SplitView {
     if (flag.fault) return { dot: "bad", note: "mistake", title: flag.fault };
     if (!flag.state) return {};
     if (isOff(flag)) return { dot: "", note: "off" };
-    return { dot: "good", note: flag.rollout && `${flag.rollout.percent} %` };
+    // With a rule, the share of the rollout is not that of the users.
+    return {
+      dot: "good",
+      note: flag.targeted ? "rule" : flag.rollout && `${flag.rollout.percent ?? 0} %`,
+    };
   }
 
   summary() {
@@ -91,7 +76,12 @@ export class FlagsView extends SplitView {
   }
 
   creation() {
-    return h("button", { type: "button", onclick: () => this.#create() }, icon("add"), "New flag");
+    return changeButton(
+      mayWriteSome(PREFIX),
+      { onclick: () => this.#create() },
+      icon("add"),
+      "New flag",
+    );
   }
 
   hint() {
@@ -119,13 +109,53 @@ export class FlagsView extends SplitView {
     if (created) go(this.linkTo(answer.name));
   }
 
-  /** Changes some fields of the definition. */
-  #change(fields, text) {
-    return attempt(async () => {
-      await change("PATCH", pathOf(this.name), fields);
-      notify(text);
-      await this.load();
-    });
+  /** Changes some fields of the definition. `revision`: only if the flag is still as it was then. */
+  async #change(name, fields, text, revision = 0) {
+    try {
+      await change(
+        "PATCH",
+        pathOf(name),
+        fields,
+        undefined,
+        revision ? { "If-Match": `"${revision}"` } : {},
+      );
+    } catch (error) {
+      if (/** @type {import("../server/api.js").Failure} */ (error).status !== 412) throw error;
+      throw new Error("The flag has changed meanwhile, so nothing was saved. Look at it again.");
+    }
+    notify(text);
+    await this.load();
+  }
+
+  #editRule() {
+    const close = () => {
+      this.editor = null;
+      this.draw();
+    };
+    const save = async (rule) => {
+      const { key: name, revision, definition } = this.item;
+      const before = definition.targeting ?? null;
+      const overwrites = JSON.stringify(before) !== JSON.stringify(this.editor?.base);
+      const remark = overwrites
+        ? "Somebody has changed the rule meanwhile. This replaces that change."
+        : "";
+      const groups = await confirmDefinition(
+        name,
+        { ...definition, targeting: rule },
+        "Change the rule?",
+        remark,
+      );
+      if (!groups) return;
+      await this.#change(
+        name,
+        { targeting: replacement(before, rule) },
+        "The rule is changed.",
+        revision,
+      );
+      close();
+    };
+    this.editor = new RuleEditor(this.item.definition, { draw: this.draw, save, close });
+    this.draw();
   }
 
   detail() {
@@ -144,6 +174,14 @@ export class FlagsView extends SplitView {
         "div",
         { class: "actions" },
         flag.definition && this.#switch(flag, writable),
+        flag.definition &&
+          !this.editor &&
+          changeButton(
+            writable && !isRounded(flag.definition.targeting),
+            { onclick: () => this.#editRule() },
+            icon("config"),
+            flag.targeted ? "Edit the rule" : "Add a rule",
+          ),
         h("a", { class: "button", href: linkTo("keys", { key }) }, icon("edit"), "Definition"),
         h(
           "a",
@@ -151,7 +189,7 @@ export class FlagsView extends SplitView {
           icon("history"),
           "History",
         ),
-        !writable && h("span", { class: "badge" }, "read only"),
+        !writable && readOnly(),
       ),
       h(
         "dl",
@@ -165,7 +203,7 @@ export class FlagsView extends SplitView {
           ([label, value]) => value && h("div", null, h("dt", null, label), h("dd", null, value)),
         ),
       ),
-      flag.definition && this.#answers(flag, writable),
+      flag.definition && (this.editor?.view() ?? this.#answers(flag, writable)),
     ];
   }
 
@@ -178,15 +216,15 @@ export class FlagsView extends SplitView {
         "Turn off",
         { danger: true },
       );
-      if (answer) await this.#change({ state: "DISABLED" }, `${this.name} is off.`);
+      if (answer)
+        await attempt(() => this.#change(flag.key, { state: "DISABLED" }, `${flag.key} is off.`));
     };
-    const on = () => this.#change({ state: "ENABLED" }, `${this.name} is on again.`);
-    return h(
-      "button",
+    const on = () =>
+      attempt(() => this.#change(flag.key, { state: "ENABLED" }, `${flag.key} is on again.`));
+    return changeButton(
+      writable,
       {
-        type: "button",
         class: isOff(flag) ? "primary" : "danger",
-        disabled: !writable,
         onclick: isOff(flag) ? on : off,
       },
       icon("power"),
@@ -196,38 +234,20 @@ export class FlagsView extends SplitView {
 
   /** Returns who gets which value, in the order in which it is decided. */
   #answers(flag, writable) {
-    const { variants, defaultVariant, targeting, metadata } = flag.definition;
-    const rule = targeting && Object.keys(targeting).length > 0;
-    const value = (name) => [
-      h("b", null, inLine(name)),
-      name in variants && [" ", h("code", null, inLine(textOfValue(variants[name])))],
-    ];
+    const { variants, targeting, metadata } = flag.definition;
     return [
       isOff(flag) &&
         h("p", { class: "alarm" }, icon("warning"), "Turned off: what follows does not apply now."),
-      h(
-        "ol",
-        { class: "answers" },
-        rule &&
-          h(
-            "li",
-            { key: "rule" },
-            h("h2", null, "Users to whom the rule applies"),
-            showRule(targeting),
-          ),
+      h("section", null, h("h2", null, "Who gets what"), showGroups(flag.groups)),
+      this.#rollout(flag, writable),
+      this.trial.view(flag),
+      flag.targeted &&
         h(
-          "li",
-          { key: "rollout" },
-          h("h2", null, rule ? "A share of the others" : "A share of the users"),
-          this.#rollout(flag, writable, value),
+          "section",
+          null,
+          h("h2", null, "Rule"),
+          showValue(toUtf8(textOfRule(targeting)), "text", true, () => {}),
         ),
-        h(
-          "li",
-          { key: "default" },
-          h("h2", null, "Everybody else"),
-          h("p", null, defaultVariant ? value(defaultVariant) : "the default of each program"),
-        ),
-      ),
       flag.type !== "boolean" &&
         h(
           "section",
@@ -290,46 +310,71 @@ export class FlagsView extends SplitView {
     ];
   }
 
-  #rollout(flag, writable, value) {
-    const { rollout, variants, defaultVariant } = flag.definition;
-    const others = Object.keys(variants).filter((name) => name !== defaultVariant);
-    const variant = rollout?.variant ?? others[0];
-    if (!variant) return h("p", { class: "quiet" }, "There is no other variant to roll out.");
+  #rollout(flag, writable) {
+    const { definition, revision, key: name, targeted } = flag;
+    const { rollout, variants, defaultVariant } = definition;
+    const variant =
+      rollout?.variant ?? Object.keys(variants).find((each) => each !== defaultVariant);
+    if (!variant) return null;
     const percent = rollout?.percent ?? 0;
-    const choose = async (share) => {
-      const answer = await ask(
-        `Give ${variant} to ${share} % of the users?`,
-        share > percent
-          ? "Those who have it keep it. It takes effect within milliseconds."
-          : "Some users lose it again, within milliseconds.",
-        "Change",
-      );
-      if (answer) {
-        await this.#change({ rollout: { variant, percent: share } }, `${share} % get ${variant}.`);
-      }
-    };
-    return [
-      h("p", null, `${percent} % get `, value(variant)),
-      h("progress", { max: 100, value: percent, "aria-label": `${percent} % of the users` }),
+    const choose = (share) =>
+      attempt(async () => {
+        const wanted = { variant, percent: share };
+        const title = `Set the rollout of ${variant} to ${share}\u00a0%?`;
+        const remark = targeted
+          ? "The rollout only reaches users to whom the rule gives no variant."
+          : "";
+        const groups = await confirmDefinition(
+          name,
+          { ...definition, rollout: wanted },
+          title,
+          remark,
+        );
+        if (groups)
+          await this.#change(
+            name,
+            { rollout: wanted },
+            isOff(flag) ? "The rollout is changed." : sentenceOf(groups),
+            revision,
+          );
+      });
+    return h(
+      "section",
+      { key: "rollout", class: "plan" },
+      h("h2", null, "Rollout"),
       h(
-        "div",
-        { class: "choice", role: "group", "aria-label": "Share of the users" },
-        SHARES.map((share) =>
-          h(
-            "button",
-            {
-              type: "button",
-              disabled: !writable,
-              "aria-pressed": share === percent,
-              onclick: () => share !== percent && choose(share),
-            },
-            `${share} %`,
+        "p",
+        null,
+        h("b", null, inLine(variant)),
+        ` for ${percent} % of the users`,
+        targeted && " to whom the rule gives no variant",
+      ),
+      writable &&
+        h(
+          "div",
+          { class: "choice", role: "group", "aria-label": "Share of the rollout" },
+          SHARES.map((share) =>
+            changeButton(
+              true,
+              {
+                "aria-pressed": share === percent,
+                onclick: () => share !== percent && choose(share),
+              },
+              `${share} %`,
+            ),
           ),
         ),
-      ),
       rollout && this.#plan(rollout),
-    ];
+    );
   }
+}
+
+/** Returns the JSON Merge Patch that replaces one rule with another. It merges objects, but replaces lists. */
+function replacement(before, rule) {
+  const [[operator, given] = []] = Object.entries(rule ?? {});
+  if (operator === undefined) return null;
+  const removed = Object.fromEntries(Object.keys(before ?? {}).map((name) => [name, null]));
+  return { ...removed, [operator]: Array.isArray(given) ? given : [given] };
 }
 
 /** Returns when a gate ends a rollout. */

@@ -11,8 +11,9 @@ import { folderOf, keyFromUrl, keyIn, keyToUrl } from "../lib/keys.js";
 import { showKey } from "../lib/text.js";
 import { VirtualList } from "../lib/virtual_list.js";
 import { currentRoute, go, linkTo, textOf } from "../routes.js";
-import { mayReadAll, readablePrefix } from "../server/account.js";
+import { mayWriteSome } from "../server/account.js";
 import { urlOf } from "../server/api.js";
+import { hindrance } from "../server/connection.js";
 import { Stream } from "../server/stream.js";
 
 /** How long the user may pause while typing before the search begins. */
@@ -30,7 +31,7 @@ export class KeysView {
   /** @param {HTMLElement} main */
   constructor(main) {
     this.main = main;
-    this.draw = oncePerFrame(() => this.#draw());
+    this.draw = oncePerFrame(() => this.closed || this.#draw());
     this.drawTree = oncePerFrame(() => this.#drawTree());
     this.tree = new Tree(this.drawTree);
     /** @type {ReturnType<Tree["rows"]>} */
@@ -67,8 +68,8 @@ export class KeysView {
       { keys: "n", does: "New key", run: () => this.#create() },
       { keys: "t", does: "Go to the tree", run: () => this.treeElement.focus() },
     ];
-    this.stream = /** @type {Stream | null} */ (null);
-    this.followed = "";
+    this.closed = false;
+    this.stream = this.#follow();
     this.#openTop();
   }
 
@@ -84,13 +85,10 @@ export class KeysView {
     }
   }
 
-  /** Follows all changes, or those around the chosen key if the user may not read all. */
-  #follow(prefix) {
-    if (this.stream && prefix === this.followed) return;
-    this.followed = prefix;
-    this.stream?.close();
-    this.stream = new Stream(
-      urlOf("/watch", { prefix: keyToUrl(prefix), value_limit: 0 }),
+  /** Follows the changes of all keys that the user may read. */
+  #follow() {
+    return new Stream(
+      urlOf("/watch", { value_limit: 0, readable: 1 }),
       ({ kind, data }) => {
         if (kind !== "change") return;
         for (const change of data.changes) {
@@ -104,12 +102,18 @@ export class KeysView {
 
   /** Reads everything again. */
   #begin() {
-    this.stream = null;
+    this.stream = this.#follow();
     this.tree = new Tree(this.drawTree);
     this.#openTop();
     this.pane?.close();
     this.chosen = "?";
     this.show(currentRoute());
+  }
+
+  /** Reads what could not be read while the node did not respond. */
+  load() {
+    this.#openTop();
+    this.pane?.load();
   }
 
   #applyChanges() {
@@ -128,21 +132,16 @@ export class KeysView {
     if (chosen !== this.chosen) {
       this.pane?.close();
       this.chosen = chosen;
-      this.pane = kind ? new PANES[kind](wanted, this.draw) : this.#overview();
+      this.pane = kind ? new PANES[kind](wanted, this.draw) : new FolderPane("", this.draw);
       if (kind) this.#reveal(wanted, kind === "folder");
     }
-    this.#follow(readablePrefix(wanted));
     if (this.pane instanceof KeyPane) this.pane.showHistory(parameters.show === "history");
     this.draw();
   }
 
-  /** Returns what is shown while nothing is chosen. */
-  #overview() {
-    return mayReadAll("") ? new FolderPane("", this.draw) : null;
-  }
-
   close() {
-    this.stream?.close();
+    this.closed = true;
+    this.stream.close();
     this.search?.close();
     this.pane?.close();
     this.list.close();
@@ -170,10 +169,7 @@ export class KeysView {
 
   #type(text) {
     clearTimeout(this.typing);
-    this.typing = setTimeout(
-      () => this.#searchFor(text, this.search?.prefix ?? readablePrefix()),
-      TYPING_MS,
-    );
+    this.typing = setTimeout(() => this.#searchFor(text, this.search?.prefix ?? ""), TYPING_MS);
   }
 
   #searchFor(text, prefix) {
@@ -194,6 +190,7 @@ export class KeysView {
 
   #create() {
     const { pane } = this;
+    if (!mayWriteSome("") || hindrance()) return;
     createKey(pane instanceof FolderPane ? pane.prefix : pane ? folderOf(pane.key) : "");
   }
 
@@ -226,11 +223,7 @@ export class KeysView {
           // It stays part of the page during a search, so that it keeps its place.
           this.treeElement,
         ),
-        h(
-          "section",
-          { class: "detail" },
-          pane ? pane.view() : h("p", { class: "empty" }, "Choose a key to see its value."),
-        ),
+        h("section", { class: "detail" }, pane?.view()),
       ),
     );
     if (!search) this.#drawTree();
@@ -240,7 +233,7 @@ export class KeysView {
   #scope(search) {
     const { pane } = this;
     const folder = pane instanceof FolderPane ? pane.prefix : pane ? folderOf(pane.key) : "";
-    const choices = [...new Set([readablePrefix(folder), search.prefix, folder])];
+    const choices = [...new Set(["", search.prefix, folder])];
     if (choices.length < 2) return null;
     return h(
       "div",

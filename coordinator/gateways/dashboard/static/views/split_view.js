@@ -49,7 +49,7 @@ export class SplitView {
       },
     ];
     this.draw = oncePerFrame(() => this.closed || this.#draw());
-    this.updates = new Updates(() => this.load(), kind);
+    this.updates = new Updates((changes) => this.update(changes), kind);
     // Ages.
     this.ticking = setInterval(this.draw, 10_000);
   }
@@ -117,6 +117,11 @@ export class SplitView {
   /** Returns a link to an item. */
   linkTo(name, parameters = {}) {
     return linkTo(`${this.kind.view}/${encodeURIComponent(name)}`, parameters);
+  }
+
+  /** @param {import("../server/updates.js").Changes} changes */
+  update(changes) {
+    this.load();
   }
 
   async load() {

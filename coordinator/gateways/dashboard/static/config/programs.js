@@ -1,0 +1,106 @@
+/** The running programs of an application, and which version of its configuration each one has. */
+
+import { h } from "../lib/dom.js";
+import { badge, below, table } from "../lib/table.js";
+import { ago, counted, inLine, number } from "../lib/text.js";
+import { mayReadAll } from "../server/account.js";
+import { read } from "../server/api.js";
+import { keyFromText } from "../lib/keys.js";
+
+const ROWS_MAX = 200;
+
+/** @typedef {{programs: any[] | null, faults: any[]}} Reports `programs`: null if the user may not read them */
+
+/** Returns the name of an application as it stands in keys. */
+export const nameInKeys = (name) =>
+  keyFromText(name.replace(/[%/@+\x00-\x1f\x7f]/g, (each) => encodeURIComponent(each)));
+
+/**
+ * Returns what the programs of an application report, as far as the user may read it.
+ *
+ * @param {string} application
+ * @param {boolean} all false: only faults
+ * @returns {Promise<Reports>}
+ */
+export async function readReports(application, all) {
+  const name = nameInKeys(application);
+  const ask = async (kind) =>
+    mayReadAll(`/system/config/${kind}/${name}/`)
+      ? (await read(`/config/${encodeURIComponent(application)}/${kind}`))[kind]
+      : null;
+  const [programs, faults] = await Promise.all([
+    all && mayReadAll(`/config/${name}/`) ? ask("programs") : null,
+    ask("faults"),
+  ]);
+  return { programs, faults: faults ?? [] };
+}
+
+/**
+ * @param {string} application
+ * @param {Reports} reports
+ */
+export function showPrograms(application, { programs, faults }) {
+  if (!programs) {
+    const prefix = h("code", null, inLine(`/system/config/programs/${application}/`));
+    return h(
+      "p",
+      { class: "empty" },
+      "This needs the right to read all documents, and ",
+      prefix,
+      ".",
+    );
+  }
+  if (!programs.length) {
+    return h(
+      "p",
+      { class: "empty" },
+      "No running program reports a version. Those that use ",
+      h("code", null, "client.config"),
+      " in Python do; those of Spring don't.",
+    );
+  }
+  const refusing = new Set(faults.map((fault) => fault.instance));
+  const behind = programs.filter((each) => !each.current);
+  const early = programs.filter((each) => each.next.length).length;
+  // What needs attention comes first.
+  const shown = [...behind, ...programs.filter((each) => each.current)].slice(0, ROWS_MAX);
+  return [
+    h(
+      "p",
+      null,
+      h(
+        "b",
+        null,
+        `${number(programs.length - behind.length)} of ${counted(programs.length, "program")}`,
+      ),
+      " up to date",
+      early > 0 && `, ${number(early)} with the new version of a rollout`,
+    ),
+    table("Programs", shown, (_, index) => index, [
+      {
+        title: "Program",
+        cell: ({ instance, label }) => [
+          inLine(instance),
+          label !== "main" && below("label ", inLine(label)),
+        ],
+      },
+      { title: "State", cell: (program) => stateOf(program, refusing.has(program.instance)) },
+      { title: "Profiles", cell: ({ profiles }) => inLine(profiles.join(", ")) },
+      { title: "Revision", cell: ({ revision }) => number(revision), kind: "number" },
+      { title: "Reported", cell: ({ time }) => ago(time), kind: "short" },
+    ]),
+    programs.length > ROWS_MAX && h("p", { class: "cut" }, `These are the first ${ROWS_MAX}.`),
+  ];
+}
+
+function stateOf({ current, next }, refuses) {
+  const names = next.map((key) => key.slice(key.lastIndexOf("/") + 1));
+  return [
+    current
+      ? badge("up to date", "good")
+      : refuses
+        ? badge("refuses a change", "bad")
+        : badge("behind", "warning"),
+    names.length > 0 && below("new version of ", inLine(names.join(", "))),
+  ];
+}

@@ -1,0 +1,92 @@
+/** The shares of the users that really get each variant, as the node calculates them. */
+
+import { h } from "../lib/dom.js";
+import { inLine } from "../lib/text.js";
+import { describe } from "./rules.js";
+
+/** Characters of a condition that are shown. */
+const CONDITION_LENGTH = 300;
+const COLOURS = 5;
+
+/** @typedef {{when?: any, shares?: {variant: string | null, percent: number}[]}} Group */
+
+/** Returns a share with few digits, but never as all or nobody unless it is. */
+function percentOf(percent) {
+  const rounded = Number(percent.toFixed(2));
+  return `${rounded === 0 || rounded === 100 ? percent : rounded} %`;
+}
+
+const nameOf = (variant) => variant ?? "the default of each program";
+
+export function showCondition(when) {
+  const text = describe(when);
+  return h(
+    "code",
+    null,
+    inLine(text.slice(0, CONDITION_LENGTH)),
+    text.length > CONDITION_LENGTH && " …",
+  );
+}
+
+/**
+ * Returns in one sentence what the users get who meet no condition.
+ *
+ * @param {Group[]} groups
+ */
+export function sentenceOf(groups) {
+  const shares = groups.at(-1)?.shares;
+  if (!shares) return "What users get depends on their attributes.";
+  const parts = shares.map(
+    ({ variant, percent }) => `${percentOf(percent)} get ${nameOf(variant)}`,
+  );
+  return `${groups.length > 1 ? "Of the users who meet no condition, " : ""}${parts.join(", ")}.`;
+}
+
+/** @param {Group[]} groups */
+export function showGroups(groups) {
+  const variants = [
+    ...new Set(groups.flatMap(({ shares = [] }) => shares.map((each) => each.variant))),
+  ].sort();
+  const colour = (variant) => `colour-${variants.indexOf(variant) % COLOURS}`;
+  const title = (when, index) =>
+    when === undefined
+      ? index
+        ? "Everybody else"
+        : "All users"
+      : [index ? "Else, if " : "If ", showCondition(when)];
+  const showShares = (shares) => [
+    h(
+      "div",
+      { class: "bar" },
+      shares.map(({ variant, percent }) =>
+        h("span", { class: colour(variant), style: { "flex-grow": String(percent) } }),
+      ),
+    ),
+    h(
+      "ul",
+      { class: "shares" },
+      shares.map(({ variant, percent }) =>
+        h(
+          "li",
+          null,
+          h("span", { class: `dot ${colour(variant)}` }),
+          h("span", null, `${percentOf(percent)} get `, h("b", null, inLine(nameOf(variant)))),
+        ),
+      ),
+    ),
+  ];
+  return h(
+    "ol",
+    { class: "answers", "aria-label": "Who gets what" },
+    groups.map((group, index) =>
+      h(
+        "li",
+        null,
+        h("p", null, title(group.when, index)),
+        group.shares
+          ? showShares(group.shares)
+          : h("p", { class: "quiet" }, "The rule decides by their attributes."),
+      ),
+    ),
+  );
+}

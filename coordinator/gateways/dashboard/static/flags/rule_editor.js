@@ -1,0 +1,217 @@
+/** Edits the rule of a flag in a form and as JSON, side by side; each follows the other. */
+
+import { changeButton } from "../controls.js";
+import { h } from "../lib/dom.js";
+import { icon } from "../lib/icons.js";
+import { faultIn as faultInJson } from "../lib/json.js";
+import { inLine } from "../lib/text.js";
+import { faultIn, isRounded, rowsOf, ruleOf, TESTS } from "./rules.js";
+
+const newCondition = () => ({ attribute: "", test: "is", value: "" });
+
+/** Returns JSON with a line for each argument of the outermost operator. */
+export function textOfRule(rule) {
+  if (!rule) return "";
+  const [[operator, given] = []] = Object.entries(rule);
+  if (!Array.isArray(given)) return JSON.stringify(rule);
+  const lines = given.map((each) => `  ${JSON.stringify(each)}`).join(",\n");
+  return `{${JSON.stringify(operator)}: [\n${lines}\n]}`;
+}
+
+export class RuleEditor {
+  /**
+   * @param {any} definition
+   * @param {{draw: () => void, save: (rule: any) => Promise<void>, close: () => void}} owner `save` may throw an error
+   */
+  constructor(definition, owner) {
+    this.owner = owner;
+    /** The rule that the user began with. */
+    this.base = definition.targeting ?? null;
+    this.variants = Object.keys(definition.variants);
+    this.suggested =
+      this.variants.find((name) => name !== definition.defaultVariant) ?? this.variants[0];
+    this.text = textOfRule(this.base);
+    /** null: the form can't show the text. */
+    this.rows = rowsOf(this.base);
+    this.fault = "";
+    if (this.rows?.length === 0) this.#change(() => this.#addRow());
+  }
+
+  #addRow() {
+    this.rows?.push({ conditions: [newCondition()], variant: this.suggested });
+  }
+
+  /** Changes the rows, and the text with them. */
+  #change(change) {
+    change();
+    this.text = textOfRule(ruleOf(this.rows ?? []));
+    this.fault = "";
+    this.owner.draw();
+  }
+
+  /** Changes the text, and the rows with it. */
+  #type(text) {
+    this.text = text;
+    this.rows = faultInJson(text.trim() || "null")
+      ? null
+      : rowsOf(JSON.parse(text.trim() || "null"));
+    this.fault = "";
+    this.owner.draw();
+  }
+
+  async #submit(event) {
+    event.preventDefault();
+    try {
+      const rule = JSON.parse(this.text.trim() || "null");
+      if (typeof rule !== "object" || Array.isArray(rule)) throw new Error("A rule is an object.");
+      if (isRounded(rule)) throw new Error("Write numbers of more than 15 digits in quotes.");
+      this.fault = faultIn(this.rows ?? []);
+      if (!this.fault) await this.owner.save(rule);
+    } catch (error) {
+      this.fault = /** @type {Error} */ (error).message;
+    }
+    this.owner.draw();
+  }
+
+  view() {
+    return h(
+      "form",
+      {
+        key: "rule",
+        class: "rule-editor",
+        "aria-label": "Rule",
+        onsubmit: (event) => this.#submit(event),
+        created: (form) =>
+          requestAnimationFrame(() => form.querySelector("input, textarea")?.focus()),
+      },
+      h(
+        "div",
+        { class: "sides" },
+        h("div", { class: "rules" }, this.#form()),
+        h(
+          "label",
+          null,
+          "As JSON",
+          h("textarea", {
+            value: this.text,
+            spellcheck: "false",
+            autocapitalize: "none",
+            oninput: (event) => this.#type(event.target.value),
+          }),
+        ),
+      ),
+      this.fault && h("p", { class: "fault", role: "alert" }, inLine(this.fault)),
+      h(
+        "footer",
+        null,
+        h("button", { type: "button", onclick: this.owner.close }, "Cancel"),
+        changeButton(true, { type: "submit", class: "primary" }, "Review changes"),
+      ),
+    );
+  }
+
+  #form() {
+    const { rows } = this;
+    if (!rows) {
+      const fault = faultInJson(this.text);
+      return h(
+        "p",
+        { class: "quiet" },
+        fault ? `No valid JSON: ${fault}` : "This rule has parts that only the JSON can show.",
+      );
+    }
+    return [
+      rows.map((row, index) => this.#row(row, index)),
+      h(
+        "p",
+        { class: "quiet" },
+        "The first rule that applies decides. The attribute ",
+        h("code", null, "targetingKey"),
+        " is the user's id.",
+      ),
+      h(
+        "button",
+        { type: "button", onclick: () => this.#change(() => this.#addRow()) },
+        icon("add"),
+        "Add a rule",
+      ),
+    ];
+  }
+
+  /** @param {import("./rules.js").Row} row */
+  #row(row, index) {
+    const remove = (place) => {
+      row.conditions.splice(place, 1);
+      if (!row.conditions.length) this.rows?.splice(index, 1);
+    };
+    return h(
+      "fieldset",
+      null,
+      h("legend", null, `Rule ${index + 1}`),
+      row.conditions.map((condition, place) =>
+        h(
+          "div",
+          { class: "condition" },
+          this.#field(condition, "attribute", "Attribute", "email"),
+          this.#choice(condition, "test", "Comparison", Object.keys(TESTS)),
+          !TESTS[condition.test].fixed &&
+            this.#field(
+              condition,
+              "value",
+              "Value",
+              condition.test === "is one of" ? "a, b, c" : "",
+            ),
+          h(
+            "button",
+            {
+              type: "button",
+              class: "plain",
+              "aria-label": "Remove the condition",
+              onclick: () => this.#change(() => remove(place)),
+            },
+            icon("close"),
+          ),
+        ),
+      ),
+      h(
+        "div",
+        { class: "result" },
+        h(
+          "button",
+          {
+            type: "button",
+            class: "link",
+            onclick: () => this.#change(() => row.conditions.push(newCondition())),
+          },
+          "Add a condition",
+        ),
+        h("span", null, "Then give"),
+        this.#choice(row, "variant", "Variant", [...new Set([...this.variants, row.variant])]),
+      ),
+    );
+  }
+
+  #field(object, name, label, placeholder) {
+    return h("input", {
+      class: "code",
+      "aria-label": label,
+      placeholder,
+      value: object[name],
+      spellcheck: "false",
+      autocapitalize: "none",
+      oninput: (event) => this.#change(() => (object[name] = event.target.value)),
+    });
+  }
+
+  #choice(object, name, label, options) {
+    return h(
+      "select",
+      {
+        "aria-label": label,
+        value: object[name],
+        onchange: (event) => this.#change(() => (object[name] = event.target.value)),
+      },
+      options.map((option) => h("option", { value: option }, option)),
+    );
+  }
+}
