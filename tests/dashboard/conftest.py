@@ -30,10 +30,13 @@ OTHER_DOCUMENT = "/livez"
 
 EXPECTED = (
     "the server responded with a status of 4",
+    "the server responded with a status of 503",
+    "net::ERR_CONNECTION_CLOSED",
     "net::ERR_CONNECTION_REFUSED",
     "net::ERR_CONNECTION_RESET",
     "net::ERR_EMPTY_RESPONSE",
     "net::ERR_INCOMPLETE_CHUNKED_ENCODING",
+    "net::ERR_SOCKET_NOT_CONNECTED",
 )
 """Expected messages of the browser about responses that tests cause, also by killing nodes."""
 
