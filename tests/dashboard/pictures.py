@@ -35,6 +35,7 @@ PHONE = {
     "device_scale_factor": 2,
 }
 DESK = {"viewport": {"width": 1200, "height": 700}, "device_scale_factor": 1.5}
+TALL = DESK | {"viewport": {"width": 1200, "height": 740}}
 
 CHECKOUT = {
     "currency": "EUR",
@@ -233,7 +234,7 @@ def main():
         camera.take("key", key, DESK)
         camera.take("history", f"{key}&show=history", DESK, "dark")
         camera.take("config", "config/orders?show=history", DESK)
-        camera.take("flag", "flags/new-checkout", DESK, act=evaluate)
+        camera.take("flag", "flags/new-checkout", TALL, act=evaluate)
         camera.take("channel", "channels/orders.created", DESK, act=listen)
         camera.take("events", "events", DESK)
         camera.take("phone-services", "services/payments", PHONE)
