@@ -21,6 +21,9 @@ STALL_S = 1.0
 
 CROWD_MIN = 100
 """Fewer clients than this may all return at once."""
+ARRIVAL_S = 1.0
+ARRIVING_S = 5.0
+"""If a crowd arrives within `ARRIVAL_S`, others are probably still on their way, so this time counts as overload."""
 SPREAD_MS_PER_CLIENT = 1
 SPREAD_MS_MAX = 5_000
 
@@ -39,7 +42,9 @@ class Load:
         """Returns how many connections wait to be accepted; set by the server."""
         self._overloads: deque[Period] = deque(maxlen=PERIODS_MAX)
         self._ticked_at = self._due_at = math.inf
-        self._stall_ended_at = -math.inf
+        self._stall_ended_at = self._arriving_until = self._counted_at = -math.inf
+        self._counted = 0
+        """The number of clients at `_counted_at`."""
 
     @property
     def spread_ms(self) -> int:
@@ -50,7 +55,13 @@ class Load:
     def tick(self, now: float, next_at: float) -> None:
         """Called by a timer, which is due again at `next_at`."""
         self._note_lag(now)
-        if self._ticked_at < now and self.backlog() >= BACKLOG_MIN:
+        clients = self.connections()
+        if now - self._counted_at >= ARRIVAL_S:
+            self._counted_at, self._counted = now, clients
+        elif clients - self._counted >= CROWD_MIN:
+            self._arriving_until = now + ARRIVING_S
+        behind = now < self._arriving_until or self.backlog() >= BACKLOG_MIN
+        if behind and self._ticked_at < now:
             self._add(self._ticked_at, now)
         self._ticked_at, self._due_at = now, next_at
 

@@ -186,8 +186,10 @@ class KeepAlive:
         self._lose(expired, f"no node confirmed it within its TTL{refusal}")
         if late:
             self._leave_node(now_s)
+        # A node may be slow to take in new clients, but it serves the keep-alives of its own first.
+        arriving = self._stream is None or self._stream is not self._confirmed
         with self._mutex:
-            ids = self._schedule.due(now_s, self._nodes.crowd.spread_s)
+            ids = self._schedule.due(now_s, self._nodes.crowd.spread_s if arriving else 0.0)
         if ids:
             self._send(ids)
         with self._mutex:

@@ -56,6 +56,15 @@ async def test_late_timers_and_waiting_connections_are_overloads() -> None:
     assert measured.overloads(2.5) == [(1.5, 2.0), (2.25, 2.5)]
 
 
+@pytest.mark.parametrize(("each_tick", "overloads"), [(10, []), (100, [(0.0, 6.5)])])
+async def test_the_arrival_of_a_crowd_is_an_overload(each_tick: int, overloads: list) -> None:
+    measured = Load()
+    for tick in range(40):
+        measured.connections = lambda tick=tick: each_tick * min(tick, 5)
+        measured.tick(tick / 4, (tick + 1) / 4)
+    assert measured.overloads(10.0) == overloads
+
+
 @pytest.mark.parametrize(("clients", "spread_ms"), [(99, 0), (3_000, 3_000), (10**6, 5_000)])
 async def test_the_spread_grows_with_the_clients(clients: int, spread_ms: int) -> None:
     measured = Load()
