@@ -49,7 +49,7 @@ class Api:
     def stream(self, method: str, response: type[Any]) -> Any:
         return self.channel.stream_stream(
             f"/coordinator.v1.{method}", **self._serializers(response)
-        )(timeout=30)
+        )(timeout=100)
 
 
 SMALL = Limits(
