@@ -11,6 +11,7 @@ import errno
 import os
 import re
 import shutil
+import sys
 from collections.abc import Sequence
 from dataclasses import dataclass
 from datetime import UTC, datetime
@@ -92,7 +93,7 @@ class BackupFolder:
 
     def _uncache(self) -> None:
         """Makes the next read come from the disk, where the system can."""
-        if hasattr(os, "posix_fadvise"):
+        if sys.platform == "linux":
             with open(self._disk.folder / self._draft, "rb") as file:
                 os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
 
