@@ -147,7 +147,7 @@ PLANTS: Sequence[Plant] = (
 )
 
 
-RARE = {confirm_without_a_quorum: 222}
+RARE = {confirm_without_a_quorum: 237}
 """Seeds that detect a mistake which few others detect, so they are tried first."""
 
 
