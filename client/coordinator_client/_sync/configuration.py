@@ -131,8 +131,8 @@ class Configuration(KeySpace):
             saver,
             validation.wait(keep_wait_s, "keep_wait_s"),
             self._reporter(faults_of(application)),
-            self._reporter(programs_of(application), routine=True) if report_version else None,
             strict,
+            self._reporter(programs_of(application), routine=True) if report_version else None,
         )
 
     def _reporter(self, prefix: str, *, routine: bool = False) -> Reporter:

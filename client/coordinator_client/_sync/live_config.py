@@ -71,8 +71,8 @@ class LiveConfig(io.LoopBound, Generic[SettingsT]):
         saver: ViewSaver | None,
         keep_wait_s: float,
         reporter: Reporter,
-        version_reporter: Reporter | None,
         strict: bool = False,
+        version_reporter: Reporter | None = None,
     ) -> None:
         """`open_watch`: returns a watch of a prefix. `reporter`: for faults."""
         self._request = request
