@@ -9,6 +9,7 @@ import asyncio
 import sys
 import threading
 import time
+from collections import Counter
 from collections.abc import Callable, Iterator
 from types import FrameType
 
@@ -25,6 +26,7 @@ RESTING_SHARE = 0.05
 LOG_PAUSE_S = 10.0
 """After a line in the log, only a stall of twice the length gets another one for this time."""
 FRAMES_MAX = 6
+SAMPLES_MAX = 1_000
 NOT_RUNNING = "the process did not run: look for a lack of processors or memory, a slow disk, or a paused machine"
 
 log = structlog.get_logger()
@@ -42,8 +44,8 @@ class StallMonitor:
         self._period_s = PERIOD_S
         self._due_at = 0.0
         """When the timer is due, by the clock of the thread."""
-        self._sample = (-1, "")
-        """Where the loop was during a stall, and the tick before that."""
+        self._samples: tuple[int, tuple[str, ...]] = (-1, ())
+        """The tick before a stall, and where the loop was seen during it."""
         self._logged_at = self._logged_s = 0.0
 
     def start(self) -> None:
@@ -76,8 +78,9 @@ class StallMonitor:
         self._wait(loop)
 
     def _report(self, delay_s: float, used_s: float) -> None:
-        tick, place = self._sample
-        place = place if tick == self._ticks else "unknown"
+        tick, places = self._samples
+        # Not the last one: the thread often gets its turn just when the loop has finished the work.
+        place = Counter(places).most_common(1)[0][0] if tick == self._ticks else "unknown"
         figures = {"delay_ms": round(1000 * delay_s), "processor_ms": round(1000 * used_s)}
         if used_s > min(delay_s / 2, STALL_S):
             log.warning("the event loop stalled", cause=place, **figures)
@@ -89,7 +92,9 @@ class StallMonitor:
             ticks = self._ticks
             if time.monotonic() > self._due_at + PERIOD_S / 2:
                 places = list(_places(sys._current_frames().get(watched)))
-                self._sample = ticks, " < ".join(places[:FRAMES_MAX])
+                tick, earlier = self._samples
+                earlier = earlier[1 - SAMPLES_MAX :] if tick == ticks else ()
+                self._samples = ticks, (*earlier, " < ".join(places[:FRAMES_MAX]))
 
 
 def _places(frame: FrameType | None) -> Iterator[str]:

@@ -19,8 +19,11 @@ def test_the_log_names_what_held_the_loop(monkeypatch):
 
     def hold_the_loop():
         ends_at = time.thread_time() + stalls.PERIOD_S + 2 * stalls.STALL_S
-        while time.thread_time() < ends_at or "hold_the_loop" not in monitor._sample[1]:
+        # More samples than a busy machine may have added before, and than the one that may follow.
+        wanted = 2 * len(monitor._samples[1]) + 4
+        while time.thread_time() < ends_at or len(monitor._samples[1]) < wanted:
             pass
+        monitor._stopped.set()
 
     async def run():
         monitor.start()
@@ -34,3 +37,11 @@ def test_the_log_names_what_held_the_loop(monkeypatch):
         asyncio.run(run())
     assert measures.loop_stalls >= 1
     assert lines[0]["event"] == "the event loop stalled" and "hold_the_loop" in lines[0]["cause"]
+
+
+def test_a_last_sample_from_after_the_work_does_not_hide_it():
+    monitor = stalls.StallMonitor(Measures())
+    monitor._samples = 0, ("work", "work", "select")
+    with capture_logs() as lines:
+        monitor._report(delay_s=1.0, used_s=1.0)
+    assert lines[0]["cause"] == "work"
