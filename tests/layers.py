@@ -88,7 +88,7 @@ PACKAGES = {
         "coordinator_client.pb coordinator_client._shared.service_rules google.protobuf msgspec structlog",
     ),
     "net.grpc.front": allow(
-        "errors settings.core net.listening net.protobuf net.rpc net.grpc net.encryption net.tls_listener "
+        "errors settings.core net.listening net.protobuf net.rpc net.grpc net.encryption net.acceptor "
         "shares.connections shares.fairness",
         "coordinator_client._shared.http2 google grpc_health prometheus_client structlog",
     ),

@@ -13,11 +13,11 @@ from typing import cast
 from coordinator.access.gate import Gate
 from coordinator.errors import RequestError, listen_error
 from coordinator.gateways.interface import Caller
+from coordinator.net.acceptor import Acceptor
 from coordinator.net.encryption import Encryption
 from coordinator.net.listening import listen
 from coordinator.net.naming import split_address
 from coordinator.net.rpc import CLIENT
-from coordinator.net.tls_listener import TlsListener
 from coordinator.server.callers import Client
 from coordinator.shares.connections import Connections
 
@@ -100,7 +100,7 @@ class TcpPort:
         """The established ones by their users, if clients log in with their connection."""
         self.stopped = False
         self._sockets: list[socket.socket] = []
-        self._servers: list[asyncio.Server | TlsListener] = []
+        self._acceptors: list[Acceptor] = []
 
     def bind(self) -> None:
         """Binds the address. Raises ConfigError."""
@@ -108,17 +108,21 @@ class TcpPort:
 
     async def start(self) -> None:
         """Begins to serve."""
-        loop = asyncio.get_running_loop()
         while self._sockets:
             bound = self._sockets.pop()
             # Accepted connections inherit this.
             bound.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
             for option, value in KEEPALIVE:
                 bound.setsockopt(socket.IPPROTO_TCP, option, value)
-            self._servers.append(
-                await loop.create_server(self._make, sock=bound, backlog=BACKLOG)
-                if self.encryption is None
-                else TlsListener(bound, self._make, self.encryption, self.greeting_s, http2=False)
+            self._acceptors.append(
+                Acceptor(
+                    bound,
+                    self._make,
+                    self.encryption,
+                    self.greeting_s,
+                    http2=False,
+                    refusal=self.endpoint.refusal,
+                )
             )
 
     def _make(self) -> _Connection:
@@ -138,13 +142,11 @@ class TcpPort:
         if self.stopped:
             return
         self.stopped = True
-        servers, self._servers = self._servers, []
-        for server in servers:
-            if isinstance(server, TlsListener):
-                server.stop_accepting()
-        await asyncio.sleep(0)  # See `TlsListener.close`.
-        for server in servers:
-            server.close()
+        for acceptor in self._acceptors:
+            acceptor.stop_accepting()
+        await asyncio.sleep(0)  # See `Acceptor.close`.
+        for acceptor in self._acceptors:
+            acceptor.close()
         while self._sockets:
             self._sockets.pop().close()
         if self.endpoint.drain is not None:
@@ -173,10 +175,10 @@ class _Connection(asyncio.Protocol):
         return self.transport is not None
 
     def register(self) -> bool:
-        """Counts the connection; returns False if there are too many. With TLS, this happens before the handshake."""
+        """Counts the connection, before any handshake; returns False if there are too many."""
         port = self._port
         full = len(port.connections) >= port.endpoint.connections_max + port.endpoint.spare()
-        if self not in port.connections and full and not port.users.make_room():
+        if full and not port.users.make_room():
             return False
         port.connections[self] = None
         return True
@@ -187,9 +189,6 @@ class _Connection(asyncio.Protocol):
         port = self._port
         if port.stopped or (port.encryption and port.encryption.refuses(transport)):
             transport.abort()
-            return
-        if not self.register():
-            self._refuse(transport)
             return
         client = Client(port.gate, transport.get_extra_info, changed=self._await_login)
         self._client, self._peer = client, client.peer

@@ -93,14 +93,7 @@ MUTATIONS = [
     of_front(
         "a-server-that-stops-first-accepts-no-more",
         "server",
-        "state.loop.remove_reader(listening.fileno())",
-        "pass",
-        "server",
-    ),
-    of_front(
-        "a-tls-server-that-stops-first-accepts-no-more",
-        "server",
-        "server.stop_accepting()",
+        "acceptor.stop_accepting()",
         "pass",
         "server",
     ),

@@ -58,7 +58,6 @@ class NewConnection(asyncio.Protocol):
         self._server = server
         self._connected_at = server.loop.time()
         self._received = b""
-        self._registered = False
         self._transport: asyncio.Transport | None = None
 
     @property
@@ -72,27 +71,20 @@ class NewConnection(asyncio.Protocol):
         return self._transport is not None
 
     def register(self) -> bool:
-        """Counts the connection towards the limit; returns False if that is reached.
-
-        With TLS this happens before the handshake, otherwise when the connection is established.
-        """
+        """Counts the connection towards the limit, before any handshake; returns False if that is reached."""
         server, statistics = self._server, self._server.statistics
         statistics.connections_accepted += 1
         full = len(server.connections) >= server.limits.connections_max
-        if server.closed or (full and not server.users.connections.make_room()):
+        if full and not server.users.connections.make_room():
             statistics.connections_refused += 1
             return False
-        self._registered = True
         self._server.add_connection(self)
         return True
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         # uvloop's transports are no subclasses of asyncio's.
         self._transport = transport = cast("asyncio.Transport", transport)
-        if not self._registered and not self.register():
-            transport.abort()
-            return
-        if self._server.refuses(transport):
+        if self._server.closed or self._server.refuses(transport):
             transport.abort()
             return
         self._server.users.connections.opened(self)

@@ -10,6 +10,7 @@ import structlog
 from grpc_health.v1 import health_pb2
 
 from coordinator.errors import listen_error
+from coordinator.net.acceptor import Acceptor
 from coordinator.net.encryption import Encryption
 from coordinator.net.grpc import health, reflection
 from coordinator.net.grpc.common import STOP_EXCESS_S
@@ -19,7 +20,6 @@ from coordinator.net.grpc.front.server_state import Http1Factory, ServerState
 from coordinator.net.grpc.front.users import Users
 from coordinator.net.listening import listen, waiting_connections
 from coordinator.net.rpc import Service
-from coordinator.net.tls_listener import TlsListener
 from coordinator.settings.core import Limits, Timing
 
 BACKLOG = 4096
@@ -67,7 +67,7 @@ class FrontServer:
         )
         self._sockets: list[socket.socket] = []
         self._listening: list[socket.socket] = []
-        self._servers: list[asyncio.Server | TlsListener] = []
+        self._acceptors: list[Acceptor] = []
         self._state: ServerState | None = None
         self._checking: asyncio.TimerHandle | None = None
 
@@ -105,14 +105,10 @@ class FrontServer:
         def make_connection() -> NewConnection:
             return NewConnection(state)
 
-        for bound in self._sockets:
-            if self._encryption is not None:
-                self._servers.append(
-                    TlsListener(bound, make_connection, self._encryption, handshake_timeout_s)
-                )
-            else:
-                server = await loop.create_server(make_connection, sock=bound, backlog=BACKLOG)
-                self._servers.append(server)
+        self._acceptors = [
+            Acceptor(bound, make_connection, self._encryption, handshake_timeout_s)
+            for bound in self._sockets
+        ]
         self._listening, self._sockets = self._sockets, []
         self._check_connections()
 
@@ -176,17 +172,11 @@ class FrontServer:
         state.begin_stopping()
         for connection in list(state.connections):
             connection.shut_down()
-        # A connection that was just accepted begins in the next turn of the event loop. If its listener is closed
-        # before, it stays open without being served. So accept no more, let those begin, and then close.
-        for server in self._servers:
-            if isinstance(server, TlsListener):
-                server.stop_accepting()
-            else:
-                for listening in server.sockets:
-                    state.loop.remove_reader(listening.fileno())
-        await asyncio.sleep(0)
-        for server in self._servers:
-            server.close()
+        for acceptor in self._acceptors:
+            acceptor.stop_accepting()
+        await asyncio.sleep(0)  # See `Acceptor.close`.
+        for acceptor in self._acceptors:
+            acceptor.close()
         await state.drain(ends_at - (1 - GOAWAY_SHARE) * grace_s, ends_at)
         if not await state.end_calls(ends_at + STOP_EXCESS_S):
             # Some methods ignore their cancellation. Nothing acknowledged depends on them.

@@ -3,14 +3,16 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import errno
 import socket
 import struct
 from typing import Any
 
 import pytest
+import uvloop
 
-from coordinator.net import tls_listener
+from coordinator.net import acceptor
 from coordinator.net.encryption import Encryption
 from coordinator.net.grpc.front import server
 from coordinator.settings.core import Limits, Timing
@@ -26,6 +28,21 @@ ECHO = "/test.Service/Echo"
 @pytest.fixture(scope="module")
 def authority(tmp_path_factory: pytest.TempPathFactory) -> Authority:
     return Authority(tmp_path_factory.mktemp("certificates"))
+
+
+def test_a_busy_node_accepts_a_crowd_in_few_turns() -> None:
+    async def turns_for(count: int) -> int:
+        async with serving() as (front, _, port):
+            with contextlib.ExitStack() as stack:
+                for _ in range(count):
+                    stack.enter_context(socket.create_connection(("127.0.0.1", port)))
+                turns = 0
+                while front.statistics.connections_open < count:
+                    turns += 1
+                    await asyncio.sleep(0)
+                return turns
+
+    assert uvloop.run(turns_for(100)) < 20
 
 
 async def test_handshakes_count_as_connections(authority: Authority) -> None:
@@ -122,7 +139,7 @@ async def test_the_listener_continues_after_a_lack_of_file_descriptors(
                 raise error
             return super().accept()
 
-    monkeypatch.setattr(tls_listener, "RETRY_S", 0.01)
+    monkeypatch.setattr(acceptor, "RETRY_S", 0.01)
     monkeypatch.setattr(socket, "socket", Short)
     encryption = Encryption(*authority.issue("localhost"))
     async with serving(encryption=encryption) as (_, _, port):

@@ -1,9 +1,11 @@
-"""Accepts TLS connections, and counts them from the moment they are accepted."""
+"""Accepts connections, and counts them from the moment they are accepted."""
 
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import socket
+import ssl
 from collections.abc import Callable
 from typing import Protocol, cast
 
@@ -11,8 +13,8 @@ import structlog
 
 from coordinator.net.encryption import Encryption
 
-ACCEPTED_PER_TURN = 64
-"""How many connections are accepted in one turn of the event loop."""
+ACCEPTED_PER_TURN = 16
+"""How many connections are accepted in one turn of the event loop. Each brings about a millisecond of work."""
 TLS_HANDSHAKE = b"\x16"
 """The first byte of a TLS connection (RFC 8446, section 5.1)."""
 RETRY_S = 0.1
@@ -36,26 +38,30 @@ class Accepted(Protocol):
     def connection_lost(self, exc: Exception | None) -> None: ...
 
 
-class TlsListener:
+class Acceptor:
     """Accepts connections and does their TLS handshakes.
 
-    asyncio's own servers report a connection only after its handshake, so a client could open any number of them.
+    asyncio's own servers report a connection only after its handshake, so a client could open any number of them. Those
+    of uvloop accept only one in each turn of the event loop. On a busy node, clients would then give up while they wait
+    in the queue, and their next attempts would make it longer.
     """
 
     def __init__(
         self,
         bound: socket.socket,
         make_connection: Callable[[], Accepted],
-        encryption: Encryption,
+        encryption: Encryption | None,
         timeout_s: float,
         *,
         http2: bool = True,
+        refusal: bytes = b"",
     ) -> None:
         """`bound`: a listening socket, which is closed with this object; `timeout_s`: for each handshake.
 
-        `http2`: offer HTTP/2 in the handshake.
+        `http2`: offer HTTP/2 in the handshake. `refusal`: sent to clients beyond the limit, if there is no TLS.
         """
         self._http2 = http2
+        self._refusal = refusal if encryption is None else b""
         self._loop = asyncio.get_running_loop()
         self._socket = bound
         self._make_connection = make_connection
@@ -80,25 +86,24 @@ class TlsListener:
                 self._loop.remove_reader(self._socket)
                 self._retry = self._loop.call_later(RETRY_S, self._listen)
                 return
+            accepted.setblocking(False)
             connection = self._make_connection()
             if not connection.register():
-                accepted.close()
+                with accepted, contextlib.suppress(OSError):
+                    accepted.send(self._refusal)
                 continue
-            task = self._loop.create_task(self._encrypt(accepted, connection))
+            task = self._loop.create_task(self._establish(accepted, connection))
             self._tasks.add(task)
             task.add_done_callback(self._tasks.discard)
 
-    async def _encrypt(self, accepted: socket.socket, connection: Accepted) -> None:
-        accepted.setblocking(False)
+    async def _establish(self, accepted: socket.socket, connection: Accepted) -> None:
         try:
-            encryption = self._encryption
-            uses_tls = encryption.required or await self._begins_tls(accepted)
-            context = encryption.context if self._http2 else encryption.context_without_http2
+            context = await self._context_for(accepted)
             await self._loop.connect_accepted_socket(
                 lambda: cast("asyncio.Protocol", connection),
                 accepted,
-                ssl=context if uses_tls else None,
-                ssl_handshake_timeout=self._timeout_s if uses_tls else None,
+                ssl=context,
+                ssl_handshake_timeout=None if context is None else self._timeout_s,
             )
         except OSError:
             # The client does not speak TLS, has no valid certificate, is too slow, or has disconnected.
@@ -106,6 +111,13 @@ class TlsListener:
         finally:
             if not connection.connected:
                 connection.connection_lost(None)
+
+    async def _context_for(self, accepted: socket.socket) -> ssl.SSLContext | None:
+        """Returns None for a connection without TLS."""
+        encryption = self._encryption
+        if encryption is None or not (encryption.required or await self._begins_tls(accepted)):
+            return None
+        return encryption.context if self._http2 else encryption.context_without_http2
 
     async def _begins_tls(self, accepted: socket.socket) -> bool:
         """Returns whether the client starts a TLS handshake. If it is silent, closes the socket and raises OSError."""
@@ -134,5 +146,6 @@ class TlsListener:
         The handshake of a connection that was just accepted has not begun, and could not clean up if it was cancelled.
         """
         self._socket.close()
-        for task in self._tasks:
-            task.cancel()
+        if self._encryption is not None:
+            for task in self._tasks:
+                task.cancel()
