@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import math
+from bisect import bisect_right
 from collections import deque
 from collections.abc import Callable, Iterable
 
@@ -93,19 +94,22 @@ class Overloads:
     """The recent time in which at least one member was overloaded."""
 
     def __init__(self, periods: Iterable[Period], now: float) -> None:
-        self._periods: list[Period] = []
-        """Without overlaps, the oldest first."""
+        self._starts: list[float] = []
+        self._ends: list[float] = []
+        """Of periods without overlaps, the oldest first."""
+        self._totals = [0.0]
+        """The length of all periods before each one, and of all."""
         covered_until = now - WINDOW_S
         for start, end in sorted(periods):
             if end > covered_until:
-                self._periods.append((max(start, covered_until), end))
+                self._starts.append(max(start, covered_until))
+                self._ends.append(end)
+                self._totals.append(self._totals[-1] + end - self._starts[-1])
                 covered_until = end
 
     def since(self, moment: float) -> float:
-        """Returns how many seconds of it came after a moment."""
-        total = 0.0
-        for start, end in reversed(self._periods):
-            if end <= moment:
-                break
-            total += end - max(start, moment)
-        return total
+        """Returns how many seconds of it came after a moment. The leader asks this for each session that is due."""
+        first = bisect_right(self._ends, moment)
+        if first == len(self._ends):
+            return 0.0
+        return self._totals[-1] - self._totals[first] - max(moment - self._starts[first], 0.0)

@@ -196,9 +196,21 @@ class SessionExpirer:
 
     def _check_soon(self) -> None:
         now, period_s = self._loop.time(), self._timing.session_check_ms / 1000
-        if self._timer is None and self._heap and self._heap[0][0] < now + period_s:
+        if self._timer is None and self._any_due_before(now + period_s):
             at = max(self._heap[0][0], now + CHECK_PAUSE_S)
             self._timer = self._loop.call_at(at, self._check_again)
+
+    def _any_due_before(self, moment: float) -> bool:
+        """Returns whether a session may end before a moment. Moves renewed ones back, so that they need no timer."""
+        while self._heap and self._heap[0][0] < moment:
+            queued, session_id = self._heap[0]
+            valid = self._queued.get(session_id) == queued and session_id not in self._ending
+            if valid and self._end_of(session_id) <= queued:
+                return True
+            heapq.heappop(self._heap)
+            if valid:
+                self._push(session_id)
+        return False
 
     def _check_again(self) -> None:
         self._timer = None

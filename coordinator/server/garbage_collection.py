@@ -12,7 +12,7 @@ import gc
 
 KEYS_MIN = 50_000
 """With a smaller state, collections take too little time to matter."""
-NEW_WATCHES_MIN = 2_000
+NEW_WATCHES_MIN = 500
 """The number of new watches after which objects are frozen again."""
 
 

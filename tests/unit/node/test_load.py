@@ -6,6 +6,8 @@ import asyncio
 from collections.abc import AsyncIterator
 
 import pytest
+from hypothesis import given
+from hypothesis import strategies as st
 
 from coordinator.node import load, pacer, roll_call
 from coordinator.node.load import Load, Overloads
@@ -41,6 +43,14 @@ async def lifetime_s(bus: Bus, session: int) -> float:
 def test_overlapping_overloads_count_once_and_old_ones_not_at_all() -> None:
     overloads = Overloads([(95, 97), (10, 41), (90, 96), (91, 92)], 100)
     assert [overloads.since(moment) for moment in (0, 50, 94, 97)] == [8, 7, 3, 0]
+
+
+@given(st.lists(st.tuples(st.integers(0, 99), st.integers(1, 9))), st.integers(0, 110))
+def test_overloads_are_the_seconds_that_any_period_covers(lengths: list, moment: int) -> None:
+    periods = [(start, min(start + length, 100)) for start, length in lengths]
+    covered = {second for start, end in periods for second in range(start, end)}
+    expected = sum(second >= max(moment, 100 - load.WINDOW_S) for second in covered)
+    assert Overloads(periods, 100).since(moment) == expected
 
 
 async def test_late_timers_and_waiting_connections_are_overloads() -> None:
