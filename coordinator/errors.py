@@ -84,6 +84,11 @@ class MemberRemoved(FatalError):
         )
 
 
+REPLACEMENT_STEPS = (
+    "`coordctl member replace` it, empty its data folder, and start it with --rejoin"
+)
+
+
 class FolderReplaced(FatalError):
     """Other members know this member with another data folder."""
 
@@ -91,7 +96,7 @@ class FolderReplaced(FatalError):
         super().__init__(
             "this member ran with another data folder before, and without that one it has forgotten its votes and the "
             "entries that it acknowledged. Start it with the earlier folder. If that is lost, replace this member: "
-            "`coordctl member remove` it, empty its data folder, `coordctl member add` it and start it with --join"
+            + REPLACEMENT_STEPS
         )
 
 

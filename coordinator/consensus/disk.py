@@ -12,10 +12,11 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Protocol
 
+from coordinator.errors import REPLACEMENT_STEPS
+
 WAY_OUT = (
-    "Replace this member; it receives its data from the others: `coordctl member remove` it, empty its data "
-    "folder, `coordctl member add` it and start it with --join. Don't use an older copy of the folder, or an empty "
-    "one with the old id: votes and writes that this member acknowledged would be missing"
+    f"Replace this member; it receives its data from the others: {REPLACEMENT_STEPS}. Don't use an older copy of the "
+    "folder, or an empty one with the old id: votes and writes that this member acknowledged would be missing"
 )
 """Ends the message about damaged data: how to replace the member."""
 

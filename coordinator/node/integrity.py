@@ -13,7 +13,7 @@ from collections.abc import Callable
 import structlog
 
 from coordinator.consensus.interface import Consensus, Role
-from coordinator.errors import FatalError
+from coordinator.errors import REPLACEMENT_STEPS, FatalError
 from coordinator.node.interface import Alarm, AlarmKind
 from coordinator.node.internal_proposer import InternalProposer, Offer
 from coordinator.node.messages import DigestReport, encode_message
@@ -28,10 +28,7 @@ GRACE_S = 5.0
 """How long a member waits for more reports before it reports a disagreement."""
 SKIPPED_MAX = 10
 """Periods without a comparison while the state of the leader does not change. That of another member may."""
-REPAIR_STEPS = (
-    "It must not serve its data: remove it from the cluster (coordctl member remove), empty its data folder, "
-    "add it again and start it with --join; see docs/operate/members.md"
-)
+REPAIR_STEPS = f"It must not serve its data: {REPLACEMENT_STEPS}; see docs/operate/members.md"
 
 log = structlog.get_logger()
 

@@ -86,8 +86,8 @@ def test_a_newer_format_is_named() -> None:
 def test_the_error_for_damage_names_the_place_and_the_remedy() -> None:
     message = str(damage("journal-1", 17, "it is odd"))
     assert "journal-1 is damaged at byte 17: it is odd" in message
-    assert "coordctl member remove" in message
-    assert "--join" in message
+    assert "coordctl member replace" in message
+    assert "--rejoin" in message
 
 
 def test_the_search_for_frames_after_a_torn_one_is_quick_for_any_content() -> None:

@@ -101,7 +101,7 @@ async def test_a_member_that_differs_from_a_majority_stops(own_first: bool) -> N
         assert not observer.failures
         observer.own(7)
     (failure,) = observer.failures
-    assert "index 7" in str(failure) and "member remove" in str(failure)
+    assert "index 7" in str(failure) and "member replace" in str(failure)
 
 
 async def test_a_diverged_peer_raises_an_alarm_until_it_agrees_or_leaves() -> None:

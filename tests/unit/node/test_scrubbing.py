@@ -63,7 +63,7 @@ async def test_a_member_with_damaged_memory_stops() -> None:
         damage(bus.nodes[1].state, b"/3")
         await until(lambda: bus.members[1].failure is not None)
         assert "keys" in str(bus.members[1].failure)
-        assert "coordctl member remove" in str(bus.members[1].failure)
+        assert "coordctl member replace" in str(bus.members[1].failure)
         await bus.nodes[0].propose(Write(Put(b"/9", b"v")), loop.time() + 5)
         assert bus.members[0].failure is None and bus.members[2].failure is None
 
