@@ -16,7 +16,7 @@ from coordinator.catalog.instances import ROOT, ROOT_END, Instance
 from coordinator.catalog.service_settings import ServiceSettings
 from coordinator.catalog.subscriptions import EVERY, Subscription, Subscriptions
 from coordinator.errors import RequestError, Status
-from coordinator.node.feed import Follower, Reload, follow_prefix
+from coordinator.node.feed import Follower, Reload, catch_up, follow_prefix
 from coordinator.node.interface import Node
 from coordinator.node.watches import (
     MatchedBatch,
@@ -162,20 +162,10 @@ class Catalog:
 
     async def run(self) -> None:
         """Keeps the catalog current until it is cancelled."""
-        while not await self._catch_up():
+        while not await catch_up(self._node):
             await asyncio.sleep(RETRY_S)
         with follow_prefix(self._node, Selector(ROOT, ROOT_END), snapshot=True) as self._follower:
             await self._follow(self._follower)
-
-    async def _catch_up(self) -> bool:
-        """Waits until the node has applied all that is committed now; returns False if there was no quorum in time."""
-        timeout_s = self._node.timing.request_timeout_ms_default / 1000
-        deadline = asyncio.get_running_loop().time() + timeout_s
-        try:
-            await self._node.read(local=False, min_revision=0, deadline=deadline)
-        except RequestError:
-            return False
-        return True
 
     async def _follow(self, follower: Follower) -> None:
         """Reads a snapshot and applies all later events; begins again if events were lost."""

@@ -188,3 +188,13 @@ def compacted(revision: int) -> RequestError:
     """Returns the error for history that is gone."""
     message = f"history up to revision {revision} is compacted: read the keys again"
     return error_of(Failure(Code.COMPACTED, message, revision))
+
+
+async def catch_up(node: Node) -> bool:
+    """Waits until a member has applied all that is committed now; returns False if there was no quorum in time."""
+    deadline = asyncio.get_running_loop().time() + node.timing.request_timeout_ms_default / 1000
+    try:
+        await node.read(local=False, min_revision=0, deadline=deadline)
+    except RequestError:
+        return False
+    return True

@@ -34,8 +34,8 @@ MUTATIONS = [
     of_backups(
         "a-backup-is-current",
         "schedule",
-        "if not await self._is_current():",
-        "if not await self._is_current() and False:",
+        "if not await catch_up(self._node):",
+        "if not await catch_up(self._node) and False:",
         "schedule",
     ),
     Mutation(

@@ -139,12 +139,12 @@ MUTATIONS = [
         "if False:",
         "guard",
     ),
-    of_services(
+    Mutation(
         "a-catalog-waits-until-the-node-has-caught-up",
-        "catalog/catalog",
-        "await self._node.read(local=False,",
-        "await self._node.read(local=True,",
-        "catalog",
+        "coordinator/node/feed.py",
+        "await node.read(local=False,",
+        "await node.read(local=True,",
+        "tests/unit/catalog/test_catalog.py",
     ),
     of_services(
         "a-catalog-that-missed-events-starts-again",

@@ -17,6 +17,7 @@ from coordinator.features.backups.folder import Backup, BackupFolder, surplus
 from coordinator.features.backups.settings import BackupSettings
 from coordinator.gateways.interface import Host
 from coordinator.metrics.measures import BackupStatus
+from coordinator.node.feed import catch_up
 from coordinator.settings.core import MIB
 from coordinator.state.model import SYSTEM
 
@@ -108,7 +109,8 @@ class Schedule:
         if backups and (wait_s := self._due_s(status.newest_s) - time.time()) > 0:
             return min(wait_s, LOOK_S)
         taken_s = time.time()
-        if not await self._is_current():
+        # A member that is cut off must not pass old data off as a new backup.
+        if not await catch_up(self._node):
             return PAUSE_S_MIN
         backup = await self._write(folder, taken_s)
         status.newest_s = backup.taken_s
@@ -122,16 +124,6 @@ class Schedule:
         name = self._node.member.name
         names = sorted({name, *(member.peer.name for member in self._node.members())})
         return next_slot_s(newest_s, self._interval_s, names.index(name), len(names))
-
-    async def _is_current(self) -> bool:
-        """Waits for all acknowledged writes. A member that is cut off must not pass old data off as a new backup."""
-        timeout_s = self._node.timing.request_timeout_ms_default / 1000
-        deadline = asyncio.get_running_loop().time() + timeout_s
-        try:
-            await self._node.read(local=False, min_revision=0, deadline=deadline)
-        except RequestError:
-            return False
-        return True
 
     async def _write(self, folder: BackupFolder, taken_s: float) -> Backup:
         try:
