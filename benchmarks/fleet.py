@@ -25,6 +25,7 @@ from collections.abc import AsyncIterator, Awaitable
 from multiprocessing.connection import Connection
 from pathlib import Path
 from typing import Any
+from unittest.mock import patch
 
 sys.path.insert(0, str(Path(__file__).resolve().parent.parent))
 
@@ -36,6 +37,8 @@ from benchmarks.comparison.usage import cpu_s, resident_mib
 from coordinator.gateways.etcd.pb import mvcc_pb2
 
 PROCESSES = 2
+HUGE_PAGES = {"PYTHONMALLOC": "malloc", "GLIBC_TUNABLES": "glibc.malloc.hugetlb=1"}
+"""For the programs: thousands in one heap cause misses of the TLB that real programs don't have."""
 SETTLE_S = 14.0
 """After this time, programs have closed what they only needed to start."""
 REST_S = 10.0
@@ -44,6 +47,8 @@ FAULT_S = 1.5 * TTL_S
 SPREAD_S = 45.0
 """How long programs take to go back to a node that has returned."""
 CHANGE_S_MAX = 30.0
+START_S_MAX, STEP_S_MAX = 600.0, 120.0
+"""A system that needs longer to start the programs, or for a measurement, is too much for the machine."""
 CRASHES = 3
 CRASH_S_MAX = {1.0: 1.2, 0.25: 0.5}
 """By disconnect grace: the time after which a crashed program must be gone."""
@@ -59,7 +64,8 @@ class Process:
         self._pipe: Connection
         self._pipe, other = context.Pipe()
         self._process = context.Process(target=serve, args=(fleet, other), daemon=True)
-        self._process.start()
+        with patch.dict(os.environ, HUGE_PAGES):
+            self._process.start()
         other.close()
         assert self._process.pid is not None
         self.pid = self._process.pid
@@ -107,14 +113,13 @@ class Study:
         """Starts the programs, and measures their cost at rest."""
         count = self._fleet.count
         before_mib, began = self._memory_mib(), time.monotonic()
-        await asyncio.gather(
-            *(
-                each.call("start", range(at, count, PROCESSES))
-                for at, each in enumerate(self._processes)
-            )
-        )
+        starts = [
+            each.call("start", range(at, count, PROCESSES))
+            for at, each in enumerate(self._processes)
+        ]
+        await asyncio.wait_for(asyncio.gather(*starts), START_S_MAX)
         self._report(f"{count} programs start (s)", round(time.monotonic() - began, 1))
-        await self._observer.watch(["/services/"], self._note)
+        await asyncio.wait_for(self._observer.watch(["/services/"], self._note), STEP_S_MAX)
         await asyncio.sleep(SETTLE_S)
         groups = {
             "nodes": self._system.processes,
@@ -138,7 +143,8 @@ class Study:
         """Measures the time until all programs have seen a new instance."""
         self._changes += 1
         began = time.monotonic()
-        await self._observer.put([f"/services/{SHARED}/instances/c{self._changes}"])
+        key = f"/services/{SHARED}/instances/c{self._changes}"
+        await asyncio.wait_for(self._observer.put([key]), STEP_S_MAX)
         last = max(await self._all("last_to_see", CHANGE_S_MAX))
         self._report(f"all see a change {when} (s)", round(last - began, 2))
 
@@ -148,22 +154,27 @@ class Study:
         for number in range(
             self._fleet.count, self._fleet.count + (1 if self._fleet.system == "etcd" else CRASHES)
         ):
-            process = Process(self._fleet)
-            await process.call("start", range(number, number + 1))
-            await asyncio.sleep(0.5)
-            process.kill()
-            began, id = time.monotonic(), b"i%d" % number
-            while id not in self._removed_at:  # the time is taken elsewhere
-                await asyncio.sleep(0.1)
-            times_s.append(self._removed_at.pop(id) - began)
+            times_s.append(await asyncio.wait_for(self._time_crash(number), STEP_S_MAX))
         self._report("a crashed program is gone after (s)", round(statistics.median(times_s), 2))
         self.missed |= statistics.median(times_s) > CRASH_S_MAX.get(self._fleet.grace_s, TTL_S)
+
+    async def _time_crash(self, number: int) -> float:
+        process = Process(self._fleet)
+        try:
+            await process.call("start", range(number, number + 1))
+            await asyncio.sleep(0.5)
+        finally:
+            process.kill()
+        began, id = time.monotonic(), b"i%d" % number
+        while id not in self._removed_at:  # the time is taken elsewhere
+            await asyncio.sleep(0.1)
+        return self._removed_at.pop(id) - began
 
     async def count_removals(
         self, when: str, fault: Awaitable[object], seconds: float = FAULT_S
     ) -> None:
         """Causes a fault, and reports how many instances were removed since the last report."""
-        await fault
+        await asyncio.wait_for(fault, STEP_S_MAX)
         await asyncio.sleep(seconds)
         # This also shows that the observer has caught up.
         await self.change(f"after {when}")
@@ -237,11 +248,15 @@ async def main(options: argparse.Namespace) -> bool:
             return study.missed
     missed = False
     for name in options.systems.split(","):
-        async with study_of(name, options.programs, options.grace) as study:
-            await study.change("at rest")
-            await study.crash()
-            await study.faults(options.spread)
-            missed |= study.missed and name != "etcd"
+        try:
+            async with study_of(name, options.programs, options.grace) as study:
+                await study.change("at rest")
+                await study.crash()
+                await study.faults(options.spread)
+                missed |= study.missed and name != "etcd"
+        except TimeoutError:
+            print(f"{name:12} does not keep up on this machine; try fewer --programs", flush=True)
+            missed |= name != "etcd"
     return missed
 
 

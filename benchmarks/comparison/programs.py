@@ -2,7 +2,8 @@
 
 Each program has a client of its own, registers an instance, and follows three services. Programs for Coordinator use
 its client library. Those for etcd do the same with a lease, two keys and four watches (a registration watches its own
-key), on the library's HTTP/2 transport. They go to a random other member at once when theirs fails.
+key), on the library's HTTP/2 transport. They go to a random other member at once when their connection fails, or
+when a keep-alive has no answer within the TTL.
 """
 
 from __future__ import annotations
@@ -29,8 +30,8 @@ from coordinator_client._transport.failures import Backoff, CallFailed
 from coordinator_client._transport.link_async import Link
 
 TTL_S = 10
-ANSWER_S = 2.0
-"""How long a program waits for etcd's answer to a keep-alive; as in the client library."""
+CONNECT_S = 20.0
+"""How long a program waits for a connection to etcd; gRPC's default."""
 CALL_S = 10.0
 STARTING_MAX = 16
 """Programs of one process that start at the same time."""
@@ -74,6 +75,7 @@ class EtcdProgram:
         self._links = [
             Link(each, transport="http2") for each in random.sample(endpoints, len(endpoints))
         ]
+        self._links[0].allow(CONNECT_S)
         self._tasks: list[asyncio.Task[None]] = []
 
     def _spawn(self, work: Coroutine[Any, Any, None]) -> None:
@@ -82,6 +84,8 @@ class EtcdProgram:
     async def _leave(self, link: Link, backoff: Backoff) -> None:
         if link is self._links[0]:
             self._links.append(self._links.pop(0))
+            link.rest(disconnect=True)
+            self._links[0].allow(CONNECT_S)
         await asyncio.sleep(backoff.next_s())
 
     async def _call(self, method: Method[Request, Reply], request: Request) -> Reply:
@@ -128,7 +132,7 @@ class EtcdProgram:
             with contextlib.suppress(CallFailed, TimeoutError):
                 while True:
                     stream.send(lease_pb2.LeaseKeepAliveRequest(ID=lease))
-                    if (await stream.next(ANSWER_S)).TTL <= 0:
+                    if (await stream.next(TTL_S)).TTL <= 0:
                         stream.cancel()
                         return
                     backoff = Backoff(len(self._links))
@@ -273,6 +277,7 @@ def serve(fleet: Fleet, study: Connection) -> None:
                 study.send(await getattr(programs, name)(*arguments))
         os._exit(0)
 
+    os.setsid()  # For the same share of the processors as a node; see `Spawned`.
     logging.disable(logging.WARNING)
     gc.disable()  # Real programs don't share a heap, so they don't share its pauses.
     uvloop.run(run())

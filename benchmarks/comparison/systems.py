@@ -186,7 +186,10 @@ class Spawned:
     def _spawn(self, command: list[str]) -> subprocess.Popen[bytes]:
         self._folder.mkdir(parents=True, exist_ok=True)
         with (self._folder / "servers.log").open("ab") as log:
-            return subprocess.Popen(command, stdout=log, stderr=subprocess.STDOUT)
+            # Linux shares the processors among sessions, and each node of Coordinator has one of its own.
+            return subprocess.Popen(
+                command, stdout=log, stderr=subprocess.STDOUT, start_new_session=True
+            )
 
     def _start(self, commands: list[list[str]]) -> None:
         self._commands = commands
