@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import atexit
 import contextlib
 import fcntl
 import itertools
@@ -20,6 +21,12 @@ from coordinator.tools.localcluster.layout import PORTS_PER_NODE
 PORTS = range(15_000, 26_000)
 """`coordinator_client.testing` uses those above."""
 BLOCK = 250
+
+_refusing = socket.socket()
+_refusing.bind(("127.0.0.1", 0))
+atexit.register(_refusing.close)
+NOWHERE = f"127.0.0.1:{_refusing.getsockname()[1]}"
+"""An address that refuses connections. This process holds the port, so no other program can listen there."""
 
 
 def find_base_port(count: int) -> int:

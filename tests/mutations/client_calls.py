@@ -6,6 +6,7 @@ from tests.mutations.mutation import Mutation
 
 CALLS = "tests/unit/client/transport/test_grpc_connection.py"
 SOCKETS = "tests/unit/client/transport/test_http2_transports.py"
+REGISTRATIONS = "tests/unit/client/services/test_registration.py"
 PAUSES = "tests/simulation/test_paused_clients.py"
 
 
@@ -47,6 +48,20 @@ MUTATIONS = [
         "if unread and not entry.last_look_s:",
         "if False:",
         PAUSES,
+    ),
+    of_client(
+        "a-registration-continues-its-session-after-an-outage",
+        "_async/registration",
+        "if not lost._unconfirmed or",
+        "if True or",
+        REGISTRATIONS,
+    ),
+    of_client(
+        "a-session-that-the-program-has-used-stays-lost",
+        "_async/registration",
+        " or lost._shared",
+        "",
+        REGISTRATIONS,
     ),
     of_client(
         "a-transaction-is-one-change-of-settings",

@@ -16,7 +16,7 @@ from __future__ import annotations
 import heapq
 import math
 from collections import deque
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 
 from coordinator_client._process.clock import LAST_LOOK_S, Patience, overslept
 from coordinator_client.pb import session_pb2
@@ -72,6 +72,25 @@ class Lifetime:
     def until_next_s(self, now_s: float) -> float:
         """How long it takes until the next keep-alive is due."""
         return max(0.0, min(self._sent_s + self.ttl_s / 3 - now_s, self.remaining_s(now_s)))
+
+
+class PresumedLifetime(Lifetime):
+    """That of a session which may have ended. It gets one TTL for its first confirmation."""
+
+    def __init__(self, ttl_s: float, now_s: float, on_confirmed: Callable[[], None]) -> None:
+        super().__init__(ttl_s, now_s)
+        self._on_confirmed = on_confirmed
+        self.presumed = True
+        """Whether no keep-alive was confirmed yet."""
+
+    def confirmed(self, sent_s: float, ttl_s: float) -> None:
+        """The first confirmation replaces the presumed time, even if its keep-alive was sent before that."""
+        first, self.presumed = self.presumed, False
+        if first:
+            self._confirmed_s = sent_s
+        super().confirmed(sent_s, ttl_s)
+        if first:
+            self._on_confirmed()
 
 
 class _Entry:

@@ -35,6 +35,7 @@ HURRIED_MAX = 3
 """After a stream broke, a disconnect grace may be running, so this many nodes are tried without a pause."""
 
 CLUSTER_REPLACED = "its cluster was recreated or restored from a backup"
+UNCONFIRMED = "no node confirmed it within its TTL"
 """Why a session is lost."""
 
 _Stream = io.Stream[session_pb2.SessionKeepAliveRequest, session_pb2.SessionKeepAliveResponse]
@@ -184,7 +185,7 @@ class KeepAlive:
             self._lose(self._schedule.ids(), "its client was closed")
             return 0.0
         refusal = f": {self._refusal}" if self._refusal else ""
-        self._lose(expired, f"no node confirmed it within its TTL{refusal}")
+        self._lose(expired, UNCONFIRMED + refusal)
         if late:
             self._leave_node(now_s)
         # A node may be slow to take in new clients, but it serves the keep-alives of its own first.

@@ -78,9 +78,13 @@ class Registration(io.LoopBound):
     after the time to drain if there is one.
 
     A registration replaces another one with the same id, so that a program can be restarted. The replaced one is
-    registered again when the other is gone. An instance is also registered again after its session was lost, because no
-    node could be reached for longer than the TTL, and after its key was deleted. If an operator deregistered it or a
-    health check removed it, it stays removed as long as its session lives.
+    registered again when the other is gone. An instance is also registered again after its session has ended, and after
+    its key was deleted. If an operator deregistered it or a health check removed it, it stays removed as long as its
+    session lives.
+
+    If no node can be reached for longer than the TTL, the session counts as lost, but the cluster may still have it, as
+    after an outage. The registration then continues it, and subscribers see no change. It opens a new one instead if
+    the program has read `session`: other keys of the program, such as locks, must end with the lost one.
     """
 
     def __init__(
@@ -177,7 +181,10 @@ class Registration(io.LoopBound):
     @property
     def session(self) -> Session | None:
         """The session of the registration: another one after a loss, and None before the first."""
-        return self._session
+        session = self._session
+        if session is not None:
+            session._shared = True
+        return session
 
     @property
     def registered(self) -> bool:
@@ -400,9 +407,10 @@ class Registration(io.LoopBound):
     def _register(self, timeout_s: float | None = None) -> None:
         """Opens a session if there is none, within `timeout_s` seconds, and writes the instance if necessary."""
         session = self._session
-        if session is None or session.lost.is_set():
-            if session is not None:
-                session.close()
+        if session is not None and session.lost.is_set():
+            session.close()
+            session = self._resume_session(session)
+        if session is None:
             session = self._open_session(timeout_s)
         if self._status is not _Status.MISSING:
             return
@@ -420,16 +428,33 @@ class Registration(io.LoopBound):
 
     def _open_session(self, timeout_s: float | None) -> Session:
         session = self._make_session(self._note_loss).open(timeout_s=timeout_s)
+        self._status, self._session_unused = _Status.MISSING, True
+        self._use_session(session)
+        return session
+
+    def _resume_session(self, lost: Session) -> Session | None:
+        """Continues a lost session if the cluster still has it, as after an outage. Subscribers then see no change."""
+        if not lost._unconfirmed or lost._shared:
+            return None
+        session = self._make_session(self._note_loss)
+        if not session._resume(lost):
+            return None
+        self._use_session(session)
+        if self._status is _Status.LISTED and self._state_unwritten:
+            self._status = _Status.MISSING
+        elif self._status is _Status.LISTED:
+            self._note_listed(session, self._seen_revision)
+        return session
+
+    def _use_session(self, session: Session) -> None:
         with self._mutex:
             closed = self._stop.is_set()
             if not closed:
-                self._session, self._status = session, _Status.MISSING
-                self._session_unused = True
+                self._session = session
                 self._registered.clear()
         if closed:
             session.close()
             raise errors.Closed("the registration was closed")
-        return session
 
     def _write(self, session: Session) -> bool:
         """Writes definition and state, unless another program changes them meanwhile; returns False to try again.

@@ -11,13 +11,13 @@ from typing import Self
 
 from coordinator_client import errors
 from coordinator_client._model import calls
-from coordinator_client._model.keepalive_schedule import Lifetime
+from coordinator_client._model.keepalive_schedule import Lifetime, PresumedLifetime
 from coordinator_client._model.operations import Put
 from coordinator_client._model.values import PutResult
 from coordinator_client._process import forks
 from coordinator_client._shared import validation
 from coordinator_client._sync.connection import Connection
-from coordinator_client._sync.keepalive import KeepAlive
+from coordinator_client._sync.keepalive import UNCONFIRMED, KeepAlive
 from coordinator_client._sync.writes import Writes
 from coordinator_client._transport import io_sync as io
 from coordinator_client.pb import session_pb2
@@ -69,6 +69,8 @@ class Session(io.LoopBound):
         self._mutex = io.Mutex()
         self._stop = io.Flag()
         self._keep_alive: KeepAlive | None = None
+        self._shared = False
+        """Whether its registration gave it to the program. It may then own other keys, which must end with a loss."""
         self.lost = io.Flag()
         """Set when the session has ended without `close`: `is_set()`, `wait(timeout_s)`."""
         self.lost_reason = ""
@@ -155,12 +157,39 @@ class Session(io.LoopBound):
         self._id, self._cluster_id = reply.id, reply.header.cluster_id
         # With a disconnect grace, the first keep-alive is sent at once, as it ties the session to a stream.
         tied = self._request.HasField("disconnect_grace_ms")
-        self._keep_alive = self._connection.keep_alive(
-            self._id, self._cluster_id, self._life, self._lose, tied
-        )
-        if self._stop.is_set() or self.lost.is_set():
-            self._stop_keep_alive()
+        self._start_keep_alive(self._lose, tied)
         return self
+
+    @property
+    def _unconfirmed(self) -> bool:
+        """Whether it was lost only because no node answered in time. Then the cluster may still have it."""
+        return self.lost_reason.endswith(UNCONFIRMED)
+
+    def _resume(self, lost: Session) -> bool:
+        """Instead of `open`: continues a lost session, with all its keys; returns False if that has ended.
+
+        Raises Unavailable if no node answers within the TTL.
+        """
+        answered = io.Flag()
+        life = self._life = PresumedLifetime(lost.ttl_s, io.now_s(), answered.set)
+        self._id, self._cluster_id = lost.id, lost.cluster_id
+
+        def lose(reason: str) -> None:
+            if life.presumed:
+                self._mark_lost(reason)
+                answered.set()
+            else:
+                self._lose(reason)
+
+        self._start_keep_alive(lose, tied=True)
+        try:
+            answered.wait()
+        except BaseException:
+            self._stop_keep_alive()
+            raise
+        if self._unconfirmed:
+            raise errors.Unavailable(f"no node answered within {lost.ttl_s} s")
+        return not self.lost.is_set()
 
     def __enter__(self) -> Self:
         return self.open()
@@ -248,8 +277,9 @@ class Session(io.LoopBound):
             if self.lost.is_set() or self._stop.is_set():
                 return False
             self.lost_reason = f"session {self._id} is lost: {reason}"
+            # First, as whoever sees the loss may resume the session.
+            self._stop_keep_alive()
             self.lost.set()
-        self._stop_keep_alive()
         return True
 
     def _lose(self, reason: str) -> None:
@@ -264,7 +294,15 @@ class Session(io.LoopBound):
             except Exception:
                 _log.exception("on_lost of session %d failed", self._id)
 
+    def _start_keep_alive(self, on_lost: Callable[[str], None], tied: bool) -> None:
+        self._keep_alive = self._connection.keep_alive(
+            self._id, self._cluster_id, self._life, on_lost, tied
+        )
+        with self._mutex:
+            if self._stop.is_set() or self.lost.is_set():
+                self._stop_keep_alive()
+
     def _stop_keep_alive(self) -> None:
-        keep_alive = self._keep_alive
+        keep_alive, self._keep_alive = self._keep_alive, None
         if keep_alive is not None:
             keep_alive.remove(self._id)

@@ -4,7 +4,11 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from coordinator_client._model.keepalive_schedule import KeepAliveSchedule, Lifetime
+from coordinator_client._model.keepalive_schedule import (
+    KeepAliveSchedule,
+    Lifetime,
+    PresumedLifetime,
+)
 from coordinator_client.pb import session_pb2
 
 Result = session_pb2.SessionKeepAliveResponse.Result
@@ -12,6 +16,15 @@ Result = session_pb2.SessionKeepAliveResponse.Result
 
 def alive(*ids: int, ttl_ms: int = 9_000) -> list[Result]:
     return [Result(id=i, alive=True, ttl_ms=ttl_ms) for i in ids]
+
+
+def test_a_presumed_lifetime_counts_from_its_first_confirmed_keep_alive() -> None:
+    told = []
+    life = PresumedLifetime(9, 100.0, lambda: told.append(life.ends_s))
+    assert life.presumed and life.ends_s == 109
+    life.confirmed(95.0, 9)
+    life.confirmed(101.0, 9)
+    assert (told, life.presumed, life.ends_s) == ([104], False, 110)
 
 
 def test_sessions_soon_share_messages() -> None:

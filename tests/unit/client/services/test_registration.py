@@ -22,7 +22,8 @@ from coordinator_client import (
 )
 from coordinator_client._sync import registration
 from coordinator_client._transport import io_sync
-from tests.unit.client.stage import Stage
+from tests.ports import NOWHERE
+from tests.unit.client.stage import Stage, StageThread
 from tests.waiting import idle, until, wait_until
 
 WAIT_S = 10
@@ -100,6 +101,79 @@ async def test_an_instance_registers_again_after_all_nodes_were_down(
         assert mine.session is not first
         (found,) = await client.instances("pay")
         assert mine.session is not None and found.session == mine.session.id
+
+
+async def lose_during_an_outage(stage: Stage, mine: aio.Registration) -> None:
+    """Takes the leader away until the registration has given up its session, which the cluster keeps."""
+    await stage.elect(None)
+    await until(lambda: not mine.registered, WAIT_S)
+
+
+async def test_an_outage_longer_than_the_ttl_changes_nothing_for_subscribers(
+    stage: Stage, client: aio.Client
+) -> None:
+    async with client.register("pay", "127.0.0.1", 80, id="i-1", ttl=1.0) as mine:
+        before = await client.range("/services/", prefix=True)
+        for leader in (1, 2):
+            await lose_during_an_outage(stage, mine)
+            await stage.elect(leader)
+            assert await mine.wait_registered(WAIT_S)
+            assert (await client.range("/services/", prefix=True)).kvs == before.kvs
+        await client.delete(DEFINITION)
+        await until(lambda: mine.instance.mod_revision > before.revision, WAIT_S)
+    assert (await client.range("/services/", prefix=True)).count == 0
+
+
+async def test_a_state_set_during_an_outage_is_written_after_it(
+    stage: Stage, client: aio.Client
+) -> None:
+    async with client.register("pay", "127.0.0.1", 80, id="i-1", ttl=1.0) as mine:
+        await lose_during_an_outage(stage, mine)
+        with pytest.raises(SessionLost):
+            await mine.set_state("critical")
+        await stage.elect(1)
+        assert await mine.wait_registered(WAIT_S)
+        (found,) = await client.instances("pay")
+        assert found.state.status == "critical"
+
+
+async def test_other_keys_of_a_lost_session_end_with_it(stage: Stage, client: aio.Client) -> None:
+    async with client.register("pay", "127.0.0.1", 80, id="i-1", ttl=1.0) as mine:
+        await mine.session.put("/owned")
+        await lose_during_an_outage(stage, mine)
+        await stage.elect(1)
+        assert await mine.wait_registered(WAIT_S)
+        await until(lambda: stage.bus.nodes[1].state.get(b"/owned") is None, WAIT_S)
+
+
+async def test_a_session_that_has_ended_meanwhile_is_replaced(
+    stage: Stage, client: aio.Client
+) -> None:
+    async with client.register("pay", "127.0.0.1", 80, id="i-1", ttl=0.6) as mine:
+        first = mine.instance.session
+        for node in range(3):
+            await stage.stop_front(node)
+        await until(lambda: stage.bus.nodes[0].state.session(first) is None, WAIT_S)
+        await until(lambda: not mine.registered, WAIT_S)
+        for node in range(3):
+            await stage.start_front(node)
+        assert await mine.wait_registered(WAIT_S)
+        (found,) = await client.instances("pay")
+        assert found.session != first
+
+
+def test_a_blocking_registration_continues_its_session_after_an_outage() -> None:
+    with (
+        StageThread() as stage,
+        coordinator_client.connect(stage.addresses) as blocking,
+        blocking.register("pay", "127.0.0.1", 80, id="i-1", ttl=2.0) as mine,
+    ):
+        stage.elect(None)
+        wait_until(lambda: not mine.registered)
+        stage.elect(1)
+        assert mine.wait_registered(WAIT_S)
+        assert blocking.instances("pay") == (mine.instance,)
+        assert mine.instance.mod_revision == mine.instance.create_revision
 
 
 async def test_the_state_of_an_instance_can_be_set(client: aio.Client) -> None:
@@ -188,7 +262,7 @@ async def test_opening_and_closing(stage: Stage, client: aio.Client) -> None:
     await never.close()
     with pytest.raises(Closed):
         await never.open()
-    async with aio.connect("127.0.0.1:1", timeout_s=0.2) as lonely:
+    async with aio.connect(NOWHERE, timeout_s=0.2) as lonely:
         with pytest.raises(Unavailable):
             await lonely.register("pay", "127.0.0.1", 80).open()
 
@@ -421,7 +495,7 @@ async def test_a_connection_that_can_never_work_is_an_error(stage: Stage) -> Non
 
 
 def test_closing_does_not_wait_for_a_cluster_that_is_down() -> None:
-    with coordinator_client.connect("127.0.0.1:1") as client:
+    with coordinator_client.connect(NOWHERE) as client:
         began_s = time.monotonic()
         with client.register("pay", "127.0.0.1", 80, wait_s=0):
             pass
