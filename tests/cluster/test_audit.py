@@ -14,6 +14,7 @@ from coordinator_client.cli.commands import root
 from coordinator_client.pb import auth_pb2 as pb
 from coordinator_client.pb import common_pb2, kv_pb2
 from tests.cluster.harness import Cluster, wait_until
+from tests.ports import NOWHERE
 
 TO_ORDERS = common_pb2.Selector(key=b"/orders/", prefix=True)
 
@@ -95,6 +96,6 @@ def test_the_logs_of_all_nodes(cluster: Cluster) -> None:
 
 
 def test_invalid_searches_are_refused() -> None:
-    assert "can't be reached" in coordctl(["127.0.0.1:1"], code=4).stderr
+    assert "can't be reached" in coordctl([NOWHERE], code=4).stderr
     for since in ("yesterday", "2x", "99999999d", ""):
-        assert "neither a period" in coordctl(["127.0.0.1:1"], "--since", since, code=2).stderr
+        assert "neither a period" in coordctl([NOWHERE], "--since", since, code=2).stderr

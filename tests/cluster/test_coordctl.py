@@ -21,8 +21,7 @@ from coordinator_client import ChangeType, Client, Put, connect
 from coordinator_client.cli.commands import root
 from tests.cluster.harness import Cluster, wait_until
 from tests.commands import Commands
-
-NOWHERE = "127.0.0.1:1"
+from tests.ports import NOWHERE
 
 
 class Shell:

@@ -14,6 +14,7 @@ from coordinator.catalog.check_definitions import HttpTarget, parse_check
 from coordinator.checks.http_probe import HttpProbe
 from coordinator.net.outbound.resolver import Address, look_up
 from coordinator.settings.core import Limits
+from tests.ports import NOWHERE
 
 BODY_MAX = 4096
 
@@ -110,7 +111,7 @@ async def test_the_host_name_is_sent_but_not_resolved_again() -> None:
 )
 async def test_statuses(status: int, expected: str | None, wrong: str | None) -> None:
     # A redirect would lead to a closed port.
-    headers = b"Location: http://127.0.0.1:1/\r\n"
+    headers = f"Location: http://{NOWHERE}/\r\n".encode()
     assert (await ask(answer(status, headers=headers), status=expected))[0] == wrong
 
 

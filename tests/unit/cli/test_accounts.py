@@ -31,6 +31,7 @@ from coordinator_client.cli.permissions import (
     registering,
     spell,
 )
+from tests.ports import NOWHERE
 from tests.unit.cli.conftest import Coordctl
 
 
@@ -229,7 +230,7 @@ def test_a_missing_password_is_not_read_from_the_input_of_a_command(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.delenv("COORDINATOR_PASSWORD", raising=False)
-    options = Options("127.0.0.1:1", user="ann")
+    options = Options(NOWHERE, user="ann")
     monkeypatch.setattr("sys.stdin", io.TextIOWrapper(io.BytesIO(b"a value\n")))
     with pytest.raises(InvalidArgument, match="coordctl login"):
         options.connect()

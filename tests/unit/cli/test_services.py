@@ -24,6 +24,7 @@ from coordinator_client import (
 from coordinator_client.cli.commands import root
 from coordinator_client.cli.services import checks_of, services_in
 from coordinator_client.errors import NotFound
+from tests.ports import NOWHERE
 from tests.unit.cli.conftest import Coordctl
 
 WEB = Instance("web", "w-1", "10.0.0.1", 80, metadata={"b": "2", "a": "1"}, zone="z")
@@ -110,7 +111,7 @@ def test_invalid_checks_are_refused_with_the_field(coordctl: Coordctl) -> None:
 def test_a_command_starts_while_the_cluster_is_unreachable(
     capfd: pytest.CaptureFixture[str],
 ) -> None:
-    away = ("--endpoints", "127.0.0.1:1", "--timeout", "0.3")
+    away = ("--endpoints", NOWHERE, "--timeout", "0.3")
     place = ("register", "web", "--address", "127.0.0.1", "--port", "80", *away)
     for options, code, out, expected in (
         ((), 7, "runs\n", "can't register web/"),

@@ -21,6 +21,7 @@ from coordinator_client import (
     SessionLost,
     Unavailable,
 )
+from tests.ports import NOWHERE
 from tests.unit.client.stage import StageThread
 from tests.waiting import wait_until
 
@@ -187,7 +188,7 @@ def test_closing_ends_all_threads(stage_thread: StageThread) -> None:
 
 
 def test_without_a_node_calls_fail(stage_thread: StageThread) -> None:
-    with coordinator_client.connect("127.0.0.1:1", timeout_s=0.2) as client:
+    with coordinator_client.connect(NOWHERE, timeout_s=0.2) as client:
         with pytest.raises(Unavailable):
             client.put("/a")
         with pytest.raises(Unavailable):

@@ -21,6 +21,7 @@ from coordinator_client import (
     Unavailable,
     aio,
 )
+from tests.ports import NOWHERE
 from tests.unit.client.stage import Stage
 from tests.waiting import idle
 
@@ -96,7 +97,7 @@ async def test_a_slow_reader_loses_messages_and_continues() -> None:
 
 
 async def test_without_a_node() -> None:
-    async with aio.connect("127.0.0.1:1", timeout_s=1) as client:
+    async with aio.connect(NOWHERE, timeout_s=1) as client:
         with pytest.raises(Unavailable, match="no node subscribed"):
             await client.subscribe("a").open()
         with pytest.raises(Unavailable):

@@ -3,6 +3,7 @@ from __future__ import annotations
 import pytest
 
 from coordinator_client import InvalidArgument, SessionNotFound, Unavailable, aio
+from tests.ports import NOWHERE
 from tests.unit.client.stage import Stage
 
 
@@ -79,7 +80,7 @@ async def test_services_and_their_instances(client: aio.Client) -> None:
 )
 async def test_settings_of_numbered_writes_are_checked_at_once(wrong: dict[str, object]) -> None:
     with pytest.raises(InvalidArgument, match=next(iter(wrong))):
-        aio.connect("127.0.0.1:1", **wrong)  # type: ignore[arg-type]  # the mistakes under test
+        aio.connect(NOWHERE, **wrong)  # type: ignore[arg-type]  # the mistakes under test
 
 
 @pytest.mark.parametrize("wrong", ["pay ", "", "a/b"])

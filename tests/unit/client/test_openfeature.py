@@ -20,6 +20,7 @@ import coordinator_client
 from coordinator_client import Client
 from coordinator_client import openfeature as module
 from coordinator_client.openfeature import FlagProvider
+from tests.ports import NOWHERE
 from tests.unit.client.stage import StageThread
 
 WAIT_S = 10
@@ -226,7 +227,5 @@ def test_it_waits_for_the_cluster(
 
 def test_a_mistake_in_the_program_is_final(events: Events, tmp_path: Path) -> None:
     with pytest.raises(Exception, match="keep_in"):
-        api.set_provider_and_wait(
-            FlagProvider("127.0.0.1:1", keep_in=tmp_path / "missing" / "file")
-        )
+        api.set_provider_and_wait(FlagProvider(NOWHERE, keep_in=tmp_path / "missing" / "file"))
     assert api.get_client().get_provider_status() is ProviderStatus.FATAL

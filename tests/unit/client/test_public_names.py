@@ -11,6 +11,7 @@ import pytest
 
 import coordinator_client
 from coordinator_client import aio, errors
+from tests.ports import NOWHERE
 
 VARIANTS = [coordinator_client, aio]
 
@@ -97,7 +98,7 @@ def test_the_blocking_client_has_no_event_loop() -> None:
     code = (
         "import asyncio, coordinator_client as c\n"
         "del asyncio.new_event_loop, asyncio.run, asyncio.Runner\n"
-        "client = c.connect('127.0.0.1:1', timeout_s=0.1)\n"
+        f"client = c.connect('{NOWHERE}', timeout_s=0.1)\n"
         "for use in (client.put, client.watch('/a').open, client.session().open):\n"
         "    try: use(*['/a'] if use == client.put else [])\n"
         "    except c.Unavailable: print('unavailable')\n"

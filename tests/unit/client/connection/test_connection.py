@@ -30,7 +30,7 @@ from coordinator_client._model import calls
 from coordinator_client._sync import connection as blocking_connection
 from coordinator_client.pb import common_pb2, kv_pb2
 from tests.clocks import now
-from tests.ports import find_free_ports
+from tests.ports import NOWHERE, find_free_ports
 from tests.unit.client.scripted import Answer, Context, Scripted, fail, scripted
 from tests.unit.client.stage import Stage
 from tests.waiting import forever, until
@@ -338,7 +338,7 @@ def test_the_first_endpoint_is_random_by_default() -> None:
 @pytest.mark.parametrize("timeout_s", [0, -1, float("nan"), 1e9])
 async def test_timeouts_are_checked(timeout_s: float) -> None:
     with pytest.raises(InvalidArgument):
-        aio.connect("127.0.0.1:1", timeout_s=timeout_s)
+        aio.connect(NOWHERE, timeout_s=timeout_s)
 
 
 def test_many_calls_go_to_the_leader_and_streams_stay() -> None:
@@ -385,7 +385,7 @@ async def test_calls_use_a_leader_that_failed_again_once_it_answers(
 
 
 def test_no_connection_is_made_while_the_client_closes(monkeypatch: pytest.MonkeyPatch) -> None:
-    connection = blocking_connection.Connection("127.0.0.1:1", 1.0, False)
+    connection = blocking_connection.Connection(NOWHERE, 1.0, False)
 
     class Closing:
         def __enter__(self) -> None:

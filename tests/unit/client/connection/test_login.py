@@ -13,6 +13,7 @@ import coordinator_client
 from coordinator_client import Access, LoginFailed, Permission, PermissionDenied, Put, aio
 from coordinator_client._transport.credentials import StoredTokens, find_credentials
 from coordinator_client.errors import InvalidArgument, SessionLost
+from tests.ports import NOWHERE
 from tests.unit.client.children import in_child
 from tests.unit.client.stage import Stage, StageThread
 
@@ -418,4 +419,4 @@ def test_the_password_in_the_environment_is_that_of_its_user() -> None:
 )
 def test_incomplete_credentials(given: dict[str, str]) -> None:
     with pytest.raises(InvalidArgument):
-        coordinator_client.connect("127.0.0.1:1", **given)
+        coordinator_client.connect(NOWHERE, **given)

@@ -16,6 +16,7 @@ from coordinator_client import (
 from coordinator_client._model import calls
 from coordinator_client.pb import session_pb2
 from tests.clocks import now
+from tests.ports import NOWHERE
 from tests.unit.client.scripted import Context, scripted
 from tests.unit.client.stage import Stage
 from tests.waiting import idle, until
@@ -184,7 +185,7 @@ async def test_opening(client: aio.Client) -> None:
 
 
 async def test_without_a_node_a_session_can_not_be_opened() -> None:
-    async with aio.connect("127.0.0.1:1", timeout_s=0.2) as client:
+    async with aio.connect(NOWHERE, timeout_s=0.2) as client:
         with pytest.raises(Unavailable):
             await client.session(5).open()
 

@@ -17,6 +17,7 @@ from coordinator_client import (
     Unavailable,
     aio,
 )
+from tests.ports import NOWHERE
 from tests.unit.client.stage import Stage
 from tests.waiting import idle, until
 
@@ -194,7 +195,7 @@ async def test_changes_of_one_revision_appear_together(client: aio.Client) -> No
 
 
 async def test_without_a_node_a_cache_can_not_start() -> None:
-    async with aio.connect("127.0.0.1:1", timeout_s=0.2) as client:
+    async with aio.connect(NOWHERE, timeout_s=0.2) as client:
         with pytest.raises(Unavailable):
             await client.cache("/c/").open()
 

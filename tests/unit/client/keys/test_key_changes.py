@@ -7,6 +7,7 @@ import pytest
 from coordinator_client import Closed, EventBatch, InvalidArgument, aio
 from coordinator_client._async.deadline import Deadline
 from coordinator_client._async.key_changes import await_change
+from tests.ports import NOWHERE
 from tests.unit.client.stage import Stage
 from tests.waiting import idle
 
@@ -41,7 +42,7 @@ async def test_it_returns_at_a_matching_change_after_the_revision(client: aio.Cl
 
 
 async def test_nothing_is_sent_after_the_deadline() -> None:
-    async with aio.connect("127.0.0.1:1") as client:
+    async with aio.connect(NOWHERE) as client:
         assert not await await_change(client, "/a", 1, Deadline(0), any_event)
     with pytest.raises(InvalidArgument, match="timeout_s"):
         Deadline(-1)

@@ -25,6 +25,7 @@ from coordinator_client import (
 )
 from coordinator_client._model import calls
 from coordinator_client.pb import common_pb2, watch_pb2
+from tests.ports import NOWHERE
 from tests.unit.client.scripted import Context, scripted
 from tests.unit.client.stage import Stage
 from tests.waiting import until
@@ -188,7 +189,7 @@ async def test_refusals_are_raised_when_the_watch_starts(client: aio.Client) -> 
 
 
 async def test_without_a_node_a_watch_can_not_start() -> None:
-    async with aio.connect("127.0.0.1:1", timeout_s=0.3) as client:
+    async with aio.connect(NOWHERE, timeout_s=0.3) as client:
         with pytest.raises(Unavailable):
             await client.watch("/a").open()
 

@@ -7,6 +7,7 @@ import pytest
 
 from coordinator_client import Client, Closed, DeadlineExceeded, InvalidArgument, SessionLost, aio
 from coordinator_client.pb import kv_pb2
+from tests.ports import NOWHERE
 from tests.unit.client.losing import Overtaken
 from tests.unit.client.stage import Stage
 
@@ -86,7 +87,7 @@ async def test_a_canceled_wait_leaves_nothing_behind(client: aio.Client) -> None
 
 
 async def test_arguments_are_checked_first() -> None:
-    async with aio.connect("127.0.0.1:1") as client:
+    async with aio.connect(NOWHERE) as client:
         for name in ("a/b", "", "-"):
             with pytest.raises(InvalidArgument, match="barrier name"):
                 client.barrier(name)

@@ -7,6 +7,7 @@ from collections.abc import Callable
 import pytest
 
 from coordinator_client import InvalidArgument, aio
+from tests.ports import NOWHERE
 
 WRONG: list[tuple[str, Callable[[aio.Client], object]]] = [
     ("lock name", lambda client: client.lock("a/b")),
@@ -27,7 +28,7 @@ WRONG: list[tuple[str, Callable[[aio.Client], object]]] = [
 async def test_invalid_arguments_are_named(
     message: str, ask: Callable[[aio.Client], object]
 ) -> None:
-    async with aio.connect("127.0.0.1:1", timeout_s=0.1) as client:
+    async with aio.connect(NOWHERE, timeout_s=0.1) as client:
         with pytest.raises(InvalidArgument, match=message):
             ask(client)
 

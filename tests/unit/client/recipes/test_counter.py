@@ -6,6 +6,7 @@ import pytest
 
 from coordinator_client import Client, InvalidArgument, OutcomeUnknown, Unavailable, aio
 from coordinator_client._async.counter import check_step, parse, sum_of
+from tests.ports import NOWHERE
 from tests.unit.client.losing import Loss, Overtaken
 from tests.unit.client.stage import Stage
 
@@ -64,7 +65,7 @@ async def test_a_key_that_is_not_a_number_is_not_changed(client: aio.Client) -> 
 
 @pytest.mark.parametrize("name", ["", "a/b", ".", "-x", "x" * 129, "ä", None])
 async def test_names_are_checked_first(name: str) -> None:
-    async with aio.connect("127.0.0.1:1") as client:
+    async with aio.connect(NOWHERE) as client:
         with pytest.raises(InvalidArgument, match="counter name"):
             client.counter(name)
 

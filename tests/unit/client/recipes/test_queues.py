@@ -18,6 +18,7 @@ from coordinator_client import (
     aio,
 )
 from coordinator_client._async import queues
+from tests.ports import NOWHERE
 from tests.unit.client.losing import Loss, Overtaken
 from tests.unit.client.stage import Stage
 from tests.waiting import idle
@@ -77,7 +78,7 @@ async def test_priorities_come_first_then_the_order_of_puts(client: aio.Client) 
 
 
 async def test_arguments_are_checked_first() -> None:
-    async with aio.connect("127.0.0.1:1") as client:
+    async with aio.connect(NOWHERE) as client:
         for name in ("a/b", "", "ä"):
             with pytest.raises(InvalidArgument, match="queue name"):
                 client.queue(name)

@@ -5,6 +5,7 @@ import asyncio
 import pytest
 
 from coordinator_client import Cause, ChangeType, Closed, DeadlineExceeded, Unavailable, aio
+from tests.ports import NOWHERE
 from tests.unit.client.stage import Stage
 from tests.waiting import until
 
@@ -123,7 +124,7 @@ async def test_closing_the_client_ends_the_view(stage: Stage) -> None:
 
 
 async def test_without_a_node_a_view_can_not_start() -> None:
-    async with aio.connect("127.0.0.1:1", timeout_s=0.2) as client:
+    async with aio.connect(NOWHERE, timeout_s=0.2) as client:
         with pytest.raises(Unavailable):
             await client.discover("pay").open()
 

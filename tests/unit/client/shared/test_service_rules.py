@@ -15,11 +15,12 @@ from coordinator.catalog.instances import PASSING, parse_instance
 from coordinator.state.model import KeyValue as StoredKeyValue
 from coordinator_client import Client, Instance, InstanceState, InvalidArgument, KeyValue, connect
 from coordinator_client._shared.service_rules import caller_fault, definition_fault
+from tests.ports import NOWHERE
 
 
 @pytest.fixture
 def unconnected() -> Client:
-    return connect("127.0.0.1:1")
+    return connect(NOWHERE)
 
 
 @pytest.mark.parametrize(

@@ -13,6 +13,7 @@ from coordinator_client import InvalidArgument, Tls, aio
 from coordinator_client._shared.grpc_options import CHANNEL_OPTIONS
 from coordinator_client._shared.tls import _read, explain, is_distrust, secured
 from tests.certificates import Authority, needs_openssl
+from tests.ports import NOWHERE
 
 CONNECTING = "failed to connect to all addresses; last error: UNKNOWN: ipv4:127.0.0.1:2379: "
 HANDSHAKE = "Tls handshake failed (TSI_PROTOCOL_FAILURE): SSL_ERROR_SSL: error:1000007d:SSL routines:OPENSSL_internal:"
@@ -70,7 +71,7 @@ def test_unusable_files_are_refused(tmp_path: Path) -> None:
     for tls, words in wrong:
         for connect in (coordinator_client.connect, aio.connect):
             with pytest.raises(InvalidArgument, match=words):
-                connect("127.0.0.1:1", tls=tls)
+                connect(NOWHERE, tls=tls)
 
 
 @pytest.mark.parametrize(

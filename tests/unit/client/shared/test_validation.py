@@ -17,10 +17,10 @@ from coordinator_client._model import calls
 from coordinator_client._services.instances import Instance, InstanceState
 from coordinator_client._shared import validation
 from coordinator_client.pb import common_pb2, watch_pb2
+from tests.ports import NOWHERE
 from tests.unit.client.scripted import Context, scripted
 
 ODD = "a\udcff"
-NOWHERE = "127.0.0.1:1"
 
 
 def nest(depth: int) -> Nested:

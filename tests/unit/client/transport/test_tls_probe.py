@@ -9,6 +9,7 @@ from coordinator_client import Tls, Unavailable, aio, connect
 from coordinator_client._transport.tls_probe import GREETING, find_tls_fault
 from tests.certificates import Authority, needs_openssl
 from tests.clocks import now
+from tests.ports import NOWHERE
 
 
 @pytest.fixture(scope="module")
@@ -57,7 +58,7 @@ async def test_the_requirements_of_a_server_are_detected(authority, tmp_path):
 async def test_a_node_that_only_closes_connections_has_no_fault(authority):
     for tls in (None, Tls(authority.file)):
         assert await fault_of(close, tls) == ""
-        assert find_tls_fault("127.0.0.1:1", tls) == ""
+        assert find_tls_fault(NOWHERE, tls) == ""
 
 
 @needs_openssl

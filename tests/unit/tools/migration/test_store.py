@@ -16,10 +16,10 @@ from coordinator.tools.migration.store import (
     StoreError,
     group_by_revision,
 )
+from tests.ports import NOWHERE
 from tests.unit.gateways.etcd.conftest import Etcd
 from tests.waiting import idle
 
-NOBODY = "127.0.0.1:1"
 ALL = bounds(b"")
 
 
@@ -27,10 +27,10 @@ async def test_another_endpoint_is_used_if_one_fails(
     stores: tuple[Etcd, Etcd], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(module, "RETRY_S", 0.01)
-    store = Store("it", [NOBODY, stores[0].address])
+    store = Store("it", [NOWHERE, stores[0].address])
     await store.write([put_of(mvcc_pb2.KeyValue(key=b"a", value=b"1"))])
     assert await store.count(*ALL) == (1, 2)
-    async for events in Store("it", [NOBODY, stores[0].address]).follow(*ALL, 2):
+    async for events in Store("it", [NOWHERE, stores[0].address]).follow(*ALL, 2):
         assert events[0].kv.key == b"a"
         break
     await store.close()
@@ -39,7 +39,7 @@ async def test_another_endpoint_is_used_if_one_fails(
 async def test_no_endpoint_replies(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(module, "RETRY_S", 0.01)
     monkeypatch.setattr(module, "RETRY_TIMEOUT_S", 0.1)
-    store = Store("the etcd", [NOBODY])
+    store = Store("the etcd", [NOWHERE])
     with pytest.raises(StoreError, match="the etcd: KV/Range"):
         await store.count(*ALL)
     await store.close()
