@@ -9,6 +9,7 @@ import pytest
 
 from coordinator.errors import RequestError
 from coordinator.node.messages import Renewal
+from coordinator.node.roll_call import REPLY_S
 from coordinator.state.commands import (
     Put,
     Range,
@@ -324,7 +325,7 @@ async def test_a_client_that_moved_to_a_leader_that_then_fails_has_not_crashed(b
     await attached(bus, 0, 0)
     bus.cut.add((1, 3))  # Its report of the new stream does not arrive.
     bus.elect(3)
-    await asyncio.sleep(0.5)
+    await asyncio.sleep(REPLY_S + 0.5)
     assert bus.nodes[2].state.session(7) is not None
 
 
@@ -350,6 +351,15 @@ async def test_without_a_grace_or_a_stream_the_ttl_applies(bus: Bus) -> None:
     await asyncio.sleep(0.4)
     assert bus.nodes[0].state.session(7) is not None
     assert bus.nodes[0].state.session(8) is not None
+
+
+async def test_a_second_report_does_not_extend_a_grace(bus: Bus) -> None:
+    number = await graceful(bus)
+    lost = now()
+    bus.nodes[1].connection_lost({7: number})
+    await asyncio.sleep(0.15)
+    bus.nodes[1].connection_lost({7: number})
+    assert await wait_until_ended(bus, 7, 5.0) - lost < 0.2 + SLACK_S
 
 
 async def test_a_grace_does_not_extend_the_ttl(bus: Bus) -> None:
