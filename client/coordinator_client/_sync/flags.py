@@ -84,6 +84,8 @@ class Flags(LiveView[str]):
         self._revision = 0
         self._from_node = False
         """Whether the flags come from a node; False: from a file, or from before a fork."""
+        self._known_stale: bool | None = None
+        """What the program knows of `stale`; None while the flags open."""
         self._reported: dict[str, str] = {}
         """The faults that were logged."""
 
@@ -173,6 +175,7 @@ class Flags(LiveView[str]):
         if self._saver is not None:
             self._saver.start()
         self._reporter.start()
+        self._known_stale = self.stale
         self._start()
         return self
 
@@ -235,11 +238,17 @@ class Flags(LiveView[str]):
 
     def _note_served(self, served: bool) -> None:
         super()._note_served(served)
-        # While it opens, the program does not use the flags yet.
-        if self._worker is not None and not self._closed.is_set():
-            self._notify("on_stale", self._on_stale, not served)
+        self._report_stale()
+
+    def _report_stale(self) -> None:
+        """Calls `on_stale` if `stale` has changed. Flags from a file stay stale until a node has sent its own."""
+        stale = self.stale
+        if self._known_stale not in (None, stale) and not self._closed.is_set():
+            self._known_stale = stale
+            self._notify("on_stale", self._on_stale, stale)
 
     def _report(self, changes: list[str]) -> None:
+        self._report_stale()
         if changes:
             self._notify("on_change", self._on_change, changes)
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import json
 import logging
 import time
@@ -200,3 +201,22 @@ async def test_no_evaluation_sees_a_part_of_a_transaction(
         await client.txn().then(Put("/flags/a", value), Put("/flags/b", value)).commit()
         await changes.next(10)
         assert seen == [(), ()] and flags.names() == ("a", "b")
+
+
+async def test_flags_from_a_file_are_reported_current_only_with_those_of_a_node(
+    stage: Stage, client: aio.Client, tmp_path: Path
+) -> None:
+    async with client.flags(keep_in=tmp_path / "flags"):
+        pass
+    await client.put("/flags/new", definition(True))
+    for node in range(3):
+        await stage.stop_front(node)
+    told = asyncio.Queue()
+    flags = client.flags(
+        keep_in=tmp_path / "flags",
+        keep_wait_s=0,
+        on_stale=lambda stale: told.put_nowait((stale, flags.stale, flags.names())),
+    )
+    async with flags:
+        await stage.start_front(0)
+        assert await asyncio.wait_for(told.get(), WAIT_S) == (False, False, ("new",))
