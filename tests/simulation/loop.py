@@ -99,6 +99,12 @@ class Life:
 _LIFE: contextvars.ContextVar[Life | None] = contextvars.ContextVar("life", default=None)
 
 
+class _Job(asyncio.Future[T]):
+    """The result of a function on another thread."""
+
+    life: Life | None
+
+
 class SimLoop(asyncio.BaseEventLoop):
     """See the module. `now` is the simulated time in seconds."""
 
@@ -261,7 +267,8 @@ class SimLoop(asyncio.BaseEventLoop):
     ) -> asyncio.Future[T]:
         """Runs a function after a delay, without a thread. Functions of one executor run in order."""
         life = _LIFE.get()
-        future: asyncio.Future[T] = self.create_future()
+        future = _Job[T](loop=self)
+        future.life = life
         before_s, after_s = (1e-4, 1e-4) if life is None else life.jobs()
         start = self.now
         if executor is not None:
@@ -288,6 +295,8 @@ class SimLoop(asyncio.BaseEventLoop):
         # The handler of a callback's error does not run in the context of the callback.
         handle = context.get("handle")
         life = _LIFE.get() if handle is None else handle._context.get(_LIFE)
+        if isinstance(job := context.get("future"), _Job):
+            life = job.life  # It may have been killed before the callback that retrieves the error.
         if self._buried or (life is not None and life.over):
             return
         error = context.get("exception")

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import gc
 import time
 from collections.abc import Coroutine, Iterator
 from concurrent.futures import ThreadPoolExecutor
@@ -169,6 +170,25 @@ def test_a_cut_in_a_job_ends_the_process(loop: SimLoop) -> None:
         assert not task.done()
 
     run(loop, work())
+
+
+@pytest.mark.parametrize(("killed", "errors"), [(True, 0), (False, 1)])
+def test_the_error_of_a_job_ends_with_its_process(loop: SimLoop, killed: bool, errors: int) -> None:
+    life, jobs = Life(loop, 1), []
+
+    async def start() -> None:
+        jobs.append(loop.run_in_executor(None, int, "x"))
+
+    async def work() -> None:
+        await life.spawn(start())
+        await asyncio.sleep(1)
+        if killed:
+            life.end()
+        jobs.clear()
+        gc.collect()
+
+    run(loop, work())
+    assert len(loop.unhandled_errors) == errors
 
 
 def test_unhandled_errors_are_recorded(loop: SimLoop) -> None:
