@@ -127,10 +127,11 @@ def machine() -> list[str]:
 
 def facts_of(systems: list[str], rounds: int, seconds: float) -> list[str]:
     command = " ".join(["python", "benchmarks/run.py", *sys.argv[1:]])
+    extent = f"{rounds} round{'' if rounds == 1 else 's'}, {seconds:g} s for each loop"
     return [
         *systems_measured(systems),
         *machine(),
-        f"{datetime.now(UTC):%Y-%m-%d}, `{command}`: {rounds} rounds, {seconds:g} s for each loop",
+        f"{datetime.now(UTC):%Y-%m-%d}, `{command}`: {extent}",
     ]
 
 
