@@ -30,7 +30,7 @@ export PYTHONDONTWRITEBYTECODE :=
 export PATH := $(CURDIR)/$(BIN):$(PATH)
 
 .DEFAULT_GOAL := help
-.PHONY: help install run demo test test-all test-etcd test-zookeeper test-consul test-eureka test-compiled etcd zookeeper browser gen docs check fix wheel compiler try-install bench peers clean python
+.PHONY: help install run demo test test-all test-etcd test-zookeeper test-consul test-eureka etcd zookeeper browser gen docs check fix wheel try-install bench peers clean python
 
 help: ## List the targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-14s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -117,19 +117,8 @@ fix: $(INSTALLED) gen ## Generate code, and fix format and lint where tools can
 
 wheel: $(INSTALLED) ## Build wheels and source distributions of server and client in dist/
 	@rm -rf dist; mkdir dist
-	@if $(MAKE) --no-print-directory compiler 2>/dev/null; then export HATCH_BUILD_HOOKS_ENABLE=1; fi; \
-	    for project in . client; do $(BIN)/python -m build --outdir dist $(ARGS) $$project >dist/log 2>&1 || { cat dist/log; exit 1; }; done
+	@for project in . client; do $(BIN)/python -m build --outdir dist $(ARGS) $$project >dist/log 2>&1 || { cat dist/log; exit 1; }; done
 	@rm dist/log; ls dist/*
-
-# Succeeds if the server's modules can be compiled.
-compiler: $(INSTALLED)
-	@command -v $(CC) >/dev/null && $(BIN)/python -c \
-	    'import os, sys, sysconfig; sys.exit(not os.path.exists(sysconfig.get_path("include") + "/Python.h"))' \
-	    || { echo "No modules are compiled. On Debian and Ubuntu, this needs: apt install gcc python3-dev"; exit 1; }
-
-test-compiled: $(INSTALLED) ## Run the tests that are not marked `full` on the compiled modules of a wheel (ARGS: for pytest)
-	@$(MAKE) --no-print-directory wheel ARGS=
-	@$(BIN)/python scripts/test-compiled $(QUICK_TESTS) $(ARGS)
 
 try-install: $(INSTALLED) ## Install into an empty environment and use it there (ARGS: for pip install)
 	@$(BIN)/python scripts/try-install $(ARGS)

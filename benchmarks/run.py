@@ -19,7 +19,7 @@ from benchmarks.comparison.document import facts_of, write
 from benchmarks.comparison.plan import Found, Scale, measure, systems_for, units
 from benchmarks.comparison.registries import INSTALLERS, install
 from benchmarks.comparison.report import Sample, table
-from benchmarks.comparison.systems import COMPILED, JAR, PROGRAMS, SYSTEMS, CompiledCoordinator
+from benchmarks.comparison.systems import JAR, PROGRAMS, SYSTEMS
 
 ROOT = Path(__file__).resolve().parent.parent
 NAMES = [*SYSTEMS, *INSTALLERS]
@@ -29,8 +29,6 @@ def installed(name: str) -> bool:
     """Returns whether a system is installed. Consul and Eureka are installed now, if possible."""
     if name in INSTALLERS:
         return install(name)
-    if name == CompiledCoordinator.name:
-        return COMPILED.exists()
     program = PROGRAMS.get(name)
     if program is None or shutil.which(program) is not None:
         return name != "zookeeper" or JAR.exists()
@@ -81,7 +79,7 @@ def main() -> None:
     systems = [name for name in systems if name in needed]
     for name in [name for name in systems if not installed(name)]:
         print(
-            f"{name} is not installed, so it is left out. To install all systems: make peers test-compiled",
+            f"{name} is not installed, so it is left out. To install all systems: make peers",
             flush=True,
         )
         systems.remove(name)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import errno
-import importlib.util
+import importlib
 import os
 import sys
 from collections.abc import Callable
@@ -86,24 +86,8 @@ class Program(click.Group):
             sys.exit(EXIT_FAILED)
 
 
-def _show_version(context: click.Context, _: click.Parameter, wanted: bool) -> None:
-    if not wanted or context.resilient_parsing:
-        return
-    module = importlib.util.find_spec("coordinator.state.keyspace")
-    plain = module is None or str(module.origin).endswith(".py")
-    click.echo(f"coordinator, version {__version__} ({'plain Python' if plain else 'compiled'})")
-    context.exit()
-
-
 @click.group(cls=Program, context_settings={"help_option_names": ["-h", "--help"]})
-@click.option(
-    "--version",
-    is_flag=True,
-    expose_value=False,
-    is_eager=True,
-    callback=_show_version,
-    help="Show the version, and whether the node runs compiled modules.",
-)
+@click.version_option(__version__, message="coordinator, version %(version)s (plain Python)")
 def main() -> None:
     """Runs a node of a Coordinator cluster, and inspects, restores and migrates its data."""
     open_missing()

@@ -79,7 +79,6 @@ def find_files(*trees: str) -> list[Path]:
         for path in sorted((ROOT / tree).rglob("*"))
         if path.is_file()
         and "__pycache__" not in path.parts
-        and path.suffix != ".so"
         and not set(path.relative_to(ROOT).parts) & set(GENERATED)
     ]
 

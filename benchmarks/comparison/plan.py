@@ -31,7 +31,6 @@ from benchmarks.comparison.registry_loads import (
 from benchmarks.comparison.report import OURS, Sample
 from benchmarks.comparison.systems import (
     SYSTEMS,
-    CompiledCoordinator,
     CoordinatorOnGrpcio,
     Servers,
     System,
@@ -282,16 +281,11 @@ def systems_for(rows: list[str], quick: bool, many_keys: int) -> set[str]:
 
 
 def measured(name: str, group: Group) -> bool:
-    """Returns whether a group is measured on a system.
-
-    With grpcio's server, only unary calls are; with compiled modules, only those of the client library.
-    """
+    """Returns whether a group is measured on a system. With grpcio's server, only unary calls are."""
     if name not in group.systems:
         return False
     if group.run is run_users:
         return name == OURS
-    if name == CompiledCoordinator.name:
-        return group.run is run_loops
     return name != CoordinatorOnGrpcio.name or group.run is run_unary_calls
 
 

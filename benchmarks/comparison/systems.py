@@ -26,8 +26,6 @@ RETRY_S = 0.02
 MEMBERS = 3
 HOST_VARIABLE = "COORDINATOR_GRPC_HOST"
 """Environment variable that selects the nodes' gRPC server."""
-COMPILED = Path(__file__).resolve().parents[2] / "build" / "compiled"
-"""A copy of the repository with compiled modules."""
 JAR = Path("/usr/share/java/zookeeper.jar")
 """Debian's package of ZooKeeper, whose manifest lists its dependencies."""
 
@@ -94,13 +92,10 @@ class Coordinator:
 
     name = "coordinator"
     grpc_host = "front"
-    python_path = os.environ.get("PYTHONPATH", "")
 
     def __init__(self, folder: Path) -> None:
         self._cluster = LocalCluster(folder)
-        with patch.dict(
-            os.environ, {HOST_VARIABLE: self.grpc_host, "PYTHONPATH": self.python_path}
-        ):
+        with patch.dict(os.environ, {HOST_VARIABLE: self.grpc_host}):
             self._cluster.start(MEMBERS, find_base_port(MEMBERS))
         self._endpoints = [node.client for node in self._cluster.nodes]
 
@@ -160,13 +155,6 @@ class CoordinatorAsZooKeeper(Coordinator):
 
     def sessions(self, start: int, ttl_s: float) -> Sessions:
         return ZooKeeperSessions(self.endpoints[start % MEMBERS], ttl_s)
-
-
-class CompiledCoordinator(Coordinator):
-    """Three nodes of Coordinator with the compiled modules of `make test-compiled`."""
-
-    name = "compiled"
-    python_path = os.pathsep.join((str(COMPILED), str(COMPILED / "client")))
 
 
 class Spawned:
@@ -327,7 +315,6 @@ class ZooKeeper(Spawned):
 
 SYSTEMS: dict[str, Callable[[Path], System]] = {
     "coordinator": Coordinator,
-    "compiled": CompiledCoordinator,
     "grpcio": CoordinatorOnGrpcio,
     "etcd": Etcd,
     "zookeeper": ZooKeeper,

@@ -40,12 +40,9 @@ def problem_of(mutation: Mutation) -> str | None:
 
 
 def copy_checkout(folder: Path) -> None:
-    """Copies everything that the unit tests need, so that mutations don't affect the repository.
-
-    Compiled modules are left out, because Python would import them instead of the mutated sources.
-    """
+    """Copies everything that the unit tests need, so that mutations don't affect the repository."""
     folder.mkdir()
-    ignored = shutil.ignore_patterns("__pycache__", "mutations", "cluster", "*.so")
+    ignored = shutil.ignore_patterns("__pycache__", "mutations", "cluster")
     shutil.copytree(ROOT / "coordinator", folder / "coordinator", ignore=ignored)
     shutil.copytree(ROOT / "client", folder / "client", ignore=ignored)
     shutil.copytree(ROOT / "tests", folder / "tests", ignore=ignored)

@@ -17,7 +17,6 @@ from click.testing import CliRunner
 import coordinator_client
 from coordinator import __version__
 from coordinator.cli import main
-from coordinator.state import keyspace
 from tests.ports import find_free_ports
 from tests.preloaded import Python
 
@@ -212,8 +211,7 @@ def test_damage_stops_the_node_with_the_remedy(run: Run, tmp_path: Path) -> None
 
 def test_version_and_help(run: Run) -> None:
     version = run(sys.executable, "-m", "coordinator", "--version").stdout
-    kind = "plain Python" if str(keyspace.__file__).endswith(".py") else "compiled"
-    assert version == f"coordinator, version {__version__} ({kind})\n"
+    assert version == f"coordinator, version {__version__} (plain Python)\n"
     assert "--data-dir" in run(sys.executable, "-m", "coordinator", "serve", "--help").stdout
 
 

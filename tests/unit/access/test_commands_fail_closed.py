@@ -55,10 +55,6 @@ OF_THE_LEADER = [
     RemoveZnodes(()),
 ]
 
-interpreted = pytest.mark.skipif(
-    not machine.__file__.endswith(".py"), reason="mypyc does not compile a forgotten case"
-)
-
 
 class Forgotten(msgspec.Struct, frozen=True, array_like=True, tag="forgotten"):
     pass
@@ -98,7 +94,6 @@ def test_the_audit_log_refuses_what_it_cannot_describe():
         describe_command(Forgotten())
 
 
-@interpreted
 def test_quota_and_alarms_stop_a_forgotten_command():
     assert grows(Forgotten())
     for corrupt, reason in (True, "CORRUPT"), (False, "SPACE_QUOTA"):
@@ -109,7 +104,6 @@ def test_quota_and_alarms_stop_a_forgotten_command():
         assert refused.value.reason == reason
 
 
-@interpreted
 @pytest.mark.parametrize("forgotten_in", sorted(CHECKS["coordinator/state/machine.py"]))
 def test_applying_refuses_a_command_that_one_function_forgot(monkeypatch, forgotten_in):
     state = StateMachine()

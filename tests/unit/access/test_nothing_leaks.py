@@ -206,8 +206,6 @@ def watches_of_the_first_key(patch: pytest.MonkeyPatch) -> None:
 
 
 def results_of_others(patch: pytest.MonkeyPatch) -> None:
-    if not hasattr(StateMachine._may_number, "__code__"):
-        pytest.skip("compiled methods don't call a replaced one")
     patch.setattr(StateMachine, "_may_number", lambda *_: True)
 
 

@@ -155,8 +155,6 @@ async def test_stored_results_are_refused_beyond_the_quota_without_users():
 
 
 async def test_results_of_one_entry_are_limited_when_they_are_applied(monkeypatch):
-    if not sessions.__file__.endswith(".py"):
-        pytest.skip("compiled constants can't be changed")
     monkeypatch.setattr(sessions, "USER_RESULTS_SIZE_BYTES_MAX", 25_000)
     async with teams((*ACCOUNTS, READ_A)) as t:
         await put(t.ann, b"/a/1", b"x" * 1000)

@@ -241,9 +241,6 @@ def test_both_ways_of_counting_old_keys_agree() -> None:
             assert view.count(low, high) == expected
 
 
-@pytest.mark.skipif(
-    not hasattr(PastView.count, "__code__"), reason="compiled methods don't call a replaced one"
-)
 def test_counting_old_keys_does_not_scan_large_revisions(monkeypatch: pytest.MonkeyPatch) -> None:
     """If few keys are counted, they are read one by one, however many other keys have changed since."""
     keyspace = Keyspace()

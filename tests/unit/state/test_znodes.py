@@ -204,8 +204,6 @@ def test_the_prefix_changes_only_while_it_has_no_keys():
 
 
 def test_writes_do_not_read_the_siblings(monkeypatch):
-    if not hasattr(Keyspace.scan, "__code__"):
-        pytest.skip("methods of compiled classes can't be replaced")
     tree = Tree(*(put(b"/zk/a/%d" % number) for number in range(9)))
     monkeypatch.delattr(Keyspace, "scan")
     assert tree.multi(create(b"/a/n", 2), DeleteZnode(b"/a/0")).error is ZnodeError.OK

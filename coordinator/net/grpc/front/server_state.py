@@ -230,6 +230,6 @@ class ServerState:
 
 
 def _may_have_started(task: asyncio.Task[Any]) -> bool:
-    """Returns whether a task has started, as far as that is known: compiled coroutines don't show their state."""
+    """Returns whether a task has started, as far as that is known: only native coroutines show their state."""
     coroutine = task.get_coro()
     return not iscoroutine(coroutine) or getcoroutinestate(coroutine) != CORO_CREATED
