@@ -3,6 +3,7 @@
 
 PYTHON ?= python3
 ARGS ?=
+PARTS ?=
 # For the simulation: the first seed (random if not set), and the number of seeds in `make test-all`. PROGRAMS: see test-etcd.
 export SEED SEEDS PROGRAMS
 
@@ -16,13 +17,6 @@ BROWSER_INSTALLED := $(VENV)/browser-installed
 GEN_VENV := .gen-venv
 GEN_INSTALLED := $(GEN_VENV)/installed
 
-# More processes than cores, because many tests wait for other processes. `make check` runs tests/test_tidy.py, and
-# `make test-etcd` runs tests/etcd.
-QUICK_TESTS := -m 'not full' -n 6 --dist loadfile --no-loadscope-reorder --ignore tests/test_tidy.py --ignore tests/etcd --ignore tests/consul
-
-HOSTED_TESTS := tests/unit/api tests/unit/client tests/unit/gateways/etcd tests/unit/net/grpc tests/unit/server/test_server.py \
-    tests/unit/test_costs.py tests/cluster
-
 PIP_FLAGS := --quiet --disable-pip-version-check --no-input
 # If this is set, Python compiles all modules at each start, and the tests start thousands of processes.
 export PYTHONDONTWRITEBYTECODE :=
@@ -30,7 +24,7 @@ export PYTHONDONTWRITEBYTECODE :=
 export PATH := $(CURDIR)/$(BIN):$(PATH)
 
 .DEFAULT_GOAL := help
-.PHONY: help install run demo test test-all test-etcd test-zookeeper test-consul test-eureka etcd zookeeper browser gen docs check fix wheel try-install bench peers clean python
+.PHONY: help install run demo test test-all test-etcd test-zookeeper test-consul test-eureka programs etcd zookeeper browser fuzzers gen docs check fix wheel try-install bench peers clean python
 
 help: ## List the targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-14s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -43,23 +37,13 @@ run: $(INSTALLED) ## Start a cluster of three nodes in the foreground (ARGS: for
 demo: $(INSTALLED) ## Show how a client notices at once when an instance of a service starts or ends
 	@$(BIN)/python scripts/demo $(ARGS)
 
+# More processes than cores, because many tests wait for other processes. `make check` runs tests/test_tidy.py.
 test: $(INSTALLED) ## Run all tests except the slow ones, in about three minutes on two cores (ARGS: for pytest)
-	@$(BIN)/python -m pytest $(QUICK_TESTS) -m 'not full and not ci' $(ARGS)
+	@$(BIN)/python -m pytest -m 'not full and not ci' -n 6 --dist loadfile --no-loadscope-reorder --ignore tests/test_tidy.py $(ARGS)
 
-# Without ARGS, the tests that depend on the gRPC server or the client's transport run a second time, with grpcio for both.
-# The timed tests mostly wait, so simulations use the idle processor time meanwhile. Status 5 means that no test was selected.
-test-all: $(INSTALLED) $(FUZZ_INSTALLED) ## Run all tests (ARGS: for pytest; SEEDS=2000: number of simulations)
-	@$(MAKE) --no-print-directory etcd || echo "The tests that need etcd are skipped."
-	@$(MAKE) --no-print-directory zookeeper || echo "The tests that need Debian's ZooKeeper are skipped."
-	@$(MAKE) --no-print-directory browser || echo "The tests that need a browser are skipped."
-	@export THOROUGH=1; run() { $(BIN)/python -m pytest "$$@" $(ARGS); note $$?; }; \
-	    note() { case $$1 in 0) passed=1;; 5) ;; *) failed=1;; esac; }; \
-	    run -m 'not timed and not background' -n 6 --dist loadgroup; \
-	    log=$$(mktemp); nice -n 19 $(BIN)/python -m pytest -m background -n 2 --maxschedchunk 1 $(ARGS) >$$log 2>&1 & \
-	    run -m timed -n 2 --dist loadfile; \
-	    $(if $(ARGS),,export COORDINATOR_GRPC_HOST=grpcio COORDINATOR_TRANSPORT=grpcio; run $(QUICK_TESTS) $(HOSTED_TESTS);) \
-	    wait $$!; note $$?; cat $$log; rm $$log; \
-	    [ -n "$$passed" ] && [ -z "$$failed" ]
+test-all: $(INSTALLED) ## Run all tests, part by part (PARTS='consul faults': only these; ARGS: for pytest)
+	@$(MAKE) --no-print-directory programs || echo "The tests that need these programs are skipped."
+	@$(BIN)/python -m tests.parts $(PARTS) -- $(ARGS)
 
 test-etcd: $(INSTALLED) etcd ## Compare etcd's API with a real etcd (PROGRAMS=10000: number of random programs; SEED)
 	@$(BIN)/python -m pytest tests/etcd $(ARGS)
@@ -73,26 +57,16 @@ test-consul: $(INSTALLED) ## Compare Consul's API with a real Consul, and run it
 test-eureka: $(INSTALLED) ## Compare Eureka's API with a real Eureka server, and run its clients (PROGRAMS, SEED as above)
 	@$(BIN)/python -m pytest tests/eureka $(ARGS)
 
-# Installs Debian's packages if there is no etcd. This needs root.
-etcd:
-	@command -v etcd >/dev/null && command -v etcdctl >/dev/null || { \
-	    echo "Installing Debian's etcd-server and etcd-client ..."; \
-	    { apt-get update -qq && RUNLEVEL=1 DEBIAN_FRONTEND=noninteractive apt-get install -qq -y etcd-server etcd-client; } \
-	        >/dev/null 2>&1 || { echo "etcd is not installed. On Debian and Ubuntu: apt install etcd-server etcd-client" >&2; exit 1; }; }
+programs: ## Install the Debian packages that tests need, if they are missing; this needs root
+	@scripts/install-debian chromium curl dig etcd gcc ip nghttp openssl redis systemd-analyze zookeeper
 
-# Installs Debian's package if there is no ZooKeeper. This needs root.
-zookeeper:
-	@[ -e /usr/share/java/zookeeper.jar ] && command -v java >/dev/null || { \
-	    echo "Installing Debian's zookeeper ..."; \
-	    { apt-get update -qq && RUNLEVEL=1 DEBIAN_FRONTEND=noninteractive apt-get install -qq -y --no-install-recommends zookeeper; } \
-	        >/dev/null 2>&1 || { echo "ZooKeeper is not installed. On Debian and Ubuntu: apt install zookeeper" >&2; exit 1; }; }
+etcd zookeeper:
+	@scripts/install-debian $@
 
-# Installs Debian's package if there is no browser. This needs root.
 browser: $(BROWSER_INSTALLED) ## Install Debian's Chromium, for the tests of the dashboard
-	@command -v chromium >/dev/null || command -v chromium-browser >/dev/null || command -v google-chrome >/dev/null || { \
-	    echo "Installing Debian's chromium ..."; \
-	    { apt-get update -qq && DEBIAN_FRONTEND=noninteractive apt-get install -qq -y chromium; } >/dev/null 2>&1 \
-	        || { echo "There is no browser. On Debian and Ubuntu: apt install chromium" >&2; exit 1; }; }
+	@scripts/install-debian chromium
+
+fuzzers: $(FUZZ_INSTALLED)
 
 gen: $(INSTALLED) $(GEN_INSTALLED) ## Generate the protobuf code, the blocking client and the reference pages
 	@$(GEN_VENV)/bin/python scripts/gen $(ARGS)
@@ -107,6 +81,7 @@ check: $(INSTALLED) $(GEN_INSTALLED) ## Check generated files, links, format, li
 	@out=$$($(MAKE) --no-print-directory docs ARGS= 2>&1) || { echo "$$out"; exit 1; }
 	@$(BIN)/ruff format --check --quiet --diff .
 	@$(BIN)/ruff check --quiet .
+	@$(BIN)/python scripts/check-javascript
 	@$(BIN)/mypy --platform linux
 	@$(BIN)/mypy --platform darwin --cache-dir .mypy_cache/darwin
 	@$(BIN)/python -m pytest --quiet tests/test_tidy.py $(ARGS)
@@ -114,6 +89,7 @@ check: $(INSTALLED) $(GEN_INSTALLED) ## Check generated files, links, format, li
 fix: $(INSTALLED) gen ## Generate code, and fix format and lint where tools can
 	@$(BIN)/ruff check --fix $(ARGS) .
 	@$(BIN)/ruff format .
+	@$(BIN)/python scripts/check-javascript --fix
 
 wheel: $(INSTALLED) ## Build wheels and source distributions of server and client in dist/
 	@rm -rf dist; mkdir dist
@@ -126,13 +102,9 @@ try-install: $(INSTALLED) ## Install into an empty environment and use it there 
 bench: $(INSTALLED) $(BENCH_INSTALLED) peers ## Compare with etcd, ZooKeeper, Consul and Eureka (ARGS: --quick, or other options of benchmarks/run.py)
 	@$(BIN)/python benchmarks/run.py $(ARGS)
 
-# Installs Debian's packages if they are missing. Systems that can't be installed are left out of the comparison.
+# Systems that can't be installed are left out of the comparison.
 peers:
-	@command -v etcd >/dev/null && command -v h2load >/dev/null && [ -e /usr/share/java/zookeeper.jar ] || { \
-	    echo "Installing Debian's etcd-server, zookeeper and nghttp2-client ..."; \
-	    { apt-get update -qq && RUNLEVEL=1 DEBIAN_FRONTEND=noninteractive apt-get install -qq -y \
-	        etcd-server zookeeper nghttp2-client; } \
-	        >/dev/null 2>&1 || true; }
+	@scripts/install-debian etcd nghttp zookeeper || true
 
 clean: ## Stop the cluster of this repository; delete its data, the virtual environments, builds and caches
 	@if [ -e .cluster/cluster.json ]; then $(MAKE) --no-print-directory install && $(BIN)/coordinator cluster stop --data-dir .cluster; fi

@@ -12,13 +12,22 @@ from typing import Any
 
 import pytest
 import structlog
-from hypothesis import settings
+from hypothesis import HealthCheck, settings
 
 import tests.cheap_passwords  # noqa: F401
 from tests.thoroughness import share
 
+pytest_plugins = ["tests.parts.skips", "tests.parts.selection"]
+
 # The duration of a single example has no meaning on a busy machine.
-settings.register_profile("coordinator", max_examples=share(100), deadline=None, print_blob=True)
+settings.register_profile(
+    "coordinator",
+    max_examples=share(100),
+    deadline=None,
+    suppress_health_check=[HealthCheck.too_slow],
+    print_blob=True,
+    derandomize=bool(os.environ.get("SEED")),
+)
 settings.load_profile("coordinator")
 
 # structlog's own format of tracebacks takes 50 ms for each.
@@ -46,23 +55,15 @@ for _number, _action in (
     if signal.getsignal(_number) is signal.SIG_IGN:
         signal.signal(_number, _action)
 
-TIMED = tuple(
-    Path(__file__).parent / folder
-    for folder in ("clients", "cluster", "containers", "eureka", "faults")
-)
-"""Folders whose long tests depend on timing, so only two run at a time."""
+WAITING = Path(__file__).parent / "cluster"
+"""Its tests mostly wait for other processes."""
 
 LONGEST = Path(__file__).parent / "test_docs.py"
 WAITING_END = 0.8
-"""The files whose tests mostly wait for other processes are spread over this share of all files."""
+"""The files that wait are spread over this share of all files."""
 
 
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
-    for item in items:
-        if item.get_closest_marker("full") and any(
-            item.path.is_relative_to(folder) for folder in TIMED
-        ):
-            item.add_marker("timed")
     if hasattr(config, "workerinput"):
         places = places_of([item.path for item in items])
         items.sort(key=lambda item: places[item.path])
@@ -73,8 +74,7 @@ def places_of(paths: Iterable[Path]) -> dict[Path, float]:
     waiting: dict[Path, None] = {}
     computing: dict[Path, None] = {}
     for path in paths:
-        waits = any(path.is_relative_to(folder) for folder in TIMED)
-        (waiting if waits else computing)[path] = None
+        (waiting if path.is_relative_to(WAITING) else computing)[path] = None
     places = {path: i / len(computing) for i, path in enumerate(computing)}
     places |= {path: WAITING_END * i / len(waiting) for i, path in enumerate(waiting)}
     return places | {LONGEST: -1.0}

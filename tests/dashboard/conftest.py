@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import importlib.util
-import os
 import shutil
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -51,8 +50,9 @@ def browser() -> Iterator[object]:
     """The browser, for the tests of a file: while it runs, this thread can have no other event loop."""
     path = find_browser()
     if path is None or not all(map(importlib.util.find_spec, PACKAGES)):
-        give_up = pytest.fail if os.environ.get("BROWSER_REQUIRED") else pytest.skip
-        give_up("a browser, Playwright or axe-core is missing: run `make browser` to install them")
+        pytest.skip(
+            "a browser, Playwright or axe-core is missing: run `make browser` to install them"
+        )
     api = importlib.import_module("playwright.sync_api")
     api.expect.set_options(timeout=TIMEOUT_MS)
     with api.sync_playwright() as playwright:

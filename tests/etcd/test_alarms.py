@@ -13,7 +13,10 @@ from tests.etcd import peers
 from tests.etcd.remote import Answer, Remote
 from tests.etcd.requests import delete, get, put, txn
 
-pytestmark = pytest.mark.skipif(not peers.installed(), reason="etcd is not installed")
+pytestmark = [
+    pytest.mark.full,
+    pytest.mark.skipif(not peers.installed(), reason="etcd is not installed"),
+]
 
 GET, RAISE, CLEAR = 0, 1, 2
 CALLS = (

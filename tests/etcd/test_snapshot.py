@@ -15,7 +15,10 @@ from tests.etcd import peers
 from tests.etcd.remote import Remote, Watching, plain
 from tests.etcd.requests import delete, get, put, txn
 
-pytestmark = pytest.mark.skipif(not peers.installed(), reason="etcd is not installed")
+pytestmark = [
+    pytest.mark.full,
+    pytest.mark.skipif(not peers.installed(), reason="etcd is not installed"),
+]
 
 KEY_COUNT = 100_000
 KEYS, ALL = b"\0", b"\0"
@@ -138,9 +141,7 @@ def test_history_and_leases(ours: Server, tmp_path: Path) -> None:
     assert status["revision"] == 10
 
 
-@pytest.mark.parametrize(
-    "compacted", [8, *(pytest.param(n, marks=pytest.mark.full) for n in range(2, 11) if n != 8)]
-)
+@pytest.mark.parametrize("compacted", range(2, 11))
 def test_compacted_history(ours: Server, tmp_path: Path, compacted: int) -> None:
     fill(ours)
     ours.compact(compacted)
@@ -189,7 +190,6 @@ def test_users_and_roles(ours: Server, tmp_path: Path) -> None:
         assert etcdctl(theirs, "put", "/b/1", "x", *as_ann) == "OK\n"
 
 
-@pytest.mark.full
 def test_many_keys(ours: Server, tmp_path: Path) -> None:
     for start in range(0, KEY_COUNT, 100):
         ours.txn(

@@ -11,6 +11,8 @@ FIRST = "8f49266"
 """The first release. It supports version 1 of the state."""
 SECOND = "12f9a23"
 """The second release. It supports version 2 of the state."""
+LAST = "33f94af"
+"""The newest release."""
 
 
 def unpack(commit: str, folder: Path) -> Path | None:

@@ -60,7 +60,7 @@ def run_mutated(mutation: Mutation, folder: Path) -> str | None:
     os.utime(path, (mutated_s, mutated_s))
     command = [sys.executable, "-m", "pytest", "-q", "-x", "--timeout=30", "--tb=line"]
     command += ["-p", "no:cacheprovider", "-p", "no:xdist", "-m", "not ci", *mutation.tests.split()]
-    ignored = ("PYTEST", "PYTHONDONTWRITEBYTECODE")
+    ignored = ("PYTEST", "PYTHONDONTWRITEBYTECODE", "SKIPS_FAIL")
     environment = {k: v for k, v in os.environ.items() if not k.startswith(ignored)}
     # The environment's packages include the client library of the repository, not that of the copy.
     environment["PYTHONPATH"] = str(folder / "client")

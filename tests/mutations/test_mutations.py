@@ -2,67 +2,39 @@
 
 from __future__ import annotations
 
+import importlib
+import zlib
 from dataclasses import replace
 from pathlib import Path
 
 import pytest
 
-from tests.mutations import (
-    access,
-    app_settings,
-    audit,
-    backups,
-    budgets,
-    channels,
-    checks,
-    client_calls,
-    connections,
-    elections,
-    entries,
-    eureka,
-    flags,
-    fronts,
-    host,
-    http_api,
-    members,
-    node,
-    schemas,
-    services,
-    shares,
-    storage,
-    webhooks,
-    znodes,
-    zookeeper_clients,
-)
 from tests.mutations.mutation import ROOT, Mutation, copy_checkout, problem_of, run_mutated
+from tests.parts import history
 
-MUTATIONS = [
-    *elections.MUTATIONS,
-    *entries.MUTATIONS,
-    *members.MUTATIONS,
-    *storage.MUTATIONS,
-    *node.MUTATIONS,
-    *schemas.MUTATIONS,
-    *budgets.MUTATIONS,
-    *app_settings.MUTATIONS,
-    *services.MUTATIONS,
-    *checks.MUTATIONS,
-    *client_calls.MUTATIONS,
-    *connections.MUTATIONS,
-    *eureka.MUTATIONS,
-    *flags.MUTATIONS,
-    *fronts.MUTATIONS,
-    *audit.MUTATIONS,
-    *backups.MUTATIONS,
-    *webhooks.MUTATIONS,
-    *channels.MUTATIONS,
-    *access.MUTATIONS,
-    *http_api.MUTATIONS,
-    *host.MUTATIONS,
-    *znodes.MUTATIONS,
-    *zookeeper_clients.MUTATIONS,
-    *shares.MUTATIONS,
+MUTATIONS: list[Mutation] = [
+    mutation
+    for file in sorted(Path(__file__).parent.glob("*.py"))
+    if file.stem not in ("mutation", "test_mutations")
+    for mutation in importlib.import_module(f"tests.mutations.{file.stem}").MUTATIONS
 ]
+
+
+def most_recent(count: int, ages: dict[str, int], commit: str) -> list[Mutation]:
+    """Returns the mutations whose files were changed last. Among equally old ones, the commit decides."""
+
+    def place(mutation: Mutation) -> tuple[float, int]:
+        age = ages.get(mutation.file, float("inf"))
+        return age, zlib.crc32(f"{commit} {mutation.name}".encode())
+
+    return sorted(MUTATIONS, key=place)[:count]
+
+
+def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
+    if "mutation" in metafunc.fixturenames:
+        count = metafunc.config.option.recent
+        chosen = most_recent(count, history.ages(), history.commit()) if count else MUTATIONS
+        metafunc.parametrize("mutation", chosen, ids=lambda mutation: mutation.name)
 
 
 @pytest.fixture(scope="module")
@@ -87,6 +59,14 @@ def test_the_list_is_up_to_date() -> None:
 
 def test_names_are_unique() -> None:
     assert len({mutation.name for mutation in MUTATIONS}) == len(MUTATIONS)
+
+
+def test_recently_changed_files_come_first() -> None:
+    first, second = MUTATIONS[-1].file, MUTATIONS[0].file
+    files = [mutation.file for mutation in most_recent(len(MUTATIONS), {first: 0, second: 3}, "a")]
+    expected = [first] * files.count(first) + [second] * files.count(second)
+    assert files[: len(expected)] == expected
+    assert most_recent(9, {}, "a") == most_recent(9, {}, "a") != most_recent(9, {}, "b")
 
 
 def test_a_missing_text_is_reported() -> None:
@@ -116,7 +96,6 @@ def test_tests_that_can_not_run_are_reported(checkout: Path) -> None:
 
 @pytest.mark.full
 @pytest.mark.timeout(180)
-@pytest.mark.parametrize("mutation", MUTATIONS, ids=lambda mutation: mutation.name)
 def test_a_mutation_is_detected(mutation: Mutation, checkout: Path) -> None:
     if (problem := problem_of(mutation) or run_mutated(mutation, checkout)) is not None:
         pytest.fail(problem, pytrace=False)

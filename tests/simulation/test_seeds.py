@@ -45,7 +45,6 @@ def test_a_few_seeds() -> None:
 
 
 @pytest.mark.full
-@pytest.mark.background
 @pytest.mark.timeout(900)
 @pytest.mark.parametrize("part", range(-(-SEEDS // LONG_PART)))
 def test_many_seeds(part: int) -> None:

@@ -1,0 +1,80 @@
+"""Runs named lists of commands, and reports their times."""
+
+from __future__ import annotations
+
+import os
+import subprocess
+import sys
+import time
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field
+from pathlib import Path
+
+ROOT = Path(__file__).resolve().parents[2]
+MAKE = ("make", "--no-print-directory")
+
+
+@dataclass(frozen=True)
+class Command:
+    """A program that runs in the root of the repository."""
+
+    words: tuple[str, ...]
+    variables: Mapping[str, str] = field(default_factory=dict)
+    needs: tuple[str, ...] = ()
+    """Targets of the Makefile. If one fails, the tests that need it are skipped."""
+    note: str = ""
+    """Printed before it runs."""
+
+
+def make(*words: str, **variables: str) -> Command:
+    return Command((*MAKE, *words), variables)
+
+
+def pytest(*words: str, needs: tuple[str, ...] = (), **variables: str) -> Command:
+    return Command((sys.executable, "-m", "pytest", "--quiet", *words), variables, needs)
+
+
+@dataclass(frozen=True)
+class Result:
+    """What became of a list of commands."""
+
+    name: str
+    status: int
+    """That of the first command that failed, or 0."""
+    took_s: float
+    last_line: str
+
+    def __str__(self) -> str:
+        minutes, seconds = divmod(round(self.took_s), 60)
+        return f"{self.name:12}{minutes:3}:{seconds:02}  {'FAILED' if self.status else 'passed'}"
+
+
+def run(name: str, commands: Sequence[Command]) -> Result:
+    """Runs commands until one fails."""
+    print(f"\n==== {name}", flush=True)
+    began_s, status, last_line = time.monotonic(), 0, ""
+    for command in commands:
+        if command.note:
+            print(command.note, flush=True)
+        if command.needs:
+            subprocess.run([*MAKE, *command.needs], cwd=ROOT, check=False)
+        status, last_line = _run(command)
+        if status:
+            break
+    result = Result(name, status, time.monotonic() - began_s, last_line)
+    print(f"==== {result}", flush=True)
+    return result
+
+
+def _run(command: Command) -> tuple[int, str]:
+    """Returns the exit status and the last line of the output, which is also shown."""
+    environment = os.environ | dict(command.variables)
+    tail = b""
+    with subprocess.Popen(
+        command.words, cwd=ROOT, env=environment, stdout=subprocess.PIPE, bufsize=0
+    ) as program:
+        while output := program.stdout.read(1 << 16):
+            sys.stdout.buffer.write(output)
+            sys.stdout.buffer.flush()
+            tail = (tail + output)[-1000:]
+    return program.returncode, tail.decode(errors="replace").rstrip().rpartition("\n")[2]

@@ -1,0 +1,114 @@
+"""The parts of `make test-all`. Each test belongs to `quick`, to `ci`, or to the part of its folder."""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field
+from pathlib import PurePosixPath
+
+from tests.parts.commands import Command, pytest
+
+GRPCIO = {"COORDINATOR_GRPC_HOST": "grpcio", "COORDINATOR_TRANSPORT": "grpcio"}
+MANY = 6
+"""More processes than cores, because many tests wait for other processes."""
+BY_FILE = ("--dist=loadfile", "--no-loadscope-reorder")
+
+
+@dataclass(frozen=True)
+class Part:
+    """Tests that take less than 15 minutes on two cores."""
+
+    name: str
+    paths: tuple[str, ...]
+    marks: str = "full"
+    slices: int = 0
+    """Into how many slices `.ci/run` divides it, each of about a minute; 0: it runs no slice."""
+    processes: int = 2
+    """Tests of real clusters depend on timing, so only two run at a time."""
+    by_file: bool = True
+    """Whether one process runs all tests of a file, which then share their fixtures."""
+    variables: Mapping[str, str] = field(default_factory=dict)
+    needs: tuple[str, ...] = ()
+    """Targets of the Makefile."""
+
+    def command(self, *arguments: str, paths: Sequence[str] = ()) -> Command:
+        """Returns the command that runs this part, or only some of its paths."""
+        inner = [
+            f"--ignore={path}"
+            for other in BY_FOLDER
+            for path in other.paths
+            if self in BY_FOLDER and other is not self and within(path, self.paths)
+        ]
+        spread = BY_FILE if self.by_file else ("--maxschedchunk=1",)
+        words = ("-m", self.marks, f"-n{self.processes}", *spread, *inner, *(paths or self.paths))
+        return pytest(*words, *arguments, needs=self.needs, **self.variables)
+
+    def again(self, *arguments: str) -> str:
+        """Returns what a developer types to run this part."""
+        more = [f"ARGS={shlex.quote(shlex.join(arguments))}"] if arguments else []
+        return " ".join(("make test-all", f"PARTS={self.name}", *more))
+
+
+QUICK = Part("quick", ("tests",), "not full and not ci", processes=MANY)
+CI = Part("ci", ("tests",), "ci and not full", processes=4, needs=("browser",))
+ON_GRPCIO = Part(
+    "grpcio",
+    (
+        "tests/cluster",
+        "tests/unit/api",
+        "tests/unit/client",
+        "tests/unit/gateways/etcd",
+        "tests/unit/net/grpc",
+        "tests/unit/server/test_server.py",
+        "tests/unit/test_costs.py",
+    ),
+    "not full",
+    slices=4,
+    processes=MANY,
+    variables=GRPCIO,
+)
+"""The tests that depend on the gRPC server or the client's transport, a second time."""
+
+BY_FOLDER = (
+    Part(
+        "unit",
+        (
+            "tests/linearizability",
+            "tests/parts",
+            "tests/pysyncobj_audit",
+            "tests/test_preloaded.py",
+            "tests/test_tidy.py",
+            "tests/unit",
+        ),
+        slices=2,
+    ),
+    Part("docs", ("tests/test_docs.py",), slices=1, processes=1),
+    Part("dashboard", ("tests/dashboard",), slices=1, processes=1, needs=("browser",)),
+    Part("cluster", ("tests/cluster",), slices=8, needs=("fuzzers",)),
+    Part(
+        "upgrades",
+        ("tests/faults/test_last_release.py", "tests/faults/test_upgrade.py"),
+        slices=3,
+        by_file=False,
+    ),
+    Part("faults", ("tests/faults",), slices=2, by_file=False),
+    Part("etcd", ("tests/etcd",), slices=4),
+    Part("zookeeper", ("tests/zookeeper",), slices=4),
+    Part("consul", ("tests/consul",), slices=4),
+    Part("eureka", ("tests/eureka",), slices=3),
+    Part("clients", ("tests/clients",), slices=4),
+    Part("containers", ("tests/containers",), slices=2),
+    Part("simulation", ("tests/simulation",), slices=8, by_file=False),
+    Part("mutations", ("tests/mutations",), processes=3, by_file=False),
+    Part("fuzz", ("tests/fuzz",), by_file=False, needs=("fuzzers",)),
+)
+"""The tests marked `full`. Each test file is in one of these parts: that with the longest path to it."""
+
+PARTS = {part.name: part for part in (QUICK, CI, ON_GRPCIO, *BY_FOLDER)}
+
+
+def within(path: str, folders: Sequence[str]) -> bool:
+    """Returns whether a folder, a file or a test is one of these paths, or below one."""
+    file = PurePosixPath(path.partition("::")[0])
+    return any(file.is_relative_to(folder) for folder in folders)

@@ -1,0 +1,117 @@
+"""No test is left out of `make test-all`, and `.ci/run` takes no skip or failure for a pass."""
+
+from __future__ import annotations
+
+import os
+import re
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from tests.parts import ci, history
+from tests.parts.commands import ROOT, Command
+from tests.parts.selection import TOO_LONG
+from tests.parts.table import BY_FOLDER, PARTS, within
+
+
+@pytest.fixture(autouse=True)
+def own_environment(monkeypatch):
+    monkeypatch.setattr(os, "environ", {**os.environ, "SEED": "1"})
+
+
+def test_every_file_belongs_to_a_part():
+    paths = [path for part in BY_FOLDER for path in part.paths]
+    assert len(set(paths)) == len(paths)
+    files = [str(file.relative_to(ROOT)) for file in (ROOT / "tests").rglob("*.py")]
+    tests = [file for file in files if re.search(r"/test_[^/]*$|_test\.py$", file)]
+    homeless = [file for file in tests if not within(file, paths)]
+    assert not homeless, "add their folder to BY_FOLDER in tests/parts/table.py"
+
+
+def test_the_parts_name_tests_that_exist():
+    commands = [part.command() for part in PARTS.values()]
+    commands += [command for part in ci.plan("").values() for command in part]
+    for name in (*TOO_LONG, *(w for c in commands for w in c.words if w.startswith("tests/"))):
+        path, _, function = name.partition("::")
+        assert (ROOT / path).exists(), name
+        assert not function or f"def {function}(" in (ROOT / path).read_text(), name
+
+
+def test_commits_choose_every_slice():
+    parts = [*PARTS.values()]
+    notes = {ci.slice_of(parts, str(commit)).note for commit in range(2000)}
+    assert len(notes) == sum(part.slices for part in parts)
+
+
+def test_a_run_stops_at_the_first_failure(monkeypatch, capfd):
+    parts = {
+        "test": [Command(("echo", "3 passed"))],
+        "bad": [Command(("false",)), Command(("echo", "not reached"))],
+        "last": [Command(("echo", "reached"))],
+    }
+    monkeypatch.setattr(ci, "plan", lambda commit: parts)
+    assert ci.main([]) == 1
+    output = capfd.readouterr().out
+    assert "reached" not in output and output.endswith(".ci/run bad\n")
+    assert ci.main(["test", "last"]) == 0
+    assert re.search(r"\nlast +\d+:\d\d  passed\n3 passed\n$", capfd.readouterr().out)
+
+
+def outcomes(folder: Path, *options: str, **variables: str) -> dict[str, str]:
+    """Runs the tests in a folder with our plugins. Returns the outcome by the last word of their names."""
+    plugins = ("-p", "tests.parts.skips", "-p", "tests.parts.selection")
+    done = subprocess.run(
+        [sys.executable, "-m", "pytest", "-v", *plugins, *options],
+        cwd=folder,
+        env={"PYTHONPATH": str(ROOT), "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1", **variables},
+        capture_output=True,
+        text=True,
+    )
+    found = re.findall(r"::test_(\w+) ([A-Z]+)|^ERROR test_(\w+)\.py(?!:)", done.stdout, re.M)
+    return {name or file: outcome or "ERROR" for name, outcome, file in found}
+
+
+@pytest.mark.ci
+def test_only_listed_reasons_may_skip(tmp_path):
+    (tmp_path / "test_module.py").write_text("import pytest\npytest.importorskip('absent')")
+    (tmp_path / "test_some.py").write_text(
+        "import pytest\n"
+        "def test_listed(): pytest.skip('there is no IPv6')\n"
+        "def test_called(): pytest.skip('dig is not installed')\n"
+        "def test_expected(): pytest.xfail('later')\n"
+        "@pytest.mark.skipif(True, reason='no')\n"
+        "def test_marked(): pass\n"
+    )
+    assert {*outcomes(tmp_path).values()} == {"SKIPPED", "XFAIL"}
+    assert outcomes(tmp_path, "--continue-on-collection-errors", SKIPS_FAIL="1") == {
+        "listed": "SKIPPED",
+        "called": "FAILED",
+        "expected": "FAILED",
+        "marked": "ERROR",
+        "module": "ERROR",
+    }
+
+
+@pytest.mark.ci
+def test_slices_contain_each_test_once(tmp_path):
+    (tmp_path / "test_some.py").write_text("".join(f"def test_{x}(): pass\n" for x in "abc"))
+    assert [[*outcomes(tmp_path, f"--slice={n}/2")] for n in (1, 2)] == [["a", "c"], ["b"]]
+    assert {*outcomes(tmp_path, "--time-limit=0").values()} == {"SKIPPED"}
+
+
+@pytest.mark.ci
+def test_recent_changes_are_known_in_any_clone(tmp_path, monkeypatch):
+    monkeypatch.setattr(history, "ROOT", tmp_path)
+    assert history.ages() == {}
+    history.git("init")
+    for name in ("first", "old", "new"):
+        (tmp_path / name).write_text(name)
+        history.git("add", name)
+        history.git("-c", "user.name=a", "-c", "user.email=a@example.com", "commit", "-m", name)
+    (tmp_path / "first").write_text("changed")
+    assert history.ages() == {"first": 0, "new": 1, "old": 2}
+    history.git("clone", "--depth=2", tmp_path.as_uri(), "shallow")
+    monkeypatch.setattr(history, "ROOT", tmp_path / "shallow")
+    assert history.ages() == {"new": 1}
