@@ -64,6 +64,7 @@ async def test_a_delete_raises_the_index(consul, block):
     before = (await consul.get("kv/a/?keys")).index
     (task,) = await block("kv/a/?keys")
     await consul.ask("DELETE", "kv/a/old")
+    await until(task.done)
     assert ((await task).json, (await task).index) == (["a/new"], before + 1)
     assert (await consul.get(f"kv/a/?keys&index={before}")).index == before + 1
 

@@ -83,6 +83,21 @@ async def test_a_failed_transaction_changes_nothing(consul):
     assert consul.node.state.revision == 1
 
 
+async def test_a_delete_with_an_old_index_changes_nothing(consul):
+    await consul.put("kv/a", b"1")
+    index = (await entry(consul, "a"))["ModifyIndex"]
+    assert (await consul.ask("DELETE", f"kv/a?cas={index - 1}")).json is False
+    assert (await consul.ask("DELETE", f"kv/a?cas={index}")).json is True
+    assert (await consul.get("kv/a")).status == 404
+
+
+async def test_an_ended_session_gets_no_lock(consul):
+    ended = await session(consul)
+    await consul.put(f"session/destroy/{ended}")
+    assert "invalid session" in (await consul.put(f"kv/lock?acquire={ended}")).text
+    assert (await consul.get("kv/lock")).status == 404
+
+
 async def test_one_session_holds_a_lock(consul):
     first, second = await session(consul), await session(consul)
     assert (await consul.put(f"kv/lock?acquire={first}")).json is True

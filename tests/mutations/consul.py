@@ -1,0 +1,163 @@
+"""Breakages of Consul's API: its locks and sessions, its transactions, its blocking queries, and its rights."""
+
+from __future__ import annotations
+
+from tests.mutations.mutation import Mutation
+
+
+def of(name: str, file: str, old: str, new: str, test: str) -> Mutation:
+    """A mutation of `coordinator/<file>.py`. `test`: a file of the gateway's tests, and a test in it."""
+    module, function = test.split()
+    tests = f"tests/unit/gateways/consul/test_{module}.py::test_{function}"
+    return Mutation(f"consul-{name}", f"coordinator/{file}.py", old, new, tests)
+
+
+MUTATIONS = [
+    of(
+        "a-lock-has-one-holder",
+        "state/consul/entries",
+        "if session not in (0, step.session):",
+        "if False:",
+        "kv one_session_holds_a_lock",
+    ),
+    of(
+        "only-the-holder-releases",
+        "state/consul/entries",
+        "not session or session != step.session:",
+        "not session:",
+        "kv one_session_holds_a_lock",
+    ),
+    of(
+        "each-holder-raises-the-lock-index",
+        "state/consul/entries",
+        "(0 if session else 1)",
+        "0",
+        "kv one_session_holds_a_lock",
+    ),
+    of(
+        "a-lock-waits-for-its-delay",
+        "state/consul/entries",
+        "return Problem.DELAYED",
+        "pass",
+        "kv the_end_of_a_session_delays_its_locks",
+    ),
+    of(
+        "a-write-compares-the-index",
+        "state/consul/entries",
+        "if verb is Verb.CAS and",
+        "if False and",
+        "kv a_put_is_one_entry_of_the_log_and_an_equal_one_no_change",
+    ),
+    of(
+        "a-delete-compares-the-index",
+        "state/consul/entries",
+        "if step.index is not None and found",
+        "if False and found",
+        "kv a_delete_with_an_old_index_changes_nothing",
+    ),
+    of(
+        "a-lock-needs-a-live-session",
+        "state/consul/entries",
+        "return Problem.NO_SESSION",
+        "pass",
+        "kv an_ended_session_gets_no_lock",
+    ),
+    of(
+        "a-failed-transaction-changes-nothing",
+        "state/consul/entries",
+        "self._changes.clear()",
+        "pass",
+        "kv a_failed_transaction_changes_nothing",
+    ),
+    of(
+        "an-ended-session-releases-or-deletes",
+        "state/consul/sessions",
+        "deleted if record.deletes else",
+        "deleted if not record.deletes else",
+        "kv the_end_of_a_session_delays_its_locks",
+    ),
+    of(
+        "a-released-key-keeps-its-lock-index",
+        "state/consul/sessions",
+        "prev.flags, prev.lock_index,",
+        "prev.flags, 0,",
+        "kv the_end_of_a_session_delays_its_locks",
+    ),
+    of(
+        "a-record-ends-with-its-session",
+        "state/consul/sessions",
+        "events[stored.key] = Event(stored.key, None, stored, cause)",
+        "pass",
+        "kv the_end_of_a_session_delays_its_locks",
+    ),
+    of(
+        "a-lock-delay-ends",
+        "state/consul/sessions",
+        "until, heir.id, stamp)",
+        "until, 0, stamp)",
+        "kv expiry_releases_and_the_delay_leaves_nothing_behind",
+    ),
+    of(
+        "a-blocking-query-wakes-up",
+        "gateways/consul/blocking",
+        "if version != query.version:",
+        "if False:",
+        "blocking a_delete_raises_the_index",
+    ),
+    of(
+        "a-change-of-rights-ends-a-wait",
+        "gateways/consul/blocking",
+        "system.node.on_accounts_change(self._accounts_changed)",
+        "pass",
+        "blocking a_wait_without_keys_ends_with_a_change_of_the_accounts",
+    ),
+    of(
+        "a-delete-raises-the-index-of-a-list",
+        "gateways/consul/kv",
+        "index = max(deleted, max(",
+        "index = max(0, max(",
+        "blocking a_delete_raises_the_index",
+    ),
+    of(
+        "lists-hide-what-a-user-may-not-read",
+        "gateways/consul/kv",
+        "self._call.node.rights.within(Access.READ, selector)",
+        "(selector,)",
+        "kv rights",
+    ),
+    of(
+        "users-list-only-their-sessions",
+        "gateways/consul/sessions",
+        "if not call.node.rights.root:",
+        "if False:",
+        "kv rights",
+    ),
+    of(
+        "a-session-lasts-twice-its-ttl",
+        "gateways/consul/sessions",
+        "TTL_FACTOR = 2",
+        "TTL_FACTOR = 1",
+        "kv expiry_releases_and_the_delay_leaves_nothing_behind",
+    ),
+    of(
+        "a-session-needs-passing-checks",
+        "gateways/consul/session_checks",
+        'if statuses[check] == "critical":',
+        "if False:",
+        "session_checks a_session_needs_its_checks",
+    ),
+    of(
+        "a-repeated-report-keeps-its-session",
+        "gateways/consul/services/ttl_sessions",
+        "if renewal.ttl_ms:",
+        "if False:",
+        "services a_repeated_report_is_a_keep_alive",
+    ),
+    of(
+        "passing-hides-critical-instances",
+        "gateways/consul/services/health",
+        "return healthy and on_node",
+        "return on_node",
+        "services checks_run_and_count_in_every_interface",
+    ),
+]
