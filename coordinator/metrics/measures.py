@@ -63,6 +63,22 @@ class BackupStatus:
     """Why the last attempt failed, and what to do; empty: it did not."""
 
 
+POSTPONEMENT_CAUSES = ("overload", "reconnects", "silent_member", "leader_change", "outage")
+
+
+@dataclass(frozen=True)
+class PostponedSessions:
+    """The sessions whose expiry is postponed for one reason."""
+
+    cause: str
+    """One of `POSTPONEMENT_CAUSES`."""
+    member: int
+    """The one that is overloaded or silent; 0 for other causes."""
+    sessions: int
+    delay_s: float
+    """The longest one so far; 0: not known."""
+
+
 class RecentHistogram(Histogram):
     """Also remembers the latest durations."""
 
@@ -114,6 +130,8 @@ class Measures:
         self.sessions_ended = 0
         self.sessions_expired = _counters("silent", "connection_lost")
         """Sessions that this member ended as leader, by cause."""
+        self.postponements: Callable[[], Sequence[PostponedSessions]] = tuple
+        """Returns why this member, as leader, has not ended sessions that are overdue."""
         self.subscriptions = 0
         """Subscriptions to channels and patterns on this member."""
         self.messages_published = 0

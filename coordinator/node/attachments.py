@@ -5,15 +5,18 @@ terms. A new leader knows none of them, so each member reports its open streams 
 election. Otherwise a crash just then would only be noticed after the TTL.
 
 A report is never repeated: the client may since have moved to a member that has failed, and that reports nothing.
+
+A new leader also learns which sessions of any kind were renewed through this member, and so depend on it (`excuses`).
 """
 
 from __future__ import annotations
 
 import asyncio
 from collections import deque
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 
 from coordinator.consensus.interface import Consensus, Role
+from coordinator.node.load import OUTAGE_S
 from coordinator.node.messages import ConnectionLost, encode_message
 from coordinator.node.sessions import SessionExpirer
 from coordinator.state.machine import StateMachine
@@ -31,7 +34,10 @@ Attachment = tuple[int, int]
 class Attachments:
     """The attachments to streams of this member."""
 
-    def __init__(self, consensus: Consensus, state: StateMachine, expirer: SessionExpirer) -> None:
+    def __init__(
+        self, consensus: Consensus, state: StateMachine, member_id: int, expirer: SessionExpirer
+    ) -> None:
+        self._member_id = member_id
         self._consensus = consensus
         self._state = state
         self._expirer = expirer
@@ -40,18 +46,24 @@ class Attachments:
         """The number of the newest stream, by session."""
         self._broken: deque[tuple[float, Attachment]] = deque()
         """Those that no leader was told of, with the time at which they broke, the oldest first."""
+        self._renewed_at: dict[int, float] = {}
+        """By session."""
 
     def renewed(self, attachments: Iterable[Attachment]) -> None:
         """Takes the numbers with which the leader answered keep-alives; 0: there is none."""
+        now = self._loop.time()
         for session_id, number in attachments:
-            session = self._state.session(session_id) if number else None
-            if session is not None and session.disconnect_grace_ms is not None:
+            if (session := self._state.session(session_id)) is None:
+                continue
+            self._renewed_at[session_id] = now
+            if number and session.disconnect_grace_ms is not None:
                 self._open[session_id] = max(number, self._open.get(session_id, 0))
 
     def forget(self, ids: Iterable[int]) -> None:
         """Reports nothing about these sessions to later leaders, until they are renewed again."""
         for session_id in ids:
             self._open.pop(session_id, None)
+            self._renewed_at.pop(session_id, None)
 
     def broke(self, attachments: Sequence[Attachment]) -> None:
         """Reports a broken stream. If no leader gets the report, the TTL applies."""
@@ -66,18 +78,27 @@ class Attachments:
                     if not sent:
                         self._broken.append((now, (session_id, number)))
 
-    def term_opened(self) -> None:
-        """Called after applying a LeaderElected: reports to the new leader."""
-        self._drop_old(self._loop.time())
-        self.forget([i for i in self._open if self._state.session(i) is None])
+    def term_opened(self, silent_s: Mapping[int, float]) -> None:
+        """Called after applying a LeaderElected: reports to the new leader. `silent_s`: see `SilenceLedger`."""
+        now = self._loop.time()
+        self._drop_old(now)
+        self.forget([i for i in self._renewed_at if self._state.session(i) is None])
         alive, broken = tuple(self._open.items()), tuple(each for _, each in self._broken)
         self._broken.clear()
-        for start in range(0, max(len(alive), len(broken)), REPORT_LENGTH_MAX):
+        # The others would have expired, so they have been renewed through another member since.
+        renewed = tuple(
+            i
+            for i, at in self._renewed_at.items()
+            if (session := self._state.session(i)) is not None
+            and now - at <= session.ttl_ms / 1000 + silent_s.get(i, 0.0) + OUTAGE_S
+        )
+        for start in range(0, max(len(alive), len(broken), len(renewed)), REPORT_LENGTH_MAX):
             end = start + REPORT_LENGTH_MAX
-            self._send(ConnectionLost(broken[start:end], alive[start:end]))
+            self._send(ConnectionLost(broken[start:end], alive[start:end], renewed[start:end]))
 
-    def reported(self, message: ConnectionLost) -> None:
+    def reported(self, member: int, message: ConnectionLost) -> None:
         """As leader: takes the report of a member."""
+        self._expirer.renewed_before(member, message.renewed)
         self._expirer.still_attached(message.open)
         self._expirer.connection_lost(message.attachments)
 
@@ -89,7 +110,7 @@ class Attachments:
         """Returns False if the message certainly reaches no leader."""
         status = self._consensus.status
         if status.role is Role.LEADER:
-            self.reported(message)
+            self.reported(self._member_id, message)
             return True
         return status.leader is not None and self._consensus.send(
             status.leader, encode_message(message)

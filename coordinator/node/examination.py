@@ -17,6 +17,7 @@ from coordinator_client._shared.diagnosis.facts import (
     Certificate,
     Examination,
     ExaminedMember,
+    Postponement,
     RaisedAlarm,
     Vitals,
 )
@@ -39,6 +40,9 @@ def vitals_of(node: Node, measures: Measures, *, hold_format: bool) -> Vitals:
             measures.certificates(), tuple[Certificate, ...], from_attributes=True
         ),
         backups=msgspec.convert(measures.backups, Backups | None, from_attributes=True),
+        postponements=msgspec.convert(
+            measures.postponements(), tuple[Postponement, ...], from_attributes=True
+        ),
     )
 
 

@@ -188,7 +188,9 @@ class KeepAlives:
         self._tasks.discard(task)
 
     async def _answer(self, member: int, message: KeepAlive) -> None:
-        renewals = await self._expirer.keep_alive(message.ids, message.attachments, ATTEMPT_S)
+        renewals = await self._expirer.keep_alive(
+            message.ids, message.attachments, ATTEMPT_S, member
+        )
         self._consensus.send(member, encode_message(KeepAliveReply(message.number, renewals)))
 
     def answered(self, message: KeepAliveReply) -> None:

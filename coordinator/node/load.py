@@ -19,6 +19,8 @@ PERIODS_MAX = 512
 """Overloads that are remembered."""
 STALL_S = 1.0
 """Clients may have left a member whose event loop stood still for this long. What they sent is read within as long."""
+OUTAGE_S = 5.0
+"""After a stall of the leader, or a time without one, of this length, clients need their whole TTL to come back."""
 
 CROWD_MIN = 100
 """Fewer clients than this may all return at once."""
@@ -42,6 +44,8 @@ class Load:
         self.backlog: Callable[[], int] = lambda: 0
         """Returns how many connections wait to be accepted; set by the server."""
         self._overloads: deque[Period] = deque(maxlen=PERIODS_MAX)
+        self._lags: deque[Period] = deque(maxlen=PERIODS_MAX)
+        self._left_at = self._outage_ended_at = -math.inf
         self._ticked_at = self._due_at = math.inf
         self._stall_ended_at = self._arriving_until = self._counted_at = -math.inf
         self._counted = 0
@@ -57,32 +61,56 @@ class Load:
         """Called by a timer, which is due again at `next_at`."""
         self._note_lag(now)
         clients = self.connections()
+        if self._counted - clients >= CROWD_MIN:
+            self.clients_leave(now)
         if now - self._counted_at >= ARRIVAL_S:
             self._counted_at, self._counted = now, clients
         elif clients - self._counted >= CROWD_MIN:
             self._arriving_until = now + ARRIVING_S
-        behind = now < self._arriving_until or self.backlog() >= BACKLOG_MIN
-        if behind and self._ticked_at < now:
-            self._add(self._ticked_at, now)
+        if self._ticked_at < now:
+            if self.backlog() >= BACKLOG_MIN:
+                self._add_lag(self._ticked_at, now)
+            elif now < self._arriving_until:
+                _add(self._overloads, self._ticked_at, now)
         self._ticked_at, self._due_at = now, next_at
 
     def _note_lag(self, now: float) -> None:
         # Not only in `tick`: after a stall, other callbacks may run before the timer.
         if now - self._due_at > LAG_S:
-            self._add(self._due_at, now)
+            self._add_lag(self._due_at, now)
             if now - self._due_at >= STALL_S:
-                self._stall_ended_at = now
+                self._stall_ended_at = self._left_at = now
+            if now - self._due_at >= OUTAGE_S:
+                # Once: what this member does from now on, before its timer runs, comes after the outage.
+                self._outage_ended_at = self._due_at = now
 
-    def _add(self, start: float, end: float) -> None:
-        overloads = self._overloads
-        while overloads and overloads[-1][1] >= start:
-            start = min(start, overloads.pop()[0])
-        overloads.append((start, end))
+    def _add_lag(self, start: float, end: float) -> None:
+        _add(self._lags, start, end)
+        _add(self._overloads, start, end)
+
+    def clients_leave(self, now: float) -> None:
+        """Called while clients have a reason to go to other members."""
+        self._left_at = now
+
+    def lags(self, now: float) -> list[Period]:
+        """Returns the recent periods in which this member was behind with its work, the oldest first."""
+        self._note_lag(now)
+        return [period for period in self._lags if period[1] > now - WINDOW_S]
 
     def overloads(self, now: float) -> list[Period]:
-        """Returns the recent overloads, the oldest first."""
+        """Returns the same, together with the periods in which a crowd was arriving."""
         self._note_lag(now)
         return [period for period in self._overloads if period[1] > now - WINDOW_S]
+
+    def left_at(self, now: float) -> float:
+        """Returns when clients may last have left for other members."""
+        self._note_lag(now)
+        return self._left_at
+
+    def outage_ended_at(self, now: float) -> float:
+        """Returns when the last stall of at least `OUTAGE_S` ended."""
+        self._note_lag(now)
+        return self._outage_ended_at
 
     def just_stalled(self, now: float) -> bool:
         """Returns whether the requests that this member reads now may be from clients that have left it."""
@@ -90,8 +118,14 @@ class Load:
         return now - self._stall_ended_at < STALL_S
 
 
+def _add(periods: deque[Period], start: float, end: float) -> None:
+    while periods and periods[-1][1] >= start:
+        start = min(start, periods.pop()[0])
+    periods.append((start, end))
+
+
 class Overloads:
-    """The recent time in which at least one member was overloaded."""
+    """The recent time that at least one of some periods covers."""
 
     def __init__(self, periods: Iterable[Period], now: float) -> None:
         self._starts: list[float] = []

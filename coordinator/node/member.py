@@ -38,6 +38,7 @@ from coordinator.node.keepalives import KeepAlives
 from coordinator.node.load import Load
 from coordinator.node.messages import (
     NOT_ATTACHED,
+    ONLY_LOOK,
     AdministrationReply,
     ChangeMembers,
     ChannelQuestion,
@@ -67,6 +68,7 @@ from coordinator.node.revision_waiters import RevisionWaiters
 from coordinator.node.roll_call import RollCall
 from coordinator.node.scrubbing import Scrubbing
 from coordinator.node.sessions import SessionExpirer
+from coordinator.node.silences import SilenceLedger
 from coordinator.node.snapshot_downloads import SnapshotDownload, SnapshotDownloads, StateExport
 from coordinator.node.space import Space
 from coordinator.node.state_version import StateVersion
@@ -156,6 +158,7 @@ class MemberNode:
         self._isolation = Isolation(timing.election_timeout_ms_max)
         self.cut_off = self._isolation.cut_off
         self.load = Load()
+        self._silences = SilenceLedger(self.state)
         self._accounts_callbacks: list[Callable[[], None]] = []
         self._disk_free = disk_free
         self._data_dir = data_dir
@@ -209,15 +212,24 @@ class MemberNode:
         )
         self._roll_call = RollCall(consensus, me, self.load)
         self._expirer = SessionExpirer(
-            consensus, state, timing, self._offer_own, self._policy, self._roll_call, self.measures
+            consensus,
+            state,
+            timing,
+            self._offer_own,
+            self._policy,
+            self._roll_call,
+            me,
+            self.load,
+            self.measures,
         )
+        self.measures.postponements = self._expirer.postponements
         self._compaction = Compaction(consensus, state, limits, timing, self._offer_own)
         self._retention = Retention(consensus, state, limits, timing, self._offer_own)
         self._unused_counters = UnusedCounters(consensus, state, limits, self._offer_own)
         self._znode_sweeps = ZnodeSweeps(consensus, state, timing, self._offer_own)
         self._integrity = Integrity(consensus, state, me, timing, self._offer_own, self._fail)
         self._keep_alives = KeepAlives(consensus, self._expirer)
-        self._attachments = Attachments(consensus, state, self._expirer)
+        self._attachments = Attachments(consensus, state, me, self._expirer)
         self._administration = Administration(consensus, me, timing)
         self._progress = ProgressReports(
             consensus, me, self._figures, self.vitals, self.load, hold_format=self._hold_format
@@ -234,7 +246,7 @@ class MemberNode:
             Refused: lambda _, message: self._proposals.refused(message),
             KeepAlive: self._keep_alives.asked,
             KeepAliveReply: lambda _, message: self._keep_alives.answered(message),
-            ConnectionLost: lambda _, message: self._attachments.reported(message),
+            ConnectionLost: self._attachments.reported,
             ChangeMembers: self._administration.change_asked,
             Transfer: self._administration.transfer_asked,
             AdministrationReply: self._administration.answered,
@@ -274,6 +286,8 @@ class MemberNode:
     async def start(self) -> None:
         """Recovers from disk and joins the cluster. Raises what `Consensus.start` raises."""
         await self._consensus.start()
+        if self._consensus.term:
+            self._roll_call.restarted()
         self._recovered_index = self._consensus.status.last_index
         self._isolation.leader_known(self._consensus.status.leader is not None)
         await self._space.start()
@@ -333,6 +347,8 @@ class MemberNode:
         self._check_due = now + period_s * (CHECKS_BEFORE_REST if self.resting else 1)
         self._timer = self._loop.call_at(self._check_due, self._check_regularly)
         self.load.tick(now, self._check_due)
+        if self._draining or self.cut_off.is_set():
+            self.load.clients_leave(now)
         self._proposals.expire(now)
         self._expirer.check()
         self._compaction.check(now)
@@ -506,7 +522,11 @@ class MemberNode:
                 Renewal(each.ttl_ms, each.attachment or max(number, 0), each.left_ms)
                 for each, number in zip(renewals, attachments, strict=True)
             ]
-        self._attachments.renewed(zip(ids, (each.attachment for each in renewals), strict=True))
+        self._attachments.renewed(
+            (id, each.attachment)
+            for id, each, number in zip(ids, renewals, attachments, strict=True)
+            if number != ONLY_LOOK
+        )
         return renewals
 
     def connection_lost(self, attachments: Mapping[int, int]) -> None:
@@ -618,14 +638,17 @@ class MemberNode:
         if self.state.accounts.revision != accounts:
             self._accounts_changed()
         if applied.elected is not None:
-            self._expirer.term_opened(applied.elected)
-            self._attachments.term_opened()
+            silent_s = self._silences.close_term()
+            self._expirer.term_opened(applied.elected, silent_s)
+            self._attachments.term_opened(silent_s)
             self._state_version.term_opened(applied.elected)
             self._barriers.leader_known()
+        if applied.opened or applied.ended or applied.silences:
+            self._silences.applied(index, applied)
         if applied.opened or applied.ended:
             self.measures.sessions_opened += len(applied.opened)
             self.measures.sessions_ended += len(applied.ended)
-            self._expirer.applied(applied.opened, applied.ended)
+            self._expirer.applied(applied)
             self._attachments.forget(applied.ended)
         if applied.check is not None:
             self._integrity.checked(index, applied.check)
@@ -678,7 +701,8 @@ class MemberNode:
         self._wake()
         self._snapshot_downloads.note(index)
         self._schedule_tidy()
-        self._expirer.state_replaced()
+        self._expirer.state_replaced(term)
+        self._silences.state_replaced(index)
         self._proposals.state_replaced()
         self._hub.state_replaced()
         self.shares.quotas.state_replaced()
@@ -725,6 +749,7 @@ class MemberNode:
         if connected:
             self._proposals.peer_connected(member)
             self._integrity.peer_connected(member)
+            self._expirer.peer_connected()
             self._state_version.ask_soon()
         else:
             self._administration.peer_lost(member)

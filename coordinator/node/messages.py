@@ -79,6 +79,8 @@ class ConnectionLost(msgspec.Struct, frozen=True, array_like=True, tag="l"):
     attachments: tuple[tuple[int, int], ...]
     open: tuple[tuple[int, int], ...] = ()
     """For a new leader: the streams that have not broken. Members of earlier releases ignore it."""
+    renewed: tuple[int, ...] = ()
+    """Likewise: the sessions that were renewed through the sender lately."""
 
 
 class ChangeMembers(msgspec.Struct, frozen=True, array_like=True, tag="m"):
@@ -128,7 +130,7 @@ class ProgressQuestion(msgspec.Struct, frozen=True, array_like=True, tag="p"):
     vitals: bool = False
     """Whether to reply with `Vitals`, too."""
     overloads: bool = False
-    """Whether to reply with `Progress.overloads`, too."""
+    """Whether to reply with `Progress.overloads` and the two fields after it, too."""
 
 
 class Figures(msgspec.Struct, frozen=True, array_like=True):
@@ -158,6 +160,10 @@ class Progress(msgspec.Struct, frozen=True, array_like=True, tag="g"):
     vitals: Vitals | None = None
     overloads: tuple[tuple[int, int], ...] = ()
     """How many milliseconds ago each recent overload of the sender began and ended."""
+    lags: tuple[tuple[int, int], ...] | None = None
+    """The same for `Load.lags`; None from earlier releases."""
+    left_ms: int | None = None
+    """How long ago clients may last have left the sender."""
 
 
 class Finalize(msgspec.Struct, frozen=True, array_like=True, tag="z"):

@@ -17,7 +17,7 @@ from coordinator.node.messages import (
     ProgressQuestion,
     encode_message,
 )
-from coordinator.node.roll_call import reported_overloads
+from coordinator.node.roll_call import with_load
 from coordinator.state.model import VERSION
 from coordinator_client._shared.diagnosis.facts import Vitals
 
@@ -117,7 +117,7 @@ class ProgressReports:
 
     def own(self, question: ProgressQuestion = _PLAIN) -> Progress:
         """Returns the progress of this member."""
-        return Progress(
+        progress = Progress(
             question.number,
             self._consensus.status.applied_index,
             VERSION,
@@ -125,7 +125,9 @@ class ProgressReports:
             MESSAGES_VERSION,
             self._hold_format,
             self._vitals() if question.vitals else None,
-            reported_overloads(self._load, self._loop.time()) if question.overloads else (),
+        )
+        return (
+            with_load(progress, self._load, self._loop.time()) if question.overloads else progress
         )
 
     def answered(self, member: int, message: Progress) -> None:

@@ -1,11 +1,13 @@
 """The deadlines of sessions on the leader, their renewal, and the commands that end expired sessions.
 
 A leader starts the deadlines only after it has applied the `LeaderElected` that opened its term; each session then has
-its full TTL again. A keep-alive is recorded when it arrives. Then a majority must confirm that this member still leads
-in the same term, and only then is it answered. So no later leader can have started its deadlines earlier than the reply
-assumes. A command that ends sessions carries the term. While its outcome is open, keep-alives of these sessions wait.
+its full TTL again, less the silence that earlier leaders have noted (`silences`). A keep-alive is recorded when it
+arrives. Then a majority must confirm that this member still leads in the same term, and only then is it answered. So no
+later leader can have started its deadlines earlier than the reply assumes. A command that ends sessions carries the
+term. While its outcome is open, keep-alives of these sessions wait.
 
-Time in which any member was overloaded counts neither towards a TTL nor towards a disconnect grace (`roll_call`).
+Time in which a member that a session depends on was overloaded counts neither towards its TTL nor towards its
+disconnect grace (`excuses`, `roll_call`). After an outage, all sessions have their full TTL.
 """
 
 from __future__ import annotations
@@ -13,22 +15,24 @@ from __future__ import annotations
 import asyncio
 import heapq
 import math
-from collections import deque
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections import defaultdict, deque
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from functools import partial
 
 from coordinator.consensus.interface import Consensus, ConsensusStatus, Role
 from coordinator.errors import OutcomeUnknown, RequestError
-from coordinator.metrics.measures import Measures
+from coordinator.metrics.measures import Measures, PostponedSessions
+from coordinator.node.excuses import NO_ROUTE, ROAMING_TTLS, Excuses, Route
 from coordinator.node.expiry import ExpiryPolicy, is_system
-from coordinator.node.load import Overloads
+from coordinator.node.load import OUTAGE_S, Load
 from coordinator.node.messages import ONLY_LOOK, Renewal
 from coordinator.node.roll_call import RollCall
+from coordinator.node.silences import SilenceNotes
 from coordinator.settings.core import Timing
 from coordinator.state.commands import SessionExpire
 from coordinator.state.machine import StateMachine
 from coordinator.state.model import Cause, Session
-from coordinator.state.results import Outcome
+from coordinator.state.results import Applied, Outcome, SessionResult
 
 EXPIRE_IDS_MAX = 250
 """The most sessions that one command ends, so that no entry takes long to apply."""
@@ -51,6 +55,12 @@ RETURNS_FREE = 20
 """So many streams may break at once without that."""
 RETURNS_S_MAX = 10.0
 
+RESEND_S = 0.2
+"""Silence in earlier terms ends no session this soon after an election, as keep-alives may have waited for that."""
+
+SURVEY_S = 1.0
+"""How long the list of postponements is used again, as making it may look at all sessions."""
+
 
 class SessionExpirer:
     """The deadlines of all sessions; empty on a member that does not lead."""
@@ -63,6 +73,8 @@ class SessionExpirer:
         expire: Callable[[SessionExpire], asyncio.Future[Outcome]],
         policy: ExpiryPolicy,
         roll_call: RollCall,
+        member_id: int,
+        load: Load,
         measures: Measures | None = None,
     ) -> None:
         self._consensus = consensus
@@ -71,10 +83,21 @@ class SessionExpirer:
         self._expire = expire
         self._policy = policy
         self._roll_call = roll_call
+        self._member_id = member_id
+        self._load = load
         self._measures = measures or Measures()
         self._loop = asyncio.get_running_loop()
         # The term in which this member runs the deadlines; 0: it does not.
         self._term = 0
+        self._notes: SilenceNotes | None = None
+        # When all deadlines were last started, and why.
+        self._started_at = -math.inf
+        self._started_for = "leader_change"
+        self._spared_until = -math.inf
+        # Since when this member has known no leader.
+        self._leaderless_since: float | None = -math.inf
+        # The term of the last LeaderElected that it applied, and that of the first leader after the last outage.
+        self._opened_term = self._term_after_outage = 0
         # When the TTLs end, unless members were overloaded.
         self._deadlines: dict[int, float] = {}
         # Contains each session with its deadline at some time. When that is reached, the current deadline is checked.
@@ -91,41 +114,96 @@ class SessionExpirer:
         self._lost: dict[int, float] = {}
         # Until when the clients of broken streams are expected to be reconnecting.
         self._returning_until = -math.inf
+        # When many streams last broke at once.
+        self._scattered_at = -math.inf
+        self._routes: dict[int, Route] = {}
+        # Sessions that an excuse has kept from ending, and those that wait for the roll call.
+        self._excused: set[int] = set()
+        self._suspects: list[int] = []
+        self._surveyed_at = -math.inf
+        self._survey: tuple[PostponedSessions, ...] = ()
         self._end_scheduled = False
         self._under_way: set[asyncio.Future[Outcome]] = set()
         self._timer: asyncio.TimerHandle | None = None
         """Runs if a deadline is due before the next regular check."""
 
-    def term_opened(self, term: int) -> None:
-        """Called after applying a LeaderElected: starts all deadlines if it is from this member, else drops them."""
-        status = self._consensus.status
+    def term_opened(self, term: int, silent_s: Mapping[int, float]) -> None:
+        """Called after applying a LeaderElected: starts all deadlines if it is from this member, else drops them.
+
+        `silent_s`: see `SilenceLedger.close_term`.
+        """
+        status, now = self._consensus.status, self._loop.time()
+        outage = (
+            self._term_after_outage > self._opened_term
+            or now - self._load.outage_ended_at(now) < OUTAGE_S
+        )
+        self._opened_term = term
         self._drop()
-        if status.role is Role.LEADER and status.term == term:
-            self._term = term
-            now = self._loop.time()
-            for session in self._state.sessions():
-                self._start(session, now)
+        if status.role is not Role.LEADER or status.term != term:
+            return
+        self._term = term
+        self._started_at, self._started_for = now, "outage" if outage else "leader_change"
+        unheard = {}
+        for session in self._state.sessions():
+            seconds = unheard[session.id] = 0.0 if outage else silent_s.get(session.id, 0.0)
+            self._start(session, now - seconds)
+        self._spared_until = now + RESEND_S if any(unheard.values()) else now
+        self._notes = SilenceNotes(
+            term, unheard, self._expire, lambda: self._consensus.status.applied_index, self._load
+        )
 
     def leadership_changed(self, status: ConsensusStatus) -> None:
         """Drops all deadlines when this member no longer leads in the term in which they were started."""
+        now, since = self._loop.time(), self._leaderless_since
+        if status.leader is None:
+            self._leaderless_since = now if since is None else since
+        elif since is not None:
+            self._leaderless_since = None
+            if now - since >= OUTAGE_S:
+                self._term_after_outage = status.term
         if status.role is not Role.LEADER or status.term != self._term:
             self._drop()
+
+    def peer_connected(self) -> None:
+        """Called when another member has connected, which may have forgotten the notes of this term."""
+        if self._notes is not None:
+            self._notes.repeat()
+
+    def _restart_after_outage(self) -> None:
+        """Gives all sessions their full TTL if this member has stood still for long, as a new leader would."""
+        now = self._loop.time()
+        if self._notes is None or self._load.outage_ended_at(now) <= self._started_at:
+            return
+        self._started_at, self._started_for = now, "outage"
+        self._notes.restart()
+        self._lost = dict.fromkeys(self._lost, now)
+        self._excused.clear()
+        for session in self._state.sessions():
+            if session.id not in self._ending:
+                self._start(session, now)
 
     def stop(self) -> None:
         """Drops all deadlines, as this member stops."""
         self._drop()
 
-    def state_replaced(self) -> None:
-        """Drops all deadlines: a snapshot has replaced the state, so this member is a follower."""
+    def state_replaced(self, term: int) -> None:
+        """Drops all deadlines: a snapshot of this term has replaced the state, so this member is a follower."""
+        self._opened_term = term
         self._drop()
 
     def _drop(self) -> None:
         self._term = 0
+        self._surveyed_at = -math.inf
         self._deadlines.clear()
         self._heap.clear()
         self._queued.clear()
         self._attachments.clear()
         self._lost.clear()
+        self._routes.clear()
+        self._excused.clear()
+        if self._notes is not None:
+            self._notes.stop()
+            self._notes = None
         self._groups_due.clear()
         self._under_way.clear()
         self._roll_call.cancel()
@@ -143,38 +221,63 @@ class SessionExpirer:
         at = self._queued[session_id] = self._end_of(session_id) if at is None else at
         heapq.heappush(self._heap, (at, session_id))
 
-    def _end_of(self, session_id: int, overloads: Overloads | None = None) -> float:
-        """Returns when a session ends unless it is renewed. Without `overloads`: the earliest time."""
+    def _end_of(self, session_id: int, excuses: Excuses | None = None) -> float:
+        """Returns when a session ends unless it is renewed. Without `excuses`: the earliest time."""
         session = self._state.session(session_id)
         end = self._deadlines[session_id]
         if session is None:
             return end
-        if overloads is not None:
-            end += overloads.since(end - session.ttl_ms / 1000)
+        excuse = None if excuses is None else excuses.of(*self._way_of(session, excuses))
+        if excuse is not None:
+            end += excuse.since(end - session.ttl_ms / 1000)
         broke_at = self._lost.get(session_id)
         if broke_at is None:
             return end
         grace_end = broke_at + (session.disconnect_grace_ms or 0) / 1000
-        if overloads is not None:
-            returned_at = self._returning_until - RETURNS_FREE * RETURN_S
-            grace_end = max(grace_end + overloads.since(broke_at), returned_at)
+        if excuse is not None:
+            grace_end = max(grace_end + excuse.since(broke_at), self._returned_at)
         return min(end, grace_end)
 
-    def applied(self, opened: Iterable[Session], ended: Iterable[int]) -> None:
+    @property
+    def _returned_at(self) -> float:
+        """No disconnect grace ends before this time."""
+        return self._returning_until - RETURNS_FREE * RETURN_S
+
+    def _way_of(self, session: Session, excuses: Excuses) -> tuple[Route, bool]:
+        """Returns the route of a session, and whether its client may be on its way to any member."""
+        route, ttl_s = self._routes.get(session.id, NO_ROUTE), session.ttl_ms / 1000
+        heard_at = self._deadlines[session.id] - ttl_s
+        if self._notes is not None and self._notes.unheard(session.id):
+            heard_at -= ttl_s  # An earlier leader renewed it, up to that much before.
+        scattered = self._lost.get(session.id, math.inf) <= self._scattered_at
+        return route, scattered or excuses.moving(route, heard_at)
+
+    def applied(self, applied: Applied) -> None:
         """Takes the sessions that an applied entry opened and ended."""
-        if not self._term:
+        if self._notes is None:
             return
         now = self._loop.time()
         # In this order, so that a session whose id was ended and reused within one entry has a deadline.
-        for session_id in ended:
+        for session_id in applied.ended:
             self._deadlines.pop(session_id, None)
             self._queued.pop(session_id, None)
             self._attachments.pop(session_id, None)
             self._lost.pop(session_id, None)
+            self._routes.pop(session_id, None)
+            self._excused.discard(session_id)
+            self._notes.ended(session_id)
             self._finish_ending(session_id)
-        for session in opened:
+        openers = {
+            outcome.result.session.id: outcome.origin
+            for outcome in applied.outcomes
+            if isinstance(outcome.result, SessionResult)
+        }
+        for session in applied.opened:
             if self._state.session(session.id) is not None:
                 self._start(session, now)
+                self._routes[session.id] = Route(
+                    openers.get(session.id, self._member_id), sure=False
+                )
 
     def _finish_ending(self, session_id: int) -> None:
         future = self._ending.pop(session_id, None)
@@ -186,10 +289,14 @@ class SessionExpirer:
 
     def check(self) -> None:
         """Proposes the end of sessions whose deadline has passed. Called every `session_check_ms`."""
-        if self._roll_call.under_way:
-            return
+        self._restart_after_outage()
+        if self._notes is not None:
+            self._notes.write()
         now = self._loop.time()
+        if self._roll_call.under_way or now < self._spared_until:
+            return
         if suspects := self._take_due(now):
+            self._suspects = suspects
             self._roll_call.begin(partial(self._end_due, suspects, now))
         else:
             self._check_soon()
@@ -232,18 +339,20 @@ class SessionExpirer:
     def _still_due(self, ids: list[int], now: float) -> list[int]:
         """Returns those of the sessions that are due in spite of overloads; puts the others back on the heap."""
         due: list[int] = []
-        overloads = self._roll_call.overloads() if ids else None
+        excuses = self._roll_call.excuses() if ids else None
         for session_id in ids:
             if session_id not in self._deadlines or session_id in self._ending:
                 continue
-            if (end := self._end_of(session_id, overloads)) > now:
+            if (end := self._end_of(session_id, excuses)) > now:
                 self._push(session_id, end)
+                self._excused.add(session_id)
             else:
                 due.append(session_id)
         return due
 
     def _end_due(self, suspects: list[int], asked_at: float) -> None:
         """Called after a roll call: ends the sessions that were due when it began."""
+        self._restart_after_outage()
         due = self._still_due(suspects, asked_at)
         self._check_soon()
         if not due:
@@ -329,14 +438,15 @@ class SessionExpirer:
             self._finish_ending(session_id)
 
     async def keep_alive(
-        self, ids: Sequence[int], attachments: Sequence[int], timeout_s: float
+        self, ids: Sequence[int], attachments: Sequence[int], timeout_s: float, member: int = 0
     ) -> tuple[Renewal, ...] | None:
         """As leader: renews sessions; see `node.messages.KeepAlive` for the attachments.
 
-        Returns None if this member does not lead, or could not confirm in time that it does.
+        `member`: the one that received the keep-alives; 0: this one. Returns None if this member does not lead, or
+        could not confirm in time that it does.
         """
-        term = self._term
-        if not term:
+        term, notes = self._term, self._notes
+        if notes is None:
             return None
         deadline = self._loop.time() + timeout_s
         ending = [self._ending[i] for i in ids if i in self._ending]
@@ -344,7 +454,9 @@ class SessionExpirer:
             await asyncio.wait(ending, timeout=timeout_s)
             if self._term != term:
                 return None
-        numbers = self._renew(ids, attachments)
+        numbers = self._renew(ids, attachments, member or self._member_id, notes)
+        if not await notes.retracted(ids, deadline):
+            return None
         left = max(0.0, deadline - self._loop.time())
         if await self._consensus.confirm(left) != term or self._term != term:
             return None
@@ -372,7 +484,9 @@ class SessionExpirer:
         session = self._state.session(session_id)
         return None if session is None or is_system(session) else session
 
-    def _renew(self, ids: Sequence[int], attachments: Sequence[int]) -> list[int]:
+    def _renew(
+        self, ids: Sequence[int], attachments: Sequence[int], member: int, notes: SilenceNotes
+    ) -> list[int]:
         """Extends the deadlines of sessions; returns the numbers of their streams."""
         now = self._loop.time()
         numbers = []
@@ -383,6 +497,14 @@ class SessionExpirer:
                 continue
             self._deadlines[session_id] = now + session.ttl_ms / 1000
             self._lost.pop(session_id, None)
+            self._excused.discard(session_id)
+            notes.heard(session_id)
+            route = self._routes.get(session_id, NO_ROUTE)
+            if route.member != member or not route.sure:
+                roams_s = ROAMING_TTLS * session.ttl_ms / 1000 if route.sure and number < 0 else 0
+                self._routes[session_id] = Route(
+                    member, True, now + roams_s if roams_s else -math.inf
+                )
             if number >= 0 and (not number or self._attachments.get(session_id) != number):
                 self._attachment_count += 1
                 # With the term in the upper bits, no number of an earlier leader is used again.
@@ -390,6 +512,14 @@ class SessionExpirer:
                 self._attachments[session_id] = number
             numbers.append(max(number, 0))
         return numbers
+
+    def renewed_before(self, member: int, ids: Iterable[int]) -> None:
+        """Takes the sessions that an earlier leader renewed through a member."""
+        for session_id in ids:
+            if self._notes is None or not self._notes.unheard(session_id):
+                continue
+            several = self._routes.get(session_id, NO_ROUTE).member not in (0, member)
+            self._routes[session_id] = Route(member, False, math.inf if several else -math.inf)
 
     def still_attached(self, attachments: Iterable[tuple[int, int]]) -> None:
         """Takes open streams that an earlier leader numbered, so that the end of older ones has no effect."""
@@ -413,10 +543,12 @@ class SessionExpirer:
             session = self._state.session(session_id)
             if (
                 session is None
-                or session.disconnect_grace_ms is None
                 or number < self._attachments.get(session_id, 1)
                 or session_id in self._ending
             ):
+                continue
+            self._routes[session_id] = self._routes.get(session_id, NO_ROUTE)._replace(sure=False)
+            if session.disconnect_grace_ms is None:
                 continue
             self._attachments[session_id] = number
             deadline = now + session.disconnect_grace_ms / 1000
@@ -426,3 +558,46 @@ class SessionExpirer:
         if len(self._lost) > lost:
             returning_until = max(self._returning_until, now) + RETURN_S
             self._returning_until = min(returning_until, now + RETURNS_S_MAX)
+            if self._returned_at > now:
+                self._scattered_at = now
+
+    def postponements(self) -> tuple[PostponedSessions, ...]:
+        """Returns why sessions have not ended that would have without the cluster's own trouble."""
+        now = self._loop.time()
+        if now - self._surveyed_at >= SURVEY_S:
+            delays_s: defaultdict[tuple[str, int], list[float]] = defaultdict(list)
+            for cause, member, delay_s in self._postponed(now):
+                delays_s[cause, member].append(delay_s)
+            self._surveyed_at = now
+            self._survey = tuple(
+                PostponedSessions(cause, member, len(each), max(each))
+                for (cause, member), each in sorted(delays_s.items())
+            )
+        return self._survey
+
+    def _postponed(self, now: float) -> Iterator[tuple[str, int, float]]:
+        """Yields the cause, the member and the delay for each session that is postponed."""
+        if self._notes is None:
+            return
+        excuses = self._roll_call.excuses()
+        overdue = self._excused.union(self._suspects if self._roll_call.under_way else ())
+        for session_id in overdue:
+            session = self._state.session(session_id)
+            if session is None or session_id in self._ending:
+                continue
+            if (delay_s := now - self._end_of(session_id)) <= 0:
+                continue
+            if session_id not in self._excused:
+                yield "silent_member", self._roll_call.slowest(), delay_s
+            elif session_id in self._lost and self._returned_at > now:
+                yield "reconnects", 0, delay_s
+            else:
+                heard_at = self._deadlines[session_id] - session.ttl_ms / 1000
+                yield "overload", excuses.cause(*self._way_of(session, excuses), heard_at), delay_s
+        # Of these, nobody knows when they were due. Live clients would have renewed them by now.
+        for session_id in self._notes.all_unheard():
+            session = self._renewable(session_id)
+            if session is None or session_id in overdue:
+                continue
+            if self._deadlines[session_id] - now < session.ttl_ms / 2000:
+                yield self._started_for, 0, 0.0

@@ -279,6 +279,19 @@ class Keep(msgspec.Struct, frozen=True, gc=False, array_like=True):
     mark_revision: int
 
 
+class Silences(msgspec.Struct, frozen=True, gc=False, array_like=True):
+    """A leader's note for its successors about the sessions that it has not renewed (`node/silences.py`)."""
+
+    index: int
+    """The last entry that the leader had applied."""
+    clock_ms: int
+    """For how long the leader has accepted keep-alives."""
+    silent: tuple[tuple[int, int], ...] = ()
+    """Sessions, each with the reading of that clock at which its silence began; negative: in an earlier term."""
+    heard: tuple[int, ...] = ()
+    """Sessions that are not silent any more."""
+
+
 class SessionExpire(msgspec.Struct, frozen=True, array_like=True, tag="se"):
     """Ends sessions whose deadline has passed, each in a revision of its own if it owns keys.
 
@@ -292,6 +305,8 @@ class SessionExpire(msgspec.Struct, frozen=True, array_like=True, tag="se"):
     cause: Cause = Cause.SESSION_EXPIRED
     heirs: tuple[Heir, ...] = ()
     kept: tuple[Keep, ...] = ()
+    silences: Silences | None = None
+    """Does not change the state, so members of earlier releases, which ignore it, can apply it."""
 
 
 class LeaderElected(msgspec.Struct, frozen=True, array_like=True, tag="le"):

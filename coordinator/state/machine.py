@@ -465,6 +465,7 @@ class StateMachine:
         applied = self._applied = Applied([], [], [], [])
         elected: int | None = None
         check: int | None = None
+        silences: tuple[commands.Silences, ...] = ()
         for proposal in proposals:
             command = proposal.command
             result: Result
@@ -476,10 +477,14 @@ class StateMachine:
                     elected = command.term
                 elif isinstance(command, DigestCheck):
                     check = command.digest_version
+                elif isinstance(command, SessionExpire) and command.term == self._leader_term:
+                    silences += (command.silences,) if command.silences is not None else ()
             applied.outcomes.append(Outcome(proposal.origin, proposal.number, revision, result))
         self.change_count += 1
-        if elected is not None or check is not None:
-            applied = msgspec.structs.replace(applied, elected=elected, check=check)
+        if elected is not None or check is not None or silences:
+            applied = msgspec.structs.replace(
+                applied, elected=elected, check=check, silences=silences
+            )
         return applied
 
     @property

@@ -7,6 +7,7 @@ from typing import NamedTuple
 
 import msgspec
 
+from coordinator.state.commands import Silences
 from coordinator.state.model import Batch, KeyValue, Session
 
 
@@ -218,3 +219,5 @@ class Applied(msgspec.Struct, frozen=True):
     """The term of the last LeaderElected in the entry, if there was one."""
     check: int | None = None
     """The digest version in the last DigestCheck in the entry, if there was one."""
+    silences: tuple[Silences, ...] = ()
+    """The notes of the current leader in the entry, in order."""

@@ -102,8 +102,8 @@ def keep_deadlines_of_an_old_term(patch: pytest.MonkeyPatch) -> None:
     """A new leader gives sessions only a tenth of their TTL."""
     start = SessionExpirer.term_opened
 
-    def term_opened(self: SessionExpirer, term: int) -> None:
-        start(self, term)
+    def term_opened(self: SessionExpirer, term: int, silent_s: dict[int, float]) -> None:
+        start(self, term, silent_s)
         for session_id in self._deadlines:
             session = self._state.session(session_id)
             assert session is not None

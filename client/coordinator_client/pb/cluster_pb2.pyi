@@ -141,7 +141,7 @@ class ExamineResponse(_message.Message):
         error: str
         def __init__(self, interval_s: _Optional[float] = ..., newest_s: _Optional[float] = ..., error: _Optional[str] = ...) -> None: ...
     class Vitals(_message.Message):
-        __slots__ = ("version", "format", "format_max", "format_held", "time_s", "uptime_s", "connected", "sync_s", "disk_free_bytes", "disk_free_bytes_min", "certificates", "backups")
+        __slots__ = ("version", "format", "format_max", "format_held", "time_s", "uptime_s", "connected", "sync_s", "disk_free_bytes", "disk_free_bytes_min", "certificates", "backups", "postponements")
         VERSION_FIELD_NUMBER: _ClassVar[int]
         FORMAT_FIELD_NUMBER: _ClassVar[int]
         FORMAT_MAX_FIELD_NUMBER: _ClassVar[int]
@@ -154,6 +154,7 @@ class ExamineResponse(_message.Message):
         DISK_FREE_BYTES_MIN_FIELD_NUMBER: _ClassVar[int]
         CERTIFICATES_FIELD_NUMBER: _ClassVar[int]
         BACKUPS_FIELD_NUMBER: _ClassVar[int]
+        POSTPONEMENTS_FIELD_NUMBER: _ClassVar[int]
         version: str
         format: int
         format_max: int
@@ -166,7 +167,19 @@ class ExamineResponse(_message.Message):
         disk_free_bytes_min: int
         certificates: _containers.RepeatedCompositeFieldContainer[ExamineResponse.Certificate]
         backups: ExamineResponse.Backups
-        def __init__(self, version: _Optional[str] = ..., format: _Optional[int] = ..., format_max: _Optional[int] = ..., format_held: bool = ..., time_s: _Optional[float] = ..., uptime_s: _Optional[float] = ..., connected: _Optional[_Iterable[int]] = ..., sync_s: _Optional[float] = ..., disk_free_bytes: _Optional[int] = ..., disk_free_bytes_min: _Optional[int] = ..., certificates: _Optional[_Iterable[_Union[ExamineResponse.Certificate, _Mapping]]] = ..., backups: _Optional[_Union[ExamineResponse.Backups, _Mapping]] = ...) -> None: ...
+        postponements: _containers.RepeatedCompositeFieldContainer[ExamineResponse.Postponement]
+        def __init__(self, version: _Optional[str] = ..., format: _Optional[int] = ..., format_max: _Optional[int] = ..., format_held: bool = ..., time_s: _Optional[float] = ..., uptime_s: _Optional[float] = ..., connected: _Optional[_Iterable[int]] = ..., sync_s: _Optional[float] = ..., disk_free_bytes: _Optional[int] = ..., disk_free_bytes_min: _Optional[int] = ..., certificates: _Optional[_Iterable[_Union[ExamineResponse.Certificate, _Mapping]]] = ..., backups: _Optional[_Union[ExamineResponse.Backups, _Mapping]] = ..., postponements: _Optional[_Iterable[_Union[ExamineResponse.Postponement, _Mapping]]] = ...) -> None: ...
+    class Postponement(_message.Message):
+        __slots__ = ("cause", "member", "sessions", "delay_s")
+        CAUSE_FIELD_NUMBER: _ClassVar[int]
+        MEMBER_FIELD_NUMBER: _ClassVar[int]
+        SESSIONS_FIELD_NUMBER: _ClassVar[int]
+        DELAY_S_FIELD_NUMBER: _ClassVar[int]
+        cause: str
+        member: int
+        sessions: int
+        delay_s: float
+        def __init__(self, cause: _Optional[str] = ..., member: _Optional[int] = ..., sessions: _Optional[int] = ..., delay_s: _Optional[float] = ...) -> None: ...
     class ExaminedMember(_message.Message):
         __slots__ = ("id", "name", "voter", "client_address", "peer_address", "lag", "vitals", "clock_offset_s", "clock_error_s")
         ID_FIELD_NUMBER: _ClassVar[int]

@@ -10,7 +10,7 @@ from prometheus_client.registry import Collector
 from coordinator import __version__
 from coordinator.consensus.interface import Role
 from coordinator.metrics.families import counter, histogram
-from coordinator.metrics.measures import Measures
+from coordinator.metrics.measures import POSTPONEMENT_CAUSES, Measures
 from coordinator.node.interface import AlarmKind, Node
 
 PREFIX = "coordinator_"
@@ -29,6 +29,7 @@ class NodeCollector(Collector):
         yield from self._gauges()
         yield from self._counters()
         yield from self._histograms()
+        yield from self._postponements()
         yield self._peers()
         yield self._alarms()
 
@@ -96,6 +97,25 @@ class NodeCollector(Collector):
                 "Free space on the disk of the data folder.",
                 value=float(node.disk_free_bytes),
             )
+
+    def _postponements(self) -> Iterator[Metric]:
+        found = self._measures.postponements()
+        sessions = GaugeMetricFamily(
+            PREFIX + "sessions_postponed",
+            "Sessions whose expiry this member postpones as leader, by `cause`: `overload`, `reconnects`, "
+            "`silent_member`, `leader_change` or `outage`. `coordctl doctor` names the member.",
+            labels=["cause"],
+        )
+        for cause in POSTPONEMENT_CAUSES:
+            sessions.add_metric(
+                [cause], sum(each.sessions for each in found if each.cause == cause)
+            )
+        yield sessions
+        yield GaugeMetricFamily(
+            PREFIX + "session_postponement_seconds",
+            "How long the most overdue of these sessions is past its TTL or disconnect grace.",
+            value=max((each.delay_s for each in found), default=0.0),
+        )
 
     def _counters(self) -> Iterator[Metric]:
         measures = self._measures

@@ -94,6 +94,7 @@ async def test_the_overload_of_a_follower_delays_the_end_by_a_limited_time(
 ) -> None:
     monkeypatch.setattr(load, "WINDOW_S", 2.0)
     await bus.nodes[0].propose(SessionOpen(7, 500), soon())
+    await bus.nodes[2].keep_alive([7], soon())
     bus.nodes[2].load.backlog = lambda: 1_000
     assert await lifetime_s(bus, 7) == pytest.approx(0.5 + load.WINDOW_S, abs=0.2)
 

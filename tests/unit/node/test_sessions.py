@@ -151,9 +151,9 @@ async def test_the_opening_of_an_earlier_term_starts_no_deadlines(bus: Bus) -> N
     bus.held = True
     bus.elect(1)
     expirer = bus.nodes[0]._expirer
-    expirer.term_opened(bus.term - 1)
+    expirer.term_opened(bus.term - 1, {})
     assert expirer._term == 0
-    expirer.term_opened(bus.term)
+    expirer.term_opened(bus.term, {})
     assert expirer._term == bus.term
 
 

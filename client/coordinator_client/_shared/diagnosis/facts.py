@@ -30,6 +30,15 @@ class Backups(Struct, frozen=True, kw_only=True):
     error: str = ""
 
 
+class Postponement(Struct, frozen=True, kw_only=True):
+    """The sessions whose expiry a leader postpones for one reason."""
+
+    cause: str = ""
+    member: int = 0
+    sessions: int = 0
+    delay_s: Seconds = 0.0
+
+
 class Vitals(Struct, frozen=True, kw_only=True):
     """What a member says of itself."""
 
@@ -45,6 +54,7 @@ class Vitals(Struct, frozen=True, kw_only=True):
     disk_free_bytes_min: int = 0
     certificates: tuple[Certificate, ...] = ()
     backups: Backups | None = None
+    postponements: tuple[Postponement, ...] = ()
 
     @property
     def complete(self) -> bool:

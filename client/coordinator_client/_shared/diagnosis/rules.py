@@ -20,6 +20,7 @@ DISK_FREE_BYTES_MIN = 10**9
 FULL_SHARE = 0.9
 """Of a quota."""
 BACKUP_INTERVALS_MAX = 2
+POSTPONED_S_MAX = 2.0
 CONNECTING_S = 10.0
 """How long a node may take after its start to connect to the others."""
 
@@ -365,6 +366,48 @@ def _addresses(case: _Case) -> _Found:
         )
 
 
+_POSTPONEMENTS = {
+    "overload": (
+        "{member} is overloaded, or many clients arrive there",
+        "Meanwhile, crashed programs stay listed and keep their locks. Give {member} more processor time, or find the "
+        "clients that connect to it in bursts.",
+    ),
+    "reconnects": (
+        "many clients lost their connections at once",
+        "This ends within ten seconds. If it recurs, check the proxies between clients and nodes.",
+    ),
+    "silent_member": (
+        "{member} is slow to answer the leader",
+        "Check the processor and the network of {member}.",
+    ),
+    "leader_change": (
+        "a change of leader has restarted the TTL",
+        "Further changes don't restart it again.",
+    ),
+    "outage": (
+        "an outage has restarted the TTL",
+        "Clients that still run have that long to return.",
+    ),
+}
+"""By cause: what happened, and the advice."""
+
+
+def _expiry(case: _Case) -> _Found:
+    names = {each.id: each.name for each in case.cluster.members}
+    for _, vitals in case.running:
+        for each in vitals.postponements:
+            name = names.get(each.member, "")
+            why, advice = _POSTPONEMENTS.get(each.cause, ("of the cluster's own trouble", ""))
+            sessions = f"{each.sessions:,} session{'s' * (each.sessions != 1)}"
+            delay = f", by {_duration(each.delay_s)} so far," if each.delay_s else ""
+            yield (
+                "warning" if each.delay_s > POSTPONED_S_MAX else "info",
+                name,
+                f"The expiry of {sessions} is postponed{delay} because {why.format(member=name)}.",
+                advice.format(member=name),
+            )
+
+
 CHECKS: Mapping[str, Callable[[_Case], _Found]] = {
     "majority": _majority,
     "members": _members,
@@ -378,6 +421,7 @@ CHECKS: Mapping[str, Callable[[_Case], _Found]] = {
     "certificates": _certificates,
     "backups": _backups,
     "addresses": _addresses,
+    "expiry": _expiry,
 }
 
 

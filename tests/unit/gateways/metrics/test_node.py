@@ -110,6 +110,16 @@ async def test_sessions_are_counted_and_their_ends_by_cause(bus: Bus) -> None:
     assert leader("event_loop_delay_seconds_count") > 0
 
 
+async def test_postponed_expiries_are_visible_with_their_cause(bus: Bus) -> None:
+    leader = Figures(bus, 0)
+    bus.nodes[1].load.backlog = lambda: 1_000
+    await bus.nodes[1].propose(SessionOpen(1, 500), soon())
+    assert leader("sessions_postponed", cause="overload") == 0
+    await until(lambda: leader("session_postponement_seconds") > 0, 5)
+    assert leader("sessions_postponed", cause="overload") == 1
+    assert leader("sessions_postponed", cause="outage") == 0
+
+
 async def test_lost_connections_and_alarms_are_visible(bus: Bus) -> None:
     figures = Figures(bus, 0)
     bus.cut.add((1, 2))

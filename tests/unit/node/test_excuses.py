@@ -1,0 +1,214 @@
+"""The overload of a member postpones the sessions that depend on it and no others, and the leader says so."""
+
+from __future__ import annotations
+
+import asyncio
+import itertools
+from collections.abc import AsyncIterator
+
+import msgspec
+import pytest
+
+from coordinator.node import load
+from coordinator.node.excuses import UNSURE_S_MAX
+from coordinator.node.messages import Progress, decode_message, encode_message
+from coordinator.state.commands import SessionOpen
+from coordinator_client._shared.diagnosis.rules import diagnose
+from tests.bus import Bus
+from tests.clocks import now
+from tests.waiting import soon, until
+
+pytestmark = pytest.mark.virtual_clock
+
+TTL_S = 2.0
+WINDOW_S = 6.0
+ON_TIME, UNSURE, POSTPONED = (
+    pytest.approx(TTL_S + delay_s, abs=0.2) for delay_s in (0, UNSURE_S_MAX, WINDOW_S)
+)
+
+
+@pytest.fixture
+async def bus(monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[Bus]:
+    """Node 0 leads. Session 7 was opened through node 1."""
+    monkeypatch.setattr(load, "WINDOW_S", WINDOW_S)
+    async with Bus() as bus:
+        await bus.nodes[1].propose(SessionOpen(7, int(1000 * TTL_S)), soon())
+        yield bus
+
+
+def behind(bus: Bus, node: int) -> None:
+    bus.nodes[node].load.backlog = lambda: 1_000
+
+
+def crowded(bus: Bus, node: int) -> None:
+    bus.nodes[node].load.connections = itertools.count(0, 200).__next__
+
+
+async def renew(bus: Bus, node: int) -> None:
+    await bus.nodes[node].keep_alive([7], soon())
+
+
+async def lifetime_s(bus: Bus, session: int = 7) -> float:
+    began = now()
+    await until(lambda: bus.nodes[0].state.session(session) is None, 100)
+    return now() - began
+
+
+@pytest.mark.parametrize(
+    ("trouble", "node", "expected"),
+    [
+        (behind, 0, POSTPONED),
+        (behind, 1, POSTPONED),
+        (behind, 2, ON_TIME),
+        (crowded, 0, ON_TIME),
+        (crowded, 1, POSTPONED),
+        (crowded, 2, ON_TIME),
+    ],
+)
+async def test_a_session_depends_on_its_member_and_the_leader(bus: Bus, trouble, node, expected):
+    await renew(bus, 1)
+    trouble(bus, node)
+    assert await lifetime_s(bus) == expected
+
+
+@pytest.mark.parametrize("failed", [False, True])
+async def test_every_session_depends_on_a_majority(bus: Bus, failed: bool) -> None:
+    await renew(bus, 0)
+    behind(bus, 1)
+    if failed:
+        bus.cut.add((1, 3))
+    else:
+        behind(bus, 2)
+    assert await lifetime_s(bus) == POSTPONED
+
+
+@pytest.mark.parametrize("how", ["failed", "reconnected", "stops", "lost a crowd", "roams"])
+async def test_a_client_that_may_be_moving_depends_on_all_members(bus: Bus, how: str) -> None:
+    if how == "roams":
+        await renew(bus, 0)
+    bus.nodes[1].load.connections = lambda: 500
+    await asyncio.sleep(0 if how != "lost a crowd" else 1.1)
+    await renew(bus, 1)
+    bus.nodes[1].load._arriving_until = 0
+    if how == "failed":
+        bus.cut.add((1, 2))
+    elif how == "reconnected":
+        await asyncio.sleep(0.01)
+        bus.nodes[0].peer_changed(2, False)
+    elif how == "stops":
+        bus.nodes[1].drain()
+    elif how == "lost a crowd":
+        bus.nodes[1].load.connections = lambda: 0
+    crowded(bus, 2)
+    assert await lifetime_s(bus) == POSTPONED
+
+
+async def test_a_stream_that_has_moved_depends_on_its_new_member_only(bus: Bus) -> None:
+    for node in (2, 1):
+        await bus.nodes[node].keep_alive([7], soon(), [0])
+    behind(bus, 2)
+    assert await lifetime_s(bus) == ON_TIME
+
+
+@pytest.mark.parametrize(
+    ("trouble", "node", "expected"),
+    [(behind, 1, POSTPONED), (behind, 2, UNSURE), (crowded, 2, ON_TIME)],
+)
+async def test_the_first_keep_alive_may_wait_at_another_member(bus: Bus, trouble, node, expected):
+    trouble(bus, node)
+    assert await lifetime_s(bus) == expected
+
+
+@pytest.mark.parametrize(
+    ("trouble", "count", "delay_s"),
+    [(crowded, 1, 0), (behind, 1, UNSURE_S_MAX), (crowded, 40, WINDOW_S)],
+)
+async def test_a_client_whose_stream_broke_may_try_another_member(
+    bus: Bus, trouble, count, delay_s
+):
+    ids = range(10, 10 + count)
+    for session in ids:
+        await bus.nodes[1].propose(SessionOpen(session, 20_000, 500), soon())
+    renewals = await bus.nodes[1].keep_alive(ids, soon(), [0] * count)
+    trouble(bus, 2)
+    for session, renewal in zip(ids, renewals, strict=True):
+        bus.nodes[1].connection_lost({session: renewal.attachment})
+    assert await lifetime_s(bus, 10) == pytest.approx(0.5 + delay_s, abs=0.2)
+
+
+@pytest.mark.parametrize(("node", "expected"), [(1, POSTPONED), (0, ON_TIME)])
+async def test_a_new_leader_learns_on_which_member_a_session_depends(bus: Bus, node, expected):
+    await renew(bus, 1)
+    bus.elect(3)
+    crowded(bus, node)
+    assert await lifetime_s(bus) == expected
+
+
+async def test_the_sessions_of_a_failed_leader_depend_on_all_members(bus: Bus) -> None:
+    await renew(bus, 0)
+    bus.cut |= {(1, 3), (3, 1)}
+    bus.elect(3)
+    crowded(bus, 1)
+    assert await lifetime_s(bus) == POSTPONED
+
+
+async def test_elections_do_not_renew_an_excuse(bus: Bus) -> None:
+    await renew(bus, 1)
+    behind(bus, 1)
+    ended = asyncio.create_task(lifetime_s(bus))
+    for leader in (3, 1) * 10:
+        await asyncio.wait([ended], timeout=1.5)
+        bus.elect(leader)
+    assert ended.done()
+    assert TTL_S + WINDOW_S < ended.result() < 2 * TTL_S + WINDOW_S + 1
+
+
+async def test_the_overloads_of_an_earlier_release_count(bus: Bus) -> None:
+    def downgrade(origin: int, member: int, payload: bytes) -> bool:
+        if not isinstance(reply := decode_message(payload), Progress):
+            return True
+        old = msgspec.msgpack.encode(msgspec.msgpack.decode(encode_message(reply))[:9])
+        asyncio.get_running_loop().call_soon(bus.nodes[member - 1].message_received, origin, old)
+        return False
+
+    bus.tap = downgrade
+    await renew(bus, 1)
+    crowded(bus, 1)
+    assert await lifetime_s(bus) == POSTPONED
+
+
+async def findings(bus: Bus) -> list[tuple[str, str, str]]:
+    found = diagnose(await bus.nodes[1].examine(0.1), {}).findings
+    return [(each.severity, each.member, each.problem) for each in found if each.check == "expiry"]
+
+
+async def test_the_doctor_names_the_overloaded_member_while_a_session_is_overdue(bus: Bus) -> None:
+    await renew(bus, 1)
+    behind(bus, 1)
+    crowded(bus, 2)
+    assert await findings(bus) == []
+    await asyncio.sleep(TTL_S + 3)
+    problem = (
+        "The expiry of 1 session is postponed, by 3 s so far, "
+        "because b is overloaded, or many clients arrive there."
+    )
+    assert await findings(bus) == [("warning", "b", problem)]
+    await renew(bus, 1)
+    await asyncio.sleep(1)
+    assert await findings(bus) == []
+
+
+async def test_the_doctor_names_a_silent_member(bus: Bus) -> None:
+    bus.tap = lambda origin, member, payload: origin != 3
+    await asyncio.sleep(TTL_S + 1)
+    ((severity, member, problem),) = await findings(bus)
+    assert (severity, member) == ("info", "c") and "slow to answer" in problem
+
+
+async def test_the_doctor_tells_of_a_restarted_ttl(bus: Bus) -> None:
+    bus.elect(3)
+    await asyncio.sleep(0.75 * TTL_S)
+    problem = (
+        "The expiry of 1 session is postponed because a change of leader has restarted the TTL."
+    )
+    assert await findings(bus) == [("info", "", problem)]
