@@ -35,6 +35,7 @@ from coordinator.node.integrity import Integrity
 from coordinator.node.interface import Alarm, MemberStatus
 from coordinator.node.isolation import Isolation
 from coordinator.node.keepalives import KeepAlives
+from coordinator.node.kill_switches import KillSwitches
 from coordinator.node.load import Load
 from coordinator.node.messages import (
     NOT_ATTACHED,
@@ -164,6 +165,7 @@ class MemberNode:
         self._data_dir = data_dir
         self._policy = expiry_policy
         self._raised_alarms = RaisedAlarms(self.state)
+        self._kill_switches = KillSwitches(self.state)
         self._scrubbing = Scrubbing(self.state, limits, timing, self._fail)
         self._timer: asyncio.TimerHandle | None = None
         self._check_due = 0.0
@@ -209,6 +211,7 @@ class MemberNode:
             if (prove := self._prove) is None
             else lambda write: prove(write, state.get, state.accounts.rights(write.author)),
             self.shares,
+            self._kill_switches.needs_space,
         )
         self._roll_call = RollCall(consensus, me, self.load)
         self._expirer = SessionExpirer(
@@ -452,11 +455,18 @@ class MemberNode:
         if self.resting:
             self._wake()
         try:
-            self._raised_alarms.admit(command)
-            self._space.admit(command)
+            try:
+                self._raised_alarms.admit(command)
+                self._space.admit(command)
+                excepted = False
+            except RequestError as error:
+                if not (
+                    excepted := error.reason == "SPACE_QUOTA" and self._kill_switches.admit(command)
+                ):
+                    raise
             if self.state.version < VERSION:
                 _refuse_too_early(command, self.state.version)
-            reservation = self._admission.admit(command)
+            reservation = None if excepted else self._admission.admit(command)
             outcome = self._proposals.offer(command, deadline, denied)
             if reservation:
                 self._admission.reserve(reservation, outcome)

@@ -97,15 +97,18 @@ class Proposals:
         measures: Measures | None = None,
         prove: Prove | None = None,
         shares: Shares | None = None,
+        needs_space: Callable[[msgspec.Raw], bool] = grows_encoded,
     ) -> None:
         """`no_space` returns the reason why nothing can be added to the state now; empty if there is none.
 
         `version` returns the version of the state that the cluster uses. `prove`: None if there are no schemas.
+        `needs_space` returns whether a forwarded command is refused while there is no space.
         """
         self._prove = prove
         self._backlog = Backlog(shares or Shares(), limits)
         self._proving: set[asyncio.Task[None]] = set()
         self._no_space = no_space
+        self._needs_space = needs_space
         self._version = version
         self._measures = measures or Measures()
         self._consensus = consensus
@@ -318,7 +321,7 @@ class Proposals:
             if not leads:
                 refused.append(proposal.number)
             elif proposal.number > highest:
-                if no_space and grows_encoded(proposal.command):
+                if no_space and self._needs_space(proposal.command):
                     cramped.append(proposal.number)
                     continue
                 if self._inbox_size_bytes > self._limits.proposals_size_bytes_max:

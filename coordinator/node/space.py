@@ -1,7 +1,7 @@
 """Refuses writes that add to the state while it exceeds its quota, or while the disk of a member is nearly full.
 
 A write is refused before it is in the log: by the member that received it, or else by the leader. Writes that only
-delete are always accepted.
+delete are always accepted, and so are those that turn a flag off (`kill_switches`).
 """
 
 from __future__ import annotations

@@ -325,6 +325,27 @@ SESSIONS = [
         "silences",
     ),
     of_node(
+        "flags-only-get-less-on-without-space",
+        "kill_switches",
+        "_ways_on(put.value) < _ways_on",
+        "_ways_on(put.value) <= _ways_on",
+        "kill_switches",
+    ),
+    of_node(
+        "one-write-for-each-revision-of-a-flag",
+        "kill_switches",
+        "if key in self._admitted_at:",
+        "if False:",
+        "kill_switches",
+    ),
+    of_node(
+        "the-leader-accepts-a-kill-switch",
+        "kill_switches",
+        " and not self.admit(decode_command(command))",
+        "",
+        "kill_switches",
+    ),
+    of_node(
         "a-stalled-member-takes-no-session-back",
         "member",
         "if self.load.just_stalled(self._loop.time()):",

@@ -194,9 +194,9 @@ class Client(Coordination, Configuration, Administration, Accounts, Quotas, Webh
         those `ports` that are not TCP, by the same names. `checks`: health checks by name (docs/guides/health.md).
         docs/reference/keys.md describes the other arguments.
 
-        `wait_s`: for a program that may start while no node can be reached: how many seconds to wait for one. If none
-        answers by then, the block is entered, and the instance is registered in the background as soon as one does.
-        With None, entering the block raises Unavailable instead.
+        `wait_s`: for a program that may start while no node can be reached, or the cluster has no room for it: how many
+        seconds to wait. After that, the block is entered, and the instance is registered in the background as soon as
+        possible. With None, entering the block raises Unavailable or LimitExceeded instead.
         """
         instance = layout.validate_for_callers(
             Instance(

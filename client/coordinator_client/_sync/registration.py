@@ -203,7 +203,8 @@ class Registration(io.LoopBound):
     def open(self) -> Self:
         """Registers the instance and returns the registration; raises Unavailable, LimitExceeded, …
 
-        With `wait_s`, it does not raise because no node can be reached: the instance is registered as soon as one can.
+        With `wait_s`, it does not raise because no node can be reached or the cluster has no room: the instance is
+        registered as soon as that is possible.
         """
         if self._opened or self._stop.is_set():
             raise errors.Closed(
@@ -627,8 +628,9 @@ def write_state(
 
 
 def _is_refusal(error: errors.CoordinatorError) -> bool:
-    """Whether trying again is useless."""
-    refused = isinstance(error, errors.RequestRefused) and not isinstance(error, errors.NotFound)
+    """Whether trying again is useless. Space, quotas and limits may be free again later."""
+    passing = (errors.NotFound, errors.LimitExceeded)
+    refused = isinstance(error, errors.RequestRefused) and not isinstance(error, passing)
     return refused or isinstance(error, errors.TlsMismatch)
 
 

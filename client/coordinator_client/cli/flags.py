@@ -100,7 +100,13 @@ def change(name: str, edit: Callable[[Definition], Definition]) -> None:
             changed = edit(found.definition)
             put = Put(kv.key, checked(name, msgspec.to_builtins(changed)))
             unchanged = Key(kv.key).mod_revision == kv.mod_revision
-            result = client.txn().when(unchanged).then(put).commit()
+            try:
+                result = client.txn().when(unchanged).then(put).commit()
+            except LimitExceeded:
+                if put.value != kv.value:
+                    raise
+                show_written(name, kv.mod_revision)  # It is as it should be.
+                return
             if result.succeeded:
                 show_written(name, result.revision)
                 return

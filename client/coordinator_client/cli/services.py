@@ -115,7 +115,7 @@ STYLES = {ChangeType.ADDED: "green", ChangeType.CHANGED: "yellow", ChangeType.RE
 @click.option(
     "--register-first",
     is_flag=True,
-    help="If the cluster can't be reached, fail instead of starting COMMAND.",
+    help="If the instance can't be registered now, fail instead of starting COMMAND.",
 )
 @click.argument("command", nargs=-1, metavar="[-- COMMAND…]")
 @shared_options
@@ -143,9 +143,9 @@ def register(
 ) -> None:
     """Registers an instance of service NAME while COMMAND runs. Exits with the exit code of COMMAND.
 
-    If the cluster can't be reached, COMMAND starts anyway, and the instance is registered as soon as possible. Signals
-    are passed on to COMMAND; with --drain, SIGTERM is passed on after draining. If coordctl is killed, COMMAND is
-    killed too (on Linux).
+    If the cluster can't be reached, or lacks space or quota, COMMAND starts anyway, and the instance is registered as
+    soon as possible. Signals are passed on to COMMAND; with --drain, SIGTERM is passed on after draining. If coordctl
+    is killed, COMMAND is killed too (on Linux).
 
     Without COMMAND, the instance stays registered until coordctl is interrupted.
     """

@@ -12,6 +12,7 @@ import pytest
 from click.testing import CliRunner, Result
 
 import coordinator_client
+from coordinator.settings.core import Limits
 from coordinator_client._shared.flags import use
 from coordinator_client.cli.commands import root
 from coordinator_client.cli.options import Options
@@ -187,3 +188,20 @@ def test_control_characters_are_escaped(coordctl: Coordctl, command: str) -> Non
     assert shown.replace("\n", "").isprintable()
     if command != "evaluate odd":
         assert json.dumps(odd) in json.dumps(json.loads(shown))
+
+
+def test_a_flag_can_be_disabled_without_space(monkeypatch: pytest.MonkeyPatch) -> None:
+    with StageThread(Limits(state_size_bytes_max=100_000)) as full:
+        monkeypatch.setattr(
+            Options, "connect", lambda _: coordinator_client.connect(full.addresses)
+        )
+        with coordinator_client.connect(full.addresses) as client:
+            coordctl, on = Coordctl(client), {"variants": {"on": 1}, "defaultVariant": "on"}
+            for name in "ab":
+                client.put_flag(name, on)
+            client.put("/big", b"x" * 100_000)
+            client.put_flag("b", on | {"state": "DISABLED"})
+            assert coordctl.json("disable", "a") == coordctl.json("disable", "a")
+            assert "quota" in coordctl.run("enable", "a", code=1).output
+            for name in "ab":
+                assert "DISABLED" in coordctl.run("evaluate", name).stdout

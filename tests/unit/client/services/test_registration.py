@@ -11,6 +11,7 @@ from typing import Any
 import pytest
 
 import coordinator_client
+from coordinator.settings.core import Limits
 from coordinator_client import (
     Closed,
     InvalidArgument,
@@ -476,6 +477,27 @@ async def test_a_program_can_start_while_the_cluster_is_down(stage: Stage) -> No
             (found,) = await client.instances("pay")
             assert found.state.status == "warning"
         assert await client.instances("pay") == ()
+
+
+@pytest.mark.parametrize("lacking", ["space", "sessions"])
+async def test_a_program_can_start_while_the_cluster_is_full(
+    lacking: str, caplog: pytest.LogCaptureFixture
+) -> None:
+    limits = Limits(state_size_bytes_max=100_000, sessions_max=1 if lacking == "sessions" else 9)
+    async with (
+        Stage(limits) as stage,
+        aio.connect(stage.addresses, numbered_writes=False) as client,
+    ):
+        hog = await client.session(ttl=60).open()
+        await hog.put("/big", b"x" * (100_000 if lacking == "space" else 1))
+        with pytest.raises(coordinator_client.LimitExceeded):
+            await client.register("pay", "127.0.0.1", 80).open()
+        async with client.register("pay", "127.0.0.1", 80, id="i-1", wait_s=0.2) as mine:
+            await until(lambda: "can't register pay/i-1 now" in caplog.text, WAIT_S)
+            assert not mine.registered
+            await hog.close()
+            await client.compact(stage.bus.nodes[0].state.revision)
+            assert await mine.wait_registered(WAIT_S)
 
 
 async def test_a_refusal_is_raised_at_once(client: aio.Client) -> None:

@@ -168,3 +168,18 @@ async def test_files_of_flagd(stage: Stage) -> None:
     file["flags"]["c"] = {"defaultVariant": "x"}
     reply = await stage.ask("POST", "/api/v1/flagd", file)
     assert reply.status == 400 and reply.json["error"].startswith("flag c: defaultVariant")
+
+
+async def test_a_flag_can_be_turned_off_without_space(tmp_path: Path) -> None:
+    async with open_stage(tmp_path, Limits(state_size_bytes_max=100_000)) as stage:
+        await stage.write("a", defaultVariant="on")
+        revision = await stage.write("b", defaultVariant="on")
+        await stage.put("/big", "x" * 100_000)
+        off = {"variants": {"on": True, "off": False}, "defaultVariant": "off"}
+        replies = [
+            await stage.ask("PATCH", f"{FLAGS}/a", {"state": "DISABLED"}, node=1),
+            await stage.ask("PUT", f"{FLAGS}/b", off, node=1, If_Match=f'"{revision}"'),
+        ]
+        assert [reply.status for reply in replies] == [200, 200]
+        refused = await stage.ask("PATCH", f"{FLAGS}/a", {"state": "ENABLED"})
+        assert refused.json["reason"] == "SPACE_QUOTA"
