@@ -32,7 +32,9 @@ from coordinator.errors import FatalError, RequestError, Status
 from coordinator.node.member import MemberNode
 from coordinator.settings.core import Limits, Timing
 from coordinator.state.commands import UseVersion, encode_bundle, encode_proposal
+from coordinator.state.machine import StateMachine
 from coordinator.state.model import VERSION
+from coordinator.state.new_cluster import as_new_cluster
 
 
 class BusSnapshot:
@@ -265,6 +267,23 @@ class Bus:
         self.leader = leader
         for member in self.members:
             member.application.leadership_changed(member.status)
+
+    def backup(self) -> bytes:
+        """Returns the state of a new cluster, restored from a backup that is made now."""
+        machine = StateMachine()
+        machine.restore(machine.prepare(self.nodes[0].state.capture().encode()))
+        return b"".join(as_new_cluster(machine, 1_000))
+
+    async def restore(self, *, elect: bool = True) -> None:
+        """Gives the running members that state."""
+        await self.settle()
+        backup = self.backup()
+        self.elect(None)
+        for node in self.nodes:
+            node.restore(self.committed, self.term, node.prepare([backup]))
+        if elect:
+            self.elect(1)
+        await self.settle()
 
     def append(self, entry: bytes) -> int:
         self.log.append((self.term, entry))

@@ -733,6 +733,10 @@ class UserState:
         return self._node.state.cluster_id
 
     @property
+    def restored_revision(self) -> int:
+        return self._node.state.restored_revision
+
+    @property
     def key_count(self) -> int:
         return self._node.state.key_count
 

@@ -32,11 +32,11 @@ from coordinator.catalog.instances import (
     parse_state,
     split_key,
 )
-from coordinator.node.expiry import SYSTEM_PREFIX, Inheritance, is_system
+from coordinator.node.expiry import Inheritance
 from coordinator.settings.core import Limits, Timing
 from coordinator.state.commands import Heir, Keep, Range, Selector
 from coordinator.state.machine import StateMachine
-from coordinator.state.model import Cause, KeyValue
+from coordinator.state.model import SYSTEM_PREFIX, Cause, KeyValue, is_system
 from coordinator.state.results import RangeResult
 from coordinator_client._shared.service_rules import OPERATORS_STATUSES
 

@@ -8,13 +8,12 @@ from itertools import islice
 from typing import NamedTuple
 
 from coordinator.errors import invalid, too_large
-from coordinator.node.expiry import SYSTEM_PREFIX
 from coordinator.node.failures import error_of
 from coordinator.node.interface import Node
 from coordinator.node.numbered_writes import check_window
 from coordinator.node.requests import ITEM_OVERHEAD_BYTES, fit
 from coordinator.state.commands import RequestId, SessionClose, SessionOpen
-from coordinator.state.model import Session, session_id
+from coordinator.state.model import SYSTEM_PREFIX, Session, session_id
 from coordinator.state.results import Code, Failure, Outcome, SessionResult
 
 ID_ATTEMPTS = 3

@@ -12,10 +12,7 @@ from typing import Protocol
 
 from coordinator.state.commands import Heir, Keep
 from coordinator.state.machine import StateMachine
-from coordinator.state.model import Cause, Session
-
-SYSTEM_PREFIX = "coordinator."
-"""Metadata keys with this prefix mark the sessions that belong to the cluster."""
+from coordinator.state.model import Cause
 
 
 @dataclass(frozen=True)
@@ -51,8 +48,3 @@ class KeepNothing:
         return Inheritance()
 
     def settled(self, state: StateMachine, id: int) -> None: ...
-
-
-def is_system(session: Session) -> bool:
-    """Returns whether a session belongs to the cluster. No client can keep it alive, so it ends after its TTL."""
-    return any(key.startswith(SYSTEM_PREFIX) for key, _ in session.metadata)

@@ -86,6 +86,9 @@ class State(Protocol):
     def cluster_id(self) -> int: ...
 
     @property
+    def restored_revision(self) -> int: ...
+
+    @property
     def version(self) -> int: ...
 
     @property

@@ -23,6 +23,7 @@ from coordinator.consensus.interface import (
 )
 from coordinator.errors import FatalError, RequestError, Status
 from coordinator.metrics.measures import Measures
+from coordinator.node import restored_start
 from coordinator.node.administration import Administration
 from coordinator.node.attachments import Attachments
 from coordinator.node.barriers import Barriers
@@ -648,6 +649,8 @@ class MemberNode:
         if self.state.accounts.revision != accounts:
             self._accounts_changed()
         if applied.elected is not None:
+            if self.state.compacted_revision != compacted:
+                self._restored_cluster_began(compacted)
             silent_s = self._silences.close_term()
             self._expirer.term_opened(applied.elected, silent_s)
             self._attachments.term_opened(silent_s)
@@ -670,6 +673,11 @@ class MemberNode:
             self._revisions.wake()
         if self.state.compacted_revision != compacted:
             self._schedule_tidy()
+
+    def _restored_cluster_began(self, revision_before: int) -> None:
+        self._hub.state_replaced()
+        self._revisions.wake()
+        restored_start.begin(self._consensus, revision_before, self.state.revision)
 
     def _log_format(self, before: int, index: int) -> None:
         if self.state.version != before and index > self._recovered_index:

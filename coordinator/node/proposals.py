@@ -219,7 +219,7 @@ class Proposals:
             self._received.clear()
             self._inbox_term = term
         if self._opened_term != term:
-            opening = LeaderElected(term, secrets.randbits(63) or 1)
+            opening = LeaderElected(term, secrets.randbits(63) or 1, time.time_ns() // 1000)
             self._number += 1
             proposal = encode_proposal(self._member_id, self._number, opening)
             if self._append_entry([proposal]) is None:

@@ -23,7 +23,7 @@ from coordinator.consensus.interface import Consensus, ConsensusStatus, Role
 from coordinator.errors import OutcomeUnknown, RequestError
 from coordinator.metrics.measures import Measures, PostponedSessions
 from coordinator.node.excuses import NO_ROUTE, ROAMING_TTLS, Excuses, Route
-from coordinator.node.expiry import ExpiryPolicy, is_system
+from coordinator.node.expiry import ExpiryPolicy
 from coordinator.node.load import OUTAGE_S, Load
 from coordinator.node.messages import ONLY_LOOK, Renewal
 from coordinator.node.roll_call import RollCall
@@ -31,7 +31,7 @@ from coordinator.node.silences import SilenceNotes
 from coordinator.settings.core import Timing
 from coordinator.state.commands import SessionExpire
 from coordinator.state.machine import StateMachine
-from coordinator.state.model import Cause, Session
+from coordinator.state.model import Cause, Session, is_system
 from coordinator.state.results import Applied, Outcome, SessionResult
 
 EXPIRE_IDS_MAX = 250

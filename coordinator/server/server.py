@@ -48,7 +48,7 @@ from coordinator.server.host import NodeHost
 from coordinator.server.open_files import fit_open_files
 from coordinator.server.tasks import Supervisor
 from coordinator.settings.core import Settings
-from coordinator.state.model import SYSTEM
+from coordinator.state.model import RESTORED, SYSTEM
 from coordinator.work.freed_memory import return_freed_memory
 from coordinator.work.stalls import StallMonitor
 from coordinator.work.workers import Workers
@@ -292,9 +292,10 @@ class Server:
         """Waits until this node knows a leader and has caught up; for a limited time, as there may be no majority.
 
         Requests before that would fail because there is no leader, and many clients do not retry. The only voter does
-        not wait, as it soon elects itself.
+        not wait, as it soon elects itself, unless it was restored: its election then raises the revision.
         """
-        if not any(peer.voter and peer.id != self.node.member.id for peer in self._engine.members):
+        others = any(peer.voter and peer.id != self.node.member.id for peer in self._engine.members)
+        if not others and self.node.state.head.cluster_id != RESTORED:
             return
         timeout_s = ELECTIONS_AWAITED * self.settings.timing.election_timeout_ms_max / 1000
         deadline = asyncio.get_running_loop().time() + timeout_s

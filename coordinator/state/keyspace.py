@@ -346,6 +346,14 @@ class Keyspace:
         self.compacted_revision = revision
         return None
 
+    def skip_to(self, revision: int) -> bool:
+        """Continues at a higher revision, as if all before it were compacted; False unless history is empty."""
+        if len(self._history):
+            return False
+        self.revision = self.compacted_revision = revision
+        self._history = History(revision + 1)
+        return True
+
     @property
     def pinned(self) -> bool:
         return bool(self._pins)

@@ -9,9 +9,9 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 
 import msgspec
 
-from coordinator.state import commands, counters, schemas, snapshot
+from coordinator.state import commands, counters, former_sessions, revision_jump, schemas, snapshot
 from coordinator.state.accounts import DENIED, Accounts, may_use, sessions_of
-from coordinator.state.archive import ROOTS, Archive
+from coordinator.state.archive import ROOTS, Archive, Gap, Scope
 from coordinator.state.commands import (
     AddToken,
     ChangeAccounts,
@@ -56,6 +56,7 @@ from coordinator.state.model import (
     DETAILS_VERSION,
     FREE_COUNTERS_VERSION,
     IDENTITY_VERSION,
+    RESTORED,
     SYSTEM,
     VERSION,
     Batch,
@@ -154,7 +155,18 @@ class StateMachine:
     @property
     def cluster_id(self) -> int:
         """Set by the first LeaderElected; 0 before."""
-        return self._cluster_id
+        return max(self._cluster_id, 0)
+
+    @property
+    def restored_revision(self) -> int:
+        """The revision with which this cluster began, or a later one that was compacted; 0: it was not restored.
+
+        A client that knows only an earlier one may have seen changes that this cluster does not have.
+        """
+        ends = [gap.end_revision for gap in self.archive.gaps_within(Scope.RESTORE)]
+        if not ends and self.compacted_revision >= revision_jump.CLOCK_MIN_US:
+            return self.compacted_revision  # It began without an archive.
+        return max(ends, default=0)
 
     @property
     def leader_term(self) -> int:
@@ -413,6 +425,10 @@ class StateMachine:
         self._writable_sessions.clear()
         self.znodes = Znodes(self._keyspace)
 
+    def replace_sessions_by_heirs(self) -> None:
+        """Only for a state that begins a new cluster; see `former_sessions.replace_by_heirs`."""
+        former_sessions.replace_by_heirs(self._keyspace, self._sessions)
+
     def digest(self) -> str:
         """Returns a hash of the state, equal for equal states: 128 bits, in hexadecimal. Takes some microseconds."""
         return self._digest_parts().digest(self.head)
@@ -509,11 +525,7 @@ class StateMachine:
             # The revision is read after the change, which may have raised it.
             return self._keyspace.revision, result
         if request.session not in self._sessions:
-            return self._keyspace.revision, Failure(
-                Code.REQUEST_FORGOTTEN,
-                "the session that numbered the request does not exist",
-                value=request.session,
-            )
+            return self._result_without_session(command, request)
         stored = self._sessions.admit(request)
         if isinstance(stored, Failure):
             return self._keyspace.revision, stored
@@ -527,6 +539,19 @@ class StateMachine:
             return self._keyspace.revision, result
         self._sessions.keep(request.session, request.sequence, self._keyspace.revision, result)
         return self._keyspace.revision, result
+
+    def _result_without_session(self, command: Command, request: RequestId) -> tuple[int, Result]:
+        """Returns the result of a request that the cluster before a restore has applied, or else a Failure."""
+        moved = former_sessions.as_request_of_heir(self._sessions, request)
+        if moved is not None and (not self.accounts.enabled or self._allows(command, moved)):
+            results = self._sessions.results_of(moved.session)
+            if results is not None and (stored := results.by_number.get(moved.sequence)):
+                return stored.revision, stored.result
+        return self._keyspace.revision, Failure(
+            Code.REQUEST_FORGOTTEN,
+            "the session that numbered the request does not exist",
+            value=request.session,
+        )
 
     def _refuse_large_result(self, command: Command) -> Failure | None:
         if not isinstance(command, Write) or self._version < USER_RESULTS_VERSION:
@@ -819,7 +844,12 @@ class StateMachine:
 
     def _elect(self, command: LeaderElected) -> Result:
         self._leader_term = max(self._leader_term, command.term)
-        if not self._cluster_id:
+        if self._cluster_id == RESTORED:
+            before = self.revision
+            revision = revision_jump.first_revision(before, command.clock_us)
+            if self._keyspace.skip_to(revision) and self._version >= ARCHIVE_VERSION:
+                self.archive.add_gap(Gap(Scope.RESTORE, b"", before, revision))
+        if self._cluster_id <= 0:
             self._cluster_id = max(command.cluster_id, 0)
         return Done()
 

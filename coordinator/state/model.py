@@ -32,6 +32,13 @@ DELETED = "\0deleted"
 """The author of the sessions of deleted users, so that they don't pass to a new user with the same name."""
 SYSTEM_NAME = "system"
 """The author of what members write by themselves, as clients see it."""
+SYSTEM_PREFIX = "coordinator."
+"""Metadata keys with this prefix mark the sessions that belong to the cluster."""
+RESTORED = -1
+"""In place of the id of a cluster that was restored, until it has a leader.
+
+Releases that would not raise its revision then (`revision_jump.py`) refuse such a state.
+"""
 
 
 class Cause(enum.IntEnum):
@@ -255,6 +262,11 @@ class Session(msgspec.Struct, frozen=True, gc=False, array_like=True):
     """Who opened it, as in `Stamp.author`."""
 
 
+def is_system(session: Session) -> bool:
+    """Returns whether a session belongs to the cluster. No client can keep it alive, so it ends after its TTL."""
+    return any(key.startswith(SYSTEM_PREFIX) for key, _ in session.metadata)
+
+
 class RaisedAlarm(msgspec.Struct, frozen=True, gc=False, array_like=True, order=True):
     """An alarm that an operator raised and has not cleared yet."""
 
@@ -270,6 +282,7 @@ class Head(msgspec.Struct, frozen=True, gc=False, array_like=True):
     revision: int
     compacted_revision: int
     cluster_id: int
+    """0 or RESTORED before the first leader."""
     leader_term: int
     version: int = 1
     """See `VERSION`."""

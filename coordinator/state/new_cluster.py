@@ -1,9 +1,9 @@
 """Converts the state of one cluster to the initial state of a new one, when a backup or a last survivor is restored.
 
-Keys, the archive, sessions and results of numbered writes stay. The new cluster gets its id when it elects its first
-leader. History is dropped, and the revision is raised beyond any that a client of the old cluster can have seen. So a
-watch that resumes at an old revision ends with an error that it was compacted, and no client mistakes a change of the
-new cluster for one of the old.
+Keys and the archive stay, and heirs replace the sessions (`former_sessions.py`). History is dropped. The first leader
+gives the new cluster its id, and raises the revision beyond any that a client of an earlier cluster can have seen
+(`revision_jump.py`). So a watch that resumes at an old revision ends with an error that it was compacted, and no client
+mistakes a change of the new cluster for one of the old.
 """
 
 from __future__ import annotations
@@ -15,11 +15,9 @@ import msgspec
 from coordinator.state.archive import Gap, Scope
 from coordinator.state.commands import Compact, encode_bundle, encode_command, encode_proposal
 from coordinator.state.machine import StateMachine
-from coordinator.state.model import ARCHIVE_VERSION, Head
+from coordinator.state.model import ARCHIVE_VERSION, RESTORED, Head
+from coordinator.state.revision_jump import bumped
 from coordinator.state.snapshot import MAGIC, Section
-
-REVISION_MAX = 1 << 62
-"""A revision can't be raised above this one."""
 
 
 def as_new_cluster(machine: StateMachine, revision_bump: int) -> Iterator[bytes]:
@@ -27,15 +25,15 @@ def as_new_cluster(machine: StateMachine, revision_bump: int) -> Iterator[bytes]
 
     Depends on nothing but its arguments. Raises ValueError if the revision would become too large.
     """
-    revision = machine.revision + revision_bump
-    if revision_bump < 1 or revision > REVISION_MAX:
-        raise ValueError(f"revision {machine.revision} can't be raised by {revision_bump}")
+    before = machine.revision
+    revision = bumped(before, revision_bump)
+    machine.replace_sessions_by_heirs()
     compact = encode_command(Compact(machine.revision))
     machine.apply(encode_bundle([encode_proposal(0, 0, compact)]))
     if machine.version >= ARCHIVE_VERSION:
-        machine.archive.add_gap(Gap(Scope.RESTORE, b"", machine.revision + 1, revision))
+        machine.archive.add_gap(Gap(Scope.RESTORE, b"", before + 1, revision))
     head = msgspec.structs.replace(
-        machine.head, revision=revision, compacted_revision=revision, cluster_id=0
+        machine.head, revision=revision, compacted_revision=revision, cluster_id=RESTORED
     )
     yield from _change_head(machine.capture().encode(), lambda _: head)
 

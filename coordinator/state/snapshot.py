@@ -35,6 +35,7 @@ from coordinator.state.keyspace import FIRST_REVISION, Keyspace
 from coordinator.state.model import (
     ARCHIVE_VERSION,
     DETAILS_VERSION,
+    RESTORED,
     VERSION,
     Batch,
     Cause,
@@ -468,7 +469,8 @@ class _Restoration:
             0 <= head.compacted_revision <= head.revision, "its compacted revision is out of bounds"
         )
         _require(
-            min(head.cluster_id, head.leader_term, head.time_ms) >= 0
+            min(head.leader_term, head.time_ms) >= 0
+            and head.cluster_id >= RESTORED
             and 1 <= head.version <= VERSION
             and head.auth_revision >= 1,
             "its head is out of bounds",

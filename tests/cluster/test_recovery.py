@@ -76,9 +76,9 @@ async def test_a_snapshot_saved_under_load_becomes_a_new_cluster(
         kept = await client.get("/kept")
         assert kept is not None and kept.mod_revision == before.revision
         assert await client.get("/lost") is None
-        assert session in [record.id for record in await client.sessions()]
+        assert session not in [record.id for record in await client.sessions()]
         owned = await client.get("/owned")
-        assert owned is not None and owned.session == session
+        assert owned is not None and owned.session not in (0, session)
         status = await client.status(cluster.endpoints[0])
         assert status.cluster_id not in (0, old.cluster_id)
         assert status.revision > last.revision

@@ -10,7 +10,7 @@ from bisect import bisect_right
 from collections import Counter
 
 from coordinator.consensus.interface import ConsensusStatus, Peer, Role
-from coordinator.node.expiry import ExpiryPolicy, is_system
+from coordinator.node.expiry import ExpiryPolicy
 from coordinator.node.member import MemberNode
 from coordinator.settings.core import Limits, Timing
 from coordinator.state.archive import FLAGS
@@ -22,7 +22,7 @@ from coordinator.state.commands import (
     decode_proposal,
 )
 from coordinator.state.machine import StateMachine
-from coordinator.state.model import Batch, KeyValue
+from coordinator.state.model import Batch, KeyValue, is_system
 from coordinator.state.results import Applied, Failure
 from coordinator.state.view import with_prefix
 from tests.simulation.history import SessionStory, Truth

@@ -233,6 +233,7 @@ def test_a_folder_is_inspected_recovered_and_served_again(run: Run, tmp_path: Pa
         client.put("/k", "v")
         before = client.status(address)
     assert run(sys.executable, "-m", "coordinator", "inspect", str(folder)).returncode == 0
+    revisions = []
     for _ in range(2):
         # The second time, with the flag still set by mistake, nothing changes.
         with (
@@ -242,7 +243,8 @@ def test_a_folder_is_inspected_recovered_and_served_again(run: Run, tmp_path: Pa
             status = client.status(address)
             assert client.get("/k") is not None
         assert status.cluster_id != before.cluster_id
-        assert before.revision + 10**9 == status.revision
+        revisions.append(status.revision)
+    assert before.revision + 10**9 < revisions[0] == revisions[1]
     min(folder.glob("journal-*")).write_bytes(b"")
     done = run(sys.executable, "-m", "coordinator", "inspect", str(folder), "--json")
     assert done.returncode == 1 and '"ok":false' in done.stdout

@@ -108,7 +108,7 @@ class Coordination(KeySpace):
         """
         holds = Key(holder).create_revision == validation.whole(fence, "fence", at_least=1)
         operation = Put(key, value, session, prev=prev)
-        return await put_guarded(self, holds, operation, timeout_s)
+        return await put_guarded(self, (holds,), operation, timeout_s)
 
     def _queue(
         self,

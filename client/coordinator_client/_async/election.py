@@ -88,7 +88,7 @@ class Election(BaseLock):
         if contender is None:
             raise errors.FenceStale(f"this program does not lead {self._queue.name}")
         operation = Put(contender.key, value, contender.session)
-        await put_guarded(self._queue.keys, contender.guard(), operation, timeout_s)
+        await put_guarded(self._queue.keys, (contender.guard(),), operation, timeout_s)
 
     async def resign(self) -> bool:
         """Lets the next candidate lead; returns whether it led until then. Resigning again does nothing."""

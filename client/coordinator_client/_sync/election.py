@@ -89,7 +89,7 @@ class Election(BaseLock):
         if contender is None:
             raise errors.FenceStale(f"this program does not lead {self._queue.name}")
         operation = Put(contender.key, value, contender.session)
-        put_guarded(self._queue.keys, contender.guard(), operation, timeout_s)
+        put_guarded(self._queue.keys, (contender.guard(),), operation, timeout_s)
 
     def resign(self) -> bool:
         """Lets the next candidate lead; returns whether it led until then. Resigning again does nothing."""

@@ -110,10 +110,13 @@ class BaseLock(io.LoopBound):
 
     def guard(self) -> Compare:
         """Returns the condition that it is still held, for `Txn.when`; raises FenceStale if it is not held."""
+        return self._held_by().guard()
+
+    def _held_by(self) -> Contender:
         contender = self._contender
         if contender is None:
             raise errors.FenceStale(f"{self._queue.name} is not held by this object")
-        return contender.guard()
+        return contender
 
     def guarded_put(
         self,
@@ -126,7 +129,10 @@ class BaseLock(io.LoopBound):
     ) -> model.PutResult:
         """Writes a key like `Client.put`, but only if this is still held at that revision; else raises FenceStale."""
         operation = Put(key, value, session, prev=prev)
-        return put_guarded(self._queue.keys, self.guard(), operation, timeout_s)
+        holder = self._held_by()
+        # In a restored cluster, the key outlives its session.
+        holds = holder.guard(), Key(holder.key).session == holder.session.id
+        return put_guarded(self._queue.keys, holds, operation, timeout_s)
 
     def _acquire(self, value: str | bytes, timeout_s: float | None) -> int:
         """Waits until it is held and returns the fence; if that fails, the contender leaves the queue."""
@@ -324,12 +330,12 @@ class Semaphore(BaseLock):
 
 
 def put_guarded(
-    keys: KeySpace, holds: Compare, operation: Put, timeout_s: float | None
+    keys: KeySpace, holds: tuple[Compare, ...], operation: Put, timeout_s: float | None
 ) -> model.PutResult:
-    """Writes a key if the condition holds; raises FenceStale if it does not."""
-    done = keys.txn().when(holds).then(operation).commit(timeout_s=timeout_s)
+    """Writes a key if the conditions on a holder's key hold; raises FenceStale if they don't."""
+    done = keys.txn().when(*holds).then(operation).commit(timeout_s=timeout_s)
     if not done.succeeded:
-        raise errors.FenceStale(f"nothing was written: {holds.selector} is not held any more")
+        raise errors.FenceStale(f"nothing was written: {holds[0].selector} is not held any more")
     written = done.responses[0]
     assert isinstance(written, model.PutResult)
     return written

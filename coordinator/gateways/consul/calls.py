@@ -171,11 +171,13 @@ class Call:
         cached: bool = False,
         variant: Hashable = None,
         local: bool = False,
+        exact_index: bool = False,
     ) -> web.Response:
         """Answers a read, which blocks if the client has the current index or hash already.
 
         `catalog`, `local`: see `read`. `cached`: requests that don't block share the answer, too. `variant`: what
-        it depends on besides the request, its user and the keys.
+        it depends on besides the request, its user and the keys. `exact_index`: clients look for the index in the
+        answer, so it is not raised after a restore.
         """
         index, hash = self.number("index") if self.text("index") else 0, self.text("hash")
         wait_s = self._wait_s()
@@ -190,7 +192,9 @@ class Call:
         )
         identity = Identity(self.node.user, question)
         answer = queries.answer(identity, look, revision)
-        if answer.hash == hash if answer.hash else answer.changed <= (index or 0):
+        # A restore has changed every answer, also those whose index it took back.
+        restored = self.node.state.restored_revision if index and not exact_index else 0
+        if answer.hash == hash if answer.hash else max(answer.changed, restored) <= (index or 0):
             async with self._frame.site.waiting(self.caller):
                 changed = await queries.change(identity, wait_s)
             if changed is None:
@@ -200,7 +204,7 @@ class Call:
                     # The index of what is absent rises with changes that are not watched.
                     changed = look()
             answer = changed
-        return await self.respond(answer)
+        return await self.respond(answer, restored)
 
     def _wait_s(self) -> float:
         try:
@@ -215,7 +219,7 @@ class Call:
         body = await Answer(document).finish(self.node.user)
         return web.Response(body=body, content_type="application/json")
 
-    async def respond(self, answer: Answer) -> web.Response:
+    async def respond(self, answer: Answer, index_min: int = 0) -> web.Response:
         """Returns an answer at once, with the headers of a query."""
         body = await answer.finish(self.node.user)
         if answer.hash:
@@ -223,7 +227,7 @@ class Call:
         else:
             known = self.node.consensus_status.leader is not None
             headers = {
-                "X-Consul-Index": str(answer.index),
+                "X-Consul-Index": str(max(answer.index, index_min)),
                 "X-Consul-KnownLeader": "true" if known else "false",
                 "X-Consul-LastContact": "0",
             }

@@ -66,7 +66,7 @@ async def list_events(call: Call) -> web.Response:
                 documents.append(_document_of(event, index))
         return Answer(documents, index=index, keys=(selector,))
 
-    return await call.query(look)
+    return await call.query(look, exact_index=True)
 
 
 def _document_of(event: Event, revision: int) -> dict[str, object]:

@@ -22,14 +22,20 @@ from coordinator.gateways.interface import User
 from coordinator.node.client_sessions import new_session_id
 from coordinator.node.failures import error_of
 from coordinator.state.commands import ConsulSessionOpen, Range, Selector, SessionClose
-from coordinator.state.consul.sessions import RECORDS, Record, record_in, record_key, session_of
+from coordinator.state.consul.sessions import (
+    RECORDS,
+    WITHOUT_TTL_MS,
+    Record,
+    record_in,
+    record_key,
+    session_of,
+)
 from coordinator.state.model import KeyValue
 from coordinator.state.results import Code, Failure
 from coordinator.state.view import with_prefix
 
 TTL_FACTOR = 2
 """Consul ends a session after twice its TTL, which some clients count on."""
-WITHOUT_TTL_MS = 100 * 365 * 86_400_000
 LOCK_DELAY_DEFAULT = Duration(15 * SECOND)
 SECONDS_BELOW = 1000
 """A smaller lock delay is a number of seconds, not of nanoseconds."""

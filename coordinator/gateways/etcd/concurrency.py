@@ -17,6 +17,7 @@ from coordinator.gateways.etcd import errors
 from coordinator.gateways.etcd.lease import open_session
 from coordinator.net.rpc import Bidi, Call, Service, Unary
 from coordinator.node.interface import Node
+from coordinator.node.messages import ONLY_LOOK
 from coordinator.node.watches import Compacted, Filter
 from coordinator.state.commands import (
     Compare,
@@ -101,7 +102,15 @@ async def enqueue(
     assert isinstance(outcome.result, TxnResult)
     found = outcome.result.responses[-1]
     assert isinstance(found, RangeResult)
+    if found.kvs[0].session != session_id(lease) and not await _exists(node, lease, deadline):
+        # The key has outlived its lease, as after a restore.
+        raise errors.lease_not_found()
     return found.kvs[0], lease, outcome.revision
+
+
+async def _exists(node: Node, lease: int, deadline: float) -> bool:
+    (renewal,) = await node.keep_alive([session_id(lease)], deadline, [ONLY_LOOK])
+    return renewal.ttl_ms > 0
 
 
 async def wait_for_turn(node: Node, name: bytes, mine: KeyValue) -> bool:

@@ -22,6 +22,8 @@ ROOT = b"/system/consul/"
 RECORDS = ROOT + b"sessions/"
 DELAYS = ROOT + b"lock-delays/"
 LOCK_DELAY_MS_MAX = 60_000
+WITHOUT_TTL_MS = 100 * 365 * 86_400_000
+"""The TTL of the cluster's session, if Consul's has none."""
 _RECORD_KEY = re.compile(RECORDS + b"([0-9a-f]{16})")
 _HEIR_BIT = 1 << 63
 _HEIR_METADATA = (("coordinator.lock-delay", ""),)

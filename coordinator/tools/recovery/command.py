@@ -16,9 +16,9 @@ import msgspec
 from coordinator.server.gateways import SECTIONS
 from coordinator.settings.fields import parse_address
 from coordinator.settings.load import load
+from coordinator.state.revision_jump import REVISION_BUMP_DEFAULT
 from coordinator.tools.recovery import new_cluster
 from coordinator.tools.recovery.inspection import inspect
-from coordinator.tools.recovery.new_cluster import REVISION_BUMP_DEFAULT
 from coordinator.tools.recovery.render import new_cluster_lines, report_lines
 from coordinator_client._shared.printing import escape_json, visible
 
@@ -26,11 +26,11 @@ EXIT_FAILED = 1
 
 REVISION_BUMP = click.option(
     "--bump-revision",
-    type=click.IntRange(1, 10**15),
+    type=click.IntRange(1, 8 * 10**15),
     default=REVISION_BUMP_DEFAULT,
     show_default=True,
-    help="Number to add to the revision. It must exceed the number of revisions that the old cluster "
-    "wrote after this data.",
+    help="Number to add to the revision, before the first leader raises it to its clock. If the revision "
+    "comes from the clock already, only a number above 10^11 is added.",
 )
 
 

@@ -26,10 +26,9 @@ from coordinator.errors import ConfigError, DamageError
 from coordinator.settings.core import Member, Settings
 from coordinator.state.machine import StateMachine
 from coordinator.state.new_cluster import as_new_cluster
+from coordinator.state.revision_jump import REVISION_BUMP_DEFAULT, bumped
 from coordinator.tools.recovery.stored_state import MemberData, SnapshotFile, open_snapshot
 
-REVISION_BUMP_DEFAULT = 1_000_000_000
-"""More than a cluster writes between the snapshot and its loss: ten thousand writes a second for a day."""
 _USED = ("identity.json", "folders.json", "journal-", "snapshot-")
 _BITS_63 = (1 << 63) - 1
 
@@ -45,8 +44,10 @@ class NewClusterMember:
     """The last log entry of the old cluster that the state contains."""
     revision_before: int
     revision: int
+    """Until the first leader raises it to its clock."""
     key_count: int
     session_count: int
+    """Both counts are those of the old cluster."""
     members: tuple[Peer, ...]
 
 
@@ -81,9 +82,9 @@ def restore(
         peers = tuple(
             Peer(_derived("member", str(seed), m.name), m.name, m.peer_address) for m in cluster
         )
-        # Early releases also wrote a cluster id into the state. Their key differs, so that members restored by them and
-        # by this release, whose states differ, don't form one cluster.
-        key = _derived("key of an unnamed cluster", str(seed))
+        # Earlier releases made another state from the same file. Their key differs, so that members restored by them
+        # and by this release don't form one cluster.
+        key = _derived("key of a cluster with heirs", str(seed))
         identity = _identity(key, name, peers, "restored")
         description = Description(source.snapshot.index, source.snapshot.term, identity.member_set)
         term = source.snapshot.term
@@ -180,21 +181,22 @@ def _write_folder(
     machine: StateMachine,
     revision_bump: int,
 ) -> NewClusterMember:
+    try:
+        revision = bumped(machine.revision, revision_bump)
+    except ValueError as error:
+        raise ConfigError(f"bump-revision: {error}") from None
     result = NewClusterMember(
         name=identity.name,
         cluster_key=identity.cluster_key,
         index=description.index,
         revision_before=machine.revision,
-        revision=machine.revision + revision_bump,
+        revision=revision,
         key_count=machine.key_count,
         session_count=machine.session_count,
         members=identity.member_set.peers,
     )
-    try:
-        slices = as_new_cluster(machine, revision_bump)
-        replace_content(folder.disk, identity, description, slices, term=term, opening=NO_OP)
-    except ValueError as error:
-        raise ConfigError(f"bump-revision: {error}") from None
+    slices = as_new_cluster(machine, revision_bump)
+    replace_content(folder.disk, identity, description, slices, term=term, opening=NO_OP)
     return result
 
 

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import time
 from collections.abc import Iterator
 
+from coordinator.state.revision_jump import first_revision
 from coordinator.tools.recovery.inspection import (
     JournalReport,
     MemberReport,
@@ -47,11 +49,25 @@ def new_cluster_lines(member: NewClusterMember, data_dir: str) -> Iterator[str]:
         f"which begins after entry {member.index}"
     )
     yield (
-        f"{member.key_count} keys, {member.session_count} sessions; the revision rose from "
-        f"{member.revision_before} to {member.revision}, up to which history is compacted"
+        f"{member.key_count} keys; {member.session_count} sessions have ended, and their keys stay for one TTL"
     )
+    yield (
+        f"the revision rose from {member.revision_before} to {member.revision}; the first leader raises it to "
+        "its clock, and history is compacted up to there"
+    )
+    yield from clock_warnings(member)
     for peer in member.members:
         yield f"member    {peer.name} at {peer.address}"
+
+
+def clock_warnings(member: NewClusterMember) -> Iterator[str]:
+    """Yields a warning if this machine's clock can't give the first revision of the new cluster."""
+    clock_us = time.time_ns() // 1000
+    if first_revision(member.revision, clock_us) != clock_us:
+        yield (
+            f"warning: this machine's clock is wrong, or behind revision {member.revision}; fencing tokens may go "
+            "down from one restore to the next"
+        )
 
 
 def _member_line(member: MemberReport) -> str:

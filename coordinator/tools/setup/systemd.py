@@ -23,6 +23,7 @@ from coordinator.server.gateways import SECTIONS
 from coordinator.settings.core import Settings
 from coordinator.settings.load import load
 from coordinator.tools.recovery.new_cluster import cluster_key_in, restore_as
+from coordinator.tools.recovery.render import clock_warnings
 from coordinator.tools.setup.folders import BACKUP_DIR, SETTINGS, SETTINGS_DIR, UNIT
 
 USER = "coordinator"
@@ -180,6 +181,7 @@ class Service:
                 os.rename(restored, data_dir)
         _systemctl("start")
         yield f"{settings.name} is restored from revision {member.revision_before} and runs"
+        yield from clock_warnings(member)
         if len(member.members) > 1 and own_backup:
             yield "restore the other machines from this same file; their own backups differ from it"
 

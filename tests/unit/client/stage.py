@@ -18,15 +18,11 @@ from coordinator.audit.log import AuditLog
 from coordinator.catalog.catalog import Catalog
 from coordinator.settings.core import Limits
 from coordinator.state.commands import UseVersion
-from coordinator.state.machine import StateMachine
-from coordinator.state.new_cluster import as_new_cluster as reborn
 from tests.bus import Bus
 from tests.hosts import GrpcServer, grpc_server
 from tests.ports import find_free_ports
 
 T = TypeVar("T")
-
-REVISION_BUMP = 1_000
 
 
 class Stage:
@@ -93,10 +89,7 @@ class Stage:
 
     def backup(self) -> bytes:
         """Returns the state of a new cluster, restored from a backup that is made now."""
-        content = b"".join(self.bus.nodes[0].state.capture().encode())
-        machine = StateMachine()
-        machine.restore(machine.prepare([content]))
-        return b"".join(reborn(machine, REVISION_BUMP))
+        return self.bus.backup()
 
     async def make_anew(self, backup: bytes | None = None) -> None:
         """Replaces this cluster by another one at the same addresses: an empty one, or one restored from a backup."""

@@ -8,11 +8,11 @@ from collections.abc import AsyncIterator, Sequence
 import pytest
 
 from coordinator.errors import OutcomeUnknown
-from coordinator.node.expiry import Inheritance, KeepNothing, is_system
+from coordinator.node.expiry import Inheritance, KeepNothing
 from coordinator.node.sessions import EXPIRE_IDS_MAX, EXPIRE_KEYS_MAX
 from coordinator.state.commands import Heir, Keep, Put, Range, Selector, SessionOpen, Write
 from coordinator.state.machine import StateMachine
-from coordinator.state.model import Cause, KeyValue, Session
+from coordinator.state.model import Cause, KeyValue, Session, is_system
 from coordinator.state.results import Outcome, RangeResult
 from tests.bus import Bus
 from tests.waiting import soon, until

@@ -3,12 +3,15 @@
 from __future__ import annotations
 
 import pytest
+from msgspec.structs import replace
 
 from coordinator.state.commands import Put, Range, Selector, Write
+from coordinator.state.consul.sessions import RECORDS
 from coordinator.state.machine import StateMachine
-from coordinator.state.model import KeyValue, Session
-from coordinator.state.new_cluster import REVISION_MAX, as_new_cluster
+from coordinator.state.model import KeyValue, is_system
+from coordinator.state.new_cluster import as_new_cluster
 from coordinator.state.results import Code, Failure
+from coordinator.state.revision_jump import REVISION_MAX
 from tests.unit.state.workload import bundle, entries
 
 BUMP = 10_000
@@ -27,15 +30,17 @@ def load(slices: list[bytes]) -> StateMachine:
     return machine
 
 
-def kept_of(machine: StateMachine) -> tuple[list[KeyValue], list[Session], list[tuple[bytes, ...]]]:
+def kept_of(machine: StateMachine) -> list[tuple[KeyValue, int]]:
+    """Returns the keys, each with the TTL of its session in place of that. Consul's records move with sessions."""
     found = machine.range(Range(Selector(b"", b"")))
     assert not isinstance(found, Failure)
-    sessions = list(machine.sessions())
-    return list(found.kvs), sessions, [machine.session_keys(s.id) for s in sessions]
+    ttls = {session.id: session.ttl_ms for session in machine.sessions()} | {0: 0}
+    kvs = [kv for kv in found.kvs if not kv.key.startswith(RECORDS)]
+    return [(replace(kv, session=0), ttls[kv.session]) for kv in kvs]
 
 
 @pytest.mark.parametrize("seed", range(20))
-def test_everything_but_history_is_kept_deterministically(seed: int) -> None:
+def test_keys_are_kept_deterministically(seed: int) -> None:
     machine = make(seed, seed * 20)
     kept, revision, term = kept_of(machine), machine.revision, machine.leader_term
     first = list(as_new_cluster(machine, BUMP))
@@ -43,6 +48,7 @@ def test_everything_but_history_is_kept_deterministically(seed: int) -> None:
     assert b"".join(first) == b"".join(again)
     new = load(first)
     assert kept_of(new) == kept
+    assert all(map(is_system, new.sessions()))
     assert new.revision == new.compacted_revision == revision + BUMP
     assert (new.cluster_id, new.leader_term) == (0, term)
     assert load(list(new.capture().encode())).digest() == new.digest()

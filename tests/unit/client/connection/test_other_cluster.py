@@ -125,6 +125,42 @@ async def test_numbered_writes_continue_and_are_applied_once(
     assert await total.add(1) == (6 if restored else 1)
 
 
+async def test_a_write_whose_reply_was_lost_is_not_repeated_if_the_backup_has_it(
+    stage: Stage, client: aio.Client
+) -> None:
+    await client.put("/log/", "first", sequence=True)
+    attempt, lost = client._connection.attempt, False
+
+    async def losing(endpoint: str, method: Any, *more: Any, **options: Any) -> Any:
+        nonlocal lost
+        reply = await attempt(endpoint, method, *more, **options)
+        if method is calls.PUT and not lost:
+            lost = True
+            await stage.bus.settle()
+            await stage.make_anew(stage.backup())
+            raise CallFailed(Failure(grpc.StatusCode.UNAVAILABLE, "the reply was lost"))
+        return reply
+
+    client._connection.attempt = losing
+    await client.put("/log/", "second", sequence=True, timeout_s=WAIT_S)
+    assert lost
+    assert [kv.text for kv in (await client.range("/log/", prefix=True)).kvs] == ["first", "second"]
+
+
+async def test_a_holder_that_has_not_noticed_a_restore_writes_nothing(
+    stage: Stage, client: aio.Client, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    lock = client.lock("l")
+    await lock.acquire()
+    await lock.guarded_put("/a", "before")
+    holder = lock._held_by()
+    monkeypatch.setattr(lock, "_held_by", lambda: holder)
+    await stage.make_anew(stage.backup())
+    assert await client.get(holder.key) is not None
+    with pytest.raises(aio.FenceStale, match="nothing was written"):
+        await lock.guarded_put("/a", "after")
+
+
 async def test_revisions_of_the_old_cluster_are_not_awaited(
     stage: Stage, client: aio.Client
 ) -> None:

@@ -165,3 +165,18 @@ async def test_users_take_turns_when_their_queries_are_evaluated(consul, block, 
     await consul.put("kv/a", b"2", **ann)
     await asyncio.gather(*tasks)
     assert [answer.body for answer in answers].index(b"2") == 1
+
+
+async def test_an_index_from_before_a_restore_returns_at_once(consul, block):
+    await consul.put("kv/a", b"1")
+    event = (await consul.put("event/fire/deploy", b"")).json
+    before = (await consul.get("kv/a")).index
+    await consul.bus.restore()
+    for seen in before, before + 100:
+        reply = await asyncio.wait_for(consul.get(f"kv/a?index={seen}&wait=10m"), 10)
+        assert reply.index > seen and reply.json[0]["ModifyIndex"] == before
+    assert (await consul.get("kv/a")).index == before, "clients use it for `cas`"
+    assert (await consul.get("event/list?index=1")).index == event["LTime"]
+    (task,) = await block("kv/a", index=reply.index)
+    await consul.put("kv/a", b"2")
+    assert (await task).index > reply.index

@@ -77,3 +77,14 @@ async def test_without_a_lease_the_server_grants_one(etcd: Etcd) -> None:
     assert record is not None and record.ttl_ms == 60_000
     missing = ("UNKNOWN", "etcdserver: requested lease not found")
     assert await etcd.refused(lock(etcd, 404)) == missing
+
+
+async def test_a_lease_from_before_a_restore_does_not_get_its_lock_again(etcd: Etcd) -> None:
+    await grant(etcd, 10)
+    held = await lock(etcd, 10)
+    await etcd.bus.restore()
+    assert await etcd.refused(lock(etcd, 10)) == (
+        "UNKNOWN",
+        "etcdserver: requested lease not found",
+    )
+    assert (await etcd.range(held.key)).count == 1

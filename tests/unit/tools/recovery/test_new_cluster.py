@@ -27,6 +27,7 @@ from tests.unit.tools.recovery.stage import IDENTITY, PEERS, TERM, write_member,
 
 CLUSTER = tuple(Member(f"m{i}", f"127.0.0.1:{8000 + i}") for i in (1, 2, 3))
 BUMP = 1_000
+CLOCK_US = 1_800_000_000_000_000
 
 
 @pytest.fixture
@@ -69,7 +70,7 @@ def test_all_members_of_a_restored_cluster_start_with_the_same_state(
     assert {one.cluster_key for one in made} == keys
 
 
-def test_keys_and_sessions_are_kept_and_old_revisions_compacted(file: Path, tmp_path: Path) -> None:
+def test_keys_are_kept_and_old_revisions_compacted(file: Path, tmp_path: Path) -> None:
     made = make(file, tmp_path / "d")
     _, machine = contents_of(tmp_path / "d")
     assert (
@@ -80,16 +81,17 @@ def test_keys_and_sessions_are_kept_and_old_revisions_compacted(file: Path, tmp_
             made.session_count,
         )
     )
-    assert machine.session_keys(7) == (b"/k0",)
+    (heir,) = machine.sessions()
+    assert heir.id != 7 and machine.session_keys(heir.id) == (b"/k0",)
     assert made.revision_before == 21
     assert machine.revision == machine.compacted_revision == 21 + BUMP == made.revision
     # The first leader sets the id of the cluster, so a second cluster from the same file gets another one.
     assert machine.cluster_id == 0
-    machine.apply(encode_bundle([encode_proposal(1, 1, LeaderElected(TERM + 1, 9))]))
+    machine.apply(encode_bundle([encode_proposal(1, 1, LeaderElected(TERM + 1, 9, CLOCK_US))]))
     assert machine.cluster_id == 9
-    for seen in (2, 21, 22, 21 + BUMP):
+    for seen in (2, 21, 22, 21 + BUMP, CLOCK_US):
         assert isinstance(machine.batches(seen, 1), Failure)
-    assert machine.batches(22 + BUMP, 1) == []
+    assert machine.batches(CLOCK_US + 1, 1) == []
 
 
 def test_another_token_or_bump_gives_another_cluster(file: Path, tmp_path: Path) -> None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import dataclasses
 from pathlib import Path
 
 from coordinator.consensus.disk import LocalDisk
@@ -38,6 +39,9 @@ def test_a_new_cluster_is_described(tmp_path: Path) -> None:
     text = "\n".join(new_cluster_lines(made, "d"))
     assert text.startswith(f"d holds member n1 of the new cluster {made.cluster_key:x}")
     assert "rose from 6 to 106" in text and "n1 at 127.0.0.1:7001" in text
+    assert "warning" not in text
+    ahead = dataclasses.replace(made, revision=8 * 10**15)
+    assert "fencing tokens may go down" in "\n".join(new_cluster_lines(ahead, "d"))
     assert "was created from the last survivor of another cluster" in "\n".join(
         report_lines(inspect(tmp_path))
     )

@@ -1,0 +1,84 @@
+"""What becomes of the sessions of an earlier cluster when its state begins a new one.
+
+They cease to exist, so every interface tells their clients what it does after an expiry. But a holder of a lock needs
+time to learn of that. So the keys of each session move to its heir, a session of the cluster with the same TTL, which
+no client can renew. The heir also has the results of numbered writes, so that none is applied twice.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from msgspec.structs import replace
+
+from coordinator.state.commands import RequestId
+from coordinator.state.consul.sessions import WITHOUT_TTL_MS, record_key
+from coordinator.state.digest import hash_of
+from coordinator.state.keyspace import Keyspace
+from coordinator.state.model import SYSTEM_PREFIX, Cause, Event, Session, is_system, signed_id
+from coordinator.state.sessions import Sessions
+
+FORMER_ID = f"{SYSTEM_PREFIX}restored"
+"""In the metadata of an heir: the id of the session that it replaces."""
+_ID_MASK = (1 << 62) - 1
+
+
+def replace_by_heirs(keyspace: Keyspace, sessions: Sessions) -> None:
+    """Replaces the sessions of clients. Keys keep their revisions, so history must be dropped afterwards."""
+    events: list[Event] = []
+    former = [session for session in sessions.above(0) if not is_system(session)]
+    for session in former:
+        results = sessions.results_of(session.id)
+        stored = {} if results is None else results.by_number
+        heir = 0
+        if stored or keyspace.key_count_of(session.id):
+            heir = _heir_id(session.id)
+            while heir in sessions:
+                heir = _heir_id(heir)
+            sessions.open(_heir_of(session, heir))
+            for sequence, each in sorted(stored.items()):
+                sessions.keep(heir, sequence, each.revision, each.result)
+        events += _moves(keyspace, session.id, heir)
+    for session in former:
+        sessions.end(session.id)
+    if events:
+        # Znodes stay as they are: their owner is that of the key.
+        keyspace.commit(tuple(events), adopted=True)
+
+
+def as_request_of_heir(sessions: Sessions, request: RequestId) -> RequestId | None:
+    """Returns the number under which an heir may have the result of a request; None: its session has no heir."""
+    heir = sessions.get(_heir_id(request.session))
+    if heir is None or _mark(request.session) not in heir.metadata:
+        return None
+    return RequestId(heir.id, request.sequence)
+
+
+def _heir_id(session: int) -> int:
+    return (hash_of((FORMER_ID, session)) & _ID_MASK) + 1
+
+
+def _mark(session: int) -> tuple[str, str]:
+    return FORMER_ID, str(signed_id(session))
+
+
+def _heir_of(session: Session, id: int) -> Session:
+    # One without a TTL is left to the first leader, so that its lock delay runs in the new cluster.
+    ttl_ms = 1 if session.ttl_ms == WITHOUT_TTL_MS else session.ttl_ms
+    metadata = tuple(sorted((*session.metadata, _mark(session.id))))
+    return replace(session, id=id, ttl_ms=ttl_ms, disconnect_grace_ms=None, metadata=metadata)
+
+
+def _moves(keyspace: Keyspace, session: int, heir: int) -> Iterator[Event]:
+    """Yields the changes that give an heir the keys of a session, and its record for Consul. `heir` 0: none."""
+    record = keyspace.get(record_key(session))
+    for key in keyspace.keys_of(session):
+        kv = keyspace.get(key)
+        assert kv is not None
+        if kv is not record:
+            yield Event(key, replace(kv, session=heir), kv)
+    if record is not None:
+        yield Event(record.key, None, record, Cause.SESSION_EXPIRED)
+        if heir:
+            key = record_key(heir)
+            yield Event(key, replace(record, key=key, session=0), keyspace.get(key))

@@ -1,0 +1,217 @@
+"""Real nodes are restored under running clients of every protocol that has sessions."""
+
+from __future__ import annotations
+
+import contextlib
+import shutil
+from base64 import b64encode
+from collections.abc import Callable, Iterator
+from pathlib import Path
+
+import pytest
+from kazoo.client import KazooClient
+from kazoo.retry import KazooRetry
+
+from coordinator.settings.core import Member
+from coordinator.tools.localcluster.layout import Node
+from coordinator.tools.recovery.new_cluster import force_new_cluster, restore
+from coordinator_client import connect
+from tests.cluster.harness import Cluster
+from tests.eureka.api import JSON, Copy, ask, instances_in, registration
+from tests.waiting import wait_until
+
+pytestmark = pytest.mark.ci
+
+HOST = "127.0.0.1"
+TTL_S = 600
+WAIT_S = 60
+
+Story = Iterator[None]
+"""What a client does before the backup, then between it and the restore, and then afterwards; it yields in between."""
+
+
+def of_library(node: Node) -> Story:
+    with connect(node.client) as client, client.register("pay", HOST, 80, ttl=TTL_S) as instance:
+        lock, session = client.lock("early", ttl=TTL_S), instance.session
+        lock.acquire()
+        key = lock.key
+        yield
+        late = client.lock("late")
+        fence = late.acquire()
+        yield
+        assert lock.lost.wait(WAIT_S) and late.lost.wait(WAIT_S)
+        assert client.get(key) is not None
+        with client.lock("late") as next_holder:
+            assert next_holder.fence > fence
+        wait_until(lambda: instance.session is not session and instance.registered, WAIT_S)
+        assert [each.session for each in client.instances("pay")] == [instance.session.id]
+
+
+def of_http(node: Node) -> Story:
+    def call(method: str, path: str, body: object = None):
+        return ask(node.client, method, f"/api/v1/{path}", body)
+
+    session = call("POST", "sessions", {"ttl_s": TTL_S}).json["session"]
+    assert call("PUT", f"keys/owned?session={session}", b"x").status < 300
+    instance = {"address": HOST, "port": 80, "ttl_s": TTL_S}
+    assert call("PUT", "services/web/a", instance).status < 300
+    yield
+    yield
+    assert call("POST", f"sessions/{session}/keepalive").status == 404
+    assert call("PUT", f"keys/further?session={session}", b"x").status == 404
+    assert call("GET", "keys/owned").status == 200
+    assert call("POST", "services/web/a/keepalive").status == 404
+    assert call("PUT", "services/web/a", instance).status < 300
+    assert call("POST", "services/web/a/keepalive").status == 200
+
+
+def of_etcd(node: Node) -> Story:
+    def call(path: str, **body: object):
+        return ask(node.client, "POST", f"/v3/{path}", body)
+
+    name = b64encode(b"etcd-lock").decode()
+    call("lease/grant", ID=7, TTL=TTL_S)
+    key = call("lock/lock", name=name, lease=7).json["key"]
+    yield
+    seen = int(call("kv/put", key=name).json["header"]["revision"])
+    yield
+    assert "TTL" not in call("lease/keepalive", ID=7).json["result"]
+    assert "lease not found" in call("lock/lock", name=name, lease=7).json["message"]
+    assert "lease not found" in call("kv/put", key=name, lease=7).json["message"]
+    assert "compacted" in call("kv/range", key=name, revision=seen).json["message"]
+    assert call("kv/range", key=key).json["count"] == "1"
+
+
+def of_zookeeper(node: Node) -> Story:
+    retry, states = KazooRetry(-1, max_delay=0.2), []
+    client = KazooClient(node.gateways["zookeeper"], timeout=40, connection_retry=retry)
+    client.start(WAIT_S)
+    try:
+        client.add_listener(states.append)
+        client.create("/early", ephemeral=True)
+        yield
+        _, late = client.create("/late", ephemeral=True, include_data=True)
+        yield
+        wait_until(lambda: "LOST" in states and client.connected, WAIT_S)
+        assert client.exists("/early").ephemeralOwner not in (0, client.client_id[0])
+        assert client.create("/next", include_data=True)[1].czxid > late.czxid
+    finally:
+        client.stop()
+        client.close()
+
+
+def of_consul(node: Node) -> Story:
+    def call(method: str, path: str, body: object = None):
+        return ask(node.gateways["consul"], method, f"/v1/{path}", body)
+
+    def holder(key: str) -> str | None:
+        return call("GET", f"kv/{key}").json[0].get("Session")
+
+    ttls = {"timed": f"{TTL_S}s", "endless": ""}
+    ids = {key: call("PUT", "session/create", {"TTL": ttl}).json["ID"] for key, ttl in ttls.items()}
+    for key, id in ids.items():
+        assert call("PUT", f"kv/{key}?acquire={id}").json is True
+    yield
+    index = int(call("GET", "kv/timed").headers["X-Consul-Index"])
+    yield
+    changed = call("GET", f"kv/timed?index={index}&wait=10m")
+    assert int(changed.headers["X-Consul-Index"]) > index
+    for id in ids.values():
+        assert call("PUT", f"session/renew/{id}").status == 404
+        assert call("GET", f"session/info/{id}").json == []
+        assert call("PUT", f"kv/further?acquire={id}").status == 500
+    wait_until(lambda: holder("endless") is None, WAIT_S)
+    assert holder("timed") not in (None, ids["timed"])
+
+
+def of_eureka(node: Node) -> Story:
+    def call(method: str, path: str, body: object = None):
+        return ask(node.gateways["eureka"], method, f"/eureka/apps{path}", body, JSON)
+
+    def register(port: int) -> None:
+        body = registration("SHOP", "a", port={"$": port}, leaseInfo={"durationInSecs": TTL_S})
+        assert call("POST", "/SHOP", body).status == 204
+
+    register(1)
+    yield
+    register(2)
+    copy = Copy(call("GET", "").json)
+    yield
+    assert call("PUT", "/SHOP/a").status == 404
+    assert ("SHOP", "a") in copy.instances.keys() & instances_in(call("GET", "/delta").json).keys()
+    register(3)
+    assert call("PUT", "/SHOP/a").status == 200
+
+
+STORIES = (of_library, of_http, of_etcd, of_zookeeper, of_consul, of_eureka)
+
+
+def from_backup(cluster: Cluster, file: Path) -> None:
+    """Replaces all nodes, as on new machines."""
+    members = [Member(node.name, node.peer) for node in cluster.nodes]
+    for number, node in enumerate(cluster.nodes, 1):
+        cluster.kill(number)
+        shutil.rmtree(node.data_dir)
+        restore(file, Path(node.data_dir), node.name, members, token="t")
+    cluster.recover()
+
+
+def from_survivor(cluster: Cluster, file: Path) -> None:
+    cluster.wait_digests_equal()
+    for number in 3, 2:
+        cluster.kill(number)
+        cluster.forget(number)
+    cluster.kill(1)
+    force_new_cluster(Path(cluster.nodes[0].data_dir))
+    cluster.recover()
+
+
+def save(cluster: Cluster, file: Path) -> Path:
+    with connect(cluster.endpoints[0]) as client:
+        client.save_snapshot(file)
+    return file
+
+
+@pytest.mark.parametrize("replace", [from_backup, from_survivor])
+def test_no_client_goes_on_as_before(
+    cluster: Cluster, tmp_path: Path, replace: Callable[[Cluster, Path], None]
+) -> None:
+    cluster.wait_accounts()
+    with contextlib.ExitStack() as stack:
+        stories = [stack.enter_context(contextlib.closing(s(cluster.nodes[0]))) for s in STORIES]
+
+        def go_on() -> None:
+            for story in stories:
+                next(story, None)
+
+        go_on()
+        file = save(cluster, tmp_path / "backup")
+        go_on()
+        replace(cluster, file)
+        go_on()
+
+
+def test_fences_grow_across_restores_and_keys_end_with_their_ttl(
+    cluster: Cluster, tmp_path: Path
+) -> None:
+    fences = []
+
+    def lock() -> None:
+        with connect(cluster.endpoints) as client, client.lock("stock") as held:
+            fences.append(held.fence)
+
+    first = save(cluster, tmp_path / "first")
+    lock()
+    from_backup(cluster, first)
+    lock()
+    with connect(cluster.endpoints) as client, client.session(ttl=2) as session:
+        client.put("/owned", session=session)
+        second = save(cluster, tmp_path / "second")
+    for file in second, first, first, second:
+        from_backup(cluster, file)
+        lock()
+    with connect(cluster.endpoints) as client:
+        wait_until(lambda: client.get("/owned") is None, WAIT_S)
+    from_survivor(cluster, second)
+    lock()
+    assert fences == sorted(set(fences)) and fences[-1] < 2**53

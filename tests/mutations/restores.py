@@ -1,0 +1,86 @@
+"""Mutations: after a restore, no client goes on as before, and revisions grow."""
+
+from __future__ import annotations
+
+from tests.mutations.mutation import Mutation
+
+HEIRS = "coordinator/state/former_sessions.py"
+MACHINE = "coordinator/state/machine.py"
+SESSIONS = "tests/unit/state/test_former_sessions.py"
+REVISIONS = "tests/unit/state/test_revision_jump.py"
+START = "tests/unit/node/test_restored_start.py"
+
+MUTATIONS = [
+    Mutation(
+        "a-restore-ends-sessions",
+        "coordinator/state/new_cluster.py",
+        "    machine.replace_sessions_by_heirs()\n",
+        "",
+        SESSIONS,
+    ),
+    Mutation("an-heir-cannot-be-renewed", HEIRS, ", _mark(session.id))))", ",)))", SESSIONS),
+    Mutation(
+        "a-restore-ends-locks-without-a-ttl",
+        HEIRS,
+        "1 if session.ttl_ms == WITHOUT_TTL_MS else ",
+        "",
+        SESSIONS,
+    ),
+    Mutation("an-heir-keeps-results", HEIRS, "sorted(stored.items())", "()", SESSIONS),
+    Mutation(
+        "an-heir-keeps-results-from-others",
+        MACHINE,
+        "self._allows(command, moved)",
+        "True",
+        SESSIONS,
+    ),
+    Mutation(
+        "a-restored-revision-stays-behind-the-clock",
+        "coordinator/state/revision_jump.py",
+        "        return revision + 1\n",
+        "        pass\n",
+        REVISIONS,
+    ),
+    Mutation(
+        "only-a-restored-state-jumps",
+        MACHINE,
+        "if self._cluster_id == RESTORED:",
+        "if self._cluster_id <= 0:",
+        REVISIONS,
+    ),
+    Mutation(
+        "the-first-leader-tells-its-time",
+        "coordinator/node/proposals.py",
+        ", time.time_ns() // 1000)",
+        ")",
+        START,
+    ),
+    Mutation(
+        "the-jump-ends-watches",
+        "coordinator/node/member.py",
+        "revision_before: int) -> None:\n        self._hub.state_replaced()\n",
+        "revision_before: int) -> None:\n",
+        START,
+    ),
+    Mutation(
+        "a-restore-ends-blocking-queries",
+        "coordinator/gateways/consul/calls.py",
+        "max(answer.changed, restored)",
+        "answer.changed",
+        "tests/unit/gateways/consul/test_blocking.py",
+    ),
+    Mutation(
+        "an-old-lease-gets-no-lock",
+        "coordinator/gateways/etcd/concurrency.py",
+        "return renewal.ttl_ms > 0",
+        "return True",
+        "tests/unit/gateways/etcd/test_lock.py",
+    ),
+    Mutation(
+        "a-guarded-write-needs-its-session",
+        "client/coordinator_client/_async/lock.py",
+        " Key(holder.key).session == holder.session.id",
+        "",
+        "tests/unit/client/connection/test_other_cluster.py",
+    ),
+]

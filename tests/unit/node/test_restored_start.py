@@ -1,0 +1,24 @@
+"""The first election of a restored cluster."""
+
+import time
+
+from coordinator.node.watches import Filter
+from coordinator.state.commands import Put, Selector, Write
+from tests.bus import Bus
+from tests.waiting import soon
+
+
+async def test_the_first_leader_raises_the_revision_and_ends_earlier_watches():
+    async with Bus() as bus:
+        await bus.nodes[0].propose(Write(Put(b"a", b"")), soon())
+        await bus.restore(elect=False)
+        stream, began_us = bus.nodes[1].open_watch_stream(), time.time_ns() // 1000
+        # Its client saw this revision in the cluster of an earlier restore.
+        stream.create(1, Filter(Selector(b"a")), began_us - 10**6)
+        assert stream.take() is None
+        bus.elect(1)
+        await bus.settle()
+        (revision,) = {node.state.revision for node in bus.nodes}
+        assert began_us <= revision <= time.time_ns() // 1000
+        assert stream.take()[1].revision == revision
+        assert all(member.snapshots[-1].closed for member in bus.members)
