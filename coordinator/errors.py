@@ -18,6 +18,9 @@ import errno
 import socket
 from collections.abc import Callable, Mapping
 
+ENDED_BY_SERVER = "ended by the server"
+"""The message with which a task is cancelled if the server ends its call although the client may be alive."""
+
 
 class Status(enum.Enum):
     """The gRPC status codes (https://grpc.github.io/grpc/core/md_doc_statuscodes.html)."""

@@ -7,12 +7,13 @@ that are rare with real elections.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Collection
 from functools import partial
 from typing import Any
 
 from coordinator.consensus.interface import (
     AddLearner,
+    Condition,
     ConsensusStatus,
     MemberChange,
     Move,
@@ -69,6 +70,28 @@ class BusConsensus:
         """All opened snapshots."""
         self.snapshot_content = b""
         self._transferring = False
+        self.dropped_out = False
+        self.gave_way: list[tuple[str, list[int]]] = []
+        """The cause and the fitter members of each call."""
+        self.sick: Condition | None = None
+        """Replaces the condition that follows from the bus."""
+        self._loop = asyncio.get_running_loop()
+        self._current_at: float | None = None
+
+    @property
+    def condition(self) -> Condition:
+        now = self._loop.time()
+        behind = self.applied < self._bus.committed
+        if self.status.leader is not None and not behind:
+            self._current_at = now
+        staleness_s = None if self._current_at is None else now - self._current_at
+        return self.sick or Condition(staleness_s, behind, dropped_out=self.dropped_out)
+
+    def give_way(self, cause: str, fitter: Collection[int]) -> None:
+        self.gave_way.append((cause, sorted(fitter)))
+
+    def drop_out(self, wanted: bool) -> None:
+        self.dropped_out = wanted
 
     @property
     def term(self) -> int:
@@ -284,6 +307,15 @@ class Bus:
         if elect:
             self.elect(1)
         await self.settle()
+
+    def make_stale(self, member: int, *, behind: bool = False, age_s: float = 60.0) -> None:
+        """Lets a member find at once that it has not been current for a long time, until `make_current`."""
+        self.members[member - 1].sick = Condition(age_s, behind)
+        self.nodes[member - 1].freshness.update()
+
+    def make_current(self, member: int) -> None:
+        self.members[member - 1].sick = None
+        self.nodes[member - 1].freshness.update()
 
     def append(self, entry: bytes) -> int:
         self.log.append((self.term, entry))

@@ -26,7 +26,7 @@ def allow(own: str, third_party: str, banned_stdlib: str = "") -> Allowed:
 NODE = (
     "node.interface node.load node.slots node.snapshot_downloads node.watches node.channels consensus.interface "
     "node.client_sessions node.key_history node.progress node.requests node.failures node.feed node.numbered_writes "
-    "node.znode_writes shares.fairness state.commands state.model state.results state.znodes"
+    "node.freshness node.znode_writes shares.fairness state.commands state.model state.results state.znodes"
 )
 """The interface of a node, and the modules whose types it uses."""
 
@@ -56,7 +56,8 @@ PACKAGES = {
     ),
     "node": allow(
         "errors settings.core metrics.measures net.naming shares state consensus.interface work.freed_memory",
-        "intervaltree msgspec structlog coordinator_client._shared.diagnosis.facts",
+        "intervaltree msgspec structlog coordinator_client._shared.diagnosis.facts "
+        "coordinator_client._shared.diagnosis.troubles",
     ),
     "shares": allow("errors settings.core state", "msgspec structlog"),
     "work": allow("errors metrics.measures", "msgspec structlog"),
@@ -122,7 +123,10 @@ PACKAGES = {
     ),
     "gateways.eureka": allow(GATEWAY, "aiohttp msgspec coordinator_client._shared.service_rules"),
     "gateways.kit": allow(NODE, ""),
-    "gateways.metrics": allow(f"metrics {GATEWAY}", "aiohttp prometheus_client"),
+    "gateways.metrics": allow(
+        f"metrics {GATEWAY}",
+        "aiohttp coordinator_client._shared.diagnosis.troubles prometheus_client",
+    ),
     "gateways.redis": allow(f"access.changes audit.entries {GATEWAY}", "msgspec structlog"),
     "gateways.zookeeper": allow(
         f"access.logins metrics.families node.znode_writes state.znodes {GATEWAY}",

@@ -9,10 +9,11 @@ from coordinator.access.logins import Logins
 from coordinator.access.opened import Opened
 from coordinator.access.user_catalog import UserCatalog, UserCatalogs
 from coordinator.access.user_node import UserNode
-from coordinator.access.user_services import UserServices
+from coordinator.access.user_services import Translate, UserServices
 from coordinator.access.user_streams import UserStreams
 from coordinator.audit.log import AuditLog
 from coordinator.catalog.catalog import Catalog
+from coordinator.errors import RequestError
 from coordinator.net.rpc import Call, Service
 from coordinator.node.interface import UncheckedNode
 
@@ -54,13 +55,24 @@ class Gate:
     def services(
         self,
         build: Callable[[UserNode], Sequence[Service]],
-        identify: Callable[[Call], str] | None = None,
+        translate: Translate = lambda error, call: error,
     ) -> tuple[Service, ...]:
         """Returns services for a server, which pass each call to those that `build` makes for its user.
 
-        `identify`: finds the user of a call, if the interface has errors of its own for that.
+        `translate`: for the refusals that are made here, if the interface has errors of its own.
         """
+
+        def identify(call: Call) -> str:
+            try:
+                return self.identify(call)
+            except RequestError as error:
+                raise translate(error, call) from None
+
         found = UserServices(
-            identify or self.identify, lambda user: build(self.node_of(user)), self.streams
+            identify,
+            lambda user: build(self.node_of(user)),
+            self.streams,
+            self._node.freshness,
+            translate,
         )
         return found.services()

@@ -38,6 +38,7 @@ from coordinator.consensus.interface import ConsensusStatus, MemberChange, Peer
 from coordinator.errors import RequestError, Status, permission_denied, unknown_command
 from coordinator.net.rpc import CLIENT
 from coordinator.node.channels.subscriber import Refuses, Subscriber
+from coordinator.node.freshness import Freshness
 from coordinator.node.interface import Alarm, MemberStatus, State, UncheckedNode
 from coordinator.node.load import Load
 from coordinator.node.messages import ONLY_LOOK, ChannelQuestion, ChannelReport, Figures, Renewal
@@ -565,8 +566,8 @@ class UserNode:
         return self._node.term
 
     @property
-    def cut_off(self) -> asyncio.Event:
-        return self._node.cut_off
+    def freshness(self) -> Freshness:
+        return self._node.freshness
 
     @property
     def load(self) -> Load:
@@ -577,8 +578,8 @@ class UserNode:
         return self._node.leader_client_address
 
     @property
-    def leader_age_s(self) -> float | None:
-        return self._node.leader_age_s
+    def trouble(self) -> str:
+        return self._node.trouble
 
     @property
     def leader_changes(self) -> int:

@@ -4,10 +4,12 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable, Mapping, Sequence
+from contextlib import nullcontext
 from dataclasses import dataclass, field, replace
 from typing import Any, Generic, TypeVar
 
 from coordinator.access.user_streams import EndingStream, UserStreams
+from coordinator.errors import RequestError
 from coordinator.net.rpc import (
     CLIENT,
     Bidi,
@@ -18,11 +20,15 @@ from coordinator.net.rpc import (
     Unary,
     split_method,
 )
+from coordinator.node.freshness import Freshness, NotCurrent
 
 MadeT = TypeVar("MadeT")
 
 USERS_MAX = 1000
 """Users for whom something is kept between calls."""
+
+Translate = Callable[[RequestError, Call], RequestError]
+"""Returns the error of a call in the terms of its protocol."""
 
 _Name = tuple[str, str]
 """The names of a service and of its method."""
@@ -100,8 +106,15 @@ class UserServices:
         identify: Callable[[Call], str],
         build: Callable[[str], Sequence[Service]],
         streams: UserStreams,
+        freshness: Freshness,
+        translate: Translate,
     ) -> None:
-        """`identify` returns the user of a call, or raises RequestError. `build` makes the services for a user."""
+        """`identify` returns the user of a call, or raises RequestError. `build` makes the services for a user.
+
+        `translate`: for the error of a stale member.
+        """
+        self._freshness = freshness
+        self._translate = translate
         self._identify = identify
         self._streams = streams
         self._anonymous = tuple(build(""))
@@ -132,8 +145,11 @@ class UserServices:
 
             async def wait(call: Call, request: Any) -> Any:
                 CLIENT.set(call.peer)
-                with self._streams.checked(call, self._identify):
-                    return await self._find(call).unary[name](call, request)
+                try:
+                    with self._streams.checked(call, self._identify), self._freshness.required():
+                        return await self._find(call).unary[name](call, request)
+                except NotCurrent as error:
+                    raise self._translate(error, call) from None
 
             select = PerCaller(lambda call: self._find(call).unary[name])
             return replace(
@@ -146,7 +162,13 @@ class UserServices:
             if method.drains:
                 stream = EndingStream(stream)
                 end = stream.end
-            with self._streams.checked(stream, self._identify, end):
-                await self._find(stream).streams[name](stream)
+            try:
+                with (
+                    self._streams.checked(stream, self._identify, end),
+                    nullcontext() if method.checks_staleness else self._freshness.required(),
+                ):
+                    await self._find(stream).streams[name](stream)
+            except NotCurrent as error:
+                raise self._translate(error, stream) from None
 
-        return Bidi(method.name, method.request, method.response, run, method.drains)
+        return replace(method, call=run)

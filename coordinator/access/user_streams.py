@@ -11,8 +11,8 @@ from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
 from typing import Any
 
-from coordinator.errors import RequestError, permission_denied
-from coordinator.net.rpc import ENDED_BY_SERVER, Call, DrainingStream
+from coordinator.errors import ENDED_BY_SERVER, RequestError, permission_denied
+from coordinator.net.rpc import Call, DrainingStream
 from coordinator.node.interface import Node
 
 Identify = Callable[[Call], str]

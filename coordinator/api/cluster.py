@@ -101,6 +101,8 @@ class ClusterService:
             format_held=vitals.format_held,
             certificate_expiry_ms=round(expiry_s * 1000),
             backup_time_ms=round(vitals.backups.newest_s * 1000) if vitals.backups else 0,
+            staleness_s=vitals.staleness_s,
+            trouble=vitals.trouble,
             alarms=[
                 cluster_pb2.Alarm(
                     kind=_ALARMS[alarm.kind], member_id=alarm.member, message=alarm.message

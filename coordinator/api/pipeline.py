@@ -69,7 +69,14 @@ class PipelineService:
     def service(self) -> Service:
         """Returns the service for a gRPC server."""
         pb = pipeline_pb2
-        run = Bidi("Run", pb.PipelineRequest, pb.PipelineResponse, self.run, drains=True)
+        run = Bidi(
+            "Run",
+            pb.PipelineRequest,
+            pb.PipelineResponse,
+            self.run,
+            drains=True,
+            checks_staleness=True,
+        )
         return Service("coordinator.v1.Pipeline", (run,))
 
     async def run(self, stream: DrainingStream[Any, Any]) -> None:

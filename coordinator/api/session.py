@@ -7,10 +7,9 @@ import math
 
 from coordinator.api import render
 from coordinator.api.convert import Converter
-from coordinator.errors import RequestError, Status, invalid, too_large
+from coordinator.errors import ENDED_BY_SERVER, RequestError, Status, invalid, too_large
 from coordinator.net.protobuf import PartlyEncoded
 from coordinator.net.rpc import (
-    ENDED_BY_SERVER,
     Bidi,
     Call,
     Message,

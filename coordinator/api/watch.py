@@ -24,8 +24,7 @@ from coordinator_client.pb import watch_pb2
 
 WatchStream = Stream[watch_pb2.WatchRequest, Message]
 
-CUT_OFF = "this member is cut off from a majority of its cluster"
-CUT_OFF_PAUSE_S = 1.0
+STALE_PAUSE_S = 1.0
 SPARSE_REVISIONS = 100
 SPARSE_S = 60.0
 """Watches with `progress_sparse` hear of progress after so many revisions, or of any progress after this time."""
@@ -43,22 +42,21 @@ class WatchService:
     def __init__(self, node: Node) -> None:
         self._node = node
         self._handlers: dict[_StreamHandler, None] = {}
-        self._cutting_off: asyncio.Task[None] | None = None
+        self._cancelling: asyncio.Task[None] | None = None
         """Runs while there are streams."""
 
     def service(self) -> Service:
         """Returns the service for a gRPC server."""
         pb = watch_pb2
-        return Service(
-            "coordinator.v1.Watch", (Bidi("Watch", pb.WatchRequest, pb.WatchResponse, self.watch),)
-        )
+        watch = Bidi("Watch", pb.WatchRequest, pb.WatchResponse, self.watch, checks_staleness=True)
+        return Service("coordinator.v1.Watch", (watch,))
 
     async def watch(self, stream: WatchStream) -> None:
         """Serves one stream until the client cancels it, or has ended its side and has no watch left."""
         handler = _StreamHandler(self._node, stream)
         self._handlers[handler] = None
-        if self._cutting_off is None:
-            self._cutting_off = asyncio.create_task(self._cut_off())
+        if self._cancelling is None:
+            self._cancelling = asyncio.create_task(self._cancel_while_stale())
         try:
             async with asyncio.TaskGroup() as group:
                 writer = group.create_task(handler.write())
@@ -67,17 +65,17 @@ class WatchService:
         finally:
             handler.close()
             del self._handlers[handler]
-            if not self._handlers and self._cutting_off is not None:
-                self._cutting_off.cancel()
-                self._cutting_off = None
+            if not self._handlers and self._cancelling is not None:
+                self._cancelling.cancel()
+                self._cancelling = None
 
-    async def _cut_off(self) -> None:
-        """Cancels the watches that need a leader while this member is cut off."""
+    async def _cancel_while_stale(self) -> None:
+        """Cancels the watches that need a current member while this one is stale."""
         while True:
-            await self._node.cut_off.wait()
+            await self._node.freshness.stale.wait()
             for handler in self._handlers:
-                handler.note_cut_off()
-            await asyncio.sleep(CUT_OFF_PAUSE_S)
+                handler.note_stale()
+            await asyncio.sleep(STALE_PAUSE_S)
 
 
 class _Options(NamedTuple):
@@ -85,9 +83,13 @@ class _Options(NamedTuple):
 
     prev_kv: bool
     readable_only: bool
-    require_leader: bool
+    requires_current: bool
     progress_notify: bool
     progress_sparse: bool
+
+
+def _requires_current(create: watch_pb2.WatchCreate) -> bool:
+    return create.require_leader or not create.local
 
 
 class _StreamHandler:
@@ -108,7 +110,7 @@ class _StreamHandler:
         # Held from taking events from the watches until all of them are sent. So whoever holds it knows that all events
         # taken so far have been sent.
         self._writing = asyncio.Lock()
-        self._progress_due = self._cut_off_due = False
+        self._progress_due = self._stale_due = False
         self._loop = asyncio.get_running_loop()
         self._told_revision, self._told_at = node.state.revision, self._loop.time()
         """The progress that watches with `progress_sparse` know of."""
@@ -176,7 +178,7 @@ class _StreamHandler:
         options = _Options(
             create.prev_kv,
             create.readable_only,
-            create.require_leader,
+            _requires_current(create),
             create.progress_notify,
             create.progress_sparse,
         )
@@ -270,8 +272,8 @@ class _StreamHandler:
                 "with_snapshot and start_revision exclude each other",
             )
         deadline = asyncio.get_running_loop().time() + node.timing.request_timeout_ms_default / 1000
-        if create.require_leader and node.cut_off.is_set():
-            raise RequestError(Status.UNAVAILABLE, "NO_LEADER", CUT_OFF)
+        if _requires_current(create):
+            node.freshness.require()
         await self._check_history(create, deadline)
         # A linearizable read is only needed if the server chooses where the watch begins.
         local = create.local or create.start_revision > 0
@@ -321,12 +323,12 @@ class _StreamHandler:
     async def write(self) -> None:
         """Sends the events of the watches: together, or one watch after the other."""
         while True:
-            if self._cut_off_due:
-                await self._cancel_for_cut_off()
+            if self._stale_due:
+                await self._cancel_for_staleness()
             if self._progress_due:
                 self._progress_due = False
                 await self._progress(requested=False)
-            if not (self._cut_off_due or self._progress_due):
+            if not (self._stale_due or self._progress_due):
                 await self._watches.wait()
             async with self._writing:
                 if self._grouped:
@@ -417,16 +419,18 @@ class _StreamHandler:
             ),
         )
 
-    def note_cut_off(self) -> None:
-        """Cancels the watches that need a leader."""
-        self._cut_off_due = True
+    def note_stale(self) -> None:
+        """Cancels the watches that need a current member."""
+        self._stale_due = True
         self._watches.interrupt()
 
-    async def _cancel_for_cut_off(self) -> None:
-        self._cut_off_due = False
-        for watch_id in [id for id, each in self._creates.items() if each.require_leader]:
+    async def _cancel_for_staleness(self) -> None:
+        self._stale_due = False
+        for watch_id in [id for id, each in self._creates.items() if each.requires_current]:
             reason = watch_pb2.WatchCanceled.REASON_UNAVAILABLE
-            await self._cancel(watch_id, reason=reason, message=CUT_OFF)
+            await self._cancel(
+                watch_id, reason=reason, message=self._node.freshness.error().message
+            )
 
     def _tick(self) -> None:
         """Has progress sent to the idle watches that asked for it."""

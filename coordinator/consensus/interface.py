@@ -7,7 +7,7 @@ keys or sessions. Everything here is called on the event loop of the node, and i
 from __future__ import annotations
 
 import enum
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Collection, Iterable, Iterator
 from dataclasses import dataclass
 from typing import Protocol
 
@@ -86,6 +86,21 @@ class ConsensusStatus(msgspec.Struct, frozen=True, gc=False):
     """Index of the newest snapshot on disk; 0: none."""
     journal_size_bytes: int
     snapshot_size_bytes: int
+
+
+class Condition(msgspec.Struct, frozen=True, gc=False):
+    """How well a member keeps up with the cluster."""
+
+    staleness_s: float | None = None
+    """How long ago it last had applied everything that the cluster had committed; None: not since it started."""
+    behind: bool = False
+    """Whether it knows of committed entries that it has not applied."""
+    sync_running_s: float = 0.0
+    """For how long the running sync of its journal has lasted; 0: there is none."""
+    overtaken: bool = False
+    """Whether the others have committed entries that are not on its disk."""
+    dropped_out: bool = False
+    """See `Consensus.drop_out`."""
 
 
 class Capture(Protocol):
@@ -200,10 +215,13 @@ class Consensus(Protocol):
 
     @property
     def busy(self) -> bool:
-        """True while this member syncs its journal or transfers its leadership: collect proposals until
-        `Application.ready_to_propose` or a change of the leader.
+        """True while this member syncs entries that are not committed yet, or transfers its leadership: collect
+        proposals until `Application.ready_to_propose` or a change of the leader.
         """
         ...
+
+    @property
+    def condition(self) -> Condition: ...
 
     @property
     def stopped(self) -> bool:
@@ -257,6 +275,21 @@ class Consensus(Protocol):
 
         Returns True once another term has begun, or if the target is this leader. Returns False if this member does not
         lead, or still leads after the timeout. Raises RequestError if the target can't lead.
+        """
+        ...
+
+    def give_way(self, cause: str, fitter: Collection[int]) -> None:
+        """On the leader: begins a transfer to one of these members, unless they all gave way recently themselves.
+
+        This member then leaves elections to the others for a while. A leader whose disk hangs or is slow does this by
+        itself. `cause`: for the log.
+        """
+        ...
+
+    def drop_out(self, wanted: bool) -> None:
+        """While wanted, this member stores no entries, does not answer the leader and does not campaign.
+
+        It still votes. A leader gives way first. Only call it while the other voters are a quorum.
         """
         ...
 

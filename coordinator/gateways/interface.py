@@ -5,6 +5,10 @@ metrics with the host. The host binds addresses, encrypts, limits connections, i
 stops everything in order, so a gateway can't forget any of it. A gateway never gets the node itself, only a `UserNode`,
 which checks the rights of one user.
 
+The host also sends clients away while the member is *stale* (`node/freshness.py`). Then waits, streams and connections
+end, and new ones are refused. Single requests may still get the last state, marked, unless the member is *behind*: it
+knows that the others go on.
+
 `coordinator serve --help` needs this module, so it imports the rest only for type checks.
 """
 
@@ -39,6 +43,8 @@ if TYPE_CHECKING:
 
 SharedT = TypeVar("SharedT")
 
+STALE = "X-Coordinator-Stale"
+"""The header of all HTTP responses with data from a stale member; its value is `yes`."""
 STRANGER_SIZE_BYTES_MAX = 16 * 1024
 """The largest request that is parsed for a caller without a log-in."""
 
@@ -160,6 +166,7 @@ class Site(Protocol):
         reads: bool = False,
         user: Callable[[], str] | None = None,
         public: bool = False,
+        stale: bool = False,
     ) -> Caller:
         """Returns the client of a request, by its token, password or certificate.
 
@@ -168,7 +175,8 @@ class Site(Protocol):
         any page may send it. `user`: for credentials of the gateway's own. It returns their user or raises
         RequestError, and is called again when the accounts change.
 
-        A caller without a log-in is refused if it sends a body, unless the request is `public`.
+        A caller without a log-in is refused if it sends a body, unless the request is `public`. A member that is behind
+        refuses all requests but those that ask for stale data, and those with `stale`: for what describes the member.
         """
         ...
 
@@ -180,10 +188,14 @@ class Site(Protocol):
         """
         ...
 
-    def waiting(self, caller: Caller) -> AbstractAsyncContextManager[None]:
+    def waiting(
+        self, caller: Caller, *, for_state: bool = True
+    ) -> AbstractAsyncContextManager[None]:
         """Returns a context for a long poll or a stream. Their number is limited, so that connections are left.
 
         Raises RequestError in the block when the caller's credentials become invalid; includes `until_stopped`.
+        If it waits `for_state`, it also raises NotCurrent when the member becomes stale. On a member that is stale
+        already, only a caller who asked for stale data may begin to wait.
         """
         ...
 
@@ -268,6 +280,7 @@ class Host(Background, Protocol):
         refusal: bytes = b"",
         log_in: bool = True,
         drain: Callable[[float], Awaitable[None]] | None = None,
+        last_state: bool = False,
     ) -> None:
         """Serves each connection to an address with the protocol that `accept` returns.
 
@@ -275,11 +288,23 @@ class Host(Background, Protocol):
         become invalid, or if it is not `known` after `client_greeting_ms`; `log_in=False` lets strangers stay. When the
         node stops, connections are closed early, so that clients go to another node. With `drain`, they are closed
         last, after it was called with the seconds that are left to finish requests.
+
+        All connections are closed when the member becomes stale, and new ones while it is. With `last_state`, new ones
+        are served unless it is behind.
         """
         ...
 
-    def udp(self, address: str, make: Callable[[], asyncio.DatagramProtocol]) -> None:
-        """Serves datagrams to an address, with one protocol for each socket."""
+    def udp(
+        self,
+        address: str,
+        make: Callable[[], asyncio.DatagramProtocol],
+        *,
+        refusal: Callable[[bytes], bytes | None] = lambda packet: None,
+    ) -> None:
+        """Serves datagrams to an address, with one protocol for each socket.
+
+        While the member is behind, each datagram gets the result of `refusal` instead; None: no reply.
+        """
         ...
 
     def http(
@@ -289,21 +314,24 @@ class Host(Background, Protocol):
         address: str = "",
         limit: str = "",
         token_of: Callable[[web.Request], str] | None = None,
+        asks_for_stale: Callable[[web.Request], bool] | None = None,
     ) -> Site:
         """Returns a site on the client port and `http_address`, or else on an `address` of its own, with a `limit`.
 
         `token_of`: returns the token of a request, for protocols that don't only use the header Authorization.
+        `asks_for_stale`: returns whether the client of a request accepts stale data; None: the protocol can't say so.
         """
         ...
 
     def grpc(
         self,
         build: Callable[[User], Sequence[Service]],
-        errors: Callable[[RequestError], RequestError],
+        errors: Callable[[RequestError, Call], RequestError],
     ) -> Sequence[Service]:
         """Adds services to the client port; `build` makes them for each user, and `errors` translates refusals.
 
-        Returns the services as clients reach them, which identify the user of each call.
+        Returns the services as clients reach them, which identify the user of each call, and end streams and waiting
+        calls on a stale member.
         """
         ...
 

@@ -92,6 +92,11 @@ class RecentHistogram(Histogram):
         super().observe(duration_s, times)
         self._latest.append(duration_s)
 
+    def shortest_of_latest_s(self, count: int) -> float:
+        """Returns the shortest of so many of the latest durations; 0 while there are fewer."""
+        latest = list(self._latest.copy())[-count:]
+        return min(latest) if len(latest) == count else 0.0
+
     @property
     def recent_p90_s(self) -> float:
         """The 90th percentile of the latest durations; 0 while they are too few to say."""

@@ -35,10 +35,6 @@ class Message(Protocol):
     def ByteSize(self) -> int: ...
 
 
-ENDED_BY_SERVER = "ended by the server"
-"""The message with which a method is cancelled if the server ends its call although the client may be alive."""
-
-
 class Call(Protocol):
     """One call of one client."""
 
@@ -190,7 +186,8 @@ class Unary:
     response: type[Any]
     call: Callable[[Call, Any], Awaitable[Any]]
     waits: bool = False
-    """Whether a call may wait for a long time. Like a stream, it then ends when its credentials do."""
+    """Whether a call may wait for a long time. Like a stream, it then ends when its credentials do, and when
+    the member becomes stale."""
     logs_in: bool = False
     """Whether the token of a call is ignored: clients send the old one along when they need another."""
 
@@ -206,6 +203,8 @@ class Bidi:
     """Takes a `Stream`."""
     drains: bool = False
     """Whether it takes a `DrainingStream`. The server ends all other streams when it stops."""
+    checks_staleness: bool = False
+    """Whether the handler sees to it that no old data is taken for current. Other streams end on a stale member."""
 
 
 @dataclass(frozen=True)

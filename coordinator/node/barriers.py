@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+from collections.abc import Callable
 from time import perf_counter
 from typing import Any, TypeVar
 
@@ -32,8 +33,14 @@ class Barriers:
     """Asks consensus for one barrier for all reads that arrive in one turn of the event loop."""
 
     def __init__(
-        self, consensus: Consensus, state: StateMachine, measures: Measures | None = None
+        self,
+        consensus: Consensus,
+        state: StateMachine,
+        measures: Measures | None = None,
+        require_use: Callable[[], None] = lambda: None,
     ) -> None:
+        """`require_use` raises RequestError if reads should fail instead of waiting."""
+        self._require_use = require_use
         self._consensus = consensus
         self._state = state
         self._measures = measures or Measures()
@@ -77,6 +84,11 @@ class Barriers:
         began = perf_counter()
         while reads := self._waiting(reads):
             first = min(read.deadline for read in reads)
+            try:
+                self._require_use()
+            except RequestError as error:
+                self._refuse(reads, error.reason, error.message)
+                return
             self._leader_known.clear()
             confirmed = await self._consensus.read_barrier(
                 min(first - self._loop.time(), ATTEMPT_S)

@@ -23,7 +23,7 @@ from coordinator_client._shared.diagnosis.facts import (
 )
 
 
-def vitals_of(node: Node, measures: Measures, *, hold_format: bool) -> Vitals:
+def vitals_of(node: Node, measures: Measures, waiting_share: float, *, hold_format: bool) -> Vitals:
     """Returns what a member says of itself."""
     return Vitals(
         version=__version__,
@@ -43,6 +43,9 @@ def vitals_of(node: Node, measures: Measures, *, hold_format: bool) -> Vitals:
         postponements=msgspec.convert(
             measures.postponements(), tuple[Postponement, ...], from_attributes=True
         ),
+        staleness_s=node.freshness.age_s,
+        trouble=node.trouble,
+        waiting_share=waiting_share,
     )
 
 

@@ -12,6 +12,7 @@ from typing import Any, Protocol, TypeVar
 from coordinator.consensus.interface import ConsensusStatus, MemberChange, Peer
 from coordinator.errors import RequestError
 from coordinator.node.channels.subscriber import Refuses, Subscriber
+from coordinator.node.freshness import Freshness
 from coordinator.node.load import Load
 from coordinator.node.messages import ChannelQuestion, ChannelReport, Figures, Renewal
 from coordinator.node.snapshot_downloads import SnapshotDownload, StateExport
@@ -56,7 +57,7 @@ class AlarmKind(enum.Enum):
     SPACE_QUOTA = "space-quota"
     """The state has reached its quota: writes that add to it are refused."""
     DISK = "disk"
-    """The disk of a member is nearly full: writes that add to the state are refused."""
+    """The disk of a member is nearly full, and no majority has room: writes that add to the state are refused."""
     RAISED_NO_SPACE = "raised-no-space"
     """An operator raised the alarm that there is no space: writes that add to the state are refused."""
     RAISED_CORRUPT = "raised-corrupt"
@@ -185,13 +186,13 @@ class Node(Protocol):
         ...
 
     @property
-    def cut_off(self) -> asyncio.Event:
-        """Set while this member has known no leader for longer than elections take."""
+    def freshness(self) -> Freshness:
+        """Whether this member is current. While it is not, writes, linearizable reads and keep-alives are refused."""
         ...
 
     @property
-    def leader_age_s(self) -> float | None:
-        """How long ago this member last knew a leader; 0: it knows one; None: not since it started."""
+    def trouble(self) -> str:
+        """What is wrong with this member, as a key of `diagnosis.troubles.TROUBLES`; empty: nothing."""
         ...
 
     @property

@@ -32,9 +32,9 @@ from coordinator.node.channels.subscriber import Refuses, Subscriber
 from coordinator.node.compaction import LEAST_SHARE, Compaction
 from coordinator.node.examination import examine, vitals_of
 from coordinator.node.expiry import ExpiryPolicy, KeepNothing
+from coordinator.node.freshness import Freshness, NotCurrent
 from coordinator.node.integrity import Integrity
 from coordinator.node.interface import Alarm, MemberStatus
-from coordinator.node.isolation import Isolation
 from coordinator.node.keepalives import KeepAlives
 from coordinator.node.kill_switches import KillSwitches
 from coordinator.node.load import Load
@@ -74,6 +74,7 @@ from coordinator.node.silences import SilenceLedger
 from coordinator.node.snapshot_downloads import SnapshotDownload, SnapshotDownloads, StateExport
 from coordinator.node.space import Space
 from coordinator.node.state_version import StateVersion
+from coordinator.node.troubles import Starvation, Troubles
 from coordinator.node.unused_counters import UnusedCounters
 from coordinator.node.watches import Allows, WatchHub, WatchStream
 from coordinator.node.znode_sweeps import ZnodeSweeps
@@ -127,12 +128,14 @@ class MemberNode:
         prove: Callable[[Write, schemas.Get, Rights], Awaitable[Write]] | None = None,
         hold_format: bool = False,
         founder: bool = False,
+        processor_s: Callable[[], float] | None = None,
     ) -> None:
         """`disk_free` returns the free bytes on the disk of the data folder, on another thread; None: no checks.
 
         `data_dir`: for files that exist while a client downloads them; None: the default folder for these.
         `prove`: see `proposals.Prove`; it also gets a function that returns a key, and the author's rights.
         `hold_format`: the setting. `founder`: this process starts a new cluster.
+        `processor_s` returns the processor time of this process; None: it is never found to be starved.
         """
         self._hold_format = hold_format
         self._founder = founder
@@ -157,8 +160,8 @@ class MemberNode:
         self._failed = False
         self.leader_changes = 0
         self._leadership_changed = asyncio.Event()
-        self._isolation = Isolation(timing.election_timeout_ms_max)
-        self.cut_off = self._isolation.cut_off
+        self.freshness = Freshness(timing)
+        self._starvation = Starvation(processor_s)
         self.load = Load()
         self._silences = SilenceLedger(self.state)
         self._accounts_callbacks: list[Callable[[], None]] = []
@@ -194,13 +197,14 @@ class MemberNode:
         self._integrity: Integrity
         self._space: Space
         self._channels: ChannelHub
+        self._troubles: Troubles
 
     def attach(self, consensus: Consensus) -> None:
         """Connects the consensus engine. Must be called before `start`."""
         self._consensus = consensus
         me, state, limits, timing = self.member.id, self.state, self.limits, self.timing
-        self._barriers = Barriers(consensus, state, self.measures)
-        self._space = Space(consensus, state, me, limits, self._disk_free)
+        self._barriers = Barriers(consensus, state, self.measures, self._require_use)
+        self._space = Space(consensus, state, me, limits, self._disk_free, self.freshness.update)
         self._proposals = Proposals(
             consensus,
             me,
@@ -238,6 +242,10 @@ class MemberNode:
         self._progress = ProgressReports(
             consensus, me, self._figures, self.vitals, self.load, hold_format=self._hold_format
         )
+        self._troubles = Troubles(
+            consensus, me, self.freshness, self._starvation, self._progress, self.measures
+        )
+        self.freshness.on_change(self._freshness_changed)
         self._state_version = StateVersion(
             consensus, state, me, self._progress, founder=self._founder
         )
@@ -279,6 +287,27 @@ class MemberNode:
     def _refuses_growth(self) -> str:
         return self._space.refuses() or self._raised_alarms.refuses_growth()
 
+    def _is_useless(self) -> bool:
+        """Returns whether writes and linearizable reads would wait in vain here, while another member may serve them.
+
+        While a new cluster waits for its members, no other one does.
+        """
+        if not self.freshness.is_stale():
+            return False
+        leaderless = self._consensus.status.leader is None and self.state.cluster_id != 0
+        return leaderless or self.freshness.behind
+
+    def _require_use(self) -> None:
+        if self._is_useless():
+            raise self.freshness.error()
+
+    def _freshness_changed(self) -> None:
+        if self._is_useless():
+            self._proposals.abandon(
+                self.freshness.error,
+                "this member lost touch with its cluster; the write may yet be applied",
+            )
+
     def _fail(self, error: FatalError) -> None:
         """Stops serving for good."""
         if not self._failed:
@@ -293,7 +322,7 @@ class MemberNode:
         if self._consensus.term:
             self._roll_call.restarted()
         self._recovered_index = self._consensus.status.last_index
-        self._isolation.leader_known(self._consensus.status.leader is not None)
+        self.freshness.start(self._consensus)
         await self._space.start()
         self._scrubbing.start()
         self._check_regularly()
@@ -330,7 +359,8 @@ class MemberNode:
             self._timer.cancel()
         self.resting = False
         self.give_up()
-        self._isolation.stop()
+        self.freshness.stop()
+        self._troubles.stop()
         self._scrubbing.stop()
         await self._space.stop()
         await self._keep_alives.stop()
@@ -344,6 +374,7 @@ class MemberNode:
         delay_s = max(0.0, now - self._check_due)
         if self._check_due:
             self.measures.loop_delay.observe(delay_s)
+            self._starvation.tick(now, delay_s)
         busy = delay_s > 2 * period_s or self._has_work()
         self._idle_checks = 0 if busy else self._idle_checks + 1
         self._checked_revision = self.state.revision
@@ -351,7 +382,7 @@ class MemberNode:
         self._check_due = now + period_s * (CHECKS_BEFORE_REST if self.resting else 1)
         self._timer = self._loop.call_at(self._check_due, self._check_regularly)
         self.load.tick(now, self._check_due)
-        if self._draining or self.cut_off.is_set():
+        if self._draining or self.freshness.stale.is_set():
             self.load.clients_leave(now)
         self._proposals.expire(now)
         self._expirer.check()
@@ -362,6 +393,7 @@ class MemberNode:
         self._znode_sweeps.check(now)
         self._integrity.check(now)
         self._state_version.check(now)
+        self._troubles.check(now)
         if self.state.untidy:
             self._schedule_tidy()  # A capture or scrub may have ended, which kept memory from being freed.
         if self.resting and self._has_work():
@@ -429,8 +461,8 @@ class MemberNode:
         return self._space.disk_free_bytes
 
     @property
-    def leader_age_s(self) -> float | None:
-        return self._isolation.leader_age_s
+    def trouble(self) -> str:
+        return self._troubles.current or ""
 
     def alarms(self) -> Sequence[Alarm]:
         return [*self._integrity.alarms(), *self._space.alarms(), *self._raised_alarms.alarms()]
@@ -456,6 +488,7 @@ class MemberNode:
         if self.resting:
             self._wake()
         try:
+            self._require_use()
             try:
                 self._raised_alarms.admit(command)
                 self._space.admit(command)
@@ -523,8 +556,10 @@ class MemberNode:
             # The client may have moved on meanwhile, and its old stream must not take the session back.
             sent = [NOT_ATTACHED if number > 0 else number for number in attachments]
         try:
-            renewals = await self._keep_alives.keep_alive(ids, sent, deadline, periodic)
-        except asyncio.CancelledError:
+            # A stale member could not tell the owners what happens to their locks.
+            with self.freshness.required():
+                renewals = await self._keep_alives.keep_alive(ids, sent, deadline, periodic)
+        except (asyncio.CancelledError, NotCurrent):
             # A live client may have given up on this member for lack of a leader: the next one must not hear of it.
             self._attachments.forget(ids)
             raise
@@ -570,7 +605,9 @@ class MemberNode:
         return await self._progress.ask_for_figures(timeout_s)
 
     def vitals(self) -> Vitals:
-        return vitals_of(self, self.measures, hold_format=self._hold_format)
+        return vitals_of(
+            self, self.measures, self._starvation.waiting_share, hold_format=self._hold_format
+        )
 
     async def examine(self, timeout_s: float) -> Examination:
         return await examine(self, self._progress, timeout_s)
@@ -616,6 +653,7 @@ class MemberNode:
             raise RequestError(
                 Status.UNAVAILABLE, "STOPPING", "this member is stopping", {"applied": "no"}
             )
+        self.freshness.require()
         return self._channels.publish(channel, payload, sharded=sharded, user=user)
 
     def open_subscriber(
@@ -737,7 +775,7 @@ class MemberNode:
         if leader is not None:
             self.leader_changes += 1
             self._barriers.leader_known()
-        self._isolation.leader_known(status.leader is not None)
+        self.freshness.update()
         self._expirer.leadership_changed(status)
         self._proposals.leadership_changed(status)
         self._keep_alives.leadership_changed()
@@ -764,6 +802,7 @@ class MemberNode:
             log.warning("invalid message from a member", member=member, error=str(error))
 
     def peer_changed(self, member: int, connected: bool) -> None:
+        self._space.peer_changed(member, connected)
         if connected:
             self._proposals.peer_connected(member)
             self._integrity.peer_connected(member)

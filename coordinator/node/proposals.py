@@ -487,19 +487,22 @@ class Proposals:
         if self._queue:
             self.schedule()
 
+    def abandon(self, error: Callable[[], RequestError], unknown: str) -> None:
+        """Fails all proposals: with `error` if they were not sent. `unknown`: the message for the others."""
+        for pending in self._pending.values():
+            if not pending.future.done():
+                self._fail(pending, OutcomeUnknown(unknown) if pending.sent_term else error())
+        self._pending.clear()
+        self._pending_size_bytes = 0
+        self._queue.clear()
+
     def stop(self) -> None:
         """Fails all proposals, and refuses new ones. Idempotent."""
         self._stopped = True
-        for pending in list(self._pending.values()):
-            if not pending.future.done():
-                self._fail(
-                    pending,
-                    OutcomeUnknown("this member stopped before the write was applied here")
-                    if pending.sent_term
-                    else _unavailable("STOPPING", "this member is stopping"),
-                )
-        self._pending.clear()
-        self._queue.clear()
+        self.abandon(
+            lambda: _unavailable("STOPPING", "this member is stopping"),
+            "this member stopped before the write was applied here",
+        )
         for task in self._proving:
             task.cancel()
 

@@ -1,4 +1,7 @@
-"""Refuses writes that add to the state while it exceeds its quota, or while the disk of a member is nearly full.
+"""Refuses writes that add to the state while it exceeds its quota, or while no majority has room on its disks.
+
+A member whose disk is nearly full drops out while the others are a majority with room. Otherwise it takes part, as the
+cluster needs it to delete keys and keep sessions.
 
 A write is refused before it is in the log: by the member that received it, or else by the leader. Writes that only
 delete are always accepted, and so are those that turn a flag off (`kill_switches`).
@@ -103,8 +106,14 @@ class Space:
         member_id: int,
         limits: Limits,
         disk_free: Callable[[], int] | None,
+        changed: Callable[[], None],
     ) -> None:
-        """`disk_free` returns the free bytes on the disk of this member; it is called on another thread."""
+        """`disk_free` returns the free bytes on the disk of this member; it is called on another thread.
+
+        `changed` is called when this member drops out or returns.
+        """
+        self._changed = changed
+        self._dropping_out = False
         self._consensus = consensus
         self._state = state
         self._member_id = member_id
@@ -164,6 +173,34 @@ class Space:
             for peer in self._consensus.members:
                 if peer.id != self._member_id:
                     self._consensus.send(peer.id, report)
+        self._decide()
+
+    def peer_changed(self, member: int, connected: bool) -> None:
+        """Called when a connection was made or lost."""
+        if connected and self._short and self.disk_free_bytes is not None:
+            self._consensus.send(member, encode_message(DiskReport(True, self.disk_free_bytes)))
+        self._decide()
+
+    def _decide(self) -> None:
+        wanted = self._short and self._majority_has_room()
+        if wanted != self._dropping_out:
+            self._dropping_out = wanted
+            self._consensus.drop_out(wanted)
+            self._changed()
+
+    def _short_members(self) -> dict[int, int]:
+        """Returns the members whose disks are nearly full, with their free bytes."""
+        short = {m: f for m, (f, until) in self._others_short.items() if until > self._loop.time()}
+        if self._short and self.disk_free_bytes is not None:
+            short[self._member_id] = self.disk_free_bytes
+        return short
+
+    def _majority_has_room(self) -> bool:
+        """Returns whether the voters that are connected and have room are a majority."""
+        short, consensus = self._short_members(), self._consensus
+        voters = [peer.id for peer in consensus.members if peer.voter]
+        running = (m for m in voters if m == self._member_id or consensus.connected(m))
+        return 2 * sum(member not in short for member in running) > len(voters)
 
     def received(self, member: int, message: DiskReport) -> None:
         """Takes the report of another member."""
@@ -171,6 +208,7 @@ class Space:
             self._others_short.pop(member, None)
         elif any(peer.id == member for peer in self._consensus.members):
             self._others_short[member] = message.free_bytes, self._loop.time() + BELIEVED_S
+        self._decide()
 
     @property
     def over_quota(self) -> bool:
@@ -198,7 +236,7 @@ class Space:
             raise refusal(why)
 
     def alarms(self) -> list[Alarm]:
-        """Returns the exceeded quota and the members whose disks are nearly full."""
+        """Returns the exceeded quota and the members whose nearly full disks keep a majority from having room."""
         found = []
         if self.over_quota:
             message = (
@@ -206,9 +244,9 @@ class Space:
                 "delete keys, or raise limits.state_size_bytes_max"
             )
             found.append(Alarm(AlarmKind.SPACE_QUOTA, 0, message))
-        short = {m: f for m, (f, until) in self._others_short.items() if until > self._loop.time()}
-        if self._short and self.disk_free_bytes is not None:
-            short[self._member_id] = self.disk_free_bytes
+        short = self._short_members()
+        if not short or self._majority_has_room():
+            return found
         for peer in self._consensus.members:
             if peer.id in short:
                 message = (

@@ -59,6 +59,8 @@ class Client:
         self._claimed = False
         """Whether the client has sent a password while none was needed."""
         self.known = False
+        self.accepts_stale = False
+        """Whether the client of an HTTP request has asked for stale data."""
         self._opened = Opened()
         self._opened_as = ""
         """The last user that the client had."""
@@ -118,7 +120,7 @@ class Client:
         if not node.state.accounts.enabled:
             self._claimed = True
             return False
-        if node.consensus_status.leader is not None:
+        if not node.freshness.problem:
             deadline = asyncio.get_running_loop().time() + CATCH_UP_S
             with contextlib.suppress(RequestError):
                 await node.read(local=False, min_revision=0, deadline=deadline)

@@ -76,6 +76,9 @@ class NodeHost:
         self._shared: dict[object, Any] = {}
         self._revocation_check: asyncio.TimerHandle | None = None
         self.node.on_accounts_change(self._accounts_changed)
+        self._refusing = (False, False)
+        """Whether the member was stale, and behind, at the last change."""
+        self.node.freshness.on_change(self._freshness_changed)
         if settings.http_address:
             # It has no encryption, so with TLS it only serves metrics and probes.
             endpoint = self._http[HTTP_ADDRESS].endpoint("HTTP", settings.http_address)
@@ -102,10 +105,14 @@ class NodeHost:
         refusal: bytes = b"",
         log_in: bool = True,
         drain: Callable[[float], Awaitable[None]] | None = None,
+        last_state: bool = False,
     ) -> None:
         where, tls = self._address(address)
-        most = self._limit(limit)
-        endpoint = TcpEndpoint(self._purpose, where, accept, most, refusal, log_in, drain)
+        most, freshness = self._limit(limit), self.node.freshness
+        closed = freshness.is_behind if last_state else freshness.is_stale
+        endpoint = TcpEndpoint(
+            self._purpose, where, accept, most, refusal, log_in, drain, closed=closed
+        )
         self._add_tcp(address, endpoint, tls=tls)
 
     def _add_tcp(self, name: str, endpoint: TcpEndpoint, *, tls: bool) -> None:
@@ -116,12 +123,20 @@ class NodeHost:
             encryption = self._encryption if tls else None
             self._tcp[name] = TcpPort(endpoint, self._gate, encryption, greeting_s)
 
-    def udp(self, address: str, make: Callable[[], asyncio.DatagramProtocol]) -> None:
+    def udp(
+        self,
+        address: str,
+        make: Callable[[], asyncio.DatagramProtocol],
+        *,
+        refusal: Callable[[bytes], bytes | None] = lambda packet: None,
+    ) -> None:
         where, tls = self._address(address)
         if tls:
             raise ValueError(f"{address} must be declared with tls=False, as datagrams have no TLS")
         if where:
-            self._udp.append(UdpPort(self._purpose, where, make))
+            self._udp.append(
+                UdpPort(self._purpose, where, make, self.node.freshness.is_behind, refusal)
+            )
 
     def http(
         self,
@@ -130,13 +145,14 @@ class NodeHost:
         address: str = "",
         limit: str = "",
         token_of: Callable[[web.Request], str] | None = None,
+        asks_for_stale: Callable[[web.Request], bool] | None = None,
     ) -> Site:
         address = address or HTTP_ADDRESS
         if address not in self._http:
             where, tls = self._address(address)
             server = self._http[address] = self._http_server(self._limit(limit))
             self._add_tcp(address, server.endpoint(self._purpose, where), tls=tls)
-        return HttpSite(self._http[address], errors, token_of)
+        return HttpSite(self._http[address], errors, token_of, asks_for_stale)
 
     def _http_server(self, connections_max: int) -> HttpServer:
         return HttpServer(
@@ -146,17 +162,9 @@ class NodeHost:
     def grpc(
         self,
         build: Callable[[User], Sequence[Service]],
-        errors: Callable[[RequestError], RequestError],
+        errors: Callable[[RequestError, Call], RequestError],
     ) -> Sequence[Service]:
-        identify = self._gate.identify
-
-        def user_of(call: Call) -> str:
-            try:
-                return identify(call)
-            except RequestError as error:
-                raise errors(error) from None
-
-        services = self._gate.services(lambda node: build(self._user(node)), user_of)
+        services = self._gate.services(lambda node: build(self._user(node)), errors)
         self.services += services
         return services
 
@@ -254,6 +262,15 @@ class NodeHost:
     def _accounts_changed(self) -> None:
         for port in self._tcp.values():
             port.accounts_changed()
+
+    def _freshness_changed(self) -> None:
+        freshness, (was_stale, was_behind) = self.node.freshness, self._refusing
+        stale, behind = self._refusing = freshness.stale.is_set(), freshness.behind
+        if stale > was_stale or behind > was_behind:
+            for port in self._tcp.values():
+                if port.endpoint.closed is not None:
+                    for transport in port.transports():
+                        transport.abort()
 
     def _close_revoked(self, encryption: Encryption, seen: int) -> None:
         """Closes connections whose certificate was revoked; repeats itself. `seen`: see `Encryption.renewals`."""

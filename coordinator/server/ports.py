@@ -8,7 +8,7 @@ import socket
 import sys
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
-from typing import cast
+from typing import Any, cast
 
 from coordinator.access.gate import Gate
 from coordinator.errors import RequestError, listen_error
@@ -44,11 +44,17 @@ class UdpPort:
     """An address for datagrams."""
 
     def __init__(
-        self, purpose: str, address: str, make: Callable[[], asyncio.DatagramProtocol]
+        self,
+        purpose: str,
+        address: str,
+        make: Callable[[], asyncio.DatagramProtocol],
+        closed: Callable[[], bool],
+        refusal: Callable[[bytes], bytes | None],
     ) -> None:
+        """While `closed` returns True, datagrams only get the result of `refusal`."""
         self._purpose = purpose
         self._address = address
-        self._make = make
+        self._make = lambda: _Datagrams(make(), closed, refusal)
         self._open: list[socket.socket | asyncio.BaseTransport] = []
 
     def bind(self) -> None:
@@ -68,6 +74,46 @@ class UdpPort:
             self._open.pop().close()
 
 
+class _Datagrams(asyncio.DatagramProtocol):
+    """Stands between a socket and the protocol of a gateway."""
+
+    def __init__(
+        self,
+        protocol: asyncio.DatagramProtocol,
+        closed: Callable[[], bool],
+        refusal: Callable[[bytes], bytes | None],
+    ) -> None:
+        self._protocol = protocol
+        self._closed = closed
+        self._refusal = refusal
+        self._transport: asyncio.DatagramTransport
+        self._full = False
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        self._transport = cast("asyncio.DatagramTransport", transport)
+        self._protocol.connection_made(self._transport)
+
+    def datagram_received(self, data: bytes, addr: tuple[str | Any, int]) -> None:
+        if not self._closed():
+            self._protocol.datagram_received(data, addr)
+        elif not self._full and (reply := self._refusal(data)) is not None:
+            self._transport.sendto(reply, addr)
+
+    def error_received(self, exc: Exception) -> None:
+        self._protocol.error_received(exc)
+
+    def pause_writing(self) -> None:
+        self._full = True
+        self._protocol.pause_writing()
+
+    def resume_writing(self) -> None:
+        self._full = False
+        self._protocol.resume_writing()
+
+    def connection_lost(self, exc: Exception | None) -> None:
+        self._protocol.connection_lost(exc)
+
+
 @dataclass(frozen=True)
 class TcpEndpoint:
     """What a gateway has registered; see `Host.tcp`."""
@@ -81,6 +127,8 @@ class TcpEndpoint:
     drain: Callable[[float], Awaitable[None]] | None
     spare: Callable[[], int] = int
     """Returns for how many connections beyond the limit `accept` would close others; see `Connections.spare`."""
+    closed: Callable[[], bool] | None = None
+    """Returns whether the member is too stale for new connections. None: each request is checked instead."""
 
 
 class TcpPort:
@@ -187,7 +235,8 @@ class _Connection(asyncio.Protocol):
         # uvloop's transports are no subclasses of asyncio's.
         self.transport = transport = cast("asyncio.Transport", transport)
         port = self._port
-        if port.stopped or (port.encryption and port.encryption.refuses(transport)):
+        closed = port.stopped or (port.endpoint.closed is not None and port.endpoint.closed())
+        if closed or (port.encryption and port.encryption.refuses(transport)):
             transport.abort()
             return
         client = Client(port.gate, transport.get_extra_info, changed=self._await_login)

@@ -10,6 +10,7 @@ import os
 import signal
 import sys
 import threading
+import time
 from collections.abc import Iterator, Sequence
 from functools import partial
 from pathlib import Path
@@ -157,6 +158,7 @@ class Server:
             prove=Prover(self._workers).prove,
             hold_format=settings.hold_format,
             founder=initial.founded,
+            processor_s=time.process_time,
         )
         peer_tls = peer_tls_of(settings)
         self._engine = Engine(
@@ -240,7 +242,7 @@ class Server:
             return "it is stopping"
         if not self._serving:
             return "it has not started yet"
-        return "" if self.node.consensus_status.leader is not None else "it knows no leader"
+        return self.node.freshness.problem
 
     def _fail(self, error: BaseException) -> None:
         if not self._failed.done():
@@ -303,15 +305,15 @@ class Server:
             await self.node.read(local=False, min_revision=0, deadline=deadline)
 
     async def _watch_health(self) -> None:
-        """Keeps the gRPC health service current: this node is serving while it knows a leader."""
+        """Keeps the gRPC health service current: this node is serving while it knows a leader and is current."""
         known = None
         while True:
-            leader = self.node.consensus_status.leader is not None
-            if leader == known:
-                await self.node.leadership_change()
+            serving = not self.node.freshness.problem
+            if serving == known:
+                await self.node.freshness.changed()
             else:
-                known = leader
-                await self._grpc.set_serving(leader)
+                known = serving
+                await self._grpc.set_serving(serving)
 
     async def _freeze_objects(self) -> None:
         while True:

@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable
-from contextlib import AbstractAsyncContextManager, asynccontextmanager
+from contextlib import AbstractAsyncContextManager, asynccontextmanager, nullcontext
 from contextvars import ContextVar
+from http import HTTPStatus
 from typing import TYPE_CHECKING
 
 from aiohttp import BasicAuth, hdrs, web
@@ -13,7 +14,7 @@ from aiohttp import BasicAuth, hdrs, web
 from coordinator.access.browsers import HEADERS, check_name, check_page
 from coordinator.access.gate import Gate
 from coordinator.errors import RequestError, Status, invalid, too_large
-from coordinator.gateways.interface import STRANGER_SIZE_BYTES_MAX, Caller
+from coordinator.gateways.interface import STALE, STRANGER_SIZE_BYTES_MAX, Caller
 from coordinator.net.http.listener import REFUSAL, HttpListener, Route, Stopping
 from coordinator.net.http.statuses import HTTP_STATUS
 from coordinator.net.rpc import CLIENT, stopping
@@ -77,7 +78,10 @@ class HttpSite:
         server: HttpServer,
         errors: ErrorFormat | None,
         token_of: Callable[[web.Request], str] | None,
+        asks_for_stale: Callable[[web.Request], bool] | None,
     ) -> None:
+        self._asks_for_stale = asks_for_stale
+        self._freshness = server.node.freshness
         self._server = server
         self._errors = errors or _as_text
         self._token_of = token_of
@@ -99,11 +103,18 @@ class HttpSite:
             CLIENT.set(request.remote or "")
             _IDENTIFIED.set(None)
             try:
-                return await handler(request)
+                response = await handler(request)
             except Stopping:
                 return _protected(self._errors(stopping(), request))
             except RequestError as error:
-                return _protected(self._errors(error, request))
+                response = _protected(self._errors(error, request))
+            if self._freshness.stale.is_set() and not response.prepared:
+                if response.status >= HTTPStatus.INTERNAL_SERVER_ERROR:
+                    # A load balancer may choose another node for the next connection.
+                    response.force_close()
+                elif _IDENTIFIED.get() is not None:
+                    response.headers[STALE] = "yes"
+            return response
 
         self._server.listener.route(method, path, answer)
 
@@ -114,9 +125,14 @@ class HttpSite:
         reads: bool = False,
         user: Callable[[], str] | None = None,
         public: bool = False,
+        stale: bool = False,
     ) -> Caller:
         self._check(request, reads=reads)
+        stale = stale or (self._asks_for_stale is not None and self._asks_for_stale(request))
+        if not stale and self._freshness.is_behind():
+            raise self._freshness.error()
         client = await self._identify(request, user)
+        client.accepts_stale = stale
         if request.body_exists and not client.known:
             # No share limits these, so a burst of log-ins would run in one iteration of the loop.
             await Pace("").pause()
@@ -196,7 +212,7 @@ class HttpSite:
         return content
 
     @asynccontextmanager
-    async def waiting(self, caller: Caller) -> AsyncIterator[None]:
+    async def waiting(self, caller: Caller, *, for_state: bool = True) -> AsyncIterator[None]:
         assert isinstance(caller, Client)
         server = self._server
         if server.waiting.full:
@@ -210,7 +226,12 @@ class HttpSite:
         server.waiting.take(user)
         try:
             async with self.until_stopped():
-                with server.gate.streams.checked(caller, caller.user_of):
+                with (
+                    server.gate.streams.checked(caller, caller.user_of),
+                    self._freshness.required(may_begin_stale=caller.accepts_stale)
+                    if for_state
+                    else nullcontext(),
+                ):
                     yield
         finally:
             server.waiting.give_back(user)

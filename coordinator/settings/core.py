@@ -118,7 +118,8 @@ class Limits(Section):
     )
     disk_free_bytes_min: int = limit(
         128 * MIB,
-        "Free disk space that every node needs; below it, writes that add data are refused. 0 disables the check.",
+        "Free disk space below which a node drops out. If no majority has that much, writes that add data are refused. "
+        "0 disables the check.",
         least=0,
     )
     peer_frame_size_bytes_max: int = limit(

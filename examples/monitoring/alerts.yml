@@ -17,6 +17,13 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} knows no leader: writes and linearizable reads fail there"
 
+      - alert: CoordinatorMemberSick
+        expr: coordinator_trouble == 1
+        for: 5s
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has the trouble {{ $labels.cause }}: `coordctl doctor` says what to do"
+
       - alert: CoordinatorAlarm
         expr: coordinator_alarms > 0
         for: 30s

@@ -30,6 +30,19 @@ tests:
           - exp_labels: {severity: critical, job: coordinator, instance: a}
             exp_annotations: {summary: "a knows no leader: writes and linearizable reads fail there"}
 
+  - name: CoordinatorMemberSick
+    interval: 15s
+    input_series:
+      - {series: 'coordinator_trouble{job="coordinator", instance="a", cause="disk-hangs"}', values: 0 1x5}
+      - {series: 'coordinator_trouble{job="coordinator", instance="b", cause="disk-hangs"}', values: 0x6}
+    alert_rule_test:
+      - {alertname: CoordinatorMemberSick, eval_time: 15s}
+      - alertname: CoordinatorMemberSick
+        eval_time: 30s
+        exp_alerts:
+          - exp_labels: {severity: warning, job: coordinator, instance: a, cause: disk-hangs}
+            exp_annotations: {summary: "a has the trouble disk-hangs: `coordctl doctor` says what to do"}
+
   - name: CoordinatorAlarm
     interval: 1m
     input_series:

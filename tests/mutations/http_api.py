@@ -18,7 +18,7 @@ MUTATIONS = [
     Mutation(
         "stale-reads-must-be-asked-for",
         f"{REST}/calls.py",
-        ' and self.request.headers.get(STALE) == "allow"',
+        " and allows_stale(self.request)",
         "",
         f"{TESTS}/test_outage.py",
     ),

@@ -57,7 +57,8 @@ READS = [
     of_consensus(
         "old-leaders-are-not-confirmed",
         "engine/dispatch",
-        "if self._accept_leader(member, message.term):\n                    self._send(member, ProbeAck",
+        "if self._accept_leader(member, message.term) and not self._giving_way.dropped_out:\n"
+        "                    self._send(member, ProbeAck",
         "if True:\n                    self._send(member, ProbeAck",
         "reads",
     ),

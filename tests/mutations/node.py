@@ -85,8 +85,8 @@ PROPOSALS = [
     of_node(
         "unknown-outcomes-at-the-end",
         "proposals",
-        "if pending.sent_term\n                    else _unavailable(",
-        "if False\n                    else _unavailable(",
+        "if pending.sent_term else error()",
+        "if False else error()",
         "proposals",
     ),
     of_node(

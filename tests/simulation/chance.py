@@ -15,6 +15,7 @@ from unittest import mock
 import structlog
 from pysyncobj import syncobj
 
+from coordinator.consensus.engine.durability import JournalThread
 from tests.simulation.loop import SimLoop
 
 
@@ -42,6 +43,7 @@ def determined(seed: int, loop: SimLoop) -> Iterator[None]:
         with (
             mock.patch.object(syncobj, "monotonicTime", loop.read_clock),
             mock.patch.object(time, "time_ns", lambda: round(loop.read_clock() * 1e9)),
+            mock.patch.object(JournalThread, "run_within", lambda _, wait_s, call: call()),
             mock.patch.object(secrets, "randbits", product.getrandbits),
             mock.patch.object(os, "urandom", product.randbytes),
         ):

@@ -522,6 +522,8 @@ def member_status(reply: cluster_pb2.StatusResponse, endpoint: str) -> model.Mem
         format_held=reply.format_held,
         certificate_expiry=time_of(reply.certificate_expiry_ms),
         backup_time=time_of(reply.backup_time_ms),
+        staleness_s=reply.staleness_s if reply.HasField("staleness_s") else None,
+        trouble=reply.trouble,
     )
 
 

@@ -347,6 +347,10 @@ class MemberStatus:
     """When the first of the certificates and authorities that the member uses expires; None: it reports none."""
     backup_time: datetime | None = None
     """When the member took its newest scheduled backup; None: it has none."""
+    staleness_s: float | None = None
+    """How long ago the member last had applied everything that the cluster had committed; None: not known."""
+    trouble: str = ""
+    """What is wrong with it, such as `disk-hangs` or `cut-off`; empty: nothing."""
 
 
 class Access(enum.Enum):

@@ -21,7 +21,7 @@ from coordinator_client.cli.options import (
 from coordinator_client.cli.survey import NO_ANSWER, Answer, survey
 
 STATUS_COLUMNS = ("name", "endpoint", "role", "term", "revision", "applied", "keys", "sessions")
-STATUS_CHECKS = ("majority", "members", "versions", "certificates", "addresses")
+STATUS_CHECKS = ("majority", "members", "troubles", "versions", "certificates", "addresses")
 """Those whose findings `status` prints: they explain its table."""
 STYLES = {"critical": "bold red", "warning": "yellow", "info": "", "ok": "green"}
 
@@ -117,8 +117,8 @@ def answer_row(answer: Answer) -> tuple[object, ...]:
 def doctor() -> None:
     """Checks the cluster, and says what to do about each problem. Needs no leader.
 
-    It checks the majority, members, lag, versions, clocks, disk latency and space, quotas, integrity, certificates,
-    backups and advertised addresses.
+    It checks the majority, members and their troubles, lag, versions, clocks, disk latency and space, quotas,
+    integrity, certificates, backups and advertised addresses.
 
     Unlike other commands, it exits as a plugin of Nagios does: 0 all is well, 1 there are warnings, 2 a problem is
     critical or no node answers, 3 it can't check, as with a wrong password or certificate.

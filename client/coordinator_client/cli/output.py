@@ -377,6 +377,8 @@ def status_json(status: MemberStatus) -> Json:
         **{name: getattr(status, name) for name in STATUS_FIELDS},
         "certificate_expiry": time(status.certificate_expiry) or None,
         "backup_time": time(status.backup_time) or None,
+        "staleness_s": status.staleness_s,
+        "trouble": status.trouble or None,
         "alarms": [alarm_json(alarm) for alarm in status.alarms],
         **({"digest": status.digest} if status.digest else {}),
     }

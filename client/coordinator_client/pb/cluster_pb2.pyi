@@ -15,7 +15,7 @@ class StatusRequest(_message.Message):
     def __init__(self, digest: bool = ...) -> None: ...
 
 class StatusResponse(_message.Message):
-    __slots__ = ("header", "name", "version", "role", "leader_id", "leader_name", "term", "commit_index", "applied_index", "revision", "compacted_revision", "snapshot_index", "journal_size_bytes", "snapshot_size_bytes", "key_count", "session_count", "watch_count", "digest", "uptime_s", "state_size_bytes", "history_size_bytes", "state_size_bytes_max", "disk_free_bytes", "alarms", "format", "format_max", "format_held", "certificate_expiry_ms", "backup_time_ms")
+    __slots__ = ("header", "name", "version", "role", "leader_id", "leader_name", "term", "commit_index", "applied_index", "revision", "compacted_revision", "snapshot_index", "journal_size_bytes", "snapshot_size_bytes", "key_count", "session_count", "watch_count", "digest", "uptime_s", "state_size_bytes", "history_size_bytes", "state_size_bytes_max", "disk_free_bytes", "alarms", "format", "format_max", "format_held", "certificate_expiry_ms", "backup_time_ms", "staleness_s", "trouble")
     class Role(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
         __slots__ = ()
         ROLE_UNSPECIFIED: _ClassVar[StatusResponse.Role]
@@ -57,6 +57,8 @@ class StatusResponse(_message.Message):
     FORMAT_HELD_FIELD_NUMBER: _ClassVar[int]
     CERTIFICATE_EXPIRY_MS_FIELD_NUMBER: _ClassVar[int]
     BACKUP_TIME_MS_FIELD_NUMBER: _ClassVar[int]
+    STALENESS_S_FIELD_NUMBER: _ClassVar[int]
+    TROUBLE_FIELD_NUMBER: _ClassVar[int]
     header: _common_pb2.ResponseHeader
     name: str
     version: str
@@ -86,7 +88,9 @@ class StatusResponse(_message.Message):
     format_held: bool
     certificate_expiry_ms: int
     backup_time_ms: int
-    def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., name: _Optional[str] = ..., version: _Optional[str] = ..., role: _Optional[_Union[StatusResponse.Role, str]] = ..., leader_id: _Optional[int] = ..., leader_name: _Optional[str] = ..., term: _Optional[int] = ..., commit_index: _Optional[int] = ..., applied_index: _Optional[int] = ..., revision: _Optional[int] = ..., compacted_revision: _Optional[int] = ..., snapshot_index: _Optional[int] = ..., journal_size_bytes: _Optional[int] = ..., snapshot_size_bytes: _Optional[int] = ..., key_count: _Optional[int] = ..., session_count: _Optional[int] = ..., watch_count: _Optional[int] = ..., digest: _Optional[str] = ..., uptime_s: _Optional[float] = ..., state_size_bytes: _Optional[int] = ..., history_size_bytes: _Optional[int] = ..., state_size_bytes_max: _Optional[int] = ..., disk_free_bytes: _Optional[int] = ..., alarms: _Optional[_Iterable[_Union[Alarm, _Mapping]]] = ..., format: _Optional[int] = ..., format_max: _Optional[int] = ..., format_held: bool = ..., certificate_expiry_ms: _Optional[int] = ..., backup_time_ms: _Optional[int] = ...) -> None: ...
+    staleness_s: float
+    trouble: str
+    def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., name: _Optional[str] = ..., version: _Optional[str] = ..., role: _Optional[_Union[StatusResponse.Role, str]] = ..., leader_id: _Optional[int] = ..., leader_name: _Optional[str] = ..., term: _Optional[int] = ..., commit_index: _Optional[int] = ..., applied_index: _Optional[int] = ..., revision: _Optional[int] = ..., compacted_revision: _Optional[int] = ..., snapshot_index: _Optional[int] = ..., journal_size_bytes: _Optional[int] = ..., snapshot_size_bytes: _Optional[int] = ..., key_count: _Optional[int] = ..., session_count: _Optional[int] = ..., watch_count: _Optional[int] = ..., digest: _Optional[str] = ..., uptime_s: _Optional[float] = ..., state_size_bytes: _Optional[int] = ..., history_size_bytes: _Optional[int] = ..., state_size_bytes_max: _Optional[int] = ..., disk_free_bytes: _Optional[int] = ..., alarms: _Optional[_Iterable[_Union[Alarm, _Mapping]]] = ..., format: _Optional[int] = ..., format_max: _Optional[int] = ..., format_held: bool = ..., certificate_expiry_ms: _Optional[int] = ..., backup_time_ms: _Optional[int] = ..., staleness_s: _Optional[float] = ..., trouble: _Optional[str] = ...) -> None: ...
 
 class Alarm(_message.Message):
     __slots__ = ("kind", "member_id", "message")
@@ -141,7 +145,7 @@ class ExamineResponse(_message.Message):
         error: str
         def __init__(self, interval_s: _Optional[float] = ..., newest_s: _Optional[float] = ..., error: _Optional[str] = ...) -> None: ...
     class Vitals(_message.Message):
-        __slots__ = ("version", "format", "format_max", "format_held", "time_s", "uptime_s", "connected", "sync_s", "disk_free_bytes", "disk_free_bytes_min", "certificates", "backups", "postponements")
+        __slots__ = ("version", "format", "format_max", "format_held", "time_s", "uptime_s", "connected", "sync_s", "disk_free_bytes", "disk_free_bytes_min", "certificates", "backups", "staleness_s", "trouble", "waiting_share", "postponements")
         VERSION_FIELD_NUMBER: _ClassVar[int]
         FORMAT_FIELD_NUMBER: _ClassVar[int]
         FORMAT_MAX_FIELD_NUMBER: _ClassVar[int]
@@ -154,6 +158,9 @@ class ExamineResponse(_message.Message):
         DISK_FREE_BYTES_MIN_FIELD_NUMBER: _ClassVar[int]
         CERTIFICATES_FIELD_NUMBER: _ClassVar[int]
         BACKUPS_FIELD_NUMBER: _ClassVar[int]
+        STALENESS_S_FIELD_NUMBER: _ClassVar[int]
+        TROUBLE_FIELD_NUMBER: _ClassVar[int]
+        WAITING_SHARE_FIELD_NUMBER: _ClassVar[int]
         POSTPONEMENTS_FIELD_NUMBER: _ClassVar[int]
         version: str
         format: int
@@ -167,8 +174,11 @@ class ExamineResponse(_message.Message):
         disk_free_bytes_min: int
         certificates: _containers.RepeatedCompositeFieldContainer[ExamineResponse.Certificate]
         backups: ExamineResponse.Backups
+        staleness_s: float
+        trouble: str
+        waiting_share: float
         postponements: _containers.RepeatedCompositeFieldContainer[ExamineResponse.Postponement]
-        def __init__(self, version: _Optional[str] = ..., format: _Optional[int] = ..., format_max: _Optional[int] = ..., format_held: bool = ..., time_s: _Optional[float] = ..., uptime_s: _Optional[float] = ..., connected: _Optional[_Iterable[int]] = ..., sync_s: _Optional[float] = ..., disk_free_bytes: _Optional[int] = ..., disk_free_bytes_min: _Optional[int] = ..., certificates: _Optional[_Iterable[_Union[ExamineResponse.Certificate, _Mapping]]] = ..., backups: _Optional[_Union[ExamineResponse.Backups, _Mapping]] = ..., postponements: _Optional[_Iterable[_Union[ExamineResponse.Postponement, _Mapping]]] = ...) -> None: ...
+        def __init__(self, version: _Optional[str] = ..., format: _Optional[int] = ..., format_max: _Optional[int] = ..., format_held: bool = ..., time_s: _Optional[float] = ..., uptime_s: _Optional[float] = ..., connected: _Optional[_Iterable[int]] = ..., sync_s: _Optional[float] = ..., disk_free_bytes: _Optional[int] = ..., disk_free_bytes_min: _Optional[int] = ..., certificates: _Optional[_Iterable[_Union[ExamineResponse.Certificate, _Mapping]]] = ..., backups: _Optional[_Union[ExamineResponse.Backups, _Mapping]] = ..., staleness_s: _Optional[float] = ..., trouble: _Optional[str] = ..., waiting_share: _Optional[float] = ..., postponements: _Optional[_Iterable[_Union[ExamineResponse.Postponement, _Mapping]]] = ...) -> None: ...
     class Postponement(_message.Message):
         __slots__ = ("cause", "member", "sessions", "delay_s")
         CAUSE_FIELD_NUMBER: _ClassVar[int]

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Iterable, Iterator
+from contextlib import nullcontext
 from itertools import chain
 
 from coordinator.api import render
@@ -94,7 +95,8 @@ class RegistryQueries:
         await self._catch_up(stream, local=request.local, min_revision=request.min_revision)
         subscription = self._catalog.subscribe(request.service)
         try:
-            await self._follow(stream, subscription, filter_of(request), request.local)
+            with nullcontext() if request.local else self._node.freshness.required():
+                await self._follow(stream, subscription, filter_of(request), request.local)
         finally:
             self._catalog.unsubscribe(subscription)
 

@@ -34,7 +34,13 @@ class RegistryService:
                 Unary("Deregister", pb.DeregisterRequest, pb.DeregisterResponse, self.deregister),
                 Unary("SetState", pb.SetStateRequest, pb.SetStateResponse, self.set_state),
                 Unary("List", pb.RegistryListRequest, pb.RegistryListResponse, queries.list),
-                Bidi("Watch", pb.RegistryWatchRequest, pb.RegistryWatchResponse, queries.watch),
+                Bidi(
+                    "Watch",
+                    pb.RegistryWatchRequest,
+                    pb.RegistryWatchResponse,
+                    queries.watch,
+                    checks_staleness=True,
+                ),
             ),
         )
 

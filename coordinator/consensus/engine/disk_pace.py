@@ -1,12 +1,12 @@
-"""Decides which syncs of the journal may run on the event loop.
+"""Decides for which syncs of the journal the event loop may wait.
 
-The switches to another thread and back cost more processor time than a sync of a fast disk takes, and a write that is
-made alone waits for them. On the loop, everything else that the node does waits for the disk instead. So only small
-frames are synced there, and only while the disk is fast: at least one in ten of the latest syncs took less than a
-millisecond. Others may take longer without any fault of the disk, because the processors are busy.
+Waking the loop from another thread costs more processor time than a sync of a fast disk takes, and a write that is made
+alone waits for that. If the loop waits, everything else that the node does waits for the disk instead. So it only waits
+for small frames, at most until a stall, and only while the disk is fast: at least one in ten of the latest syncs took
+less than a millisecond. Others may take longer without any fault of the disk, because the processors are busy.
 
-After a stall, all syncs run on the thread until the disk has been fast for a while. So of a series of stalls, only the
-first can stop the loop.
+After a stall, the loop waits for no sync until the disk has been fast for a while. So of a series of stalls, only the
+first can delay it.
 """
 
 from __future__ import annotations
@@ -23,12 +23,12 @@ class DiskPace:
     """Remembers how fast the latest syncs were."""
 
     def __init__(self, proof: float = PROOF) -> None:
-        """`proof`: the credit that a disk needs; infinite: no sync may run on the loop."""
+        """`proof`: the credit that a disk needs; infinite: the loop waits for no sync."""
         self._proof = proof
         self._credit: float = 0
 
     def note(self, duration_s: float) -> None:
-        """Records how long a sync took, wherever it ran."""
+        """Records how long a sync took."""
         if duration_s > STALL_S:
             self._credit = -20 * PROOF
         elif duration_s <= FAST_S:
@@ -37,5 +37,5 @@ class DiskPace:
             self._credit -= 1
 
     def suits_loop(self, frame_size_bytes: int) -> bool:
-        """Whether a frame of this size may be synced on the event loop."""
+        """Whether the event loop may wait for the sync of a frame of this size."""
         return self._credit >= self._proof and frame_size_bytes <= FRAME_SIZE_BYTES_MAX

@@ -34,9 +34,12 @@ from coordinator.consensus.codec import (
 from coordinator.consensus.engine.core import Core
 from coordinator.consensus.engine.durability import Durability
 from coordinator.consensus.engine.elections import Elections
+from coordinator.consensus.engine.giving_way import GivingWay
+from coordinator.consensus.engine.leadership_transfer import LeadershipTransfer
 from coordinator.consensus.engine.reads import Reads
 from coordinator.consensus.engine.replication import Replication
 from coordinator.consensus.engine.snapshot_transfer import SnapshotReceiver, SnapshotSender
+from coordinator.consensus.engine.staleness import Staleness
 from coordinator.consensus.interface import Role
 from coordinator.consensus.journal import KINDS, MEMBERS, Journal
 from coordinator.consensus.member_set import read_members
@@ -62,6 +65,9 @@ class Dispatcher:
         reads: Reads,
         sender: SnapshotSender,
         receiver: SnapshotReceiver,
+        staleness: Staleness,
+        giving_way: GivingWay,
+        transfer: LeadershipTransfer,
         inbox: _Inbox,
         send: Send,
         removed: Callable[[int], bool],
@@ -75,6 +81,9 @@ class Dispatcher:
         self._reads = reads
         self._sender = sender
         self._receiver = receiver
+        self._staleness = staleness
+        self._giving_way = giving_way
+        self._transfer = transfer
         self._inbox = inbox
         self._send = send
         self._removed = removed
@@ -105,6 +114,7 @@ class Dispatcher:
                 # The next pass starts the election if a quorum has granted.
                 self._elections.handle_grant(member, message.term)
             case TimeoutNow():
+                self._transfer.note_handover(member)
                 self._elections.handle_timeout_now(member, message.term)
             case RemovalNotice():
                 raise MemberRemoved
@@ -113,7 +123,7 @@ class Dispatcher:
             case TermNotice():
                 self._note_term(message.term)
             case Probe():
-                if self._accept_leader(member, message.term):
+                if self._accept_leader(member, message.term) and not self._giving_way.dropped_out:
                     self._send(member, ProbeAck(message.term, message.round))
             case ProbeAck():
                 if self._is_current_reply(message.term):
@@ -125,7 +135,7 @@ class Dispatcher:
             case ReadReply():
                 self._reads.handle_reply(member, message.round, message.index)
             case SnapshotChunk():
-                if self._accept_leader(member, message.term):
+                if self._accept_leader(member, message.term) and not self._giving_way.dropped_out:
                     self._receiver.handle_chunk(member, message)
             case SnapshotAck():
                 if self._is_current_reply(message.term):
@@ -164,6 +174,8 @@ class Dispatcher:
             return
         if self._elections.ignores_vote_request(request):
             return
+        if request.transfer and request.term > core.term:
+            self._transfer.note_handover(core.leader)
         if request.term == core.term and core.vote == member and core.role is Role.FOLLOWER:
             # It has this member's vote already; the reply may have been lost.
             self._durability.hold(member, Vote(core.term))
@@ -201,6 +213,12 @@ class Dispatcher:
 
     def _handle_append(self, member: int, append: Append) -> None:
         if not self._accept_leader(member, append.term):
+            return
+        if append.prev_index:
+            self._staleness.note_commit(append.commit_index)
+        else:
+            self._staleness.note_snapshot_needed()
+        if self._giving_way.dropped_out:
             return
         for _, content in append.entries:
             if content[:1] not in KINDS:

@@ -1,8 +1,8 @@
 """Syncs the journal, and delays the messages that depend on it.
 
 Acknowledgements, votes and requests for votes wait in an outbox until the fsync that covers them has returned. One
-fsync runs at a time, and covers everything appended before it started. It runs on its own thread, or on the event loop
-if `disk_pace` allows that.
+fsync runs at a time, and covers everything appended before it started. It runs on a thread of its own. If `disk_pace`
+allows that, the event loop waits for it, but never for long.
 """
 
 from __future__ import annotations
@@ -12,13 +12,13 @@ import contextlib
 from collections import deque
 from collections.abc import Callable
 from concurrent.futures import Executor
-from queue import SimpleQueue
+from queue import Empty, SimpleQueue
 from threading import Thread
 from time import perf_counter
 from typing import Any, NamedTuple
 
 from coordinator.consensus.codec import AppendAck, Message, Send
-from coordinator.consensus.engine.disk_pace import DiskPace
+from coordinator.consensus.engine.disk_pace import STALL_S, DiskPace
 from coordinator.consensus.journal import Journal, JournalSync
 from coordinator.errors import FatalError
 from coordinator.metrics.measures import Histogram
@@ -34,6 +34,7 @@ class Durability:
         durations: Histogram,
         pace: DiskPace,
         *,
+        now: Callable[[], float],
         synced: Callable[[], None],
         failed: Callable[[BaseException], None],
     ) -> None:
@@ -45,6 +46,9 @@ class Durability:
         self._send = send
         self._durations = durations
         self._pace = pace
+        self._now = now
+        self._began_at = 0.0
+        """When the last sync began."""
         self._synced = synced
         self._failed = failed
         self._thread = JournalThread()
@@ -56,13 +60,18 @@ class Durability:
         """Journal files to be removed, oldest first."""
         self._removing = False
         self._next: JournalSync | None = None
-        """A sync that will run on the loop in its next turn."""
+        """A sync for which the loop will wait in its next turn."""
         self._stopped = False
         self._abandoned = False
 
     @property
     def syncing(self) -> bool:
         return self._journal.syncing
+
+    @property
+    def running_s(self) -> float:
+        """For how long the running sync has lasted; 0: there is none."""
+        return self._now() - self._began_at if self._journal.syncing else 0.0
 
     def hold(self, member: int, message: Message) -> None:
         """Sends a message once everything that is in the journal now is on disk.
@@ -79,8 +88,8 @@ class Durability:
     def tick(self, *, sending: bool = False) -> None:
         """Sends the messages that are due, and starts a sync if there are changes and no sync is running.
 
-        `sending`: other members wait for messages that leave at the end of this turn of the event loop. So a sync on
-        the loop begins in the next turn.
+        `sending`: other members wait for messages that leave at the end of this turn of the event loop. So a sync for
+        which the loop waits begins in the next turn.
         """
         self._release()
         if self._stopped or self._journal.syncing:
@@ -88,11 +97,11 @@ class Durability:
         sync = self._journal.start_sync()
         if sync is None:
             return
+        self._began_at = self._now()
         loop = asyncio.get_running_loop()
         busy = sync.creates or self._removing
         if busy or not self._pace.suits_loop(len(sync.content)):
-            self._running = loop.run_in_executor(self._thread, self._run, sync)
-            self._running.add_done_callback(lambda future: self._finish(sync, future))
+            self._await(sync, loop.run_in_executor(self._thread, self._run, sync))
             return
         self._next = sync
         if sending:
@@ -101,16 +110,23 @@ class Durability:
             self._run_next()
 
     def _run_next(self) -> None:
-        """Runs a sync on the loop."""
+        """Runs a sync while the loop waits."""
         sync, self._next = self._next, None
         if sync is None or self._abandoned:
             return
         try:
-            self._run(sync)
+            unfinished = self._thread.run_within(STALL_S, lambda: self._run(sync))
         except Exception as error:
             self._complete(sync, error)
-        else:
+            return
+        if unfinished is None:
             self._complete(sync, None)
+        else:
+            self._await(sync, unfinished)
+
+    def _await(self, sync: JournalSync, running: asyncio.Future[None]) -> None:
+        self._running = running
+        running.add_done_callback(lambda future: self._finish(sync, future))
 
     def _run(self, sync: JournalSync) -> None:
         began = perf_counter()
@@ -226,18 +242,35 @@ class JournalThread(Executor):
     """
 
     def __init__(self) -> None:
-        self._jobs: SimpleQueue[_Job | None] = SimpleQueue()
+        self._jobs: SimpleQueue[_Job | Callable[[], None] | None] = SimpleQueue()
+        self._outcomes: SimpleQueue[Exception | None] = SimpleQueue()
+        """Of the calls of `run_within`."""
         self._thread: Thread | None = None
 
     def submit(self, call: Callable[..., Any], /, *arguments: Any, **named: Any) -> Any:
         """Returns a future of the running loop, which `loop.run_in_executor` returns unchanged."""
+        loop = asyncio.get_running_loop()
+        ended: asyncio.Future[Any] = loop.create_future()
+        self._put(_Job(loop, ended, lambda: call(*arguments, **named)))
+        return ended
+
+    def run_within(self, wait_s: float, call: Callable[[], None]) -> asyncio.Future[None] | None:
+        """Blocks until a call has ended, and raises its error. If it takes longer, returns a future for its end."""
+        self._put(call)
+        try:
+            outcome = self._outcomes.get(timeout=wait_s)
+        except Empty:
+            return asyncio.get_running_loop().run_in_executor(
+                self, lambda: _raise(self._outcomes.get())
+            )
+        _raise(outcome)
+        return None
+
+    def _put(self, job: _Job | Callable[[], None]) -> None:
         if self._thread is None:
             self._thread = Thread(target=self._work, name="journal", daemon=True)
             self._thread.start()
-        loop = asyncio.get_running_loop()
-        ended: asyncio.Future[Any] = loop.create_future()
-        self._jobs.put(_Job(loop, ended, lambda: call(*arguments, **named)))
-        return ended
+        self._jobs.put(job)
 
     def shutdown(self, wait: bool = True, *, cancel_futures: bool = False) -> None:
         """Ends the thread after the calls that were submitted."""
@@ -247,6 +280,14 @@ class JournalThread(Executor):
 
     def _work(self) -> None:
         while (job := self._jobs.get()) is not None:
+            if not isinstance(job, _Job):
+                try:
+                    job()
+                except Exception as error:
+                    self._outcomes.put(error)
+                else:
+                    self._outcomes.put(None)
+                continue
             # Raised if the loop is closed: then no one waits for the result.
             with contextlib.suppress(RuntimeError):
                 try:
@@ -255,6 +296,11 @@ class JournalThread(Executor):
                     job.loop.call_soon_threadsafe(_fail, job.ended, error)
                 else:
                     job.loop.call_soon_threadsafe(_fulfil, job.ended, result)
+
+
+def _raise(error: Exception | None) -> None:
+    if error is not None:
+        raise error
 
 
 def _fulfil(ended: asyncio.Future[Any], result: Any) -> None:

@@ -24,6 +24,7 @@ from collections.abc import Callable
 
 from coordinator.consensus.codec import PreVote, RequestVote, Send
 from coordinator.consensus.engine.core import Core
+from coordinator.consensus.engine.giving_way import GivingWay
 from coordinator.consensus.settings import EngineSettings
 
 SUSPICION_SHARE_MIN = 0.25
@@ -49,8 +50,14 @@ class Elections:
     """Pre-votes, leader stickiness, and elections to transfer leadership."""
 
     def __init__(
-        self, settings: EngineSettings, core: Core, send: Send, connected: Callable[[int], bool]
+        self,
+        settings: EngineSettings,
+        core: Core,
+        send: Send,
+        connected: Callable[[int], bool],
+        giving_way: GivingWay,
     ) -> None:
+        self._giving_way = giving_way
         self._core = core
         self._send = send
         self._connected = connected
@@ -84,6 +91,10 @@ class Elections:
             return False
         if self.transfer_term == core.term + 1:
             return True
+        if not self._giving_way.may_lead() or self._giving_way.leaves_election_to_others(
+            core.now() - self._heard_at
+        ):
+            return False
         if core.is_quorum(len(self._granted)):
             self._granted.clear()
             self._asked_at = None
@@ -184,7 +195,8 @@ class Elections:
     def handle_timeout_now(self, leader: int, term: int) -> None:
         """The leader asks this member to start an election, to transfer its leadership."""
         core = self._core
-        if core.voting and not core.leading and core.leader == leader and core.term == term:
+        fit = core.voting and self._giving_way.may_lead()
+        if fit and not core.leading and core.leader == leader and core.term == term:
             self.transfer_term = term + 1
 
     def tick(self) -> None:

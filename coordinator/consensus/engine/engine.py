@@ -6,7 +6,7 @@ import asyncio
 import contextlib
 import logging
 import math
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from typing import TypeVar
 
 from coordinator.consensus.codec import Message, Payload
@@ -17,6 +17,7 @@ from coordinator.consensus.engine.replica import Replica
 from coordinator.consensus.folder import Storage, unusable
 from coordinator.consensus.interface import (
     Application,
+    Condition,
     ConsensusStatus,
     MemberChange,
     OpenSnapshot,
@@ -49,7 +50,7 @@ class Engine:
     ) -> None:
         """`on_fatal` is called once, on the loop, if the engine stops because of an error.
 
-        `disk` and `make_transport` replace the data folder and TCP, for tests. With `disk`, no sync runs on the loop
+        `disk` and `make_transport` replace the data folder and TCP, for tests. With `disk`, the loop waits for no sync
         unless `pace` allows it.
         """
         self.settings = settings
@@ -90,10 +91,11 @@ class Engine:
 
     @property
     def busy(self) -> bool:
-        replica = self._running
-        return replica is not None and (
-            replica.durability.syncing or replica.leadership_transfer.active
-        )
+        return self._running is not None and self._running.busy
+
+    @property
+    def condition(self) -> Condition:
+        return Condition() if self._replica is None else self._replica.condition
 
     @property
     def stopped(self) -> bool:
@@ -181,11 +183,15 @@ class Engine:
         replica = self._running
         if replica is None:
             return False
-        try:
-            return await replica.leadership_transfer.run(target, timeout_s)
-        finally:
-            if self._running is not None:
-                self._application.ready_to_propose()
+        return await replica.leadership_transfer.run(target, timeout_s)
+
+    def give_way(self, cause: str, fitter: Collection[int]) -> None:
+        if self._running is not None:
+            self._running.giving_way.give_way(cause, fitter)
+
+    def drop_out(self, wanted: bool) -> None:
+        if self._running is not None:
+            self._running.giving_way.drop_out_wanted = wanted
 
     async def change_members(self, change: MemberChange, *, force: bool, timeout_s: float) -> None:
         replica = self._running

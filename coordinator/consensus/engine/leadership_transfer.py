@@ -7,11 +7,17 @@ so that the target's log stays as long as the leader's and it can't lose the ele
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable
+import math
+from collections.abc import Callable, Iterable
 
 from coordinator.consensus.codec import Send, TimeoutNow
 from coordinator.consensus.engine.core import Core
 from coordinator.errors import RequestError, Status
+
+GAVE_WAY_S = 60.0
+"""For so long, a member that handed its leadership over is the last choice for the next transfer."""
+KEEPING_UP_ENTRIES = 1_000
+"""Unless the other members lack more entries than this."""
 
 
 class LeadershipTransfer:
@@ -24,8 +30,11 @@ class LeadershipTransfer:
         connected: Callable[[int], bool],
         retry_s: float,
         request_pass: Callable[[], None],
+        ended: Callable[[], None],
     ) -> None:
-        """`retry_s`: the target is asked again after this time."""
+        """`retry_s`: the target is asked again after this time. `ended` is called after each attempt."""
+        self._ended = ended
+        self._gave_way_at: dict[int, float] = {}
         self._core = core
         self._send = send
         self._connected = connected
@@ -65,6 +74,7 @@ class LeadershipTransfer:
             return False
         finally:
             self._done = None
+            self._ended()
 
     def tick(self) -> None:
         """Asks the target to start an election once it has the whole log."""
@@ -84,12 +94,33 @@ class LeadershipTransfer:
         if self._done is not None and not self._done.done():
             self._done.set_result(False)
 
+    def note_handover(self, leader: int | None) -> None:
+        """Called on a follower when its leader has begun a transfer."""
+        if leader is not None:
+            self._gave_way_at[leader] = self._core.now()
+
+    def gave_way_recently(self, member: int) -> bool:
+        return self._core.now() - self._gave_way_at.get(member, -math.inf) < GAVE_WAY_S
+
+    def answers(self, member: int) -> bool:
+        """Whether a voter has answered one of the last heartbeats."""
+        core = self._core
+        return core.is_voter(member) and core.answered_within(member, 2 * self._retry_s)
+
+    def best_of(self, members: Iterable[int]) -> int | None:
+        """Returns the connected one that should lead next; None: there is none."""
+
+        def rank(member: int) -> tuple[bool, int, int]:
+            handicap = KEEPING_UP_ENTRIES * self.gave_way_recently(member)
+            # Ties go to the lowest id, so that the choice does not depend on the order of a set.
+            return not self.answers(member), handicap - self._core.match_index(member), member
+
+        return min(filter(self._connected, members), key=rank, default=None)
+
     def _choose(self, target: int | None) -> int | None:
         core = self._core
         if target is None:
-            reachable = [member for member in core.others if self._connected(member)]
-            # Ties go to the lowest id, so that the choice does not depend on the order of a set.
-            return min(reachable, key=lambda m: (-core.match_index(m), m), default=None)
+            return self.best_of(core.others)
         if not core.is_voter(target):
             raise RequestError(
                 Status.FAILED_PRECONDITION, "NOT_A_VOTER", f"member {target} is not a voter"

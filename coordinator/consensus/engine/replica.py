@@ -14,6 +14,7 @@ from coordinator.consensus.engine.dispatch import Dispatcher
 from coordinator.consensus.engine.durability import Durability
 from coordinator.consensus.engine.elections import Elections
 from coordinator.consensus.engine.folder_check import FolderCheck
+from coordinator.consensus.engine.giving_way import GivingWay
 from coordinator.consensus.engine.leadership_transfer import LeadershipTransfer
 from coordinator.consensus.engine.log_compaction import LogCompaction
 from coordinator.consensus.engine.membership import Membership
@@ -25,8 +26,9 @@ from coordinator.consensus.engine.snapshot_transfer import (
     SnapshotReceiver,
     SnapshotSender,
 )
+from coordinator.consensus.engine.staleness import Staleness
 from coordinator.consensus.folder import Storage
-from coordinator.consensus.interface import Application, ConsensusStatus, Role
+from coordinator.consensus.interface import Application, Condition, ConsensusStatus, Role
 from coordinator.consensus.member_set import (
     ConfigurationHistory,
     MemberSet,
@@ -84,6 +86,9 @@ class Replica:
         self.core = Core(settings, self.journal, self, self.history.newest.voters)
         self._make_follower_parts()
         self._make_leader_parts()
+        self.elections = Elections(
+            settings, self.core, transport.send, transport.connected, self.giving_way
+        )
         self.dispatcher = Dispatcher(
             self.core,
             self.journal,
@@ -93,6 +98,9 @@ class Replica:
             self.reads,
             self.sender,
             self.receiver,
+            self.staleness,
+            self.giving_way,
+            self.leadership_transfer,
             application,
             transport.send,
             removed=lambda member: member in self._committed_members.removed,
@@ -124,6 +132,7 @@ class Replica:
             send,
             self.measures.journal_sync,
             self.pace,
+            now=core.now,
             synced=self._note_sync,
             failed=self.failed,
         )
@@ -158,7 +167,7 @@ class Replica:
             failed=self.failed,
         )
         self.reads = Reads(core, send, 2 * settings.heartbeat_ms / 1_000)
-        self.elections = Elections(settings, core, send, self.transport.connected)
+        self.staleness = Staleness(settings, core, self.reads)
 
     def _make_leader_parts(self) -> None:
         """Creates what a leader needs."""
@@ -180,6 +189,10 @@ class Replica:
             self.transport.connected,
             2 * settings.heartbeat_ms / 1_000,
             self.scheduler.request_pass,
+            self._allow_proposals,
+        )
+        self.giving_way = GivingWay(
+            settings, core, self.journal, self.durability, self.leadership_transfer
         )
         self.membership = Membership(
             core,
@@ -220,6 +233,29 @@ class Replica:
             snapshot_size_bytes=newest.size if newest is not None else 0,
         )
 
+    @property
+    def condition(self) -> Condition:
+        """See `interface.Consensus`."""
+        current_at = self.staleness.current_at
+        return Condition(
+            staleness_s=None if current_at is None else self.core.now() - current_at,
+            behind=self.staleness.behind,
+            sync_running_s=self.durability.running_s,
+            overtaken=self.core.commit_index > self.journal.synced_index,
+            dropped_out=self.giving_way.dropped_out,
+        )
+
+    @property
+    def busy(self) -> bool:
+        """See `interface.Consensus`. Once the followers have committed everything, nothing waits for this disk."""
+        return self.leadership_transfer.active or (
+            self.durability.syncing and self.core.commit_index < self.journal.last_index
+        )
+
+    def _allow_proposals(self) -> None:
+        if not self.ended:
+            self.application.ready_to_propose()
+
     def _deliver(self, member: int, messages: Sequence[Message]) -> None:
         """Handles messages that had to wait for the folder check."""
         try:
@@ -237,6 +273,7 @@ class Replica:
         self.ended = True
         self.scheduler.stop()
         self.reads.stop()
+        self.giving_way.stop()
         self.leadership_transfer.stop()
         self.membership.stop()
 
@@ -260,6 +297,8 @@ class Replica:
 
     def send_heartbeats(self) -> None:
         self.replication.send_heartbeats()
+        if self.core.noop_committed and self.elections.has_leader():
+            self.staleness.note_commit(self.core.commit_index)
 
     def apply_committed(self) -> None:
         self.applier.apply_committed()
@@ -267,6 +306,7 @@ class Replica:
 
     def term_begins(self) -> None:
         self.replication.begin_term()
+        self.giving_way.term_begins()
 
     def leadership_ends(self) -> None:
         self.replication.end_term()
@@ -287,6 +327,9 @@ class Replica:
             if self.core.commit_index > committed and not self._answer_turns:
                 self._answer_turns = ANSWER_TURNS
                 asyncio.get_running_loop().call_soon(self._count_answer_turn)
+            if self.core.commit_index > max(committed, self.journal.synced_index):
+                self.application.ready_to_propose()
+            self.giving_way.tick()
             self.replication.tick()
             if not self._answer_turns:
                 self.replication.send_notices()
@@ -327,6 +370,8 @@ class Replica:
             return
         try:
             self.application.ready_to_propose()
+            if self.core.leading:
+                self.giving_way.tick()
             if not self.core.leading or self.replication.quorum_index() <= self.core.commit_index:
                 # The sync only allows held messages to be sent, and the next sync to start.
                 self.durability.tick(sending=self.core.leading)

@@ -190,7 +190,9 @@ class Replication:
             return False
         if progress.next_index <= self._core.first_index:
             progress.probing = True
-            self._snapshots.feed(member)
+            # A member that has dropped out would get the same chunks again and again.
+            if self._core.answered_within(member, self._settings.silence_ms_max / 1_000):
+                self._snapshots.feed(member)
             return False
         sent = False
         while progress.next_index <= self._core.last_index and self._window_open(progress):

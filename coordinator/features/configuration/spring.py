@@ -32,10 +32,13 @@ class SpringGateway:
     def __init__(self, host: Host) -> None:
         """Registers the routes."""
         self._rest = host.shared(RestGateway)
+        self._freshness = host.node.freshness
         self._rest.site.open_route("GET", f"{PREFIX}/actuator/health", self._health)
         self._rest.site.route("GET", PREFIX + r"{path:/[\s\S]*}", self._respond)
 
     async def _health(self, request: web.Request) -> web.Response:
+        if self._freshness.is_stale():
+            return web.json_response({"status": "DOWN"}, status=503, headers=HEADERS)
         return web.json_response({"status": "UP"}, headers=HEADERS)
 
     async def _respond(self, request: web.Request, caller: Caller) -> web.StreamResponse:

@@ -28,4 +28,6 @@ def setup(host: Host) -> None:
             cluster, {name: f"{why} (from {cluster.node})" for name, why in failures.items()}
         )
 
-    host.shared(RestGateway).add([Endpoint("GET", "/cluster/findings", list_findings)])
+    host.shared(RestGateway).add(
+        [Endpoint("GET", "/cluster/findings", list_findings, about_node=True)]
+    )

@@ -266,7 +266,7 @@ class OfrepGateway:
 
         If there is no majority, an older value is better than none. `seen`: the revision in the last event.
         """
-        if self._node.consensus_status.leader is None:
+        if self._node.freshness.problem:
             return
         revision = int(seen) if seen.isascii() and seen.isdecimal() and len(seen) < 19 else 0
         deadline = asyncio.get_running_loop().time() + READ_S

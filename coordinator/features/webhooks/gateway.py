@@ -23,7 +23,7 @@ def setup(host: Host) -> None:
     manager = WebhookManager(host, resolver)
     host.shared(RestGateway).add(WebhookApi(manager).endpoints())
     host.grpc(
-        lambda user: [WebhookService(host, manager, user.node).service()], lambda error: error
+        lambda user: [WebhookService(host, manager, user.node).service()], lambda error, call: error
     )
     if networks:
         WebhookRunner(host, resolver, metrics).register(host)

@@ -20,6 +20,7 @@ from coordinator.gateways.consul.errors import ConsulError
 from coordinator.gateways.consul.settings import ConsulSettings
 from coordinator.gateways.interface import Caller, Site
 from coordinator.node.failures import error_of
+from coordinator.node.freshness import NotCurrent
 from coordinator.state.commands import ClientCommand
 from coordinator.state.results import Failure, Outcome
 
@@ -195,16 +196,25 @@ class Call:
         # A restore has changed every answer, also those whose index it took back.
         restored = self.node.state.restored_revision if index and not exact_index else 0
         if answer.hash == hash if answer.hash else max(answer.changed, restored) <= (index or 0):
-            async with self._frame.site.waiting(self.caller):
-                changed = await queries.change(identity, wait_s)
+            changed = await self._change(identity, wait_s)
             if changed is None:
-                revision = await self.read(catalog=catalog, local=True)
+                revision = await self.read(catalog=catalog, local=local)
                 changed = queries.answer(identity, look, revision)
                 if changed.status == 404:
                     # The index of what is absent rises with changes that are not watched.
                     changed = look()
             answer = changed
         return await self.respond(answer, restored)
+
+    async def _change(self, identity: Identity, wait_s: float) -> Answer | None:
+        """See `Queries.change`. A client that allows stale answers gets one as soon as this member becomes stale."""
+        try:
+            async with self._frame.site.waiting(self.caller):
+                return await self._frame.queries.change(identity, wait_s)
+        except NotCurrent:
+            if not self.has("stale"):
+                raise
+            return None
 
     def _wait_s(self) -> float:
         try:
@@ -225,11 +235,13 @@ class Call:
         if answer.hash:
             headers = {"X-Consul-ContentHash": answer.hash}
         else:
-            known = self.node.consensus_status.leader is not None
+            freshness = self.node.freshness
+            known = not freshness.problem
+            confirmed = known and not self.has("stale")
             headers = {
                 "X-Consul-Index": str(max(answer.index, index_min)),
                 "X-Consul-KnownLeader": "true" if known else "false",
-                "X-Consul-LastContact": "0",
+                "X-Consul-LastContact": "0" if confirmed else str(int(1000 * freshness.age_s_min)),
             }
         if body:
             headers[hdrs.CONTENT_TYPE] = answer.content_type

@@ -29,7 +29,11 @@ def setup(host: Host) -> None:
     """Serves Consul's clients."""
     settings = host.settings.of(ConsulSettings)
     site = host.http(
-        failure, address="consul_address", limit="consul_connections_max", token_of=_token_of
+        failure,
+        address="consul_address",
+        limit="consul_connections_max",
+        token_of=_token_of,
+        asks_for_stale=lambda request: "stale" in request.query,
     )
     system = host.acting_as(SYSTEM)
     queries = Queries(system)

@@ -49,13 +49,14 @@ def setup(host: Host) -> None:
 
 def register(host: Host, listener: Listener) -> None:
     """Passes the queries to `dns_address` to a listener."""
-    host.udp("dns_address", listener.datagrams)
+    host.udp("dns_address", listener.datagrams, refusal=listener.refusal)
     host.tcp(
         "dns_address",
         lambda _: listener.connection(),
         limit="dns_tcp_connections_max",
         log_in=False,
         drain=listener.drain,
+        last_state=True,
     )
 
 

@@ -30,6 +30,7 @@ class Listener:
         hosts: HostLookup | None = None,
     ) -> None:
         self._responder = responder
+        self.refusal = responder.refuse
         self._forwarder = forwarder
         self._hosts = hosts
         self._idle_s = idle_s

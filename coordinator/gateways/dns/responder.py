@@ -95,6 +95,13 @@ class Responder:
         """Returns an answer with the error SERVFAIL."""
         return write_answer(query, Answer(SERVFAIL, own=False), self._info)
 
+    def refuse(self, packet: bytes) -> bytes | None:
+        """Returns the reply to a packet after which resolvers ask another server; None: there is none."""
+        try:
+            return self.fail(read_query(packet))
+        except InvalidQuery as malformed:
+            return malformed.answer
+
     def complete(self, pending: HostQuery, addresses: Sequence[bytes]) -> bytes:
         """Returns the answer to a query whose hosts have these addresses."""
         answer = self._zone.complete(pending.query, pending.answer, addresses)

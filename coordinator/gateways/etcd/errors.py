@@ -172,6 +172,7 @@ def outcome_unknown() -> EtcdError:
 
 _REASONS = {
     "NO_LEADER": timed_out,
+    "BEHIND": timed_out,
     "STOPPING": stopped,
     "SPACE_QUOTA": no_space,
     "CORRUPT": corrupt,

@@ -58,7 +58,13 @@ class KVService:
                     pb.RangeResponse,
                     SplitMethod(self._begin_range, self._finish_range),
                 ),
-                Bidi("RangeStream", pb.RangeRequest, pb.RangeStreamResponse, self.range_stream),
+                Bidi(
+                    "RangeStream",
+                    pb.RangeRequest,
+                    pb.RangeStreamResponse,
+                    self.range_stream,
+                    checks_staleness=True,
+                ),
                 Unary(
                     "Put",
                     pb.PutRequest,

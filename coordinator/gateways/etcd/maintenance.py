@@ -64,7 +64,13 @@ class MaintenanceService:
                 Unary("Defragment", pb.DefragmentRequest, pb.DefragmentResponse, self.defragment),
                 Unary("Hash", pb.HashRequest, pb.HashResponse, self.hash),
                 Unary("HashKV", pb.HashKVRequest, pb.HashKVResponse, self.hash_kv),
-                Bidi("Snapshot", pb.SnapshotRequest, pb.SnapshotResponse, self.snapshot),
+                Bidi(
+                    "Snapshot",
+                    pb.SnapshotRequest,
+                    pb.SnapshotResponse,
+                    self.snapshot,
+                    checks_staleness=True,
+                ),
                 Unary("MoveLeader", pb.MoveLeaderRequest, pb.MoveLeaderResponse, self.move_leader),
                 Unary("Downgrade", pb.DowngradeRequest, pb.DowngradeResponse, self.downgrade),
             ),
@@ -116,6 +122,8 @@ class MaintenanceService:
         problems = [alarm.message for alarm in node.alarms()]
         if status.leader is None:
             problems.insert(0, errors.no_leader().message)
+        elif node.freshness.is_stale():
+            problems.insert(0, node.freshness.error().message)
         return pb.StatusResponse(
             header=render.header(node),
             version=ETCD_VERSION,

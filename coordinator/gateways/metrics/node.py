@@ -12,6 +12,7 @@ from coordinator.consensus.interface import Role
 from coordinator.metrics.families import counter, histogram
 from coordinator.metrics.measures import POSTPONEMENT_CAUSES, Measures
 from coordinator.node.interface import AlarmKind, Node
+from coordinator_client._shared.diagnosis.troubles import TROUBLES
 
 PREFIX = "coordinator_"
 
@@ -32,6 +33,7 @@ class NodeCollector(Collector):
         yield from self._postponements()
         yield self._peers()
         yield self._alarms()
+        yield self._troubles()
 
     def _info(self) -> Metric:
         info = GaugeMetricFamily(
@@ -50,6 +52,16 @@ class NodeCollector(Collector):
                 "has_leader",
                 "Whether this member knows a leader. Without one, writes and linearizable reads fail here.",
                 status.leader is not None,
+            ),
+            (
+                "staleness_seconds",
+                "How long ago this member last had applied everything that the cluster had committed.",
+                node.freshness.age_s_min,
+            ),
+            (
+                "stale",
+                "Whether this member is not current, and therefore sends its clients to others.",
+                node.freshness.is_stale(),
             ),
             ("is_leader", "Whether this member is the leader.", status.role is Role.LEADER),
             ("term", "Term of Raft.", status.term),
@@ -225,6 +237,17 @@ class NodeCollector(Collector):
             if member.peer.id != self._node.member.id:
                 peers.add_metric([member.peer.name], float(member.connected))
         return peers
+
+    def _troubles(self) -> Metric:
+        troubles = GaugeMetricFamily(
+            PREFIX + "trouble",
+            "Whether this member has the trouble in the label `cause`.",
+            labels=["cause"],
+        )
+        current = self._node.trouble
+        for cause in TROUBLES:
+            troubles.add_metric([cause], float(cause == current))
+        return troubles
 
     def _alarms(self) -> Metric:
         alarms = GaugeMetricFamily(

@@ -48,7 +48,7 @@ class AddressList:
     @property
     def endpoints(self) -> tuple[Endpoint, ...]:
         """The endpoint for clients."""
-        return (Endpoint("GET", "/cluster/addresses", self.list_addresses),)
+        return (Endpoint("GET", "/cluster/addresses", self.list_addresses, about_node=True),)
 
     async def list_addresses(self, call: HttpCall) -> Addresses:
         """Returns the addresses at which this node serves each protocol."""

@@ -57,7 +57,7 @@ class AuditReader:
 
     def __init__(self, log: AuditLog) -> None:
         self._log = log
-        self.endpoints = (Endpoint("GET", "/audit", self.search_audit_log),)
+        self.endpoints = (Endpoint("GET", "/audit", self.search_audit_log, about_node=True),)
 
     async def search_audit_log(self, call: HttpCall, query: AuditQuery) -> AuditEntries:
         """Returns log-ins, denials and administrative calls that this node has recorded. Needs the role root.

@@ -9,11 +9,14 @@ from aiohttp import web
 
 from coordinator.access.browsers import SAFE_METHODS
 from coordinator.access.logins import Logins
-from coordinator.gateways.interface import Caller, Site
+from coordinator.gateways.interface import STALE, Caller, Site
+from coordinator.node.freshness import NotCurrent
 from coordinator.work.workers import Workers
 
-STALE = "X-Coordinator-Stale"
-"""In a request, `allow`: a node without a majority may reply with its last known state. In such a response, `yes`."""
+
+def allows_stale(request: web.Request) -> bool:
+    """Returns whether a stale node may reply with its last known state instead of an error."""
+    return request.headers.get(STALE) == "allow"
 
 
 class HttpCall:
@@ -42,9 +45,9 @@ class HttpCall:
         timeout_s = self.node.timing.request_timeout_ms_default / 1000
         return asyncio.get_running_loop().time() + timeout_s
 
-    def waiting(self) -> AbstractAsyncContextManager[None]:
+    def waiting(self, *, for_state: bool = True) -> AbstractAsyncContextManager[None]:
         """Returns the context in which a response waits for events; see `Site.waiting`."""
-        return self._site.waiting(self.caller)
+        return self._site.waiting(self.caller, for_state=for_state)
 
     async def read(self, *, local: bool = False, only_reads: bool = False) -> None:
         """Returns when the state can be read, linearizably unless `local` or `STALE`. Raises RequestError.
@@ -52,19 +55,16 @@ class HttpCall:
         `only_reads`: the request changes nothing, despite its method. No change is based on a stale state.
         """
         only_reads = only_reads or self.request.method in SAFE_METHODS
-        if not local and only_reads and self.request.headers.get(STALE) == "allow":
-            if not self.node.cut_off.is_set() and await self._confirmed():
+        if not local and only_reads and allows_stale(self.request):
+            if await self._confirmed():
                 return
             self.stale = local = True
         await self.node.read(local=local, min_revision=0, deadline=self.deadline_s())
 
     async def _confirmed(self) -> bool:
-        """Returns whether a majority confirms a read before the node finds that it is cut off. Raises RequestError."""
-        reading = self.node.readable(True, local=False, deadline=self.deadline_s())
-        cut_off = asyncio.ensure_future(self.node.cut_off.wait())
+        """Returns whether a majority confirms a read before the node finds that it is stale. Raises RequestError."""
         try:
-            await asyncio.wait((reading, cut_off), return_when=asyncio.FIRST_COMPLETED)
-            return reading.done() and reading.result()
-        finally:
-            reading.cancel()
-            cut_off.cancel()
+            with self.node.freshness.required():
+                return await self.node.readable(True, local=False, deadline=self.deadline_s())
+        except NotCurrent:
+            return False

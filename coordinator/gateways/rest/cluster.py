@@ -46,11 +46,11 @@ class Alarm(Struct, kw_only=True):
 
 
 class Outage(Struct, kw_only=True):
-    """The node has known no leader for longer than elections take, so its state may be outdated."""
+    """The node has not been current for longer than elections take, so its state may be outdated."""
 
     age_s: Annotated[
         float | None,
-        Meta(description="How long ago it last knew one; null: not since it started."),
+        Meta(description="How long ago it last was; null: not since it started."),
     ]
 
 
@@ -61,7 +61,7 @@ class Cluster(Struct, kw_only=True):
     revision: int
     term: int
     leader: Annotated[str, Meta(description="Empty while there is none.")]
-    outage: Annotated[Outage | None, Meta(description="null: the node is part of a majority.")]
+    outage: Annotated[Outage | None, Meta(description="null: the node is current.")]
     members: list[Member]
     alarms: list[Alarm]
     node: Node
@@ -81,6 +81,15 @@ class Node(Struct, kw_only=True):
     state_size_bytes_max: int
     history_size_bytes: int
     disk_free_bytes: int | None
+    staleness_s: Annotated[
+        float | None,
+        Meta(
+            description="How long ago it last had applied all that was committed; null: not since it started."
+        ),
+    ]
+    trouble: Annotated[
+        str, Meta(description="Such as `disk-hangs` or `cut-off`; empty: it has none.")
+    ]
 
 
 async def describe_cluster(call: HttpCall) -> Cluster:
@@ -89,13 +98,13 @@ async def describe_cluster(call: HttpCall) -> Cluster:
     lags = await member_lags(node)
     members, state = node.members(), node.state
     names = {member.peer.id: member.peer.name for member in members}
-    age_s = node.leader_age_s
+    stale, age_s = node.freshness.is_stale(), node.freshness.age_s
     return Cluster(
         id=str(state.cluster_id),
         revision=state.revision,
         term=node.term,
         leader=next((member.peer.name for member in members if member.leader), ""),
-        outage=Outage(age_s=age_s and round(age_s, 1)) if node.cut_off.is_set() else None,
+        outage=Outage(age_s=age_s and round(age_s, 1)) if stale else None,
         members=[
             Member(
                 id=str(member.peer.id),
@@ -128,8 +137,10 @@ async def describe_cluster(call: HttpCall) -> Cluster:
             state_size_bytes_max=node.limits.state_size_bytes_max,
             history_size_bytes=state.history_size_bytes,
             disk_free_bytes=node.disk_free_bytes,
+            staleness_s=age_s and round(age_s, 3),
+            trouble=node.trouble,
         ),
     )
 
 
-ENDPOINTS = (Endpoint("GET", "/cluster", describe_cluster),)
+ENDPOINTS = (Endpoint("GET", "/cluster", describe_cluster, about_node=True),)

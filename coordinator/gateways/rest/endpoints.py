@@ -62,6 +62,8 @@ class Endpoint:
     """Returns a struct for a JSON document, a `Reply` with one, or a response. Its docstring describes the endpoint."""
     public: bool = False
     """Whether it needs no log-in, so that an invalid one does not matter."""
+    about_node: bool = False
+    """Whether it describes the node and not the state, so that a node that is behind serves it, too."""
     authorise: Callable[[UserNode, Any], object] | None = None
     """Gets the query before the body is read. Raises RequestError if the user lacks a right that the path needs."""
     media_types: tuple[str, ...] = ("application/octet-stream",)

@@ -10,7 +10,7 @@ from aiohttp import hdrs, web
 
 from coordinator.access.browsers import HEADERS
 from coordinator.errors import RequestError, Status
-from coordinator.gateways.interface import Caller, Host
+from coordinator.gateways.interface import STALE, Caller, Host
 from coordinator.gateways.rest import (
     accounts,
     channels,
@@ -29,7 +29,7 @@ from coordinator.gateways.rest import (
 )
 from coordinator.gateways.rest.addresses import AddressList
 from coordinator.gateways.rest.audit import AuditReader
-from coordinator.gateways.rest.calls import STALE, HttpCall
+from coordinator.gateways.rest.calls import HttpCall, allows_stale
 from coordinator.gateways.rest.endpoints import PREFIX, Endpoint, Reply, read_document, read_query
 from coordinator.gateways.rest.failures import failure
 from coordinator.gateways.rest.instance_details import InstanceReader
@@ -67,6 +67,10 @@ def _api_key(request: web.Request) -> str:
     return "" if request.headers.get(hdrs.AUTHORIZATION) else request.headers.get("X-API-Key", "")
 
 
+def _asks_for_stale(request: web.Request) -> bool:
+    return allows_stale(request) or request.query.get("local", "0").lower() not in ("0", "false")
+
+
 def _nobody() -> str:
     """The user of public endpoints, whatever credentials the client sends."""
     return ""
@@ -86,7 +90,7 @@ class RestGateway:
     """Serves everything below `/api/v1`. Features get it from `Host.shared`, and add their endpoints."""
 
     def __init__(self, host: Host) -> None:
-        self.site = host.http(failure, token_of=_api_key)
+        self.site = host.http(failure, token_of=_api_key, asks_for_stale=_asks_for_stale)
         """Its errors are those of this API."""
         self._logins = host.logins
         self._workers = host.workers
@@ -120,7 +124,9 @@ class RestGateway:
         path, _, query = request.raw_path.partition("?")
         endpoint, variables = self._find(request.method, path)
         public = endpoint.public
-        caller = await self.site.caller_of(request, user=_nobody if public else None, public=public)
+        caller = await self.site.caller_of(
+            request, user=_nobody if public else None, public=public, stale=endpoint.about_node
+        )
         call = self.call(request, caller)
         arguments: dict[str, Any] = {}
         if endpoint.query is not None:

@@ -102,7 +102,11 @@ class LiveFigures:
     @property
     def endpoints(self) -> tuple[Endpoint, ...]:
         """The endpoint for clients."""
-        return (Endpoint("GET", "/cluster/live", self.follow, media_types=(EVENT_STREAM,)),)
+        return (
+            Endpoint(
+                "GET", "/cluster/live", self.follow, about_node=True, media_types=(EVENT_STREAM,)
+            ),
+        )
 
     async def follow(self, call: HttpCall) -> web.StreamResponse:
         """Reports the figures of all members each second, and elections, as Server-Sent Events.
@@ -111,7 +115,7 @@ class LiveFigures:
         """
         self._followers += 1
         try:
-            return await send_events(call, self._follow())
+            return await send_events(call, self._follow(), for_state=False)
         finally:
             self._followers -= 1
 
@@ -128,7 +132,7 @@ class LiveFigures:
 
     async def run(self) -> None:
         """Collects until it is cancelled."""
-        while self._node.consensus_status.leader is None and not self._node.cut_off.is_set():
+        while self._node.consensus_status.leader is None and not self._node.freshness.is_stale():
             # Until then, the node reads what it has on disk.
             await asyncio.sleep(LOOK_S)
         async with asyncio.TaskGroup() as tasks:

@@ -40,7 +40,7 @@ class Description:
     """The endpoint that returns the description."""
 
     def __init__(self, endpoints: Iterable[Endpoint]) -> None:
-        self.endpoint = Endpoint("GET", "/openapi.json", self.read, public=True)
+        self.endpoint = Endpoint("GET", "/openapi.json", self.read, public=True, about_node=True)
         self._endpoints = (*endpoints, self.endpoint)
         self._document: Document = {}
 

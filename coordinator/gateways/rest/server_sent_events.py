@@ -12,10 +12,12 @@ import msgspec
 from aiohttp import web
 
 from coordinator.errors import RequestError
-from coordinator.gateways.rest.calls import HttpCall
+from coordinator.gateways.interface import STALE
+from coordinator.gateways.rest.calls import HttpCall, allows_stale
 from coordinator.gateways.rest.failures import problem_of
 from coordinator.gateways.rest.parts import send_part, send_parts
 from coordinator.net.http.listener import Stopping
+from coordinator.node.freshness import NotCurrent
 
 EVENT_STREAM = "text/event-stream"
 PING_S = 15.0
@@ -39,9 +41,16 @@ def ping(id: int | None = None) -> bytes:
 
 
 async def send_events(
-    call: HttpCall, events: AsyncGenerator[bytes], headers: Mapping[str, str] = NO_HEADERS
+    call: HttpCall,
+    events: AsyncGenerator[bytes],
+    headers: Mapping[str, str] = NO_HEADERS,
+    *,
+    for_state: bool = True,
 ) -> web.StreamResponse:
-    """Sends events until there are no more, the client disconnects or the node stops. `headers`: further ones."""
+    """Sends events until there are no more, the client disconnects or the node stops.
+
+    `headers`: further ones. `for_state`: see `Site.waiting`.
+    """
     response = web.StreamResponse(
         headers={
             "Content-Type": EVENT_STREAM,
@@ -50,8 +59,10 @@ async def send_events(
             **headers,
         }
     )
+    if call.node.freshness.is_stale():
+        response.headers[STALE] = "yes"
     try:
-        async with call.waiting():
+        async with call.waiting(for_state=for_state):
             await send_parts(call, response, _with_failure(events))
     except Stopping:
         if not response.prepared:
@@ -59,7 +70,9 @@ async def send_events(
     except RequestError as error:
         if not response.prepared:
             raise
-        await send_part(call, response, event("failed", problem_of(error)))
+        # A client that allows stale data connects again, and the header of that response tells it.
+        if not (isinstance(error, NotCurrent) and allows_stale(call.request)):
+            await send_part(call, response, event("failed", problem_of(error)))
     await response.write_eof()
     return response
 

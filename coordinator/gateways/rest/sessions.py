@@ -178,8 +178,6 @@ async def show_session(call: HttpCall, query: WhichSession) -> SessionDetails:
 
 async def _time_left(call: HttpCall, id: int) -> float | None:
     """Asks the leader how long a session has left; None: there is no quick answer."""
-    if call.node.cut_off.is_set():
-        return None
     deadline = asyncio.get_running_loop().time() + LEADER_S
     try:
         (renewal,) = await call.node.keep_alive([id], deadline, [ONLY_LOOK])

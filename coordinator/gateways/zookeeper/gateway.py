@@ -17,7 +17,13 @@ def setup(host: Host) -> None:
     """Serves ZooKeeper's clients."""
     system, settings = host.acting_as(SYSTEM), host.settings.of(ZooKeeperSettings)
     service = Service(system.node, settings, host.logins)
-    host.tcp("zookeeper_address", partial(Connection, service), limit="zookeeper_connections_max")
+    host.tcp(
+        "zookeeper_address",
+        partial(Connection, service),
+        limit="zookeeper_connections_max",
+        # For four-letter words and read-only clients. No other client gets a session from a stale member.
+        last_state=True,
+    )
     host.task("ZooKeeper: renew sessions", service.sessions.renew)
     host.task("ZooKeeper: send events", service.watches.run)
     host.task("ZooKeeper: check connections", service.check_regularly)

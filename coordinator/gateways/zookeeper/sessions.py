@@ -60,7 +60,9 @@ class Sessions:
     async def greet(self, client: Client, request: Connect) -> bytes:
         """Gives a client its session, and returns the reply. Raises Expired and RequestError."""
         timeout_ms = min(max(request.timeout_ms, self.timeout_ms_min), self.timeout_ms_max)
-        client.read_only = bool(request.read_only) and self._node.consensus_status.leader is None
+        client.read_only = bool(request.read_only and self._node.freshness.problem)
+        if not client.read_only:
+            self._node.freshness.require()
         client.resumes = request.session != 0
         deadline = self._loop.time() + ATTEMPT_S
         if client.resumes:
@@ -200,7 +202,7 @@ class Sessions:
     def objection(self, client: Client, now: float) -> str:
         """Returns why a client must be disconnected because of its session; empty: it may stay."""
         if client.read_only:
-            return "" if self._node.consensus_status.leader is None else "majority_is_back"
+            return "" if self._node.freshness.problem else "majority_is_back"
         if client.writer is not None and self._node.state.session(client.session) is None:
             return "session_ended"
         # The client must learn that its session is in danger before the leader can end it.

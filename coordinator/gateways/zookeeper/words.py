@@ -34,7 +34,7 @@ def answer(service: Service, word: str, caller: Caller) -> str:
         return ""
     if word not in _WORDS or (word == "cons" and not root):
         return f"{word} is not executed because it is not in the whitelist.\n"
-    if word in ("srvr", "stat", "mntr") and service.node.consensus_status.leader is None:
+    if word in ("srvr", "stat", "mntr") and service.node.freshness.problem:
         return NOT_SERVING
     return _stat(service, listed=root) if word == "stat" else _WORDS[word](service)
 
@@ -158,7 +158,7 @@ def _wchs(service: Service) -> str:
 
 _WORDS: dict[str, Callable[[Service], str]] = {
     "ruok": lambda service: "imok",
-    "isro": lambda service: "ro" if service.node.consensus_status.leader is None else "rw",
+    "isro": lambda service: "ro" if service.node.freshness.problem else "rw",
     "srvr": _srvr,
     "stat": _stat,
     "cons": _cons,

@@ -18,6 +18,7 @@ from click.testing import CliRunner, Result
 from structlog.testing import capture_logs
 
 from coordinator.api import cluster as cluster_api
+from coordinator.consensus.interface import Condition
 from coordinator.features.doctor import addresses, gateway
 from coordinator.metrics.measures import BackupStatus, CertificateStatus
 from coordinator.node.messages import ProgressQuestion, decode_message, encode_message
@@ -129,7 +130,7 @@ def patient(monkeypatch: pytest.MonkeyPatch) -> Iterator[Patient]:
 
 def test_a_healthy_cluster(patient: Patient) -> None:
     patient.finds(0)
-    assert patient.run("doctor").stdout == "OK: 13 of 13 checks passed\n"
+    assert patient.run("doctor").stdout == "OK: 14 of 14 checks passed\n"
     header, first, *others = map(str.split, patient.run("status", "--digest").stdout.splitlines())
     released = "NAME ENDPOINT ROLE TERM REVISION APPLIED KEYS SESSIONS DIGEST"
     assert " ".join(header) == f"{released} VERSION FORMAT" and len(others) == 2
@@ -157,7 +158,7 @@ def test_dead_members_and_a_lost_majority(patient: Patient) -> None:
     assert shown["majority"] is False
     assert shown["members"][1].keys() == {"endpoint", "name", "error"}
     first_line = patient.run("doctor", code=2).stdout.splitlines()[0]
-    assert first_line == "CRITICAL: 11 of 13 checks passed; see majority, members"
+    assert first_line == "CRITICAL: 12 of 14 checks passed; see majority, members"
 
 
 def test_a_member_whose_address_is_not_known_has_a_row(patient: Patient) -> None:
@@ -253,11 +254,27 @@ def test_disk_space(patient: Patient) -> None:
     assert "b has only 500.0 MiB left" in patient.finds(1, "warning disk-space b")
     patient.bus.disk_free_bytes[2] = 1 << 20
     patient.do(patient.b._space.look)
-    assert "refuses writes" in patient.finds(2, "critical disk-space b")
+    assert "has dropped out" in patient.finds(1, "warning troubles b")
+    patient.bus.disk_free_bytes[3] = 1 << 20
+    patient.do(patient.c._space.look)
+    assert "refuses writes" in patient.finds(2, "critical disk-space b", "critical disk-space c")
     last = patient.run("status").stdout.splitlines()[-1]
-    assert last == "ALARM of a, b, c: the disk of b has 1048576 bytes left: free some there"
-    (alarm,) = patient.json("status")["members"][0]["alarms"]
-    assert (alarm["kind"], alarm["member_id"]) == ("disk", "2")
+    assert last == "ALARM of a, b, c: the disk of c has 1048576 bytes left: free some there"
+    alarms = patient.json("status")["members"][0]["alarms"]
+    assert [(each["kind"], each["member_id"]) for each in alarms] == [("disk", "2"), ("disk", "3")]
+
+
+def test_a_member_whose_disk_hangs(patient: Patient) -> None:
+    hanging = Condition(30.0, behind=True, sync_running_s=31.0, overtaken=True)
+    patient.bus.members[1].sick = hanging
+    patient.do(patient.b.freshness.update)
+    found = patient.finds(1, "warning troubles b")
+    assert "The disk of b hangs" in found and "30 s old" in found and "returns by itself" in found
+    assert "WARNING: The disk of b hangs" in patient.run("status").stdout
+    member = patient.json("status")["members"][1]
+    assert (member["trouble"], member["staleness_s"]) == ("disk-hangs", 30)
+    patient.bus.members[2].sick = hanging
+    patient.finds(2, "critical troubles b", "critical troubles c")
 
 
 def test_the_quota_of_the_state(patient: Patient) -> None:

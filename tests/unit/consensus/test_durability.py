@@ -6,6 +6,7 @@ import asyncio
 import contextlib
 import math
 import threading
+import time
 from collections.abc import AsyncIterator, Sequence
 from itertools import chain
 from pathlib import Path
@@ -45,6 +46,7 @@ class Bench:
             self.send,
             self.durations,
             DiskPace(proof),
+            now=time.monotonic,
             synced=self.synced.set,
             failed=self.failures.append,
         )

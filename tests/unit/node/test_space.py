@@ -156,46 +156,69 @@ async def test_the_leader_refuses_writes_that_a_lagging_member_forwarded(bus: Bu
     await proposing
 
 
-async def test_a_full_disk_of_the_leader_refuses_writes_on_all_members(bus: Bus) -> None:
-    lost = True
-    bus.tap = lambda o, m, payload: not (lost and isinstance(decode_message(payload), DiskReport))
-    bus.disk_free_bytes[1] = MINIMUM - 1
-    await bus.nodes[0]._space.look()
-    assert "the disk of a has 999 bytes left" in await refused(bus, 1)
-    assert not alarms(bus, 2)  # it got no report, but forwards to the leader
-    assert "the disk of a" in await refused(bus, 2)
-    lost = False
-    await bus.nodes[0]._space.look()
+async def set_free(bus: Bus, member: int, free_bytes: int) -> None:
+    bus.disk_free_bytes[member] = free_bytes
+    await bus.nodes[member - 1]._space.look()
     await bus.settle()
-    assert alarms(bus, 2) == alarms(bus, 3) == [(AlarmKind.DISK, 1)]
-    assert bus.nodes[0].disk_free_bytes == 999
-    for command in FREEING:
-        await bus.nodes[1].propose(command, soon())
 
 
-async def test_a_full_disk_of_a_follower_refuses_writes_until_it_has_space(bus: Bus) -> None:
-    bus.disk_free_bytes[3] = MINIMUM - 1
-    await bus.nodes[2]._space.look()
-    await bus.settle()
-    for node in (1, 2, 3):
-        assert "the disk of c" in await refused(bus, node)
-    bus.disk_free_bytes[3] = MINIMUM + 1  # just above the minimum, which is not enough
-    await bus.nodes[2]._space.look()
-    await bus.settle()
-    await refused(bus, 1)
-    bus.disk_free_bytes[3] = 2 * MINIMUM
-    await bus.nodes[2]._space.look()
-    await bus.settle()
-    for node in (1, 2, 3):
+def dropped_out(bus: Bus) -> list[int]:
+    return [member.peer.id for member in bus.members if member.dropped_out]
+
+
+async def test_a_member_with_a_full_disk_drops_out_until_it_has_space(bus: Bus) -> None:
+    await set_free(bus, 3, MINIMUM - 1)
+    assert dropped_out(bus) == [3] and bus.nodes[2].trouble == "disk-low"
+    for node in (1, 2):
         await bus.nodes[node - 1].propose(put(f"/{node}"), soon())
+        assert not alarms(bus, node)
+    with pytest.raises(RequestError, match="use another one"):
+        await bus.nodes[2].propose(FREEING[0], soon())
+    await set_free(bus, 3, MINIMUM + 1)  # just above the minimum, which is not enough
+    assert dropped_out(bus) == [3]
+    await set_free(bus, 3, 2 * MINIMUM)
+    assert not dropped_out(bus)
+    await bus.nodes[2].propose(put("/3"), soon())
+
+
+async def test_without_a_majority_that_has_space_all_take_part_and_refuse_writes(bus: Bus) -> None:
+    await set_free(bus, 1, MINIMUM - 1)
+    await set_free(bus, 3, MINIMUM - 1)
+    assert not dropped_out(bus) and bus.nodes[0].disk_free_bytes == 999
+    for node in (1, 2, 3):
+        assert "the disk of a has 999 bytes left" in await refused(bus, node)
+        assert alarms(bus, node) == [(AlarmKind.DISK, 1), (AlarmKind.DISK, 3)]
+    for command in FREEING:
+        await bus.nodes[2].propose(command, soon())
+    await set_free(bus, 1, 2 * MINIMUM)
+    assert dropped_out(bus) == [3]
+    await bus.nodes[1].propose(put("/a"), soon())
+
+
+async def test_a_member_that_dropped_out_returns_when_another_one_fails(bus: Bus) -> None:
+    await set_free(bus, 3, MINIMUM - 1)
+    for member in (1, 3):
+        bus.cut |= {(member, 2), (2, member)}
+        bus.nodes[member - 1].peer_changed(2, False)
+    assert not dropped_out(bus)
+    assert "the disk of c" in await refused(bus, 1)
+    await bus.nodes[2].propose(FREEING[0], soon())
+
+
+async def test_the_leader_refuses_writes_of_a_member_that_got_no_report(bus: Bus) -> None:
+    bus.tap = lambda o, to, sent: not (to == 2 and isinstance(decode_message(sent), DiskReport))
+    await set_free(bus, 1, MINIMUM - 1)
+    await set_free(bus, 3, MINIMUM - 1)
+    assert not alarms(bus, 2)
+    assert "the disk of a" in await refused(bus, 2)
 
 
 async def test_the_disk_alarm_of_a_dead_member_expires(
     bus: Bus, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    bus.nodes[0].message_received(3, encode_message(DiskReport(True, 5)))
-    bus.nodes[0].message_received(9, encode_message(DiskReport(True, 5)))  # not a member
-    assert alarms(bus, 1) == [(AlarmKind.DISK, 3)]
+    for member in (2, 3, 9):  # The last one is not a member.
+        bus.nodes[0].message_received(member, encode_message(DiskReport(True, 5)))
+    assert alarms(bus, 1) == [(AlarmKind.DISK, 2), (AlarmKind.DISK, 3)]
     loop = asyncio.get_running_loop()
     now = loop.time() + BELIEVED_S + 0.1
     monkeypatch.setattr(loop, "time", lambda: now)
@@ -214,10 +237,11 @@ async def test_a_restarted_member_clears_its_earlier_disk_alarm(
         return True
 
     bus.tap = tap
+    bus.nodes[1].message_received(1, encode_message(DiskReport(True, 5)))
     for node in bus.nodes[:2]:
         node.message_received(3, encode_message(DiskReport(True, 5)))
     await refused(bus, 2)
-    again = Space(bus.members[2], bus.nodes[2].state, 3, Limits(), lambda: 1 << 40)
+    again = Space(bus.members[2], bus.nodes[2].state, 3, Limits(), lambda: 1 << 40, lambda: None)
     await again.look()
     await bus.settle()
     assert not alarms(bus, 1) and not alarms(bus, 2) and reports == 2
@@ -233,7 +257,7 @@ async def test_a_restarted_member_clears_its_earlier_disk_alarm(
 async def test_free_disk_space_is_checked_every_second(bus: Bus) -> None:
     assert bus.nodes[0].disk_free_bytes == 1 << 40
     bus.disk_free_bytes[2] = 7
-    await until(lambda: alarms(bus, 1) == [(AlarmKind.DISK, 2)])
+    await until(lambda: dropped_out(bus) == [2])
     assert bus.nodes[1].disk_free_bytes == 7
 
 
@@ -243,7 +267,7 @@ async def test_writes_continue_if_free_disk_space_can_not_be_read() -> None:
     def fail() -> int:
         raise OSError("gone")
 
-    space = Space(bus.members[0], bus.nodes[0].state, 1, Limits(), fail)
+    space = Space(bus.members[0], bus.nodes[0].state, 1, Limits(), fail, lambda: None)
     await space.look()
     await space.look()
     assert space.disk_free_bytes is None and not space.refuses()
@@ -257,9 +281,8 @@ async def test_the_check_of_free_disk_space_can_be_disabled() -> None:
 
 
 async def test_a_refused_write_is_not_in_the_log(bus: Bus) -> None:
-    bus.disk_free_bytes[1] = 0
-    await bus.nodes[0]._space.look()
-    await bus.settle()
+    await set_free(bus, 1, 0)
+    await set_free(bus, 3, 0)
     length = len(bus.log)
     forwarded = 0
 

@@ -55,6 +55,9 @@ class Vitals(Struct, frozen=True, kw_only=True):
     certificates: tuple[Certificate, ...] = ()
     backups: Backups | None = None
     postponements: tuple[Postponement, ...] = ()
+    staleness_s: Seconds | None = None
+    trouble: str = ""
+    waiting_share: Annotated[float, Meta(ge=0, le=1e12)] = 0.0
 
     @property
     def complete(self) -> bool:

@@ -12,10 +12,11 @@ from typing import Annotated, Literal
 from msgspec import Meta, Struct
 
 from coordinator_client._shared.diagnosis.facts import Examination, ExaminedMember, Vitals
+from coordinator_client._shared.diagnosis.troubles import SYNC_S_MAX, TROUBLES
 
 LAG_ENTRIES_MAX = 1_000
+STALENESS_S_SHOWN = 2.0
 CLOCK_OFFSET_S_MAX = 1.0
-SYNC_S_MAX = 0.1
 DISK_FREE_BYTES_MIN = 10**9
 FULL_SHARE = 0.9
 """Of a quota."""
@@ -141,9 +142,22 @@ def _members(case: _Case) -> _Found:
             )
 
 
+def _troubles(case: _Case) -> _Found:
+    voters = [each.vitals for each in case.cluster.members if each.voter]
+    working = sum(vitals is not None and vitals.trouble != "disk-hangs" for vitals in voters)
+    for each, vitals in case.running:
+        # Without any leader, all members are cut off, and `_majority` says why.
+        if vitals.trouble in TROUBLES and (case.cluster.leader or vitals.trouble != "cut-off"):
+            problem, advice = (text.format(name=each.name) for text in TROUBLES[vitals.trouble])
+            if (vitals.staleness_s or 0) >= STALENESS_S_SHOWN:
+                problem += f" Its state is {_duration(vitals.staleness_s or 0)} old."
+            stops_writes = vitals.trouble == "disk-hangs" and 2 * working <= len(voters)
+            yield "critical" if stops_writes else "warning", each.name, problem, advice
+
+
 def _lag(case: _Case) -> _Found:
-    for each, _ in case.running:
-        if each.lag > LAG_ENTRIES_MAX:
+    for each, vitals in case.running:
+        if each.lag > LAG_ENTRIES_MAX and not vitals.trouble:
             yield (
                 "warning",
                 each.name,
@@ -207,13 +221,13 @@ def _clocks(case: _Case) -> _Found:
 
 def _disk_latency(case: _Case) -> _Found:
     for each, vitals in case.running:
-        if vitals.sync_s > SYNC_S_MAX:
+        if vitals.sync_s > SYNC_S_MAX and vitals.trouble not in ("disk-hangs", "disk-slow"):
             yield (
                 "warning",
                 each.name,
                 f"The disk of {each.name} is slow: a tenth of its latest syncs took {vitals.sync_s * 1000:,.0f} ms or "
                 "more.",
-                "Move its `data_dir` to an SSD that no other busy program writes to.",
+                TROUBLES["disk-slow"][1],
             )
 
 
@@ -223,18 +237,23 @@ def _disk_space(case: _Case) -> _Found:
         yield (
             "critical",
             name,
-            f"The disk of {name} is nearly full, so the cluster refuses writes that add data.",
-            f"Free space there or enlarge the disk. If that takes too long, run `coordctl member remove {name}`.",
+            f"The disk of {name} is nearly full and no majority has room, so the cluster refuses writes that add data.",
+            "Free space there or enlarge the disk, or start a member that is down.",
         )
     for each, vitals in case.running:
         free = vitals.disk_free_bytes
         wanted = max(DISK_FREE_BYTES_MIN, 2 * vitals.disk_free_bytes_min)
-        if free is not None and free < wanted and each.name not in full:
+        if (
+            free is not None
+            and free < wanted
+            and each.name not in full
+            and vitals.trouble != "disk-low"
+        ):
             yield (
                 "warning",
                 each.name,
                 f"The disk of {each.name} has only {_size(free)} left.",
-                "Free space there or enlarge the disk: below `disk_free_bytes_min`, the cluster refuses writes.",
+                "Free space there or enlarge the disk: below `disk_free_bytes_min`, the member drops out.",
             )
 
 
@@ -411,6 +430,7 @@ def _expiry(case: _Case) -> _Found:
 CHECKS: Mapping[str, Callable[[_Case], _Found]] = {
     "majority": _majority,
     "members": _members,
+    "troubles": _troubles,
     "lag": _lag,
     "versions": _versions,
     "clocks": _clocks,

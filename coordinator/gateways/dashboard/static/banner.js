@@ -16,7 +16,9 @@ function someOf(members, count) {
 
 /** @param {Connection} connection */
 export function banner(connection) {
-  if (connection.state === "stale") return withoutMajority(connection);
+  if (connection.state === "stale") {
+    return connection.cluster.leader ? behind(connection) : withoutMajority(connection);
+  }
   if (connection.state !== "lost") {
     const { interruption } = connection;
     return interruption && h("p", null, h("b", null, "Changes don't arrive: "), interruption);
@@ -28,6 +30,30 @@ export function banner(connection) {
     age(connection),
     " This page continues by itself when the node is back.",
     connection.reachable.length > 0 && [" Continue now on ", links(connection.reachable), "."],
+  );
+}
+
+const CAUSES = {
+  "disk-hangs": "Its disk hangs.",
+  "disk-low": "Its disk is nearly full.",
+  "disk-slow": "Its disk is slow.",
+  starved: "It gets too little processor time.",
+};
+
+/** @param {Connection} connection */
+function behind(connection) {
+  const { node, cluster, reachable } = connection;
+  const cause = CAUSES[cluster.node.trouble] ?? "It is catching up.";
+  return h(
+    "div",
+    { class: "outage" },
+    h("p", null, h("b", null, `${node} is behind the others. `), `${cause} `, age(connection)),
+    h(
+      "p",
+      null,
+      "Changes are impossible here until it returns by itself.",
+      reachable.length > 0 && [" Continue now on ", links(reachable), "."],
+    ),
   );
 }
 

@@ -12,7 +12,7 @@ from typing import Any, Protocol, cast
 
 import structlog
 
-from coordinator.errors import RequestError, Status
+from coordinator.errors import ENDED_BY_SERVER, RequestError, Status
 from coordinator.net.grpc.common import INTERNAL_MESSAGE, only_request_error
 from coordinator.net.grpc.front.http1_bridge import Exchange
 from coordinator.net.grpc.front.liveness import LivenessMonitor, Verdict
@@ -29,7 +29,7 @@ from coordinator.net.grpc.front.responses import (
 )
 from coordinator.net.grpc.front.server_state import ServerState
 from coordinator.net.protobuf import parts_of
-from coordinator.net.rpc import ENDED_BY_SERVER, LargeReply, Message, stopping
+from coordinator.net.rpc import LargeReply, Message, stopping
 from coordinator.settings.core import MIB
 from coordinator_client._shared.http2.errors import ErrorCode
 from coordinator_client._shared.http2.events import (

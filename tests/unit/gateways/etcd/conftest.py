@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import sys
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Sequence
 from typing import Any
 
 import grpc
@@ -14,6 +14,7 @@ from coordinator.access.logins import Logins
 from coordinator.access.user_node import UserNode
 from coordinator.gateways.etcd.gateway import EtcdGateway
 from coordinator.gateways.etcd.pb import kv_pb2, watch_pb2
+from coordinator.net.rpc import Service
 from coordinator.settings.core import Limits
 from tests.bus import Bus
 from tests.hosts import grpc_server
@@ -33,12 +34,12 @@ SMALL = Limits(
 class Etcd:
     """One member with its gRPC server, as used by a client of etcd."""
 
-    def __init__(self, bus: Bus, limits: Limits) -> None:
+    def __init__(self, bus: Bus, limits: Limits, services: Sequence[Service] = ()) -> None:
         self.bus = bus
         self.node = bus.nodes[1]
         logins = Logins(self.node, limits, self.node.timing)
         self.gateway = EtcdGateway(self.node, logins)
-        self.services = self.gateway.services(UserNode(self.node, ""))
+        self.services = services or self.gateway.services(UserNode(self.node, ""))
         self.server = grpc_server(self.services, limits)
         self.address = f"127.0.0.1:{self.server.bind('127.0.0.1:0')}"
         self.channel = grpc.aio.insecure_channel(

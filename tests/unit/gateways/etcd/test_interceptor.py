@@ -3,17 +3,22 @@
 from __future__ import annotations
 
 import asyncio
+from collections.abc import AsyncIterator
 from typing import Any
 
 import grpc
 import pytest
 
-from coordinator.gateways.etcd.pb import kv_pb2
-from coordinator.settings.core import Timing
+from coordinator.gateways.etcd.pb import concurrency_pb2, kv_pb2, lease_pb2
+from coordinator.settings.core import Limits, Timing
+from tests.bus import Bus
+from tests.hosting import Hosted, listed
 from tests.unit.gateways.etcd.conftest import Etcd, Watch
+from tests.waiting import until
 
 WANTS: dict[str, Any] = {"metadata": (("hasleader", "true"),)}
 NO_LEADER = "etcdserver: no leader"
+TIMED_OUT = "etcdserver: request timed out"
 
 
 async def ended(watch: Watch) -> tuple[grpc.StatusCode, str]:
@@ -31,20 +36,59 @@ async def test_a_call_that_requires_a_leader_fails_without_one(etcd: Etcd) -> No
     assert await etcd.refused(call) == ("UNAVAILABLE", NO_LEADER)
     plain = await etcd.call("etcdserverpb.KV/Range", request, kv_pb2.RangeResponse)
     assert plain.count == 0
-    assert await ended(Watch(etcd, **WANTS)) == (grpc.StatusCode.UNAVAILABLE, NO_LEADER)
 
 
-async def test_a_stream_that_requires_a_leader_ends_after_its_loss(etcd: Etcd) -> None:
-    etcd.node.timing = Timing(election_timeout_ms_min=10, election_timeout_ms_max=20)
-    wanting, plain = Watch(etcd, **WANTS), Watch(etcd)
+@pytest.fixture
+async def hosted() -> AsyncIterator[Etcd]:
+    """Serves the services as the host does, which ends streams."""
+    async with Bus() as bus, Hosted(bus.nodes[1], *listed("etcd")) as hosted:
+        etcd = Etcd(bus, Limits(), hosted.host.services)
+        await etcd.server.start()
+        yield etcd
+        await etcd.channel.close()
+        await etcd.server.stop(0)
+
+
+async def test_streams_outlast_an_election(hosted: Etcd) -> None:
+    watches = Watch(hosted, **WANTS), Watch(hosted)
+    for watch in watches:
+        await watch.create(b"a")
+        await watch.next()
+    hosted.bus.elect(None)
+    hosted.bus.elect(3)
+    await hosted.put(b"a")
+    for watch in watches:
+        assert (await watch.next()).events[0].kv.key == b"a"
+
+
+@pytest.mark.parametrize(("behind", "wanting_error"), [(False, NO_LEADER), (True, TIMED_OUT)])
+async def test_streams_end_on_a_stale_member(
+    hosted: Etcd, behind: bool, wanting_error: str
+) -> None:
+    """Only after "no leader" do clients give up instead of using another endpoint."""
+    wanting, plain = Watch(hosted, **WANTS), Watch(hosted)
     for watch in (wanting, plain):
         await watch.create(b"a")
         await watch.next()
-    etcd.bus.elect(None)
-    assert await ended(wanting) == (grpc.StatusCode.UNAVAILABLE, NO_LEADER)
-    etcd.bus.elect(1)
-    await etcd.put(b"a")
-    assert (await plain.next()).events[0].kv.key == b"a"
+    hosted.bus.make_stale(2, behind=behind)
+    for watch in (wanting, Watch(hosted, **WANTS)):
+        assert await ended(watch) == (grpc.StatusCode.UNAVAILABLE, wanting_error)
+    for watch in (plain, Watch(hosted)):
+        assert await ended(watch) == (grpc.StatusCode.UNAVAILABLE, TIMED_OUT)
+
+
+async def test_the_wait_for_a_lock_ends_on_a_stale_member(hosted: Etcd) -> None:
+    async def lock(lease: int) -> None:
+        await hosted.ask(
+            "etcdserverpb.Lease/LeaseGrant", lease_pb2.LeaseGrantRequest(ID=lease, TTL=60)
+        )
+        await hosted.ask("v3lockpb.Lock/Lock", concurrency_pb2.LockRequest(name=b"l", lease=lease))
+
+    await lock(1)
+    waiting = asyncio.create_task(lock(2))
+    await until(lambda: hosted.node.state.key_count == 2)
+    hosted.bus.make_stale(2, behind=True)
+    assert await hosted.refused(waiting) == ("UNAVAILABLE", TIMED_OUT)
 
 
 async def test_errors_of_the_node_are_translated(etcd: Etcd) -> None:

@@ -13,7 +13,7 @@ const ANSWER_MS = 1500;
 /**
  * @typedef {{name: string, address: string, role: string, connected: boolean}} Member
  * @typedef {object} Connection
- * @property {"connecting" | "live" | "stale" | "lost"} state `stale`: the node responds, but has no majority
+ * @property {"connecting" | "live" | "stale" | "lost"} state `stale`: the node responds, but is not current
  * @property {Date | null} since when what the page shows was last known to be current; null: before the node started
  * @property {string} node its name
  * @property {any} cluster what it last said about the cluster; null: nothing yet
@@ -119,11 +119,12 @@ class ConnectionState extends Observable {
     }, PATIENCE_MS);
   }
 
-  /** Finds out which other members this browser can reach; of a node that responds, only those that it misses. */
+  /** Finds out which other members this browser can reach; of a node without a leader, only those that it misses. */
   async #search() {
     const { state, node, cluster } = this.value;
+    const all = state === "lost" || cluster?.leader;
     const others = (cluster?.members ?? []).filter(
-      (each) => each.name !== node && each.address && (state === "lost" || !each.connected),
+      (each) => each.name !== node && each.address && (all || !each.connected),
     );
     const answers = await Promise.all(others.map(({ address }) => isReachable(address)));
     if (this.value.state !== state) return;
@@ -155,6 +156,6 @@ export const connection = new ConnectionState();
 /** Returns why nothing can be changed at the moment; empty: it can. */
 export const hindrance = () =>
   ({
-    stale: "Nothing can be changed without a majority.",
+    stale: "Nothing can be changed while the node is outdated.",
     lost: "Nothing can be changed while the node doesn't respond.",
   })[connection.value.state] ?? "";

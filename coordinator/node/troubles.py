@@ -1,0 +1,157 @@
+"""Names what is wrong with this member, for its log, metrics and `coordctl doctor`."""
+
+from __future__ import annotations
+
+import asyncio
+from collections import deque
+from collections.abc import Callable
+
+import structlog
+
+from coordinator.consensus.interface import Consensus, Role
+from coordinator.metrics.measures import Measures
+from coordinator.node.freshness import Freshness
+from coordinator.node.progress import ProgressReports
+from coordinator_client._shared.diagnosis.troubles import SYNC_S_MAX, TROUBLES, Trouble
+
+PERIOD_S = 1.0
+HANG_S = 2.0
+"""A disk hangs if a sync has lasted for so long."""
+SLOW_SYNCS = 3
+"""It is slow if so many syncs in a row were."""
+
+WINDOW_S = 3.0
+WAITS_MIN = 3
+WAITING_SHARE = 0.4
+RUNNING_SHARE = 0.2
+"""A process is starved if it waited for a processor several times within the window, for more than the first share of
+it, and ran for less than the second one. A process that is merely busy runs more, and would be as busy elsewhere."""
+FITTER_FACTOR = 5
+"""A starved leader gives way to members that wait less by this factor."""
+
+log = structlog.get_logger()
+
+
+class Starvation:
+    """Measures how long this process waits for a processor: the delays of a timer that its work can't explain."""
+
+    def __init__(self, processor_s: Callable[[], float] | None) -> None:
+        """`processor_s` returns the processor time of this process; None: nothing is measured."""
+        self._processor_s = processor_s
+        self._ticks: deque[tuple[float, float, float]] = deque()
+        """Time, processor time, and the wait before."""
+
+    def tick(self, now: float, delay_s: float) -> None:
+        """Called by a regular timer, with its delay."""
+        if self._processor_s is None:
+            return
+        ticks, used_s = self._ticks, self._processor_s()
+        ticks.append((now, used_s, max(delay_s - (used_s - ticks[-1][1]), 0.0) if ticks else 0.0))
+        while len(ticks) > WAITS_MIN + 1 and ticks[1][0] < now - WINDOW_S:
+            ticks.popleft()
+
+    @property
+    def waiting_share(self) -> float:
+        """The share of the last seconds in which it waited. One pause is no starvation, so the longest is left out."""
+        ticks = self._ticks
+        if len(ticks) <= WAITS_MIN or (span_s := ticks[-1][0] - ticks[0][0]) < WINDOW_S:
+            return 0.0
+        waits = [wait_s for _, _, wait_s in ticks][1:]
+        return (sum(waits) - max(waits)) / (span_s - max(waits))
+
+    @property
+    def starved(self) -> bool:
+        if self.waiting_share <= WAITING_SHARE:
+            return False
+        (began, used_before_s, _), (now, used_s, _) = self._ticks[0], self._ticks[-1]
+        return used_s - used_before_s < RUNNING_SHARE * (now - began)
+
+
+class Troubles:
+    """The trouble of this member."""
+
+    def __init__(
+        self,
+        consensus: Consensus,
+        member_id: int,
+        freshness: Freshness,
+        starvation: Starvation,
+        progress: ProgressReports,
+        measures: Measures,
+    ) -> None:
+        self._consensus = consensus
+        self._member_id = member_id
+        self._freshness = freshness
+        self._starvation = starvation
+        self._progress = progress
+        self._syncs = measures.journal_sync
+        self._logged: Trouble | None = None
+        self._checked_at = 0.0
+        self._asking: asyncio.Task[None] | None = None
+
+    @property
+    def current(self) -> Trouble | None:
+        """A cause takes precedence over its effects."""
+        condition, stale = self._consensus.condition, self._freshness.is_stale()
+        if condition.sync_running_s > HANG_S:
+            return "disk-hangs"
+        if condition.dropped_out:
+            return "disk-low"
+        if self._starvation.starved:
+            return "starved"
+        if stale and self._consensus.status.leader is None:
+            return "cut-off"
+        if self._syncs.shortest_of_latest_s(SLOW_SYNCS) > SYNC_S_MAX:
+            return "disk-slow"
+        return "behind" if stale else None
+
+    def check(self, now: float) -> None:
+        """Must be called regularly."""
+        if now - self._checked_at < PERIOD_S / 2:
+            return
+        self._checked_at = now
+        trouble, status = self.current, self._consensus.status
+        if trouble != self._logged:
+            self._log(trouble)
+        if self._asking is None or self._asking.done():
+            if trouble == "starved" and status.role is Role.LEADER:
+                self._asking = asyncio.create_task(self._give_way())
+            elif self._freshness.stale.is_set() and status.leader is None:
+                self._asking = asyncio.create_task(self._look_for_progress())
+
+    def stop(self) -> None:
+        """Idempotent."""
+        if self._asking is not None:
+            self._asking.cancel()
+
+    def _log(self, trouble: Trouble | None) -> None:
+        members = self._consensus.members
+        name = next((each.name for each in members if each.id == self._member_id), "this member")
+        if trouble is None:
+            log.info("this member is well again", member=name, before=self._logged)
+        else:
+            problem, advice = (text.format(name=name) for text in TROUBLES[trouble])
+            log.warning(problem, member=name, trouble=trouble, advice=advice)
+        self._logged = trouble
+
+    async def _give_way(self) -> None:
+        others = [p.id for p in self._consensus.members if p.voter and p.id != self._member_id]
+        replies = await asyncio.gather(
+            *(self._progress.ask_for_vitals(member, WINDOW_S) for member in others)
+        )
+        share_max = self._starvation.waiting_share / FITTER_FACTOR
+        fitter = [
+            member
+            for member, reply in zip(others, replies, strict=True)
+            if reply is not None
+            and (vitals := reply.vitals) is not None
+            and not vitals.trouble
+            and vitals.waiting_share < share_max
+        ]
+        # Otherwise the writes of the next leader would wait for a slow member, too.
+        if 2 * len(fitter) > len(others) + 1:
+            self._consensus.give_way("it gets too little processor time", fitter)
+
+    async def _look_for_progress(self) -> None:
+        """A member that has lost only its leader can learn from the others that they go on."""
+        self._freshness.others_applied(max((await self._progress.ask(PERIOD_S)).values()))
