@@ -6,15 +6,16 @@ import asyncio
 import os
 import secrets
 import signal
-from collections.abc import AsyncIterator, Callable, Mapping, Sequence
-from contextlib import asynccontextmanager
+import sys
+from collections.abc import AsyncIterator, Callable, Iterator, Mapping, Sequence
+from contextlib import asynccontextmanager, contextmanager
 from pathlib import Path
 from typing import Self
 
 from coordinator.tools.localcluster import launch
 from coordinator.tools.localcluster.layout import plan_next_node, plan_nodes
 from coordinator_client import aio
-from tests.faults import releases
+from tests.faults import releases, sick_node
 from tests.faults.links import Links
 from tests.ports import find_base_port
 
@@ -25,6 +26,8 @@ POLL_S = 0.05
 JOINING_MAX = 2
 STATUS_TIMEOUT_S = 1.0
 DIGEST_TIMEOUT_S = 10.0
+STARVED_S = (0.25, 0.03)
+"""How long a starved node waits, and how long it then runs."""
 
 
 class FleetError(Exception):
@@ -102,6 +105,29 @@ class Fleet:
         """While this file exists, fsync fails for the node (see `disks`)."""
         return self.folder / f"fsync-fails-{number}"
 
+    def _disk_trouble(self, number: int) -> Path:
+        return self.folder / f"disk-trouble-{number}"
+
+    @contextmanager
+    def sick_disk(self, number: int, trouble: str) -> Iterator[None]:
+        """Gives the disk of a node a trouble of `sick_node` for the block."""
+        self._disk_trouble(number).write_text(trouble)
+        try:
+            yield
+        finally:
+            self._disk_trouble(number).unlink(missing_ok=True)
+
+    async def starve(self, number: int) -> None:
+        """Lets a node run for only a small share of the time, as a low CPU limit does, until this is cancelled."""
+        try:
+            while True:
+                self.pause(number)
+                await asyncio.sleep(STARVED_S[0])
+                self.resume(number)
+                await asyncio.sleep(STARVED_S[1])
+        finally:
+            self.resume(number)
+
     def plan_next(self) -> int:
         """Returns the number of a new node, which joins when it starts. It must have been added as a member."""
         self.nodes.append(plan_next_node(self.folder, self.nodes))
@@ -123,13 +149,14 @@ class Fleet:
     async def _spawn(self, number: int) -> None:
         environment = dict(os.environ) | self._environment
         environment["FAULT_FSYNC_TRIGGER"] = str(self.trigger(number))
+        environment["FAULT_DISK_TROUBLE"] = str(self._disk_trouble(number))
         if number in self.sources:
             environment |= releases.environment(self.sources[number])
         self._started_s[number] = asyncio.get_running_loop().time()
         with self.log_path(number).open("ab") as log:
             self._running[number] = await asyncio.create_subprocess_exec(
-                *launch.server_command(),
-                *self._arguments(number),
+                *(sys.executable, "-P", sick_node.__file__),
+                *self.arguments(number),
                 stdin=asyncio.subprocess.DEVNULL,
                 stdout=log,
                 stderr=log,
@@ -137,7 +164,7 @@ class Fleet:
                 start_new_session=True,
             )
 
-    def _arguments(self, number: int) -> list[str]:
+    def arguments(self, number: int) -> list[str]:
         """Returns the arguments of a node: it listens at its own address, and connects to others through proxies."""
         node = self.nodes[number - 1]
         peers = {

@@ -46,6 +46,7 @@ def plan(commit: str) -> dict[str, list[Command]]:
             )
         ],
         "faults": [pytest("tests/faults/test_rounds.py::test_a_round")],
+        "sick": [pytest("tests/sick", "-k", "disk-hangs-leader")],
         "wheel": [make("try-install")],
         "grpcio": [
             pytest(

@@ -93,6 +93,7 @@ BY_FOLDER = (
         by_file=False,
     ),
     Part("faults", ("tests/faults",), slices=2, by_file=False),
+    Part("sick", ("tests/sick",), slices=8, by_file=False),
     Part("etcd", ("tests/etcd",), slices=4),
     Part("zookeeper", ("tests/zookeeper",), slices=4),
     Part("consul", ("tests/consul",), slices=4),
