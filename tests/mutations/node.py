@@ -536,7 +536,7 @@ UPKEEP = [
     of_node(
         "no-space-at-the-leader",
         "proposals",
-        "if no_space and grows_encoded(proposal.command):",
+        "if no_space and self._needs_space(proposal.command):",
         "if False:",
         "space",
     ),
