@@ -45,6 +45,8 @@ SUMMARY = {
     "events to 1,000 watchers": "Throughput to 1,000 watchers",
     "cores while 5,000 sessions are held": "Processor use with 5,000 sessions",
     **GAPS,
+    "leader's disk hangs": "Writes resume after the leader's disk hangs",
+    "leader's disk is slow": "Writes are fast again after the leader's disk slows down",
     "recovery of a node with 300,000 keys": "Restart of a node with 300,000 keys",
     "recovery of a node with 1,000,000 keys": "Restart of a node with 1,000,000 keys",
     "memory per node, 100,000 keys of 128 B": "Memory of a node with 100,000 keys",

@@ -8,6 +8,7 @@ import itertools
 import os
 import signal
 import time
+from collections.abc import AsyncIterator
 
 from benchmarks.comparison.clients import Client
 from benchmarks.comparison.report import Sample
@@ -28,8 +29,11 @@ KEY = "/outage"
 class Writer:
     """Writes one key every few milliseconds, and retries each write until it is acknowledged."""
 
-    def __init__(self, system: System, leader: int) -> None:
+    def __init__(self, system: System, leader: int, attempt_s: float) -> None:
         self.acknowledged_s: list[float] = []
+        self.latencies_s: list[float] = []
+        """Of each acknowledged write, from its first attempt."""
+        self._attempt_s = attempt_s
         self._system = system
         # A client that only knows one member starts with one that is not killed or paused.
         self._member = (leader + 1) % MEMBERS
@@ -40,14 +44,17 @@ class Writer:
         self._closing: set[asyncio.Task[None]] = set()
 
     async def run(self) -> None:
+        first_attempt = None
         while not self.over:
             began = time.monotonic()
+            first_attempt = first_attempt or began
             try:
                 if self._client is None:
                     await asyncio.wait_for(self._connect(), OPEN_TIMEOUT_S)
                 await self._write()
                 self.acknowledged_s.append(time.monotonic())
-                self.number += 1
+                self.latencies_s.append(self.acknowledged_s[-1] - first_attempt)
+                self.number, first_attempt = self.number + 1, None
             except Exception:
                 # Errors are expected during an outage, so retry the same write.
                 if not self._roams:
@@ -57,7 +64,7 @@ class Writer:
     async def _write(self) -> None:
         assert self._client is not None
         put = self._client.put(KEY, b"%012d" % self.number)
-        await (put if self._roams else asyncio.wait_for(put, ATTEMPT_S))
+        await (put if self._roams else asyncio.wait_for(put, self._attempt_s))
 
     async def _connect(self) -> None:
         if self._roams:
@@ -102,36 +109,45 @@ def longest_gap_s(times: list[float], from_s: float) -> float:
     )
 
 
+@contextlib.asynccontextmanager
+async def writing(system: System, leader: int, attempt_s: float) -> AsyncIterator[Writer]:
+    """Runs a writer; the block begins after its first write."""
+    client = await system.connect((leader + 1) % MEMBERS)
+    await client.prepare([KEY], b"")
+    await client.close()
+    writer = Writer(system, leader, attempt_s)
+    task = asyncio.create_task(writer.run())
+    try:
+        await writer.wait_acknowledged(time.monotonic())
+        yield writer
+    finally:
+        # A cancelled attempt may still end with an error, and the writer would then continue with the next one.
+        writer.over = True
+        task.cancel()
+        with contextlib.suppress(asyncio.CancelledError):
+            await task
+        await writer.close()
+
+
 async def measure_outage(system: System, sign: signal.Signals) -> Sample:
     """Sends SIGKILL or SIGSTOP to the leader during steady writes; the result is the gap of writes, in seconds."""
     leader = await system.find_leader()
     pid = system.processes[leader]
-    client = await system.connect((leader + 1) % MEMBERS)
-    await client.prepare([KEY], b"")
-    await client.close()
-    writer = Writer(system, leader)
-    writing = asyncio.create_task(writer.run())
-    try:
-        await writer.wait_acknowledged(time.monotonic())
+    async with writing(system, leader, ATTEMPT_S) as writer:
         await asyncio.sleep(STEADY_S)
         began = time.monotonic()
         os.kill(pid, sign)
-        # Writes in progress may still be acknowledged.
-        await asyncio.sleep(ATTEMPT_S)
-        await writer.wait_acknowledged(began + ATTEMPT_S)
-        if sign == signal.SIGSTOP:
-            await asyncio.sleep(max(0.0, began + PAUSE_S - time.monotonic()))
-        gap = longest_gap_s(writer.acknowledged_s, began)
-    finally:
-        # First, because closing the clients may need the paused member.
-        if sign == signal.SIGSTOP:
-            os.kill(pid, signal.SIGCONT)
-        # A cancelled attempt may still end with an error, and the writer would then continue with the next one.
-        writer.over = True
-        writing.cancel()
-        with contextlib.suppress(asyncio.CancelledError):
-            await writing
-        await writer.close()
+        try:
+            # Writes in progress may still be acknowledged.
+            await asyncio.sleep(ATTEMPT_S)
+            await writer.wait_acknowledged(began + ATTEMPT_S)
+            if sign == signal.SIGSTOP:
+                await asyncio.sleep(max(0.0, began + PAUSE_S - time.monotonic()))
+            gap = longest_gap_s(writer.acknowledged_s, began)
+        finally:
+            # First, because closing the clients may need the paused member.
+            if sign == signal.SIGSTOP:
+                os.kill(pid, signal.SIGCONT)
     if sign == signal.SIGKILL:
         await asyncio.to_thread(system.revive, leader)
     await _settle(system, leader)

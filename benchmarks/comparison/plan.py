@@ -14,7 +14,7 @@ from typing import Any
 
 import uvloop
 
-from benchmarks.comparison import lifecycle
+from benchmarks.comparison import lifecycle, sick_disk
 from benchmarks.comparison.bare_streams import BareWatched
 from benchmarks.comparison.fanout import FanOut
 from benchmarks.comparison.holding import Holding
@@ -187,6 +187,17 @@ async def run_outages(system: System, scale: Scale, rows: list[str]) -> Found:
     }
 
 
+DISK_HANGS = "leader's disk hangs"
+DISK_SLOW = "leader's disk is slow"
+SICK_DISKS = {DISK_HANGS: sick_disk.measure_hung_disk, DISK_SLOW: sick_disk.measure_slow_disk}
+
+
+async def run_sick_disk(servers: sick_disk.OnDelayedDisks, scale: Scale, rows: list[str]) -> Found:
+    (row,) = rows
+    fault_s = sick_disk.FAULT_QUICK_S if scale.quick else sick_disk.FAULT_S
+    return {(row, servers.name): [await SICK_DISKS[row](servers, fault_s)]}
+
+
 START = "start of three nodes to the first write"
 IDLE = "idle CPU of three nodes"
 MEMORY = "memory per node, {:,} keys of 128 B"
@@ -262,6 +273,8 @@ def groups(quick: bool, many_keys: int) -> list[Group]:
         Group(watching, run_watching),
         Group(sessions, run_sessions),
         Group(dict.fromkeys(OUTAGES, "s"), run_outages),
+        # A cluster for each, as a system may remember which member was sick.
+        *(Group({row: "s"}, run_sick_disk, sick_disk.ON_DELAYED_DISKS) for row in SICK_DISKS),
         Group(lifetime, run_lifecycle),
         Group(ZNODE_UNITS, run_znodes, OF_ZOOKEEPER),
         Group(CONSUL_UNITS, run_consul, OF_CONSUL),

@@ -80,6 +80,8 @@ TARGETS = {
     "memory per node, 100,000 keys of 128 B": Target({"etcd": 0.8}, at_most=True),
     "gap of writes, leader killed": at_most(0.3),
     "gap of writes, leader paused": at_most(1.0),
+    "leader's disk hangs": at_most(2.0),
+    "leader's disk is slow": at_most(5.0),
     "start of three nodes to the first write": at_most(2.0),
     "recovery of a node with 300,000 keys": Target({"etcd": 1.0, "zookeeper": 1.0}, at_most=True),
     "recovery of a node with 1,000,000 keys": Target({"etcd": 1.0}, limit=15.0, at_most=True),

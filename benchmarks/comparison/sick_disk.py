@@ -1,0 +1,102 @@
+"""Measures what happens to writes when the disk of the leader hangs or becomes slow."""
+
+from __future__ import annotations
+
+import asyncio
+import math
+import time
+from collections.abc import Callable, Sequence
+from functools import partial
+from pathlib import Path
+from statistics import median
+
+from benchmarks.comparison.outage import ATTEMPT_S, Writer, longest_gap_s, writing
+from benchmarks.comparison.report import Sample
+from benchmarks.comparison.sync_delay import SyncDelay
+from benchmarks.comparison.systems import SYSTEMS, System
+
+WARM_UP_S = 3.0
+USUAL_S = 2.0
+"""The usual latency is the median of this time before the fault."""
+FAULT_S, FAULT_QUICK_S = 30.0, 8.0
+"""How long the fault lasts. A system that has not recovered by then gets this as its result."""
+SLOW_SYNC_S = 0.3
+SLOW_ATTEMPT_S = 3.0
+"""Replaces `outage.ATTEMPT_S`, within which no write could succeed on the slow disk."""
+RECOVERED_RATIO = 3
+SLICE_S = 0.5
+RECOVERED_SLICES = 6
+
+
+class OnDelayedDisks:
+    """A system whose syncs can be delayed."""
+
+    def __init__(self, make: Callable[[Path], System], folder: Path) -> None:
+        self.syncs = SyncDelay()
+        self.system = self.syncs.start(partial(make, folder))
+        self.name = self.system.name
+
+    @property
+    def processes(self) -> list[int]:
+        return self.system.processes
+
+    def stop(self) -> None:
+        self.system.stop()
+        self.syncs.close()
+
+
+ON_DELAYED_DISKS = {name: partial(OnDelayedDisks, make) for name, make in SYSTEMS.items()}
+
+
+async def _write_through(
+    servers: OnDelayedDisks, delay_s: float, fault_s: float, attempt_s: float
+) -> tuple[Writer, float]:
+    """Delays the leader's syncs during steady writes; returns the writer, and when the fault began."""
+    system, syncs = servers.system, servers.syncs
+    async with writing(system, await system.find_leader(), attempt_s) as writer:
+        await asyncio.sleep(WARM_UP_S + USUAL_S)
+        pid = system.processes[await system.find_leader()]
+        began = time.monotonic()
+        syncs.set(pid, delay_s)
+        try:
+            await asyncio.sleep(fault_s)
+        finally:
+            syncs.set(pid, 0.0)
+    if not syncs.delayed:
+        raise RuntimeError("the leader made no sync that could be delayed")
+    return writer, began
+
+
+async def measure_hung_disk(servers: OnDelayedDisks, fault_s: float) -> Sample:
+    """The result is the longest gap of writes while no sync of the leader returns, in seconds."""
+    writer, began = await _write_through(servers, math.inf, fault_s, ATTEMPT_S)
+    ended = began + fault_s
+    times = [*(at for at in writer.acknowledged_s if at < ended), ended]
+    return Sample(min(longest_gap_s(times, began), fault_s))
+
+
+async def measure_slow_disk(servers: OnDelayedDisks, fault_s: float) -> Sample:
+    """The result is the time until writes are fast again, in seconds; the latencies are those during the fault."""
+    writer, began = await _write_through(servers, SLOW_SYNC_S, fault_s, SLOW_ATTEMPT_S)
+    writes = [
+        (at - began, latency_s)
+        for at, latency_s in zip(writer.acknowledged_s, writer.latencies_s, strict=True)
+    ]
+    during = sorted(1000 * latency_s for at, latency_s in writes if 0 <= at < fault_s)
+    p50_ms, p99_ms = (during[int(share * len(during))] if during else None for share in (0.5, 0.99))
+    return Sample(recovery_s(writes, fault_s), p50_ms, p99_ms)
+
+
+def recovery_s(writes: Sequence[tuple[float, float]], fault_s: float) -> float:
+    """Returns when the first of `RECOVERED_SLICES` slices in a row began whose median write was fast; else `fault_s`.
+
+    `writes`: when each was acknowledged, counted from the start of the fault, and its latency.
+    """
+    usual_s = median(latency_s for at, latency_s in writes if -USUAL_S <= at < 0)
+    fast = 0
+    for number in range(int(fault_s / SLICE_S)):
+        found = [latency_s for at, latency_s in writes if at // SLICE_S == number]
+        fast = fast + 1 if found and median(found) <= RECOVERED_RATIO * usual_s else 0
+        if fast == RECOVERED_SLICES:
+            return (number + 1 - fast) * SLICE_S
+    return fault_s
