@@ -92,10 +92,9 @@ class RecentHistogram(Histogram):
         super().observe(duration_s, times)
         self._latest.append(duration_s)
 
-    def shortest_of_latest_s(self, count: int) -> float:
-        """Returns the shortest of so many of the latest durations; 0 while there are fewer."""
-        latest = list(self._latest.copy())[-count:]
-        return min(latest) if len(latest) == count else 0.0
+    def latest_s(self, count: int) -> list[float]:
+        """Returns up to so many of the latest durations, the oldest first."""
+        return list(self._latest.copy())[-count:] if count else []
 
     @property
     def recent_p90_s(self) -> float:

@@ -30,6 +30,7 @@ from coordinator.node.barriers import Barriers
 from coordinator.node.channels.hub import ChannelHub
 from coordinator.node.channels.subscriber import Refuses, Subscriber
 from coordinator.node.compaction import LEAST_SHARE, Compaction
+from coordinator.node.disk_watch import DiskWatch
 from coordinator.node.examination import examine, vitals_of
 from coordinator.node.expiry import ExpiryPolicy, KeepNothing
 from coordinator.node.freshness import Freshness, NotCurrent
@@ -129,6 +130,7 @@ class MemberNode:
         hold_format: bool = False,
         founder: bool = False,
         processor_s: Callable[[], float] | None = None,
+        probe_disk: Callable[[], None] | None = None,
     ) -> None:
         """`disk_free` returns the free bytes on the disk of the data folder, on another thread; None: no checks.
 
@@ -136,6 +138,7 @@ class MemberNode:
         `prove`: see `proposals.Prove`; it also gets a function that returns a key, and the author's rights.
         `hold_format`: the setting. `founder`: this process starts a new cluster.
         `processor_s` returns the processor time of this process; None: it is never found to be starved.
+        `probe_disk`: see `DiskWatch`.
         """
         self._hold_format = hold_format
         self._founder = founder
@@ -162,6 +165,7 @@ class MemberNode:
         self._leadership_changed = asyncio.Event()
         self.freshness = Freshness(timing)
         self._starvation = Starvation(processor_s)
+        self._disk_watch = DiskWatch(self.measures.journal_sync, probe_disk)
         self.load = Load()
         self._silences = SilenceLedger(self.state)
         self._accounts_callbacks: list[Callable[[], None]] = []
@@ -243,7 +247,7 @@ class MemberNode:
             consensus, me, self._figures, self.vitals, self.load, hold_format=self._hold_format
         )
         self._troubles = Troubles(
-            consensus, me, self.freshness, self._starvation, self._progress, self.measures
+            consensus, me, self.freshness, self._starvation, self._progress, self._disk_watch
         )
         self.freshness.on_change(self._freshness_changed)
         self._state_version = StateVersion(
@@ -276,6 +280,8 @@ class MemberNode:
     def _progress_reported(self, member: int, message: Progress) -> None:
         self._progress.answered(member, message)
         self._roll_call.answered(member, message)
+        if message.vitals is not None:
+            self._troubles.note(member, message.vitals.trouble)
         self._state_version.answered(member, message)
         self._channels.exchange.note_version(member, message.messages_version)
 

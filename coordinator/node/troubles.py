@@ -1,4 +1,4 @@
-"""Names what is wrong with this member, for its log, metrics and `coordctl doctor`."""
+"""Names what is wrong with this member, for the logs, metrics and `coordctl doctor`."""
 
 from __future__ import annotations
 
@@ -9,16 +9,15 @@ from collections.abc import Callable
 import structlog
 
 from coordinator.consensus.interface import Consensus, Role
-from coordinator.metrics.measures import Measures
+from coordinator.node.disk_watch import DiskWatch
 from coordinator.node.freshness import Freshness
+from coordinator.node.messages import ProgressQuestion, encode_message
 from coordinator.node.progress import ProgressReports
-from coordinator_client._shared.diagnosis.troubles import SYNC_S_MAX, TROUBLES, Trouble
+from coordinator_client._shared.diagnosis.troubles import TROUBLES, Trouble
 
 PERIOD_S = 1.0
 HANG_S = 2.0
 """A disk hangs if a sync has lasted for so long."""
-SLOW_SYNCS = 3
-"""It is slow if so many syncs in a row were."""
 
 WINDOW_S = 3.0
 WAITS_MIN = 3
@@ -77,15 +76,16 @@ class Troubles:
         freshness: Freshness,
         starvation: Starvation,
         progress: ProgressReports,
-        measures: Measures,
+        disk: DiskWatch,
     ) -> None:
         self._consensus = consensus
         self._member_id = member_id
         self._freshness = freshness
         self._starvation = starvation
         self._progress = progress
-        self._syncs = measures.journal_sync
-        self._logged: Trouble | None = None
+        self._disk = disk
+        self._logged: dict[int, str] = {}
+        """By member."""
         self._checked_at = 0.0
         self._asking: asyncio.Task[None] | None = None
 
@@ -93,7 +93,7 @@ class Troubles:
     def current(self) -> Trouble | None:
         """A cause takes precedence over its effects."""
         condition, stale = self._consensus.condition, self._freshness.is_stale()
-        if condition.sync_running_s > HANG_S:
+        if max(condition.sync_running_s, self._disk.probing_s) > HANG_S:
             return "disk-hangs"
         if condition.dropped_out:
             return "disk-low"
@@ -101,7 +101,7 @@ class Troubles:
             return "starved"
         if stale and self._consensus.status.leader is None:
             return "cut-off"
-        if self._syncs.shortest_of_latest_s(SLOW_SYNCS) > SYNC_S_MAX:
+        if self._disk.slow:
             return "disk-slow"
         return "behind" if stale else None
 
@@ -110,9 +110,14 @@ class Troubles:
         if now - self._checked_at < PERIOD_S / 2:
             return
         self._checked_at = now
+        self._disk.check(now)
         trouble, status = self.current, self._consensus.status
-        if trouble != self._logged:
-            self._log(trouble)
+        if self.note(self._member_id, trouble or ""):
+            # Its own log may be on the disk that is in trouble.
+            news = encode_message(self._progress.own(ProgressQuestion(0, vitals=True)))
+            for peer in self._consensus.members:
+                if peer.id != self._member_id:
+                    self._consensus.send(peer.id, news)
         if self._asking is None or self._asking.done():
             if trouble == "starved" and status.role is Role.LEADER:
                 self._asking = asyncio.create_task(self._give_way())
@@ -124,15 +129,19 @@ class Troubles:
         if self._asking is not None:
             self._asking.cancel()
 
-    def _log(self, trouble: Trouble | None) -> None:
-        members = self._consensus.members
-        name = next((each.name for each in members if each.id == self._member_id), "this member")
-        if trouble is None:
-            log.info("this member is well again", member=name, before=self._logged)
-        else:
+    def note(self, member: int, trouble: str) -> bool:
+        """Logs the trouble of a member if it has changed; returns whether it has. Empty: it has none."""
+        name = next((each.name for each in self._consensus.members if each.id == member), None)
+        before = self._logged.get(member, "")
+        if name is None or trouble == before or (trouble and trouble not in TROUBLES):
+            return False
+        self._logged[member] = trouble
+        if trouble:
             problem, advice = (text.format(name=name) for text in TROUBLES[trouble])
             log.warning(problem, member=name, trouble=trouble, advice=advice)
-        self._logged = trouble
+        else:
+            log.info("a member is well again", member=name, before=before)
+        return True
 
     async def _give_way(self) -> None:
         others = [p.id for p in self._consensus.members if p.voter and p.id != self._member_id]

@@ -28,6 +28,7 @@ from coordinator.catalog.catalog import Catalog
 from coordinator.catalog.guard import Guard
 from coordinator.consensus.encryption import PeerTls
 from coordinator.consensus.engine.engine import Engine
+from coordinator.consensus.folder import IDENTITY
 from coordinator.consensus.settings import EngineSettings
 from coordinator.errors import RequestError
 from coordinator.gateways.interface import Gateway
@@ -83,6 +84,13 @@ def free_bytes(folder: str) -> int:
     """Returns the free space for unprivileged processes in the file system of a folder. Raises OSError."""
     found = os.statvfs(folder)
     return found.f_bavail * found.f_frsize
+
+
+def flush_disk(folder: str) -> None:
+    """Has the disk of a data folder flush its cache, without writing anything. Raises OSError."""
+    # A file that never changes, as the error of a sync must not be taken from those that do.
+    with open(Path(folder) / IDENTITY, "rb") as file:
+        os.fsync(file.fileno())
 
 
 def encryption_of(settings: Settings, host: str = "") -> Encryption | None:
@@ -159,6 +167,7 @@ class Server:
             hold_format=settings.hold_format,
             founder=initial.founded,
             processor_s=time.process_time,
+            probe_disk=partial(flush_disk, settings.data_dir),
         )
         peer_tls = peer_tls_of(settings)
         self._engine = Engine(

@@ -210,7 +210,8 @@ async def test_a_sick_node_is_no_worse_than_a_dead_one(
 ) -> None:
     trouble, tasks = TROUBLES[name], set[asyncio.Task[None]]()
     async with AsyncExitStack() as stack:
-        fleet = await stack.enter_async_context(Fleet(tmp_path, 3, True, ENVIRONMENT))
+        # All nodes must be restored with the same addresses, which proxies would change.
+        fleet = await stack.enter_async_context(Fleet(tmp_path, 3, name != "restored", ENVIRONMENT))
         scene = await stack.enter_async_context(scene_of(fleet))
         leader = await fleet.wait_leader()
         number = leader if role == "leader" else leader % 3 + 1

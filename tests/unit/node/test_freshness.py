@@ -31,7 +31,7 @@ async def bus() -> AsyncIterator[Bus]:
 async def reason_of(attempt) -> str:
     with pytest.raises(RequestError) as caught:
         await attempt
-    assert caught.value.details == {"applied": "no"} or caught.value.reason == "BEHIND"
+    assert caught.value.details == {"applied": "no"} or "read" in attempt.__name__
     return caught.value.reason
 
 
@@ -151,13 +151,14 @@ async def test_a_block_that_is_also_cancelled_stays_cancelled(bus: Bus) -> None:
     assert waiting.cancelled()
 
 
-async def test_the_log_names_the_member_and_the_cause_once(bus: Bus) -> None:
+async def test_the_logs_of_all_members_name_the_member_and_the_cause_once(bus: Bus) -> None:
     with capture_logs() as lines:
         bus.members[1].sick = Condition(0.0, sync_running_s=5.0)
         await asyncio.sleep(10)
         bus.members[1].sick = None
         await asyncio.sleep(2)
-    sick, well = lines
+    sick, well = lines[::3]
+    assert lines == [sick] * 3 + [well] * 3
     assert sick["event"].startswith("The disk of b hangs") and "by itself" in sick["advice"]
     assert (well["member"], well["before"]) == ("b", "disk-hangs")
 

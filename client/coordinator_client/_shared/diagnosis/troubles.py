@@ -12,7 +12,7 @@ Trouble = Literal["disk-hangs", "disk-low", "disk-slow", "starved", "cut-off", "
 
 TROUBLES: Mapping[str, tuple[str, str]] = {
     "disk-hangs": (
-        "The disk of {name} hangs: a sync of its journal does not return.",
+        "The disk of {name} hangs: a sync does not return.",
         "Check its volume and the kernel's log. It returns by itself when the disk does; only if that is lost, run "
         "`coordctl member replace {name}`.",
     ),
