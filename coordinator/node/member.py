@@ -247,7 +247,13 @@ class MemberNode:
             consensus, me, self._figures, self.vitals, self.load, hold_format=self._hold_format
         )
         self._troubles = Troubles(
-            consensus, me, self.freshness, self._starvation, self._progress, self._disk_watch
+            consensus,
+            me,
+            self.freshness,
+            self._starvation,
+            self._progress,
+            self._disk_watch,
+            self._space,
         )
         self.freshness.on_change(self._freshness_changed)
         self._state_version = StateVersion(

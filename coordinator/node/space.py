@@ -1,7 +1,7 @@
 """Refuses writes that add to the state while it exceeds its quota, or while no majority has room on its disks.
 
-A member whose disk is nearly full drops out while the others are a majority with room. Otherwise it takes part, as the
-cluster needs it to delete keys and keep sessions.
+A member whose disk is nearly full drops out while the others are a majority that works and has room. Otherwise it takes
+part, as the cluster needs it to delete keys and keep sessions.
 
 A write is refused before it is in the log: by the member that received it, or else by the leader. Writes that only
 delete are always accepted, and so are those that turn a flag off (`kill_switches`).
@@ -10,7 +10,7 @@ delete are always accepted, and so are those that turn a flag off (`kill_switche
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 
 import msgspec
 import structlog
@@ -130,6 +130,7 @@ class Space:
         self._tell_until_s = self._loop.time() + BELIEVED_S
         # member -> its free bytes, and the time until which its report counts.
         self._others_short: dict[int, tuple[int, float]] = {}
+        self._unfit: Collection[int] = ()
         self.disk_free_bytes: int | None = None
         """At the last check; None: not known."""
 
@@ -181,7 +182,19 @@ class Space:
             self._consensus.send(member, encode_message(DiskReport(True, self.disk_free_bytes)))
         self._decide()
 
+    @property
+    def any_short(self) -> bool:
+        """Whether the disk of any member is nearly full."""
+        return bool(self._short_members())
+
+    def note_unfit(self, members: Collection[int]) -> None:
+        """Takes the members that store no entries although they are connected. It only matters while `any_short`."""
+        self._unfit = members
+        self._decide()
+
     def _decide(self) -> None:
+        if not self.any_short:
+            self._unfit = ()
         wanted = self._short and self._majority_has_room()
         if wanted != self._dropping_out:
             self._dropping_out = wanted
@@ -196,11 +209,11 @@ class Space:
         return short
 
     def _majority_has_room(self) -> bool:
-        """Returns whether the voters that are connected and have room are a majority."""
+        """Returns whether the voters that are connected, fit and have room are a majority."""
         short, consensus = self._short_members(), self._consensus
         voters = [peer.id for peer in consensus.members if peer.voter]
         running = (m for m in voters if m == self._member_id or consensus.connected(m))
-        return 2 * sum(member not in short for member in running) > len(voters)
+        return 2 * sum(m not in short and m not in self._unfit for m in running) > len(voters)
 
     def received(self, member: int, message: DiskReport) -> None:
         """Takes the report of another member."""

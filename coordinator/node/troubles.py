@@ -13,11 +13,15 @@ from coordinator.node.disk_watch import DiskWatch
 from coordinator.node.freshness import Freshness
 from coordinator.node.messages import ProgressQuestion, encode_message
 from coordinator.node.progress import ProgressReports
+from coordinator.node.space import Space
+from coordinator_client._shared.diagnosis.facts import Vitals
 from coordinator_client._shared.diagnosis.troubles import TROUBLES, Trouble
 
 PERIOD_S = 1.0
 HANG_S = 2.0
 """A disk hangs if a sync has lasted for so long."""
+UNFIT: tuple[Trouble, ...] = ("disk-hangs", "cut-off", "behind")
+"""With these, a member does not help to commit entries."""
 
 WINDOW_S = 3.0
 WAITS_MIN = 3
@@ -77,7 +81,9 @@ class Troubles:
         starvation: Starvation,
         progress: ProgressReports,
         disk: DiskWatch,
+        space: Space,
     ) -> None:
+        self._space = space
         self._consensus = consensus
         self._member_id = member_id
         self._freshness = freshness
@@ -121,6 +127,8 @@ class Troubles:
         if self._asking is None or self._asking.done():
             if trouble == "starved" and status.role is Role.LEADER:
                 self._asking = asyncio.create_task(self._give_way())
+            elif self._space.any_short:
+                self._asking = asyncio.create_task(self._look_for_unfit())
             elif self._freshness.stale.is_set() and status.leader is None:
                 self._asking = asyncio.create_task(self._look_for_progress())
 
@@ -143,23 +151,36 @@ class Troubles:
             log.info("a member is well again", member=name, before=before)
         return True
 
+    async def _vitals_of(self, members: list[int], timeout_s: float) -> dict[int, Vitals]:
+        """Returns those that arrive in time."""
+        replies = await asyncio.gather(
+            *(self._progress.ask_for_vitals(member, timeout_s) for member in members)
+        )
+        found = {}
+        for member, reply in zip(members, replies, strict=True):
+            if reply is not None:
+                self._freshness.others_applied(reply.applied_index)
+                if reply.vitals is not None:
+                    found[member] = reply.vitals
+        return found
+
     async def _give_way(self) -> None:
         others = [p.id for p in self._consensus.members if p.voter and p.id != self._member_id]
-        replies = await asyncio.gather(
-            *(self._progress.ask_for_vitals(member, WINDOW_S) for member in others)
-        )
+        found = await self._vitals_of(others, WINDOW_S)
         share_max = self._starvation.waiting_share / FITTER_FACTOR
         fitter = [
             member
-            for member, reply in zip(others, replies, strict=True)
-            if reply is not None
-            and (vitals := reply.vitals) is not None
-            and not vitals.trouble
-            and vitals.waiting_share < share_max
+            for member, vitals in found.items()
+            if not vitals.trouble and vitals.waiting_share < share_max
         ]
         # Otherwise the writes of the next leader would wait for a slow member, too.
         if 2 * len(fitter) > len(others) + 1:
             self._consensus.give_way("it gets too little processor time", fitter)
+
+    async def _look_for_unfit(self) -> None:
+        """A member that is low on disk is needed if the others are connected, but can't commit without it."""
+        found = await self._vitals_of([p.id for p in self._consensus.members if p.voter], PERIOD_S)
+        self._space.note_unfit([m for m, vitals in found.items() if vitals.trouble in UNFIT])
 
     async def _look_for_progress(self) -> None:
         """A member that has lost only its leader can learn from the others that they go on."""

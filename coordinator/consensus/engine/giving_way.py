@@ -26,6 +26,8 @@ SLOW_FACTOR = 5
 SLOW_ENTRIES = 3
 SLOW_ELECTIONS = 2
 """A leader gives way when its disk was slow for so many entries in a row, and for so many election timeouts."""
+OVERTAKEN_ELECTIONS = 3
+"""Its disk hangs if it lacks a committed entry for so many election timeouts, however long the followers took."""
 RETRY_ELECTIONS = 5
 """Election timeouts between two attempts. Writes wait during each."""
 RELUCTANT_ELECTIONS = 1.5
@@ -94,7 +96,11 @@ class GivingWay:
             if synced >= self._index:
                 self._judge_entry()
             elif self._followers_s is not None:
-                if self._is_slow(self._election_s):
+                overtaken_s = self._core.now() - self._appended_at - self._followers_s
+                if (
+                    self._is_slow(self._election_s)
+                    or overtaken_s > OVERTAKEN_ELECTIONS * self._election_s
+                ):
                     self._give_way("its disk hangs", self._having_entry(), urgent=True)
             elif self._core.commit_index >= self._index:
                 self._followers_s = self._core.now() - self._appended_at

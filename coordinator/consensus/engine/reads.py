@@ -209,10 +209,12 @@ class Reads:
 
     def _request_index(self) -> None:
         core, request = self._core, self._leader_request
-        if request is not None and (
-            request.leader != core.leader or core.now() - request.asked_at > self._retry_s
-        ):
+        if request is not None and request.leader != core.leader:
             self._requeue_reads()
+        elif request is not None and core.now() - request.asked_at > self._retry_s:
+            # With the same round, so that a reply counts however long it takes.
+            request.asked_at = core.now()
+            self._send(request.leader, ReadRequest(request.round))
         if self._leader_request is not None or core.leader is None or core.leader == core.this:
             return
         reads = self._reads.take()

@@ -327,7 +327,7 @@ class Replica:
             if self.core.commit_index > committed and not self._answer_turns:
                 self._answer_turns = ANSWER_TURNS
                 asyncio.get_running_loop().call_soon(self._count_answer_turn)
-            if self.core.commit_index > max(committed, self.journal.synced_index):
+            if self.core.commit_index > committed and self.durability.syncing:
                 self.application.ready_to_propose()
             self.giving_way.tick()
             self.replication.tick()

@@ -77,9 +77,8 @@ class Staleness:
         core, samples = self._core, self._samples
         while samples and samples[0].commit_index <= core.applied_index:
             sample = samples.popleft()
-            entry = core.entry(sample.commit_index)
             # Until a leader has committed an entry of its own term, it may not know of all earlier commits.
-            if entry is None or entry.term == sample.term:
+            if core.term_at(core.applied_index) >= sample.term:
                 self._current_at = sample.at
 
     def _verify(self) -> None:
