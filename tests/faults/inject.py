@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import random
+from contextlib import ExitStack, suppress
 from pathlib import Path
 
 from tests.faults.disks import SmallDisk
@@ -14,7 +15,9 @@ from tests.faults.plan import (
     Kill,
     Partition,
     Pause,
+    SickDisk,
     Slow,
+    Starve,
     Stop,
     SyncFails,
     Victims,
@@ -68,6 +71,15 @@ class Injector:
                 await self._fill((await self._choose(victims))[0])
             case SyncFails(victims):
                 await self._fail_sync((await self._choose(victims))[0])
+            case SickDisk(victims, trouble, for_s):
+                with ExitStack() as stack:
+                    for number in await self._choose(victims):
+                        stack.enter_context(fleet.sick_disk(number, trouble))
+                    await asyncio.sleep(for_s)
+            case Starve(victims, for_s):
+                number = (await self._choose(victims))[0]
+                with suppress(TimeoutError):
+                    await asyncio.wait_for(fleet.starve(number), for_s)
 
     async def _choose(self, victims: Victims) -> list[int]:
         return choose(victims, self._fleet.numbers, await self._fleet.leader(), self._rng)

@@ -77,7 +77,24 @@ class SyncFails:
     victims: Victims
 
 
-Fault = Kill | Stop | Pause | Partition | Slow | FullDisk | SyncFails
+@dataclass(frozen=True)
+class SickDisk:
+    """The disks of nodes have a trouble of `sick_node` for a while."""
+
+    victims: Victims
+    trouble: str
+    for_s: float
+
+
+@dataclass(frozen=True)
+class Starve:
+    """A node gets little processor time for a while."""
+
+    victims: Victims
+    for_s: float
+
+
+Fault = Kill | Stop | Pause | Partition | Slow | FullDisk | SyncFails | SickDisk | Starve
 
 KINDS = (
     "kill-leader",
@@ -96,10 +113,17 @@ KINDS = (
     "stop-all",
     "halves",
     "pause-majority",
+    "disk-hangs",
+    "disk-slow",
+    "disk-low",
+    "starved",
 )
 
 ALONE = ("full-disk", "sync-fails")
 """Kinds that need to observe how their node reacts."""
+
+SICK_S = (3.0, 7.0)
+"""Mostly long enough for a node to become stale, and for a leader to give way."""
 
 
 def describe(fault: Fault) -> str:
@@ -120,6 +144,10 @@ def describe(fault: Fault) -> str:
             return f"full disk of {victims}"
         case SyncFails(victims):
             return f"fsync of {victims} fails"
+        case SickDisk(victims, trouble, for_s):
+            return f"disk of {victims} {trouble} {for_s:.1f}s"
+        case Starve(victims, for_s):
+            return f"starve {victims} {for_s:.1f}s"
 
 
 def make_plan(seed: int, number: int, left_out: Sequence[str] = ()) -> list[tuple[Fault, ...]]:
@@ -181,6 +209,11 @@ def make_fault(kind: str, rng: random.Random) -> Fault:
             return FullDisk(one)
         case "sync-fails":
             return SyncFails(one)
+        case "disk-hangs" | "disk-slow" | "disk-low":
+            victims = one if kind == "disk-low" else rng.choice((one, one, one, "majority"))
+            return SickDisk(victims, kind.removeprefix("disk-"), rng.uniform(*SICK_S))
+        case "starved":
+            return Starve(one, rng.uniform(*SICK_S))
         case _:
             raise ValueError(f"there is no fault {kind!r}; there are {', '.join(KINDS)}")
 

@@ -26,16 +26,29 @@ class SimDisk(MemoryDisk):
         """Number of operations until the process ends during one."""
         self.usual_slowness = 1.0
         self.slowness = 1.0
+        self.delay_s = 0.0
+        """Added to each job."""
+        self.hangs_until = 0.0
+        """No job that begins before this simulated time takes effect before it."""
+        self.low = False
+        """It has less free space than members want, but appending works."""
         self.syncs = 0
         self.faults = 0
         """Number of operations that failed on purpose."""
         self._chance = chance
 
-    def jobs(self) -> tuple[float, float]:
+    def jobs(self, now: float) -> tuple[float, float]:
         """Returns the time until a job takes effect, and from then until its result is reported."""
         total = self.slowness * self._chance.choice((2e-4, 1e-3, 1e-3, 3e-3, 1e-2))
         share = self._chance.choice((0.1, 0.5, 0.9))
-        return total * share, total * (1 - share)
+        return self.wait_s(now) + total * share, total * (1 - share)
+
+    def wait_s(self, now: float) -> float:
+        """Returns how much longer than usual a job takes."""
+        return max(self.hangs_until - now, 0.0) + self.delay_s
+
+    def free_bytes(self) -> int:
+        return 1 if self.low else 1 << 40
 
     def lose_power(self, chance: random.Random | None = None) -> None:
         """Loses power: keeps only data that may survive."""
@@ -43,8 +56,9 @@ class SimDisk(MemoryDisk):
         self.cut_after = None
 
     def mend(self) -> None:
-        """Ends all faults."""
-        self.full = self.failing = False
+        """Ends all faults, except that it hangs."""
+        self.full = self.failing = self.low = False
+        self.delay_s = 0.0
         self.slowness = self.usual_slowness
 
     def _count(self) -> None:

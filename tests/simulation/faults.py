@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import math
 from collections.abc import Callable
 
 from coordinator.consensus.interface import AddLearner, MemberChange, Peer, Promote, Remove
@@ -23,13 +24,14 @@ class Faults:
         self._chance = chance_of(profile.seed, "faults")
         self._note = hosts.trace.note
         self._changes = 0
+        self._end = math.inf
         self.calm = False
         """Causes no new faults."""
 
     async def run(self, seconds: float) -> None:
         names, weights = list(self._profile.faults), list(self._profile.faults.values())
-        end = self._loop.now + seconds
-        while self._loop.now < end:
+        self._end = self._loop.now + seconds
+        while self._loop.now < self._end:
             await asyncio.sleep(self._chance.expovariate(1 / self._profile.fault_gap_s))
             name = self._chance.choices(names, weights)[0]
             getattr(self, name)()
@@ -58,6 +60,10 @@ class Faults:
     def _later(self, seconds_max: float, what: Callable[..., object], *args: object) -> None:
         delay_s = self._chance.uniform(0.02, seconds_max)
         self._loop.after(delay_s, None, what, *args)
+
+    def _sick_s(self) -> float:
+        """Returns how long a sickness lasts: at most until all faults end."""
+        return max(min(self._chance.uniform(1.0, 7.0), self._end - self._loop.now), 0.0)
 
     def _host(self) -> Host:
         """Returns any machine, preferably the leader."""
@@ -189,16 +195,24 @@ class Faults:
         turn_s, seconds = self._chance.choice((0.03, 0.1, 0.4)), self._chance.choice((0.5, 3.0))
         self.slow_down(self._host(), turn_s, seconds)
 
-    def slow_down(self, host: Host, turn_s: float, seconds: float) -> None:
-        """Makes each turn of a process's event loop take `turn_s`."""
+    def starve(self) -> None:
+        host, seconds = self._host(), self._sick_s()
+        host.sick_until = max(host.sick_until, self._loop.now + seconds)
+        self.slow_down(host, self._chance.choice((0.1, 0.25, 0.5)), seconds, starved=True)
+
+    def slow_down(
+        self, host: Host, turn_s: float, seconds: float, *, starved: bool = False
+    ) -> None:
+        """Makes each turn of a process's event loop take `turn_s`. `starved`: it waits for a processor meanwhile."""
         life, end = host.life, self._loop.now + seconds
         if life is None or life.frozen:
             return
-        self._note(f"overload n{host.peer.id}: turns of {turn_s} s")
+        self._note(f"{'starve' if starved else 'overload'} n{host.peer.id}: turns of {turn_s} s")
 
         def work() -> None:
             if self._loop.now < end and not self.calm and not life.frozen:
                 life.freeze(busy=True)
+                life.processor_s += 0.0 if starved else turn_s
                 self._loop.after(turn_s, None, turn)
 
         def turn() -> None:
@@ -221,6 +235,25 @@ class Faults:
         host.disk.slowness = self._chance.choice((5.0, 30.0, 100.0))
         self._note(f"the disk of n{host.peer.id} is slow: {host.disk.slowness}")
         self._later(2.0, host.disk.mend)
+
+    def disk_hangs(self) -> None:
+        host, seconds = self._host(), self._sick_s()
+        self._note(f"the disk of n{host.peer.id} hangs for {seconds:.1f} s")
+        host.disk.hangs_until = max(host.disk.hangs_until, self._loop.now + seconds)
+        host.sick_until = max(host.sick_until, host.disk.hangs_until)
+
+    def disk_crawls(self) -> None:
+        host, seconds = self._host(), self._sick_s()
+        host.disk.delay_s = self._chance.choice((0.1, 0.3))
+        self._note(f"each job of the disk of n{host.peer.id} takes {host.disk.delay_s} s")
+        host.sick_until = max(host.sick_until, self._loop.now + seconds)
+        self._loop.after(seconds, None, host.disk.mend)
+
+    def disk_low(self) -> None:
+        host = self._host()
+        self._note(f"the disk of n{host.peer.id} is low")
+        host.disk.low = True
+        self._loop.after(self._sick_s(), None, host.disk.mend)
 
     def disk_full(self) -> None:
         host = self._host()

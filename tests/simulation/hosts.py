@@ -6,7 +6,7 @@ import asyncio
 import itertools
 import random
 import traceback
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from pathlib import Path
 
 from coordinator.catalog.guard import Guard
@@ -49,6 +49,8 @@ class Host:
         """Whether its process ended because it was removed or lost its disk; it is not started again."""
         self.lost_disk = False
         """Whether its disk was replaced by an empty one."""
+        self.sick_until = 0.0
+        """Until when its disk hangs or is delayed, or its process is starved."""
         self.wanted = False
         """Whether it starts again as soon as it has stopped."""
         self.peers: tuple[Peer, ...] = ()
@@ -56,15 +58,16 @@ class Host:
 
 
 class SimPace(DiskPace):
-    """Chooses at random which syncs run on the event loop."""
+    """Chooses at random which syncs run on the event loop. They take no time, so those of a sick disk don't."""
 
-    def __init__(self, profile: Profile, member: int) -> None:
+    def __init__(self, profile: Profile, member: int, sick: Callable[[], bool]) -> None:
         super().__init__()
+        self._sick = sick
         self._chance = chance_of(profile.seed, f"pace {member}")
         self._share = profile.loop_syncs
 
     def suits_loop(self, frame_size_bytes: int) -> bool:
-        return self._chance.random() < self._share
+        return self._chance.random() < self._share and not self._sick()
 
 
 class Hosts:
@@ -145,13 +148,17 @@ class Hosts:
                 self.profile.limits,
                 self.profile.timing,
                 Guard(self.profile.limits, self.profile.timing, self._heirs.__next__),
+                host.disk.free_bytes if "disk_low" in self.profile.faults else None,
+                lambda: life.processor_s,
             )
             host.engine = Engine(
                 self._config(host),
                 host.node,
                 on_fatal=lambda error: self._failed(host, life, error),
                 disk=host.disk,
-                pace=SimPace(self.profile, host.peer.id),
+                pace=SimPace(
+                    self.profile, host.peer.id, lambda: host.disk.wait_s(self.loop.now) > 0
+                ),
                 make_transport=lambda config, listener: self._connect(
                     host, SimTransport(self.network, life, config, listener)
                 ),
@@ -252,7 +259,8 @@ class Hosts:
 
     def _overdue(self, host: Host, life: Life) -> None:
         if host.life is life:
-            if not life.frozen and host.disk.slowness <= 1:
+            sick = host.disk.slowness > 1 or host.sick_until > self.loop.now - STOP_S_MAX
+            if not life.frozen and not sick:
                 self.violations.append(f"n{host.peer.id} did not stop within {STOP_S_MAX} s")
             self.kill(host, power=False)
 

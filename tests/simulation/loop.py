@@ -43,17 +43,21 @@ class Life:
         self.frozen = False
         self.busy = False
         """Whether it is only frozen for one long turn of its event loop."""
+        self.processor_s = 0.0
+        """How long its long turns have taken."""
         self.over = False
         self.rate = 1.0
         """Rate of this clock."""
         self.offset_s = 0.0
-        self.jobs: Callable[[], tuple[float, float]] = lambda: (1e-4, 1e-4)
-        """Returns how long a job on another thread takes, and how long until its result reaches the loop."""
+        self.jobs: Callable[[float], tuple[float, float]] = lambda start: (1e-4, 1e-4)
+        """Returns how long a job on another thread takes from its start, and then until its result reaches the loop."""
         self.cut: Callable[[], None] = lambda: None
         """Called when a job raised `Cut`."""
         self.ended: asyncio.Future[None] = loop.create_future()
         self.held: list[tuple[bool, asyncio.Handle]] = []
         """(is a timer, callback) for callbacks that became due while frozen."""
+        self.dropped: list[tuple[bool, asyncio.Handle]] = []
+        """Those that never run. They are kept, or a future would report the error that one of them was to retrieve."""
         self.context = contextvars.copy_context()
         self.context.run(_LIFE.set, self)
         self._loop = loop
@@ -91,7 +95,7 @@ class Life:
         """Ends the process and drops its callbacks."""
         if not self.over:
             self.over = True
-            self.held.clear()
+            self.dropped, self.held = self.held, []
             if not self.ended.done():
                 self.ended.set_result(None)
 
@@ -238,8 +242,8 @@ class SimLoop(asyncio.BaseEventLoop):
         """Queues a callback that is due, or keeps or drops it, depending on its life."""
         if life is None or not (life.over or life.frozen):
             self._callbacks.append((life, handle))
-        elif not life.over:
-            life.held.append((timer, handle))
+        else:
+            (life.dropped if life.over else life.held).append((timer, handle))
 
     # Tasks.
 
@@ -269,10 +273,11 @@ class SimLoop(asyncio.BaseEventLoop):
         life = _LIFE.get()
         future = _Job[T](loop=self)
         future.life = life
-        before_s, after_s = (1e-4, 1e-4) if life is None else life.jobs()
         start = self.now
         if executor is not None:
             start = max(start, self._busy_until.get(executor, 0.0))
+        before_s, after_s = (1e-4, 1e-4) if life is None else life.jobs(start)
+        if executor is not None:
             self._busy_until[executor] = start + before_s + after_s
 
         def run() -> None:

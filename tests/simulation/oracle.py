@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from bisect import bisect_right
 from collections import Counter
+from collections.abc import Callable
 
 from coordinator.consensus.interface import ConsensusStatus, Peer, Role
 from coordinator.node.expiry import ExpiryPolicy
@@ -48,6 +49,8 @@ class Oracle:
         self._loop = loop
         self._indexes: list[int] = []
         self._entries: dict[int, tuple[int, bytes]] = {}
+        self._settled_at: dict[int, float] = {}
+        """When the first member applied each entry."""
         self._revisions: list[int] = [1]
         """The revision before the first entry and after each entry."""
         self._digests: dict[int, str] = {}
@@ -103,6 +106,11 @@ class Oracle:
                 f"n{member} and n{self.leaders[status.term]} both lead term {status.term}"
             )
 
+    def staleness_s(self, node: ObservedNode) -> float:
+        """Returns for how long another member has had an entry applied that this one has not."""
+        missing = self._following(node.previous)
+        return 0.0 if missing is None else self._loop.now - self._settled_at[missing]
+
     def _following(self, index: int) -> int | None:
         position = bisect_right(self._indexes, index)
         return self._indexes[position] if position < len(self._indexes) else None
@@ -111,6 +119,7 @@ class Oracle:
         applied = self.machine.apply(entry)
         self._indexes.append(index)
         self._entries[index] = (term, entry)
+        self._settled_at[index] = self._loop.now
         self._revisions.append(self.machine.revision)
         self.batches += applied.batches
         self._tell(applied, _expired_by(entry, term) if applied.ended else set())
@@ -169,8 +178,18 @@ class ObservedNode(MemberNode):
         limits: Limits,
         timing: Timing,
         expiry_policy: ExpiryPolicy,
+        disk_free: Callable[[], int] | None = None,
+        processor_s: Callable[[], float] | None = None,
     ) -> None:
-        super().__init__(member, client_address, limits, timing, expiry_policy=expiry_policy)
+        super().__init__(
+            member,
+            client_address,
+            limits,
+            timing,
+            disk_free=disk_free,
+            expiry_policy=expiry_policy,
+            processor_s=processor_s,
+        )
         self.previous = 0
         """Index of the last applied entry."""
         self._oracle = oracle

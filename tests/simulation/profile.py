@@ -34,6 +34,9 @@ FAULTS = {
 }
 """The kinds of faults, and their relative frequencies."""
 
+SICKNESSES = {"disk_hangs": 2.0, "disk_crawls": 1.5, "disk_low": 1.5, "starve": 1.5}
+"""Further kinds. They last long enough for a member to become stale, or for a leader to give way."""
+
 CALM = frozenset({"compact", "transfer", "members", "slow_link"})
 """Faults that need no repair."""
 
@@ -105,6 +108,8 @@ def profile_of(seed: int) -> Profile:
     """Returns the profile of a seed."""
     chance = chance_of(seed, "profile")
     names = [name for name in FAULTS if chance.random() < 0.45] or ["power"]
+    sick = chance_of(seed, "sicknesses")
+    sicknesses = {name: weight for name, weight in SICKNESSES.items() if sick.random() < 0.3}
     members = chance.choice((3, 3, 3, 3, 3, 5, 5, 4, 2, 1))
     heartbeat_ms = chance.choice((40, 100))
     return Profile(
@@ -114,7 +119,7 @@ def profile_of(seed: int) -> Profile:
         seconds=chance.uniform(4.0, 10.0),
         fault_gap_s=chance.choice((0.15, 0.4, 0.8)),
         down_s_max=chance.choice((0.3, 1.5, 4.0)),
-        faults={name: FAULTS[name] for name in names},
+        faults={name: FAULTS[name] for name in names} | sicknesses,
         faithless=chance.random() < 0.15,
         window_bytes=chance.choice((0, 0, 0, 6_000)),
         disk_slowness=chance.choice((1.0, 1.0, 10.0, 40.0)),

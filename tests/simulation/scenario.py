@@ -41,6 +41,8 @@ AGREEMENT_S_MAX = 10.0
 """Time without writes within which all members must agree and all watches must be complete."""
 LINGER_S_MAX = 1.0
 """How long after its TTL a session without keep-alives may end."""
+DELAY_S_MAX = 0.3
+"""Longest delay of a message on a slow link."""
 
 
 @dataclass
@@ -113,6 +115,7 @@ class Scenario:
             *(self.loop.create_task(holder.run()) for holder in self.holders),
         ]
         watching = [self.loop.create_task(watch.run()) for watch in self.watches]
+        watching.append(self.loop.create_task(self.check_staleness()))
         await self.faults.run(self.profile.seconds)
         self.faults.heal()
         await self._see_progress()
@@ -223,6 +226,23 @@ class Scenario:
         return None
 
     # Safety.
+
+    async def check_staleness(self) -> None:
+        """Checks all the time that no member takes itself for much more current than it is."""
+        slack_s = self.profile.election_timeout_ms_max / 1_000 + DELAY_S_MAX
+        while True:
+            await asyncio.sleep(0.1)
+            for host in self.hosts.running():
+                assert host.life is not None and host.node is not None
+                if (true_s := self.oracle.staleness_s(host.node)) <= slack_s:
+                    continue
+                told_s = host.life.context.run(getattr, host.node.freshness, "age_s")
+                if told_s is not None and told_s < true_s * (1 - self.profile.drift) - slack_s:
+                    self.violations.append(
+                        f"at {self.loop.now:.1f}, n{host.peer.id} reports a staleness of {told_s:.2f} s, but it is "
+                        f"{true_s:.2f} s"
+                    )
+                    return
 
     def _check_held(self) -> None:
         """Checks that sessions with keep-alives still exist after the faults."""

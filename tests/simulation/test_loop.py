@@ -127,7 +127,7 @@ def test_timers_fire_earlier_after_a_jump_of_the_clock(loop: SimLoop) -> None:
 
 def test_jobs_of_one_executor_run_in_order(loop: SimLoop) -> None:
     life = Life(loop, 1)
-    life.jobs = lambda: (1.0, 0.5)
+    life.jobs = lambda start: (1.0, 0.5)
     seen: list[tuple[float, int]] = []
     begun = loop.now
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable
 from dataclasses import replace
+from typing import Any
 
 from coordinator.settings.core import MIB
 from tests.simulation.chance import determined
@@ -67,8 +68,9 @@ def run(
     work: Callable[[World], Awaitable[None]],
     *,
     loop_syncs: float = 0.0,
+    **changes: Any,
 ) -> None:
-    """Runs a scenario with the default timings."""
+    """Runs a scenario with the default timings. `changes`: of its profile."""
     profile = replace(
         profile_of(seed),
         members=members,
@@ -85,7 +87,9 @@ def run(
         election_timeout_ms_min=600,
         election_timeout_ms_max=1_200,
         loop_syncs=loop_syncs,
+        faults={},
     )
+    profile = replace(profile, **changes)
     with simulated() as loop, determined(seed, loop):
         scenario = Scenario(profile, loop, None)
         loop.run_until_complete(work(World(scenario)))

@@ -29,6 +29,7 @@ from coordinator.consensus.journal import Journal
 from coordinator.metrics.measures import SHORT_S, Histogram
 from tests.unit.consensus.faults import FaultDisk
 from tests.unit.consensus.stage import Stage
+from tests.waiting import until
 
 
 class Bench:
@@ -425,6 +426,38 @@ async def test_an_error_on_the_loop_is_final(sending: bool) -> None:
         bench.durability.abandon()
         syncs = bench.disk.syncs
     assert bench.disk.syncs == syncs and not bench.sent
+
+
+@pytest.mark.parametrize("fails", [False, True])
+async def test_a_sync_that_hangs_on_a_disk_that_was_fast_does_not_freeze_the_loop(
+    fails: bool,
+) -> None:
+    async with open_bench(proof=-math.inf) as bench:
+        bench.write()
+        await bench.sync()
+        bench.write()
+        bench.hold((2, Vote(1)))
+        bench.disk.hold_syncs()
+        # Only so that a frozen loop ends.
+        rescue = threading.Timer(10, bench.disk.release_syncs)
+        rescue.start()
+        bench.durability.tick()
+        rescue.cancel()
+        assert bench.durability.syncing and not bench.sent
+        if fails:
+            bench.disk.sync_error = OSError(5, "Input/output error")
+        bench.disk.release_syncs()
+        if fails:
+            await until(lambda: bench.failures)
+            assert "Input/output error" in str(bench.failures) and not bench.sent
+            return
+        assert await bench.sync() == [(2, Vote(1))]
+        # The next sync must not be taken for done because the earlier one is.
+        bench.write()
+        bench.disk.hold_syncs()
+        bench.durability.tick()
+        assert bench.durability.syncing
+        bench.disk.release_syncs()
 
 
 async def test_the_journal_thread_runs_calls_in_order() -> None:

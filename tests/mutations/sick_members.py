@@ -1,0 +1,146 @@
+"""Breakages of what keeps a sick member from being worse than a dead one."""
+
+from __future__ import annotations
+
+from tests.mutations.host import of_host
+from tests.mutations.mutation import Mutation, of_consensus, of_node
+
+STALE = "tests/unit/server/test_stale.py"
+
+
+def simulated(name: str, module: str, old: str, new: str, test: str) -> Mutation:
+    """A mutation of `coordinator/<module>.py`, detected by one test of the simulated sick members."""
+    tests = f"tests/simulation/test_sick_members.py::test_{test}"
+    return Mutation(name, f"coordinator/{module}.py", old, new, tests)
+
+
+GIVING_WAY = "consensus/engine/giving_way"
+
+MUTATIONS = [
+    simulated(
+        "writes-do-not-wait-for-the-leaders-disk",
+        "consensus/engine/replica",
+        " and self.core.commit_index < self.journal.last_index",
+        "",
+        "a_leader_whose_disk_hangs_hands_over_and_no_write_waits",
+    ),
+    simulated(
+        "a-leader-whose-disk-hangs-gives-way",
+        GIVING_WAY,
+        "self._is_slow(self._election_s)",
+        "False",
+        "one_write_is_enough_to_find_a_disk_that_hangs",
+    ),
+    simulated(
+        "slow-followers-excuse-a-disk-only-for-a-while",
+        GIVING_WAY,
+        "overtaken_s > OVERTAKEN_ELECTIONS * self._election_s",
+        "False",
+        "a_leader_whose_disk_hangs_hands_over_when_a_majority_without_it_is_back",
+    ),
+    simulated(
+        "a-disk-is-only-slow-beside-faster-ones",
+        GIVING_WAY,
+        "max(least_s, SLOW_FACTOR * self._followers_s)",
+        "least_s",
+        "nobody_steps_down_if_all_disks_are_slow",
+    ),
+    simulated(
+        "leadership-does-not-go-round",
+        GIVING_WAY,
+        "urgent or not transfer.gave_way_recently(member)",
+        "True",
+        "disks_that_are_slow_in_turn_pass_the_leadership_round_once_in_a_minute",
+    ),
+    simulated(
+        "who-gave-way-leaves-elections-to-others",
+        GIVING_WAY,
+        "self._core.now() - self._gave_way_at < GAVE_WAY_S",
+        "False",
+        "a_member_that_gave_way_leaves_the_next_election_to_others",
+    ),
+    simulated(
+        "who-gave-way-leads-if-it-must",
+        GIVING_WAY,
+        "leaderless_s < RELUCTANT_ELECTIONS * self._election_s",
+        "True",
+        "a_member_that_gave_way_leads_again_if_no_other_can",
+    ),
+    simulated(
+        "a-member-that-dropped-out-stores-nothing",
+        "consensus/engine/dispatch",
+        "if self._giving_way.dropped_out:",
+        "if False:",
+        "a_follower_with_a_bad_disk_is_behind_and_returns[disk-low-entries]",
+    ),
+    simulated(
+        "messages-after-a-gap-prove-nothing",
+        "consensus/engine/staleness",
+        "if since_s > self._gap_s:",
+        "if False:",
+        "messages_that_waited_during_a_pause_do_not_make_a_member_current",
+    ),
+    simulated(
+        "stalls-excuse-silence-only-for-a-while",
+        "consensus/engine/core",
+        "= excuses + 1",
+        "= 0",
+        "a_leader_in_a_minority_and_its_follower_are_stale_even_if_it_keeps_stalling[0.2]",
+    ),
+    simulated(
+        "a-late-reply-to-a-read-counts",
+        "consensus/engine/reads",
+        "request.asked_at = core.now()",
+        "request.asked_at, request.round = core.now(), next(self._rounds)",
+        "a_follower_far_from_its_leader_becomes_current_after_a_pause",
+    ),
+    simulated(
+        "sick-members-are-no-majority-with-room",
+        "node/space",
+        " and m not in self._unfit",
+        "",
+        "a_member_that_dropped_out_returns_when_it_is_needed[hangs-entries]",
+    ),
+    of_consensus(
+        "the-loop-waits-only-briefly-for-a-sync",
+        "engine/durability",
+        "self._outcomes.get(timeout=wait_s)",
+        "self._outcomes.get()",
+        "durability",
+    ),
+    of_node(
+        "only-a-minority-drops-out",
+        "space",
+        "self._short and self._majority_has_room()",
+        "self._short",
+        "space",
+    ),
+    of_node(
+        "a-stale-member-returns-only-when-nearly-current",
+        "freshness",
+        "is not None and age_s <= self._election_s",
+        "is not None and age_s <= self._limit_s",
+        "freshness",
+    ),
+    of_node(
+        "an-overtaken-disk-makes-a-member-stale",
+        "freshness",
+        "condition.overtaken and condition.sync_running_s > self._limit_s",
+        "False",
+        "freshness",
+    ),
+    of_host(
+        "a-stale-member-closes-connections",
+        "host",
+        "if stale > was_stale or behind > was_behind:",
+        "if False:",
+        STALE,
+    ),
+    of_host(
+        "a-member-that-is-behind-refuses-requests",
+        "sites",
+        "if not stale and self._freshness.is_behind():",
+        "if False:",
+        STALE,
+    ),
+]
