@@ -178,13 +178,17 @@ def test_one_client_serves_many_threads(stage_thread: StageThread, blocking: Cli
 
 
 def test_closing_ends_all_threads(stage_thread: StageThread) -> None:
-    before = threading.active_count()
+    def threads() -> set[threading.Thread]:
+        # The nodes run in this process, and their event loop starts threads whenever it needs them.
+        return {each for each in threading.enumerate() if not each.name.startswith("asyncio_")}
+
+    before = threads()
     with coordinator_client.connect(stage_thread.addresses) as client:
         with client.register("pay", "127.0.0.1", 80), client.discover("pay") as view:
             view.wait_for(1, WAIT_S)
         with client.watch("/a"):
             client.put("/a")
-    wait_until(lambda: threading.active_count() <= before)
+    wait_until(lambda: threads() <= before, otherwise=lambda: f"left: {threads() - before}")
 
 
 def test_without_a_node_calls_fail(stage_thread: StageThread) -> None:

@@ -130,13 +130,13 @@ class Dialogue:
 
 def parse(content: bytes) -> list[hf.Frame]:
     """Decodes complete frames."""
-    frames = []
-    while content:
-        frame, length = hf.Frame.parse_frame_header(memoryview(content[:9]))
-        assert len(content) >= 9 + length
-        frame.parse_body(memoryview(content[9 : 9 + length]))
+    frames, rest = [], memoryview(content)
+    while rest:
+        frame, length = hf.Frame.parse_frame_header(rest[:9])
+        assert len(rest) >= 9 + length
+        frame.parse_body(rest[9 : 9 + length])
         frames.append(frame)
-        content = content[9 + length :]
+        rest = rest[9 + length :]
     return frames
 
 
