@@ -184,7 +184,7 @@ class Fleet:
             f"--peer-address={node.peer}",
             f"--join={','.join(self.endpoints[:3])}" if joins else f"--cluster={first}",
             f"--cluster-token={self._token}",
-            *([f"--zookeeper-address={node.gateways['zookeeper']}"] if self._proxied else []),
+            *(f"--{name}-address={at}" for name, at in node.gateways.items() if self._proxied),
             *self.options.get(number, ()),
         ]
 

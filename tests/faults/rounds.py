@@ -13,6 +13,7 @@ from pathlib import Path
 from coordinator_client import aio
 from tests.faults.disks import abandon, build_fsync_fault, why_no_mount
 from tests.faults.fleet import Fleet, FleetError, running
+from tests.faults.gateway_workload import GATEWAY_WORKERS
 from tests.faults.inject import Injector
 from tests.faults.observers import Change, KeptSession, Observer
 from tests.faults.plan import Fault, describe, make_plan
@@ -223,6 +224,7 @@ async def _disturb(
             ZnodeWorker(f"z{i}", prefix, addresses, trace, f"{seed}/z{i}")
             for i in range(ZNODE_WORKERS)
         ]
+        workers += [kind(prefix, fleet.nodes, trace, seed) for kind in GATEWAY_WORKERS]
         working = [asyncio.create_task(worker.run(stop)) for worker in workers]
         try:
             await asyncio.sleep(WARM_UP_S)

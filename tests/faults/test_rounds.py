@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import random
 from pathlib import Path
 
@@ -11,7 +12,7 @@ from tests.faults.rounds import Report, run_rounds
 
 
 async def run(path: Path, nodes: int, rounds: int) -> Report:
-    seed = random.randrange(1 << 32)
+    seed = int(os.environ.get("SEED") or random.randrange(1 << 32))
     report = await run_rounds(path, nodes=nodes, rounds=rounds, seed=seed)
     print(report.totals())
     wrong = "\n".join(one.line() for one in report.rounds if one.problems)
