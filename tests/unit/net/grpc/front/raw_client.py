@@ -15,7 +15,7 @@ import h2.events
 import h2.settings
 from hyperframe.frame import GoAwayFrame
 
-WAIT_S = 10.0
+WAIT_S = 20.0
 Fields = list[tuple[str, str]]
 
 

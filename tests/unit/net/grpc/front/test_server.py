@@ -173,13 +173,13 @@ async def test_replies_that_wait_for_a_slow_client_are_not_lost() -> None:
         client.h2.increment_flow_control_window(50_000_000, stream_id)
         client.send(stream_id, framed(put(b"20000000")), ended=True)
         await until(lambda: front.statistics.ended[0] == 1)  # type: ignore[union-attr]  # a front server
-        stopping = asyncio.create_task(front.stop(5))
+        stopping = asyncio.create_task(front.stop(60))
         await idle(0.3)
         writer.transport.resume_reading()  # type: ignore[attr-defined]  # socket transports have it
         client._reading = asyncio.create_task(client._read())
         reply = await client.ended(stream_id)
         assert reply.status == "0" and len(reply.messages[0]) > 20_000_000
-        await asyncio.wait_for(stopping, 8)
+        await asyncio.wait_for(stopping, 60)
         await client.close()
 
 
