@@ -29,6 +29,7 @@ def curl(*arguments: str, body: bytes = b"") -> tuple[bytes, str]:
     return ran.stdout, ran.stderr.decode()
 
 
+@pytest.mark.ci
 def test_http1_requests_of_etcds_api(node: Node) -> None:
     base = f"http://{node.client}"
     text, how = curl(f"{base}/version")

@@ -33,6 +33,7 @@ def put(tmp_path: Path) -> str:
     return str(file)
 
 
+@pytest.mark.ci
 def test_frames(node: Node, put: str) -> None:
     url = f"http://{node.client}/etcdserverpb.KV/Put"
     # Twice on one connection, with padding, and with a small window.

@@ -40,6 +40,7 @@ def check_steps(output: str) -> None:
     assert not [step for step in steps if step["failed"]]
 
 
+@pytest.mark.ci
 def test_redis_cli(port: str) -> None:
     need("redis-cli")
     assert run("redis-cli", "-p", port, "publish", "news", "hi") == "0\n"

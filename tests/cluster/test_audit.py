@@ -8,6 +8,7 @@ from pathlib import Path
 from typing import Any
 
 import grpc
+import pytest
 from click.testing import CliRunner, Result
 
 from coordinator_client.cli.commands import root
@@ -43,6 +44,7 @@ def coordctl(endpoints: list[str], *arguments: str, code: int = 0) -> Result:
     return done
 
 
+@pytest.mark.ci
 def test_the_logs_of_all_nodes(cluster: Cluster) -> None:
     one, two, _ = cluster.endpoints
     add_root = pb.AddUserRequest(name="root", password="of-root")

@@ -5,6 +5,8 @@ from __future__ import annotations
 import asyncio
 from dataclasses import dataclass, field
 
+import pytest
+
 from coordinator_client import aio, errors
 from tests.cluster.harness import Cluster
 
@@ -26,6 +28,7 @@ class Reader:
                 self.numbers.append(int(message.text))
 
 
+@pytest.mark.ci
 async def test_each_message_at_most_once_and_in_order_while_nodes_fail(cluster: Cluster) -> None:
     clients = [aio.connect(cluster.endpoints) for _ in range(7)]
     readers = [Reader(client) for client in clients[1:]]

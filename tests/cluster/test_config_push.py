@@ -4,12 +4,14 @@ from __future__ import annotations
 
 import json
 
+import pytest
 from click.testing import CliRunner
 
 from coordinator_client import connect
 from coordinator_client.cli.commands import root
 
 
+@pytest.mark.ci
 def test_schemas_and_a_team_with_few_rights(cluster, tmp_path):
     variables = {
         "COORDINATOR_ENDPOINTS": ",".join(cluster.endpoints),

@@ -43,6 +43,7 @@ def events(lines: Iterator[str]) -> Iterator[tuple[str, Any, str]]:
             data = ""
 
 
+@pytest.mark.ci
 def test_a_watch_continues_on_another_node(shared_cluster: Cluster) -> None:
     one, two, three = (
         httpx.Client(base_url=url(shared_cluster, i) + API, timeout=10) for i in (1, 2, 3)

@@ -216,6 +216,7 @@ async def test_a_plain_cluster_gets_tls_and_a_new_authority(tmp_path: Path) -> N
     assert not network_.failures
 
 
+@pytest.mark.ci
 def test_a_node_with_login_required_is_set_up_on_its_own_machine(tmp_path: Path) -> None:
     authority = Authority(tmp_path)
     with ExitStack() as running:

@@ -69,6 +69,7 @@ def run(*command: str) -> str:
     return done.stdout
 
 
+@pytest.mark.ci
 def test_the_library_and_coordctl(guarded: Guarded) -> None:
     endpoints = guarded.cluster.endpoints
 

@@ -8,6 +8,8 @@ import tracemalloc
 from typing import Any
 from unittest import mock
 
+import pytest
+
 from coordinator.api import render
 from coordinator.node.watches import WatchStream
 from coordinator.state.commands import (
@@ -101,6 +103,7 @@ async def test_an_event_is_encoded_once_and_sent_once_to_a_client() -> None:
             await client.close()
 
 
+@pytest.mark.ci
 def test_the_memory_of_a_key_is_limited() -> None:
     """A key of 128 bytes with a value of the same size, and its history."""
     state = StateMachine()

@@ -36,6 +36,7 @@ async def refused(coroutine: object) -> tuple[grpc.StatusCode, str, dict[str, st
     return error_of(caught.value)
 
 
+@pytest.mark.ci
 async def test_writes_beyond_the_window_take_no_log_entry(api: Api) -> None:
     await open_session(api)
     for sequence in range(1, RESULTS_MAX + 1):

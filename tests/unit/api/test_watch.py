@@ -374,6 +374,7 @@ async def test_too_many_watches_and_streams_on_a_member_are_refused(small_api: A
         await client.done()
 
 
+@pytest.mark.ci
 async def test_a_client_that_does_not_read_delays_no_other(api: Api) -> None:
     slow, quick = Client(api), Client(api)
     for client in (slow, quick):

@@ -62,6 +62,7 @@ def run(root: Path, *arguments: str) -> subprocess.CompletedProcess[str]:
     return subprocess.run(command, capture_output=True, text=True)
 
 
+@pytest.mark.ci
 def test_check_names_differing_files_and_changes_nothing(tmp_path: Path) -> None:
     source = tmp_path / "client" / unasync.SOURCE
     target = tmp_path / "client" / unasync.BLOCKING

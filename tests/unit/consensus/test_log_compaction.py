@@ -82,6 +82,7 @@ def keep_last(stage: Stage, count: int, monkeypatch: pytest.MonkeyPatch) -> list
     return captures
 
 
+@pytest.mark.ci
 async def test_the_interval_of_snapshots_grows_with_the_state(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

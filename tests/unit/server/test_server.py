@@ -412,6 +412,7 @@ asyncio.run(server.serve(config))
 """
 
 
+@pytest.mark.ci
 def test_a_node_that_does_not_stop_is_killed_and_prints_its_tasks(tmp_path: Path) -> None:
     addresses = [f"127.0.0.1:{free_port()}" for _ in range(2)]
     done = subprocess.run(

@@ -97,6 +97,7 @@ class Chaos:
 
 
 @pytest.mark.parametrize("seed", [1, 2])
+@pytest.mark.ci
 async def test_reported_outcomes_are_right(stage: Stage, seed: int) -> None:
     async with (
         aio.connect(stage.addresses, request_window=5, request_ttl_s=2) as client,

@@ -13,6 +13,7 @@ from coordinator_client.testing import Node, Nodes
 pytestmark = pytest.mark.xdist_group("testing")
 
 
+@pytest.mark.ci
 def test_a_node_is_available(coordinator_node: Node) -> None:
     with coordinator_client.connect(coordinator_node.endpoint) as client:
         client.put("/left/over", "x")
@@ -65,6 +66,7 @@ def test_a_crash_of_a_program_can_be_simulated(coordinator_cluster: Nodes) -> No
         registration.close()
 
 
+@pytest.mark.ci
 def test_a_restarted_node_keeps_its_data(coordinator_node: Node) -> None:
     with coordinator_client.connect(coordinator_node.endpoint, timeout_s=20) as client:
         client.put("/kept", "x")
