@@ -62,7 +62,7 @@ class Load:
         self._note_lag(now)
         clients = self.connections()
         if self._counted - clients >= CROWD_MIN:
-            self.clients_leave(now)
+            self._left_at = now
         if now - self._counted_at >= ARRIVAL_S:
             self._counted_at, self._counted = now, clients
         elif clients - self._counted >= CROWD_MIN:
@@ -88,9 +88,14 @@ class Load:
         _add(self._lags, start, end)
         _add(self._overloads, start, end)
 
-    def clients_leave(self, now: float) -> None:
-        """Called while clients have a reason to go to other members."""
+    def refusing(self, now: float) -> None:
+        """Called after each tick while this member sends its clients to others.
+
+        If lag is the reason, all of the last `STALL_S` is an overload: no keep-alive gets through then.
+        """
         self._left_at = now
+        if self._lags and now - self._lags[-1][1] < STALL_S:
+            _add(self._overloads, now - STALL_S, now)
 
     def lags(self, now: float) -> list[Period]:
         """Returns the recent periods in which this member was behind with its work, the oldest first."""

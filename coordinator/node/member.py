@@ -395,7 +395,7 @@ class MemberNode:
         self._timer = self._loop.call_at(self._check_due, self._check_regularly)
         self.load.tick(now, self._check_due)
         if self._draining or self.freshness.stale.is_set():
-            self.load.clients_leave(now)
+            self.load.refusing(now)
         self._proposals.expire(now)
         self._expirer.check()
         self._compaction.check(now)

@@ -346,6 +346,13 @@ SESSIONS = [
         "kill_switches",
     ),
     of_node(
+        "refusing-for-lag-is-an-overload",
+        "load",
+        "_add(self._overloads, now - STALL_S, now)",
+        "pass",
+        "load",
+    ),
+    of_node(
         "a-stalled-member-takes-no-session-back",
         "member",
         "if self.load.just_stalled(self._loop.time()):",

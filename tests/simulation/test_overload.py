@@ -52,7 +52,7 @@ def ended_sessions(seed: int) -> list[int]:
     return ended
 
 
-@pytest.mark.parametrize("seed", range(4))
+@pytest.mark.parametrize("seed", range(5))
 def test_only_the_session_of_the_dead_client_ends(seed: int) -> None:
     assert ended_sessions(seed) == [DEAD]
 

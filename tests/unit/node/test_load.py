@@ -66,6 +66,15 @@ async def test_late_timers_and_waiting_connections_are_overloads() -> None:
     assert measured.overloads(2.5) == [(1.5, 2.0), (2.25, 2.5)]
 
 
+async def test_a_member_that_refuses_clients_because_it_lags_is_overloaded_throughout() -> None:
+    measured = Load()
+    for now_s in (1.0, 1.25, 4.0, 4.5, 4.75, 5.0, 5.25, 5.5, 5.75, 6.0):
+        measured.tick(now_s, 4.0 if now_s == 1.25 else now_s + 0.25)
+        measured.refusing(now_s)
+    assert measured.lags(6.0) == [(4.25, 4.5)]
+    assert measured.overloads(6.0) == [(3.5, 5.25)]
+
+
 @pytest.mark.parametrize(("each_tick", "overloads"), [(10, []), (100, [(0.0, 6.5)])])
 async def test_the_arrival_of_a_crowd_is_an_overload(each_tick: int, overloads: list) -> None:
     measured = Load()
