@@ -11,6 +11,7 @@ from dataclasses import asdict, dataclass, field
 from pathlib import Path
 
 from coordinator_client import aio
+from tests.faults.consul_workload import ENVIRONMENT, ConsulWorker
 from tests.faults.disks import abandon, build_fsync_fault, why_no_mount
 from tests.faults.fleet import Fleet, FleetError, running
 from tests.faults.gateway_workload import GATEWAY_WORKERS
@@ -29,6 +30,7 @@ WORKERS = 8
 WORKERS_USUAL = 3
 """Number of clients that use the library normally, and never wait for a node that is down; see `Worker`."""
 ZNODE_WORKERS = 3
+CONSUL_WORKERS = 3
 SESSIONS = 3
 WARM_UP_S = 0.7
 AFTER_S = 1.0
@@ -47,6 +49,10 @@ class Round:
     acknowledged: int = 0
     by_zookeeper: int = 0
     """Further acknowledged writes, of ZooKeeper's clients."""
+    by_consul: int = 0
+    """The same for Consul's clients."""
+    locks: int = 0
+    """Number of times that one of them acquired the lock."""
     unknown: int = 0
     refused: int = 0
     reads: int = 0
@@ -90,6 +96,8 @@ class Report:
         names = (
             "acknowledged",
             "by_zookeeper",
+            "by_consul",
+            "locks",
             "unknown",
             "refused",
             "reads",
@@ -128,7 +136,7 @@ async def run_rounds(
     report = Report(seed, nodes, reasons)
     for reason in reasons:
         print(f"left out: {reason}", flush=True)
-    environment = None if isinstance(fault, str) else fault
+    environment = ENVIRONMENT | ({} if isinstance(fault, str) else fault)
     try:
         async with (
             running(folder, nodes, proxied=True, environment=environment) as fleet,
@@ -180,6 +188,7 @@ async def run_round(
     one.acknowledged, one.unknown = trace.acknowledged, trace.unknown
     one.refused, one.reads, one.unanswered = len(trace.refused), trace.reads, trace.unanswered
     one.by_zookeeper = len(trace.by_zookeeper)
+    one.by_consul, one.locks = len(trace.by_consul), len(trace.tenures)
     one.longest_gap_s = trace.longest_gap_s()
     one.terms = await fleet.term() - term
     one.took_s = time.monotonic() - began_s
@@ -225,6 +234,11 @@ async def _disturb(
             for i in range(ZNODE_WORKERS)
         ]
         workers += [kind(prefix, fleet.nodes, trace, seed) for kind in GATEWAY_WORKERS]
+        addresses = [node.gateways["consul"] for node in fleet.nodes]
+        workers += [
+            ConsulWorker(f"s{i}", prefix, addresses, trace, f"{seed}/s{i}")
+            for i in range(CONSUL_WORKERS)
+        ]
         working = [asyncio.create_task(worker.run(stop)) for worker in workers]
         try:
             await asyncio.sleep(WARM_UP_S)

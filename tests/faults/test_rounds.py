@@ -19,6 +19,7 @@ async def run(path: Path, nodes: int, rounds: int) -> Report:
     assert not wrong, f"seed {seed} of {nodes} nodes:\n{wrong}"
     assert all(one.acknowledged and one.reads for one in report.rounds)
     assert any(one.by_zookeeper for one in report.rounds)
+    assert any(one.by_consul and one.locks for one in report.rounds)
     return report
 
 

@@ -6,6 +6,7 @@ from collections.abc import Iterable, Mapping, Sequence
 
 from tests.faults.observers import Change
 from tests.faults.workload import Effect, Trace
+from tests.linearizability.tenures import late_guarded_writes, two_holders
 
 SHOWN_MAX = 5
 
@@ -14,6 +15,7 @@ def judge(
     trace: Trace, history: Sequence[Change], observed: Mapping[str, Sequence[Change]]
 ) -> list[str]:
     """Returns all problems. `history` is the complete history according to the cluster."""
+    values = [change.value for change in history if change.value is not None]
     return [
         *limited("unexpected errors", trace.odd),
         *limited("acknowledged, but not in the history", lost_effects(trace.effects, history)),
@@ -21,6 +23,10 @@ def judge(
         *limited("refused, but applied", refused_but_applied(trace.refused, history)),
         *limited("read, but never written", unwritten_reads(trace.seen, history)),
         *limited("revisions that contradict real time", disorder(trace.effects)),
+        *limited(
+            "acknowledged to Consul's clients, but lost", sorted({*trace.by_consul} - {*values})
+        ),
+        *limited("locks", [*two_holders(trace.tenures), *late_guarded_writes(values)]),
         *(
             problem
             for name, changes in observed.items()

@@ -24,6 +24,7 @@ from tests.linearizability.models import (
     RegisterInput,
     Swap,
 )
+from tests.linearizability.tenures import Tenure
 
 KEYS = 4
 PAUSE_S_MAX = 0.03
@@ -55,6 +56,9 @@ class Trace:
     """Values whose writes certainly had no effect, according to the replies."""
     by_zookeeper: list[str] = field(default_factory=list)
     """Values that were acknowledged to ZooKeeper's clients."""
+    by_consul: list[str] = field(default_factory=list)
+    """The same for Consul's clients."""
+    tenures: list[Tenure] = field(default_factory=list)
     acknowledged: int = 0
     unknown: int = 0
     reads: int = 0

@@ -8,7 +8,9 @@ from collections import defaultdict
 from collections.abc import Iterable, Mapping
 
 from coordinator.state.model import Event, KeyValue
+from tests.linearizability.tenures import Tenure, late_guarded_writes, two_holders
 from tests.simulation.history import (
+    LOCKS,
     Fate,
     ReadRecord,
     SessionRecord,
@@ -273,6 +275,20 @@ def check_heirs(
         latest = max(calm_since, story.opened_at) + ttl_s * (1 + stretch) + slack_s
         if story.ended_at is None and now > latest:
             violations.append(f"the heir {id} should have ended at {latest - 1_000:.6f}")
+    return violations
+
+
+def check_locks(tenures: Iterable[Tenure], truth: Truth) -> list[str]:
+    """No lock of Consul has two holders, by what its clients were told or in the log."""
+    puts = [event for batch in truth.batches for event in batch.events if event.kv is not None]
+    violations = [*two_holders(tenures), *late_guarded_writes(e.kv.value.decode() for e in puts)]
+    for event in puts:
+        kv, prev = event.kv, event.prev
+        if kv.key.startswith(LOCKS) and kv.session and prev is not None:
+            if prev.session not in (0, kv.session):
+                violations.append(f"{kv} took the lock from session {prev.session}")
+            if kv.lock_index != prev.lock_index + (not prev.session):
+                violations.append(f"{kv} follows the lock index {prev.lock_index}")
     return violations
 
 

@@ -6,6 +6,10 @@ import enum
 from dataclasses import dataclass, field
 
 from coordinator.state.model import Batch, Event, KeyValue
+from tests.linearizability.tenures import Tenure
+
+LOCKS = b"l/"
+"""The prefix of Consul's locks."""
 
 
 class Fate(enum.Enum):
@@ -109,6 +113,7 @@ class History:
     reads: list[ReadRecord] = field(default_factory=list)
     watches: list[WatchRecord] = field(default_factory=list)
     sessions: list[SessionRecord] = field(default_factory=list)
+    tenures: list[Tenure] = field(default_factory=list)
     violations: list[str] = field(default_factory=list)
 
 

@@ -57,8 +57,8 @@ class Holder:
         self.record = record
         self._attachment = 0
         end_at = self._caller.now() + self._chance.choice((1.0, 3.0, 1e9)) * ttl_s
-        await self._add_key(record)
-        while self.keeping and record.gone_at is None:
+        keeps = await self._use(record)
+        while keeps and self.keeping and record.gone_at is None:
             if self._caller.now() > end_at or (self.over and end_at < 1e9):
                 if self._chance.random() < 0.5:
                     await self._close(record)
@@ -66,7 +66,7 @@ class Holder:
                 break
             await self._keep_alive(record)
             await self._caller.pause(self._chance.choice((0.1, 0.3, 0.3, 0.3, 0.6)) * ttl_s)
-        record.abandoned = record.abandoned or not self.keeping
+        record.abandoned = record.abandoned or not (keeps and self.keeping)
         self.record = None
 
     async def _open(self, record: SessionRecord) -> bool:
@@ -89,7 +89,8 @@ class Holder:
             return outcome.result.code is Code.SESSION_EXISTS
         return False
 
-    async def _add_key(self, record: SessionRecord) -> None:
+    async def _use(self, record: SessionRecord) -> bool:
+        """Gives a new session its keys; returns whether to keep it alive."""
         key, value = b"e/%d" % record.id, b"held by %d" % record.id
         write = WriteRecord(key, value, self._caller.now())
         self._history.writes.append(write)
@@ -99,6 +100,7 @@ class Holder:
         await self._writer.attempt(write, Write(op))
         if write.fate is Fate.APPLIED:
             record.keys.append(key)
+        return True
 
     async def _close(self, record: SessionRecord) -> None:
         record.closing = True

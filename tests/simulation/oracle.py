@@ -67,6 +67,13 @@ class Oracle:
     def entry_count(self) -> int:
         return len(self._indexes)
 
+    def begin_with(self, machine: StateMachine) -> None:
+        """Takes the first state of a restored cluster. Its sessions are heirs, whose TTLs have not begun."""
+        self.machine, self._revisions = machine, [machine.revision]
+        for session in machine.sessions():
+            self.sessions[session.id] = SessionStory(self._loop.now)
+            self.heirs[session.id] = session.ttl_ms / 1_000
+
     def applied(self, node: ObservedNode, index: int, term: int, entry: bytes) -> None:
         """Called when a member applied an entry; `node.previous` is the index of its previous one."""
         who = f"n{node.member.id}"

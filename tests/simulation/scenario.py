@@ -15,6 +15,7 @@ from tests.simulation.checkers import (
     check_counters,
     check_heirs,
     check_keys_of_sessions,
+    check_locks,
     check_order,
     check_reads,
     check_sessions,
@@ -22,6 +23,7 @@ from tests.simulation.checkers import (
     check_writes,
 )
 from tests.simulation.client import Caller, wait_for_answer
+from tests.simulation.contenders import Contender
 from tests.simulation.faults import Faults
 from tests.simulation.history import Fate, History, WriteRecord
 from tests.simulation.holders import Holder
@@ -60,6 +62,8 @@ class Report:
     """Number of batches that watches received."""
     heirs: int = 0
     """Number of sessions that inherited keys."""
+    tenures: int = 0
+    """Number of times that a lock was acquired."""
     steps: int = 0
     seconds: float = 0.0
     """Simulated time."""
@@ -95,6 +99,10 @@ class Scenario:
         self.holders = [
             Holder(100 + n, self._caller(f"holder {n}", 0.03), profile, self.history)
             for n in range(5)
+        ]
+        self.holders += [
+            Contender(200 + n, self._caller(f"contender {n}"), profile, self.history)
+            for n in range(3)
         ]
         self.watches = [
             Watch(prefix, self._caller(f"watch {prefix!r}"), self.history, settled=settled)
@@ -270,6 +278,7 @@ class Scenario:
             lambda: check_reads(history.reads, truth),
             lambda: check_watches(history.watches, truth, complete=False),
             lambda: check_keys_of_sessions(truth),
+            lambda: check_locks(history.tenures, truth),
             lambda: check_sessions(
                 history.sessions,
                 truth,
@@ -321,6 +330,7 @@ def run_seed(seed: int, out: TextIO | None = None) -> Report:
         reads=len(history.reads),
         reported=sum(len(watch.reported) for watch in history.watches),
         heirs=len(oracle.heirs),
+        tenures=len(history.tenures),
         steps=loop.steps,
         seconds=loop.now - 1_000,
         undecided=not decided,

@@ -20,6 +20,10 @@ from coordinator.consensus.journal import Journal
 from coordinator.node.proposals import Proposals
 from coordinator.node.sessions import SessionExpirer
 from coordinator.node.watches import WatchHub
+from coordinator.state.commands import EntryPut, Verb
+from coordinator.state.consul import entries
+from coordinator.state.consul.entries import EntryTransaction
+from coordinator.state.results import Problem
 from coordinator.state.sessions import Sessions
 from tests.simulation.__main__ import run_quietly
 
@@ -133,6 +137,23 @@ def treat_the_last_frame_as_durable(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(Journal, "_take_back_last_frame", take_back_last_frame)
 
 
+def take_a_lock_that_is_held(patch: pytest.MonkeyPatch) -> None:
+    """Consul's acquire does not look at the holder."""
+    put = EntryTransaction._put_entry
+
+    def put_entry(self: EntryTransaction, step: EntryPut) -> Problem | None:
+        if step.verb is Verb.LOCK and (now := self.get(step.key)) is not None:
+            put(self, EntryPut(step.key, b"", now.session, verb=Verb.UNLOCK))
+        return put(self, step)
+
+    patch.setattr(EntryTransaction, "_put_entry", put_entry)
+
+
+def pass_every_check_of_a_transaction(patch: pytest.MonkeyPatch) -> None:
+    """Consul's transactions write whatever their checks find."""
+    patch.setattr(entries, "_check", lambda step, kv: None)
+
+
 PLANTS: Sequence[Plant] = (
     send_before_the_fsync,
     count_itself_before_the_fsync,
@@ -144,6 +165,8 @@ PLANTS: Sequence[Plant] = (
     keep_deadlines_of_an_old_term,
     vote_for_every_candidate,
     treat_the_last_frame_as_durable,
+    take_a_lock_that_is_held,
+    pass_every_check_of_a_transaction,
 )
 
 

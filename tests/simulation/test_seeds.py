@@ -37,6 +37,7 @@ def run_seeds(first: int, count: int) -> None:
     assert sum(report.acknowledged for report in reports) > 20 * count
     assert sum(report.reads for report in reports) > 10 * count
     assert sum(report.reported for report in reports) > 20 * count
+    assert sum(report.tenures for report in reports) > count
     assert sum(report.undecided for report in reports) <= count // 8
 
 

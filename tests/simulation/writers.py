@@ -9,6 +9,9 @@ from coordinator.state.commands import (
     Command,
     Compare,
     DeleteRange,
+    EntryPut,
+    EntryRead,
+    EntryTxn,
     Operator,
     Put,
     Range,
@@ -17,6 +20,7 @@ from coordinator.state.commands import (
     SessionOpen,
     Target,
     Txn,
+    Verb,
     Write,
 )
 from coordinator.state.model import KeyValue
@@ -106,7 +110,7 @@ class Writer:
         await self.attempt(self._record(key, None), Write(DeleteRange(Selector(key), prev_kv=True)))
 
     async def _count_up(self) -> None:
-        """Increments a counter if it has not changed since this client read it."""
+        """Increments a counter if it has not changed since this client read it, natively or in Consul's ways."""
         key = b"c/%d" % self._chance.randrange(2)
         found = await self.read(key, local=self._chance.random() < 0.5, min_revision=0)
         if found is None:
@@ -114,13 +118,15 @@ class Writer:
         known = found[0] if found else None
         number = 1 if known is None else int(known.value.split()[0]) + 1
         value = b"%d %s" % (number, self._value())
-        unchanged = Compare(
-            Selector(key),
-            Operator.EQUAL,
-            Target.MOD_REVISION,
-            0 if known is None else known.mod_revision,
+        index = 0 if known is None else known.mod_revision
+        unchanged = Compare(Selector(key), Operator.EQUAL, Target.MOD_REVISION, index)
+        check = Verb.CHECK_INDEX if index else Verb.CHECK_ABSENT
+        native = Txn((unchanged,), (Put(key, value),), (Range(Selector(key)),))
+        cas = EntryTxn((), (EntryPut(key, value, verb=Verb.CAS, index=index),))
+        checked = EntryTxn(
+            (), (EntryRead(Selector(key), verb=check, operand=index), EntryPut(key, value))
         )
-        command = Write(Txn((unchanged,), (Put(key, value),), (Range(Selector(key)),)))
+        command = Write(self._chance.choice((native, native, cas, checked)))
         record = self._record(key, value)
         record.conditional, record.expected = True, None if known is None else known.value
         await self.attempt(record, command)
@@ -194,7 +200,7 @@ class Writer:
             record.fate = Fate.REFUSED
         elif isinstance(result, TxnResult) and not result.succeeded:
             record.fate = Fate.UNMET
-            (found,) = result.responses
+            found = result.responses[0]
             assert isinstance(found, RangeResult)
             record.before = found.kvs[0].value if found.kvs else None
         else:

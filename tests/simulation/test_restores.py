@@ -1,0 +1,134 @@
+"""One cluster after the other is restored from a backup of any earlier one, and begins under the faults of its seed."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from unittest import mock
+
+import pytest
+
+from coordinator.consensus.folder import FORMAT_VERSION, Identity, replace_content
+from coordinator.consensus.journal import NO_OP
+from coordinator.consensus.member_set import member_set_of
+from coordinator.consensus.snapshots import Description
+from coordinator.errors import RequestError
+from coordinator.state.commands import Put, Write
+from coordinator.state.model import is_system
+from coordinator.state.new_cluster import as_new_cluster
+from coordinator.state.revision_jump import REVISION_BUMP_DEFAULT
+from coordinator.tools.recovery.stored_state import load_state
+from tests.simulation.chance import chance_of, determined
+from tests.simulation.checkers import check_heirs, check_locks
+from tests.simulation.client import Caller, Unanswered, Unreached
+from tests.simulation.history import Fate, WriteRecord
+from tests.simulation.loop import simulated
+from tests.simulation.oracle import ObservedNode
+from tests.simulation.profile import profile_of
+from tests.simulation.scenario import LINGER_S_MAX, Scenario
+from tests.simulation.writers import Writer
+
+CLUSTERS = 4
+FAULTS_S = 3.0
+EPOCH_S = 1_800_000_000
+
+
+def restore(scenario: Scenario, backup: list[bytes]) -> list[int]:
+    """Restores each member by itself; returns the sessions of clients in the backup."""
+    old = load_state(backup)
+    for host in scenario.hosts.all.values():
+        members = member_set_of(host.peers)
+        identity = Identity(FORMAT_VERSION, 1, host.peer.id, host.peer.name, members, "restored")
+        slices = list(as_new_cluster(load_state(backup), REVISION_BUMP_DEFAULT))
+        description = Description(100, old.leader_term, members)
+        replace_content(
+            host.disk, identity, description, slices, term=old.leader_term, opening=NO_OP
+        )
+    scenario.oracle.begin_with(load_state(slices))
+    return [session.id for session in old.sessions() if not is_system(session)]
+
+
+async def go_on_with(scenario: Scenario, sessions: list[int]) -> None:
+    """Tries for ever to renew old sessions, and to give them keys."""
+    caller = Caller(scenario.hosts, chance_of(scenario.profile.seed, "old client"), 0.5)
+    writer = Writer(0, caller, scenario.profile, scenario.history)
+
+    async def renew(node: ObservedNode):
+        return await node.keep_alive(sessions, asyncio.get_running_loop().time() + 1.0)
+
+    while sessions:
+        write = WriteRecord(b"old", b"", caller.now())
+        await writer.attempt(write, Write(Put(b"old", b"", caller.chance.choice(sessions))))
+        assert write.fate is not Fate.APPLIED
+        try:
+            renewals, _ = await caller.call(renew, 1.2)
+            assert not any(renewal.ttl_ms for renewal in renewals)
+        except (Unreached, Unanswered, RequestError):
+            pass
+        await caller.pause(0.1)
+
+
+async def run_cluster(scenario: Scenario, old_sessions: list[int]) -> list[list[bytes]]:
+    """Runs a cluster until it is lost; returns its backups."""
+    loop, hosts, oracle = scenario.loop, scenario.hosts, scenario.oracle
+    for host in hosts.all.values():
+        hosts.boot(host)
+    clients = [loop.create_task(holder.run()) for holder in scenario.holders]
+    clients.append(loop.create_task(go_on_with(scenario, old_sessions)))
+    inherited = dict(oracle.heirs)
+    await scenario.faults.run(FAULTS_S)
+    scenario.faults.heal()
+    await scenario._see_progress()
+    calm_since, backups = loop.now, []
+    for _ in range(2):
+        await asyncio.sleep((max(inherited.values(), default=0) * 1.1 + LINGER_S_MAX) / 2)
+        backups.append(list(oracle.machine.capture().encode()))
+    for client in clients:
+        if client.done():
+            client.result()
+        client.cancel()
+    scenario.watches.clear()
+    await scenario._see_agreement()
+    profile = scenario.profile
+    assert not [
+        *oracle.violations,
+        *hosts.violations,
+        *scenario.violations,
+        *scenario.history.violations,
+        *check_locks(scenario.history.tenures, oracle.truth),
+        *check_heirs(
+            inherited,
+            oracle.truth,
+            now=loop.now,
+            calm_since=calm_since,
+            slack_s=LINGER_S_MAX,
+            drift=None if profile.jumps else profile.drift,
+        ),
+    ]
+    for host in hosts.all.values():
+        hosts.kill(host, power=True)
+        host.dismissed = True
+    return backups
+
+
+@pytest.mark.parametrize(
+    "seed",
+    [pytest.param(n, marks=pytest.mark.full if n > 1 else pytest.mark.ci) for n in range(1, 21)],
+)
+def test_sessions_end_and_revisions_grow(seed: int) -> None:
+    chance, backups, highest, refused = chance_of(seed, "backups"), [], 0, 0
+    with (
+        simulated() as loop,
+        determined(seed, loop),
+        # Restores rely on clocks that are right, unlike those of the simulated machines.
+        mock.patch.object(time, "time_ns", lambda: round((EPOCH_S + loop.now) * 1e9)),
+    ):
+        for number in range(CLUSTERS):
+            scenario = Scenario(profile_of(seed * CLUSTERS + number), loop, None)
+            for holder in scenario.holders:
+                holder.number += 1_000 * number  # Its sessions get ids of their own.
+            old_sessions = restore(scenario, chance.choice(backups)) if backups else []
+            backups += loop.run_until_complete(run_cluster(scenario, old_sessions))
+            assert scenario.oracle.batches[0].revision > highest
+            highest, refused = scenario.oracle.machine.revision, refused + len(old_sessions)
+        assert refused and not loop.unhandled_errors
