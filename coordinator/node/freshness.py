@@ -6,7 +6,7 @@ import asyncio
 from collections.abc import Callable
 from types import TracebackType
 
-from coordinator.consensus.interface import Consensus
+from coordinator.consensus.interface import Consensus, Role
 from coordinator.errors import ENDED_BY_SERVER, RequestError, Status
 from coordinator.settings.core import Timing
 
@@ -127,8 +127,13 @@ class Freshness:
         out = condition.dropped_out or (
             condition.overtaken and condition.sync_running_s > self._limit_s
         )
-        # A member that lags by about the limit must not take clients in and send them away in turn.
-        recovered = condition.staleness_s is not None and age_s <= self._election_s
+        # A member that lags by about the limit must not take clients in and send them away in turn. If it has applied
+        # all that it knows of, most of its age is the time that measuring takes on a slow cluster.
+        recovered_s = self._election_s * (1 if condition.behind else 2)
+        if status.role is Role.LEADER:
+            # No member is more current, so its clients have nowhere to go.
+            recovered_s = self._limit_s
+        recovered = condition.staleness_s is not None and age_s < recovered_s
         stale = out or (not recovered if was_stale else self._too_old(age_s))
         behind = out or (stale and (condition.behind or self._others_index > status.applied_index))
         problem = "" if status.leader is not None and not stale else "it knows no leader"

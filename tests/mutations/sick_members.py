@@ -118,9 +118,16 @@ MUTATIONS = [
     of_node(
         "a-stale-member-returns-only-when-nearly-current",
         "freshness",
-        "is not None and age_s <= self._election_s",
-        "is not None and age_s <= self._limit_s",
+        "age_s < recovered_s",
+        "age_s < self._limit_s",
         "freshness",
+    ),
+    simulated(
+        "an-overloaded-cluster-does-not-stay-stale",
+        "node/freshness",
+        "age_s < recovered_s",
+        "age_s < self._election_s",
+        "members_that_are_all_overloaded_serve_again_after_an_outage",
     ),
     of_node(
         "an-overtaken-disk-makes-a-member-stale",

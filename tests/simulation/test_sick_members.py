@@ -397,6 +397,18 @@ def test_a_slow_leader_stays_if_another_would_be_as_slow(who: str) -> None:
         assert not ward.leaders and not any(map(is_stale, ward.hosts.running()))
 
 
+def test_members_that_are_all_overloaded_serve_again_after_an_outage() -> None:
+    @in_ward(pause_s=1)
+    async def _(ward: Ward) -> None:
+        hosts = ward.hosts.running()
+        for host in hosts:
+            ward.world.scenario.faults.slow_down(host, 0.3, 60)
+        await asyncio.sleep(2)
+        for host in hosts:
+            host.node.freshness.stale.set()
+        await ward.world.until(lambda: not any(map(is_stale, hosts)), 6)
+
+
 @pytest.mark.parametrize("turn_s", [0.0, 0.13, 0.2, 0.25])
 def test_a_leader_in_a_minority_and_its_follower_are_stale_even_if_it_keeps_stalling(
     turn_s: float,
