@@ -170,7 +170,7 @@ PLANTS: Sequence[Plant] = (
 )
 
 
-RARE = {confirm_without_a_quorum: 237}
+RARE = {confirm_without_a_quorum: 20_265}
 """Seeds that detect a mistake which few others detect, so they are tried first."""
 
 
