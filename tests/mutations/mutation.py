@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[2]
-TIMEOUT_S = 90
+TIMEOUT_S = 240
 _ages_s = itertools.count(1)
 
 

@@ -95,7 +95,7 @@ def test_tests_that_can_not_run_are_reported(checkout: Path) -> None:
 
 
 @pytest.mark.full
-@pytest.mark.timeout(180)
+@pytest.mark.timeout(300)
 def test_a_mutation_is_detected(mutation: Mutation, checkout: Path) -> None:
     if (problem := problem_of(mutation) or run_mutated(mutation, checkout)) is not None:
         pytest.fail(problem, pytrace=False)

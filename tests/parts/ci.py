@@ -93,6 +93,7 @@ def plan(commit: str) -> dict[str, list[Command]]:
             )
         ],
         "eureka": [pytest("tests/eureka/test_programs.py", PROGRAMS="3")],
+        "docs": [PARTS["docs"].command()],
         "ci": [CI.command()],
         "mutations": [limited(PARTS["mutations"], MUTATIONS_S_MAX, f"--recent={MUTATIONS}")],
         "slice": [slice_of([*PARTS.values()], commit)],

@@ -83,7 +83,7 @@ BY_FOLDER = (
         ),
         slices=2,
     ),
-    Part("docs", ("tests/test_docs.py",), slices=1, processes=1),
+    Part("docs", ("tests/test_docs.py",), processes=1),
     Part("dashboard", ("tests/dashboard",), slices=1, processes=1, needs=("browser",)),
     Part("cluster", ("tests/cluster",), slices=8, needs=("fuzzers",)),
     Part(
