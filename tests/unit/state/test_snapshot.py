@@ -159,6 +159,17 @@ OF_VERSION_1 = bytes.fromhex(
     "00000009920691950101010101"
 )
 """As written by the first release."""
+OF_VERSION_2 = bytes.fromhex(
+    "43535441544502000000209200919a05034d0302cf0000018bcfe56800c307c40673656372657491"
+    "9209c300000017920191929601cd03e8059192a161a13201a4726f6f740300000019920291940104"
+    "0493a170c40c712f30303030303030303030c00000000992039192c402712f010000003792049297"
+    "c40161c401310202010192a4726f6f74cf0000018bcfe5680097c40162c401310303010092a4726f"
+    "6f74cf0000018bcfe568000000003b9205929194c40c712f30303030303030303030c4000192a472"
+    "6f6f74cf0000018bcfe568009194c40162c00192a4726f6f74cf0000018bcfe56800000000159207"
+    "9194a4726f6f74a46861736891a4726f6f74020000001892089292a36f70739193c40161c4016201"
+    "92a4726f6f74900000000b9206919701010102020102"
+)
+"""As written by the second release, with a time, authentication, an alarm, and records of every kind."""
 
 
 def small(*first: Command) -> StateMachine:
@@ -182,6 +193,13 @@ def test_snapshots_of_the_first_release_are_read() -> None:
     machine = StateMachine()
     machine.restore(StateMachine.prepare([OF_VERSION_1]))
     assert machine.version == 1 and machine.digest() == small().digest()
+
+
+def test_snapshots_of_the_second_release_are_written_again_with_every_field() -> None:
+    machine = StateMachine()
+    machine.restore(StateMachine.prepare([OF_VERSION_2]))
+    assert machine.digest() == "f5e12a478a1743f2d5198490737c02a0"
+    assert stream(machine) == OF_VERSION_2
 
 
 def test_the_format_is_unchanged() -> None:
