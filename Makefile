@@ -58,7 +58,7 @@ test-eureka: $(INSTALLED) ## Compare Eureka's API with a real Eureka server, and
 	@$(BIN)/python -m pytest tests/eureka $(ARGS)
 
 programs: ## Install the Debian packages that tests need, if they are missing; this needs root
-	@scripts/install-debian chromium curl dig etcd gcc ip nghttp openssl redis systemd-analyze zookeeper
+	@scripts/install-debian chromium curl dig etcd gcc haproxy ip nghttp nginx openssl redis systemd-analyze zookeeper
 
 etcd zookeeper:
 	@scripts/install-debian $@

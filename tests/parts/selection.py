@@ -9,7 +9,10 @@ import pytest
 
 from tests.parts.skips import OUT_OF_TIME
 
-TOO_LONG = ("tests/faults/test_rounds.py::test_many_rounds",)
+TOO_LONG = (
+    "tests/cluster/test_deployment.py::test_upgrade_set_up_replace_renew_and_restore",
+    "tests/faults/test_rounds.py::test_many_rounds",
+)
 """Tests that alone take longer than a slice may."""
 BEGAN_S = pytest.StashKey[float]()
 

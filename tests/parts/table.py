@@ -23,7 +23,7 @@ class Part:
     paths: tuple[str, ...]
     marks: str = "full"
     slices: int = 0
-    """Into how many slices `.ci/run` divides it, each of about a minute; 0: it runs no slice."""
+    """Into how many slices `.ci/run` divides it, each of a minute or two; 0: it takes no slice of this part."""
     processes: int = 2
     """Tests of real clusters depend on timing, so only two run at a time."""
     by_file: bool = True
@@ -64,7 +64,6 @@ ON_GRPCIO = Part(
         "tests/unit/test_costs.py",
     ),
     "not full",
-    slices=4,
     processes=MANY,
     variables=GRPCIO,
 )
@@ -84,25 +83,25 @@ BY_FOLDER = (
         slices=2,
     ),
     Part("docs", ("tests/test_docs.py",), processes=1),
-    Part("dashboard", ("tests/dashboard",), slices=1, processes=1, needs=("browser",)),
-    Part("cluster", ("tests/cluster",), slices=8, needs=("fuzzers",)),
+    Part("dashboard", ("tests/dashboard",), processes=1, needs=("browser",)),
+    Part("cluster", ("tests/cluster",), slices=8),
     Part(
         "upgrades",
         ("tests/faults/test_last_release.py", "tests/faults/test_upgrade.py"),
         slices=3,
         by_file=False,
     ),
-    Part("faults", ("tests/faults",), slices=2, by_file=False),
+    Part("faults", ("tests/faults",), by_file=False),
     Part("sick", ("tests/sick",), slices=8, by_file=False),
-    Part("etcd", ("tests/etcd",), slices=4),
-    Part("zookeeper", ("tests/zookeeper",), slices=4),
-    Part("consul", ("tests/consul",), slices=4),
-    Part("eureka", ("tests/eureka",), slices=3),
-    Part("clients", ("tests/clients",), slices=4),
-    Part("containers", ("tests/containers",), slices=2),
-    Part("simulation", ("tests/simulation",), slices=8, by_file=False),
+    Part("etcd", ("tests/etcd",)),
+    Part("zookeeper", ("tests/zookeeper",)),
+    Part("consul", ("tests/consul",)),
+    Part("eureka", ("tests/eureka",)),
+    Part("clients", ("tests/clients",)),
+    Part("containers", ("tests/containers",)),
+    Part("simulation", ("tests/simulation",), by_file=False),
     Part("mutations", ("tests/mutations",), processes=3, by_file=False),
-    Part("fuzz", ("tests/fuzz",), by_file=False, needs=("fuzzers",)),
+    Part("fuzz", ("tests/cluster/test_http.py", "tests/fuzz"), by_file=False, needs=("fuzzers",)),
 )
 """The tests marked `full`. Each test file is in one of these parts: that with the longest path to it."""
 
