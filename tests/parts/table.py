@@ -94,7 +94,7 @@ BY_FOLDER = (
     Part("faults", ("tests/faults",), by_file=False),
     Part("sick", ("tests/sick",), slices=8, by_file=False),
     Part("etcd", ("tests/etcd",)),
-    Part("zookeeper", ("tests/zookeeper",)),
+    Part("zookeeper", ("tests/zookeeper",), slices=6),
     Part("consul", ("tests/consul",)),
     Part("eureka", ("tests/eureka",)),
     Part("clients", ("tests/clients",)),
