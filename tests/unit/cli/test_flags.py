@@ -10,6 +10,7 @@ from uuid import UUID
 
 import pytest
 from click.testing import CliRunner, Result
+from structlog.testing import capture_logs
 
 import coordinator_client
 from coordinator.settings.core import Limits
@@ -191,7 +192,8 @@ def test_control_characters_are_escaped(coordctl: Coordctl, command: str) -> Non
 
 
 def test_a_flag_can_be_disabled_without_space(monkeypatch: pytest.MonkeyPatch) -> None:
-    with StageThread(Limits(state_size_bytes_max=100_000)) as full:
+    # The members would log to the standard output of the command.
+    with capture_logs(), StageThread(Limits(state_size_bytes_max=100_000)) as full:
         monkeypatch.setattr(
             Options, "connect", lambda _: coordinator_client.connect(full.addresses)
         )
