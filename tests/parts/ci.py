@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import sys
+import time
 import zlib
 from collections.abc import Sequence
 from dataclasses import replace
@@ -16,13 +17,15 @@ MUTATIONS = 50
 MUTATIONS_S_MAX = 120
 SLICE_S_MAX = 180
 """After these times no further test begins, so that a slow machine stays within its time."""
+RUN_S_MAX = 30 * 60
+"""Nor does one of these two parts begin a test after this time of the whole run."""
 
 
-def slice_of(parts: Sequence[Part], commit: str) -> Command:
+def slice_of(parts: Sequence[Part], commit: str, time_s: int = SLICE_S_MAX) -> Command:
     """Returns one of the slices of these parts. The commit decides which."""
     slices = [(part, f"{n + 1}/{part.slices}") for part in parts for n in range(part.slices)]
     part, which = slices[zlib.crc32(commit.encode()) % len(slices)]
-    return limited(part, SLICE_S_MAX, f"--slice={which}")
+    return limited(part, time_s, f"--slice={which}")
 
 
 def limited(part: Part, time_s: int, selection: str) -> Command:
@@ -32,8 +35,9 @@ def limited(part: Part, time_s: int, selection: str) -> Command:
     return replace(command, variables={**command.variables, "THOROUGH": "1"}, note=note)
 
 
-def plan(commit: str) -> dict[str, list[Command]]:
+def plan(commit: str, left_s: int = RUN_S_MAX) -> dict[str, list[Command]]:
     """Returns the parts. Those that find most in the least time come first."""
+    mutations_s, slice_s = (max(min(most, left_s), 1) for most in (MUTATIONS_S_MAX, SLICE_S_MAX))
     two = ("-n2", "--dist=loadfile")
     return {
         "check": [make("check")],
@@ -95,8 +99,8 @@ def plan(commit: str) -> dict[str, list[Command]]:
         "eureka": [pytest("tests/eureka/test_programs.py", PROGRAMS="3")],
         "docs": [PARTS["docs"].command()],
         "ci": [CI.command()],
-        "mutations": [limited(PARTS["mutations"], MUTATIONS_S_MAX, f"--recent={MUTATIONS}")],
-        "slice": [slice_of([*PARTS.values()], commit)],
+        "mutations": [limited(PARTS["mutations"], mutations_s, f"--recent={MUTATIONS}")],
+        "slice": [slice_of([*PARTS.values()], commit, slice_s)],
     }
 
 
@@ -105,12 +109,14 @@ def main(names: list[str]) -> int:
     os.environ["SEED"] = os.environ.get("SEED") or "1"
     if os.environ.get("CI") == "true":
         os.environ["SKIPS_FAIL"] = "1"
-    parts = plan(history.commit())
+    commit = history.commit()
+    parts = plan(commit)
+    ends_at = time.monotonic() + RUN_S_MAX - int(os.environ.get("INSTALL_S", "0"))
     if unknown := [name for name in names if name not in parts]:
         sys.exit(f"There is no part {unknown[0]}. Choose from: {' '.join(parts)}")
     results = {}
     for name in names or parts:
-        result = results[name] = run(name, parts[name])
+        result = results[name] = run(name, plan(commit, int(ends_at - time.monotonic()))[name])
         if result.status:
             print("", *results.values(), f"To repeat the part: .ci/run {name}", sep="\n")
             return 1

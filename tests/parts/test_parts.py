@@ -51,7 +51,7 @@ def test_a_run_stops_at_the_first_failure(monkeypatch, capfd):
         "bad": [Command(("false",)), Command(("echo", "not reached"))],
         "last": [Command(("echo", "reached"))],
     }
-    monkeypatch.setattr(ci, "plan", lambda commit: parts)
+    monkeypatch.setattr(ci, "plan", lambda *_: parts)
     assert ci.main([]) == 1
     output = capfd.readouterr().out
     assert "reached" not in output and output.endswith(".ci/run bad\n")
