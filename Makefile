@@ -39,7 +39,7 @@ demo: $(INSTALLED) ## Show how a client notices at once when an instance of a se
 
 # More processes than cores, because many tests wait for other processes. `make check` runs tests/test_tidy.py.
 test: $(INSTALLED) ## Run all tests except the slow ones, in about three minutes on two cores (ARGS: for pytest)
-	@$(BIN)/python -m pytest -m 'not full and not ci' -n 6 --dist loadfile --no-loadscope-reorder --ignore tests/test_tidy.py $(ARGS)
+	@$(BIN)/python -m pytest -m 'not full and not ci' -n 4 --dist loadfile --no-loadscope-reorder --ignore tests/test_tidy.py $(ARGS)
 
 test-all: $(INSTALLED) ## Run all tests, part by part (PARTS='consul faults': only these; ARGS: for pytest)
 	@$(MAKE) --no-print-directory programs || echo "The tests that need these programs are skipped."

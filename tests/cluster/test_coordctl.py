@@ -23,6 +23,8 @@ from tests.cluster.harness import Cluster, wait_until
 from tests.commands import Commands
 from tests.ports import NOWHERE
 
+pytestmark = pytest.mark.ci
+
 
 class Shell:
     """Runs coordctl with the endpoints of a cluster in its environment."""

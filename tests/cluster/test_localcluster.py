@@ -26,6 +26,8 @@ from tests.cluster import nursery
 from tests.cluster.harness import wait_until
 from tests.ports import find_base_port
 
+pytestmark = pytest.mark.ci
+
 SCRIPT = str(ROOT / "scripts" / "cluster")
 
 
@@ -307,7 +309,6 @@ def read_until(running: subprocess.Popen[str], text: str) -> str:
         pytest.param(signal.SIGHUP, marks=pytest.mark.full),
     ],
 )
-@pytest.mark.ci
 def test_the_foreground_command_shows_logs_and_stops_all_nodes_on_ctrl_c(
     run: Run, folder: Path, number: signal.Signals
 ) -> None:
@@ -329,7 +330,6 @@ def test_the_foreground_command_shows_logs_and_stops_all_nodes_on_ctrl_c(
     assert not any(is_alive(pid) for pid in pids if pid is not None)
 
 
-@pytest.mark.ci
 def test_a_closed_pipe_does_not_stop_the_cluster(folder: Path, run: Run) -> None:
     with foreground(folder, 1) as running:
         assert running.stdout is not None
@@ -357,7 +357,6 @@ def test_a_closed_pipe_does_not_stop_the_cluster(folder: Path, run: Run) -> None
     assert "leader" in run("status").stdout
 
 
-@pytest.mark.ci
 def test_the_foreground_command_ends_when_the_cluster_is_stopped(run: Run, folder: Path) -> None:
     with foreground(folder, 1) as running:
         read_until(running, "Ctrl-C stops them.")

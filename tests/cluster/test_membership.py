@@ -19,6 +19,8 @@ from coordinator_client import aio
 from tests.cluster.harness import Cluster, wait_until
 from tests.cluster.load import check_kept, writers
 
+pytestmark = pytest.mark.ci
+
 GAP_S_MAX = 2.0
 
 

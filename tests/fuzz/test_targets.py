@@ -23,6 +23,8 @@ from tests.preloaded import Python
 from tests.thoroughness import share
 from tests.unit.consensus.faults import FaultDisk
 
+pytestmark = pytest.mark.ci
+
 ROOT = Path(__file__).resolve().parents[2]
 EXAMPLES = {
     "engine": 20,

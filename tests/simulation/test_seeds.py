@@ -14,6 +14,8 @@ import pytest
 
 from tests.simulation.__main__ import describe, run_quietly
 
+pytestmark = pytest.mark.ci
+
 SHORT_PART = 8
 """Fewer seeds may have hardly any operations, although the simulation works."""
 LONG_PART = 100

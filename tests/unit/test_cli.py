@@ -20,6 +20,8 @@ from coordinator.cli import main
 from tests.ports import find_free_ports
 from tests.preloaded import Python
 
+pytestmark = pytest.mark.ci
+
 
 def free_port() -> int:
     return find_free_ports(1)[0]
@@ -81,7 +83,6 @@ def test_a_node_serves_until_it_is_stopped(tmp_path: Path, number: signal.Signal
     assert (tmp_path / "d").is_dir()
 
 
-@pytest.mark.ci
 def test_a_node_loads_optional_packages_only_when_it_needs_them(tmp_path):
     program = """
 import sys, uvloop
@@ -95,7 +96,6 @@ import cryptography.x509  # as with TLS
     subprocess.run([sys.executable, "-c", program, *arguments(tmp_path)[3:]], check=True)
 
 
-@pytest.mark.ci
 def test_two_processes_on_one_folder_are_refused(run: Run, tmp_path: Path) -> None:
     with serving(arguments(tmp_path / "d")):
         second = run(*arguments(tmp_path / "d"))
@@ -104,7 +104,6 @@ def test_two_processes_on_one_folder_are_refused(run: Run, tmp_path: Path) -> No
     assert second.stderr.count("\n") == 1 and str(tmp_path / "d") in second.stderr
 
 
-@pytest.mark.ci
 def test_the_folder_of_another_member_or_cluster_is_refused(run: Run, tmp_path: Path) -> None:
     with serving(arguments(tmp_path / "d")):
         pass
@@ -168,7 +167,6 @@ def test_a_node_is_restarted_until_its_machine_has_its_address(tmp_path: Path, r
     assert restarted(refused.returncode) or os.environ.get("COORDINATOR_GRPC_HOST") == "grpcio"
 
 
-@pytest.mark.ci
 def test_joining_an_unreachable_cluster_is_a_short_error(tmp_path: Path) -> None:
     command = arguments(tmp_path / "d", f"--join=127.0.0.1:{free_port()}")
     environment = {**os.environ, "COORDINATOR_TIMING_JOIN_MS": "1"}
@@ -178,7 +176,6 @@ def test_joining_an_unreachable_cluster_is_a_short_error(tmp_path: Path) -> None
     assert "Traceback" not in refused.stderr
 
 
-@pytest.mark.ci
 def test_joining_can_be_interrupted(tmp_path: Path) -> None:
     command = arguments(tmp_path / "d", f"--join=127.0.0.1:{free_port()}")
     with subprocess.Popen(command, stderr=subprocess.PIPE, text=True) as joining:
@@ -196,7 +193,6 @@ def test_a_read_only_folder_is_a_short_error(run: Run, tmp_path: Path) -> None:
     assert "Traceback" not in refused.stderr
 
 
-@pytest.mark.ci
 def test_damage_stops_the_node_with_the_remedy(run: Run, tmp_path: Path) -> None:
     folder = tmp_path / "d"
     command = arguments(folder)

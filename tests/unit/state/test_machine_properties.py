@@ -35,6 +35,8 @@ from tests.unit.state.workload import (
     seeds,
 )
 
+pytestmark = pytest.mark.ci
+
 # --- comparing --------------------------------------------------------------------------------
 
 
