@@ -107,9 +107,14 @@ PACKAGES = {
         f"metrics.measures audit.log access.logins {GATEWAY}", "aiohttp prometheus_client"
     ),
     "gateways.consul": allow(
-        f"access.api_tokens access.tokens state.consul.sessions gateways.dns {GATEWAY}",
+        f"state.consul.sessions gateways.dns {GATEWAY}",
         "aiohttp hcl msgspec structlog coordinator_client._shared.configuration.text "
-        "coordinator_client._shared.purposes coordinator_client.errors",
+        "coordinator_client.errors",
+    ),
+    "gateways.consul.acl": allow(
+        "access.account_changes access.api_tokens access.tokens audit.entries gateways.consul "
+        f"state.consul.sessions {GATEWAY}",
+        "aiohttp cryptography jwt msgspec coordinator_client._shared.purposes coordinator_client.errors",
     ),
     "gateways.dns": allow(
         f"net.outbound.resolver gateways.consul.settings gateways.consul.services.records {GATEWAY} "

@@ -10,6 +10,8 @@ from coordinator.access.account_changes import change_accounts
 from coordinator.access.tokens import hash_of_secret
 from coordinator.errors import invalid, too_many_bytes
 from coordinator.node.interface import Node
+from coordinator.node.serving.failures import error_of
+from coordinator.state.accounts import TOKEN_EXISTS
 from coordinator.state.commands import AddToken, DeleteToken
 from coordinator.state.model import ApiToken
 
@@ -19,11 +21,18 @@ _ID = re.compile(r"[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}")
 
 
 async def create(
-    node: Node, user: str, description: str, deadline: float, *, secret: str = "", id: str = ""
+    node: Node,
+    user: str,
+    description: str,
+    deadline: float,
+    *,
+    secret: str = "",
+    id: str = "",
+    expires_ms: int = 0,
 ) -> tuple[ApiToken, str]:
     """Returns a new token of a user, and its secret. Raises RequestError.
 
-    `secret`, `id`: for a token that programs have already; by default, both are random.
+    `secret`, `id`: for a token that programs have already; by default, both are random. `expires_ms`: since 1970.
     """
     if (size := len(description.encode())) > DESCRIPTION_SIZE_BYTES_MAX:
         raise too_many_bytes("the size of the description", size, DESCRIPTION_SIZE_BYTES_MAX)
@@ -34,7 +43,12 @@ async def create(
         raise invalid("id", "must be a UUID in lower case, and differ from the secret")
     secret = secret or str(uuid.uuid4())
     now_ms = time.time_ns() // 1_000_000
-    token = ApiToken(id or str(uuid.uuid4()), hash_of_secret(secret), description, now_ms)
+    hash = hash_of_secret(secret)
+    # The state machine compares whole hashes, which differ if the tokens expire at different times.
+    if (other := node.state.accounts.token_with(hash)) and (expires_ms or other[1].expires_ms):
+        raise error_of(TOKEN_EXISTS)
+    hash += expires_ms.to_bytes(8) if expires_ms else b""
+    token = ApiToken(id or str(uuid.uuid4()), hash, description, now_ms)
     await change_accounts(node, AddToken(user, token), deadline)
     return token, secret
 

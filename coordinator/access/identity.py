@@ -120,8 +120,9 @@ class Identifier:
 
     def seconds_left(self, call: Call) -> float | None:
         """Returns when the token of a call that was just identified expires; None: it has none that does."""
-        token = _token_of(call) if self._node.state.accounts.enabled else None
-        return None if token is None else self._verifier.seconds_left(token)
+        accounts = self._node.state.accounts
+        token = _token_of(call) if accounts.enabled else None
+        return None if token is None else self._verifier.seconds_left(accounts, token)
 
 
 def _token_of(call: Call) -> str | None:

@@ -7,7 +7,7 @@ import hashlib
 import hmac
 import math
 import secrets
-from collections.abc import Callable, Iterator
+from collections.abc import Awaitable, Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from functools import partial
@@ -150,6 +150,10 @@ class Logins:
         with self._recorded(name):
             user = await self._queue.run(_source(), name, refuse, recall)
             return self._issue(name, user.epoch, LASTING_MS)
+
+    async def in_turn(self, name: str, check: Callable[[], Awaitable[ResultT]]) -> ResultT:
+        """Runs the check of another kind of log-in within the limits for passwords. Raises RequestError."""
+        return await self._queue.run(_source(), name, check)
 
     def last_token(self, name: str, password: str) -> str:
         """Returns the lasting token of this client's last log-in; empty: it must log in."""

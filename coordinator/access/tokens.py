@@ -15,6 +15,7 @@ import time
 import msgspec
 
 from coordinator.state.accounts import Accounts
+from coordinator.state.model import ApiToken
 
 SIGNATURE_BYTES = 32
 JOIN_SECRET_BYTES = 18
@@ -95,6 +96,17 @@ def hash_of_secret(secret: str) -> bytes:
     return hashlib.sha256(secret.encode(errors="surrogatepass")).digest()
 
 
+def has_expired(token: ApiToken) -> bool:
+    """Returns whether the time of an API token is over, by this member's clock."""
+    return 0 < token.expires_ms <= _now_ms()
+
+
+def api_token_with(accounts: Accounts, secret: str) -> tuple[str, ApiToken] | None:
+    """Returns the API token with a secret and the name of its user, unless it has expired."""
+    found = accounts.token_with(hash_of_secret(secret))
+    return None if found is None or has_expired(found[1]) else found
+
+
 class TokenVerifier:
     """Finds the users of tokens."""
 
@@ -109,17 +121,21 @@ class TokenVerifier:
             self._verified.clear()
         claims = self._verified.get(token) or self._verify(token)
         if claims is None:
-            found = accounts.token_with(hash_of_secret(token))
+            found = api_token_with(accounts, token)
             return None if found is None else found[0]
         if claims.expires_ms <= _now_ms():
             return None
         user = accounts.user(claims.user)
         return claims.user if user is not None and user.epoch == claims.epoch else None
 
-    def seconds_left(self, token: str) -> float | None:
+    def seconds_left(self, accounts: Accounts, token: str) -> float | None:
         """Returns when a token that `user_of` has just accepted expires; None for others."""
-        claims = self._verified.get(token)
-        return None if claims is None else (claims.expires_ms - _now_ms()) / 1000
+        if (claims := self._verified.get(token)) is not None:
+            expires_ms = claims.expires_ms
+        else:
+            found = accounts.token_with(hash_of_secret(token))
+            expires_ms = 0 if found is None else found[1].expires_ms
+        return (expires_ms - _now_ms()) / 1000 if expires_ms else None
 
     def _verify(self, token: str) -> _Claims | None:
         try:

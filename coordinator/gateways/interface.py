@@ -20,7 +20,7 @@ from typing import TYPE_CHECKING, Any, Protocol, TypeVar
 
 if TYPE_CHECKING:
     import asyncio
-    from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
+    from collections.abc import Awaitable, Callable, Container, Iterable, Mapping, Sequence
     from contextlib import AbstractContextManager
 
     from aiohttp import web
@@ -148,11 +148,13 @@ class Site(Protocol):
         handler: Callable[[web.Request, Caller], Awaitable[web.StreamResponse]],
         *,
         own_reads: bool = False,
+        public: Container[str] = (),
     ) -> None:
         """Registers a handler, which gets the result of `caller_of` and may raise RequestError.
 
         It reads the state linearizably, unless the caller asks for stale data. `own_reads`: it awaits
         `node.read` itself. With `*` as method and path, it gets all requests to the site's address.
+        `public`: the paths, as they are sent, for which `caller_of` gets `public`.
         """
         ...
 

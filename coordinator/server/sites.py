@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Iterator
+from collections.abc import Awaitable, Callable, Container, Iterator
 from contextlib import AbstractContextManager, contextmanager, nullcontext
 from contextvars import ContextVar
 from http import HTTPStatus
@@ -106,9 +106,10 @@ class HttpSite:
         handler: Callable[[web.Request, Caller], Awaitable[web.StreamResponse]],
         *,
         own_reads: bool = False,
+        public: Container[str] = (),
     ) -> None:
         async def answer(request: web.Request) -> web.StreamResponse:
-            caller = await self.caller_of(request)
+            caller = await self.caller_of(request, public=request.rel_url.raw_path in public)
             if not (own_reads or caller.accepts_stale):
                 deadline = asyncio.get_running_loop().time() + self._server.timeout_s
                 await caller.node.read(local=False, min_revision=0, deadline=deadline)

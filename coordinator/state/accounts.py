@@ -62,6 +62,7 @@ SHOWN_KEY_BYTES = 200
 
 DENIED = Failure(Code.PERMISSION_DENIED, "permission denied")
 """The member that proposed the command adds which right is missing."""
+TOKEN_EXISTS = Failure(Code.TOKEN_EXISTS, "a token with this id or secret exists already")
 
 
 # --- what an operation needs ------------------------------------------------------------------------
@@ -320,6 +321,8 @@ class Accounts:
         # The API tokens with their users, by id and by hash.
         self._tokens: dict[str, tuple[str, ApiToken]] = {}
         self._token_ids: dict[bytes, str] = {}
+        self._expiring_ids: dict[bytes, str] = {}
+        """By `secret_hash`. No command depends on it, as older members don't have it."""
         # Computed when needed, until a change that concerns them.
         self._rights: dict[str, Rights] = {}
         self._rights_of_roles: dict[str, Rights] = {}
@@ -357,8 +360,13 @@ class Accounts:
         return self._tokens.get(id)
 
     def token_with(self, hash: bytes) -> tuple[str, ApiToken] | None:
-        """Like `token`, by the hash of the secret."""
-        return self._tokens[self._token_ids[hash]] if hash in self._token_ids else None
+        """Like `token`, by the hash of the secret. It may have expired."""
+        id = self._expiring_ids.get(hash, self._token_ids.get(hash))
+        return None if id is None else self._tokens[id]
+
+    @property
+    def token_count(self) -> int:
+        return len(self._tokens)
 
     def tokens(self, start_after: str = "") -> list[tuple[str, ApiToken]]:
         """Returns the API tokens with a greater id, ascending, with the names of their users."""
@@ -433,8 +441,12 @@ class Accounts:
         if sign > 0:
             self._tokens[token.id] = user, token
             self._token_ids[token.hash] = token.id
+            if token.expires_ms:
+                self._expiring_ids[token.secret_hash] = token.id
         else:
             del self._tokens[token.id], self._token_ids[token.hash]
+            if token.expires_ms:
+                self._expiring_ids.pop(token.secret_hash, None)
 
     def _changed(self, user: str | None = None, role: str | None = None) -> None:
         """Notes a change. `user`, `role`: whose rights it concerns.
@@ -521,7 +533,7 @@ class Accounts:
         if user is None:
             return _NO_USER
         if token.id in self._tokens or token.hash in self._token_ids:
-            return Failure(Code.TOKEN_EXISTS, "a token with this id or secret exists already")
+            return TOKEN_EXISTS
         if len(self._tokens) >= TOKENS_MAX:
             return _full("API tokens", TOKENS_MAX)
         self._set_tokens(user, user.tokens + (token,), token, 1)  # noqa: RUF005  # copies only once

@@ -215,13 +215,25 @@ class Permission(msgspec.Struct, frozen=True, gc=False, array_like=True):
 
 
 class ApiToken(msgspec.Struct, frozen=True, gc=False, array_like=True):
-    """A token that acts as its user until it is revoked."""
+    """A token that acts as its user until it is revoked, or expires."""
 
     id: str
     hash: bytes
-    """The SHA-256 of its secret."""
+    """The SHA-256 of its secret, followed by `expires_ms` if it has one.
+
+    So members that know no expiry store such a token like all others, but never accept it.
+    """
     description: str = ""
     created_ms: int = 0
+
+    @property
+    def secret_hash(self) -> bytes:
+        return self.hash[:32]
+
+    @property
+    def expires_ms(self) -> int:
+        """Since 1970; 0: never."""
+        return int.from_bytes(self.hash[32:])
 
 
 class User(msgspec.Struct, frozen=True, gc=False, array_like=True):

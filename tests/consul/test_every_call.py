@@ -20,6 +20,7 @@ from tests.consul.servers import consul, environment
 from tests.consul.test_agent_clients import start_agent
 from tests.consul.test_clients import PROGRAMS
 from tests.ports import find_free_ports
+from tests.unit.gateways.consul.test_logins import KEY, pem_of, signed
 from tests.waiting import wait_until
 
 pytestmark = [pytest.mark.full, pytest.mark.timeout(900)]
@@ -61,6 +62,7 @@ def test_every_call(cluster, processes, program):
         with connect(cluster.endpoints) as client:
             client.add_member("absent", learner)
     given = environment(api.address) | {"LOST_HOST": "lost", "LEARNER": learner}
+    given |= {"JWT_KEY": pem_of(KEY), "JWT": signed(sub="web", aud=None)}
     done = subprocess.run(command, env=given, capture_output=True, text=True, timeout=600)
     assert done.returncode == 0, done.stderr
     found, patterns = json.loads(done.stdout), unserved()

@@ -8,7 +8,7 @@ from functools import partial
 from aiohttp import web
 
 from coordinator.gateways.consul import events, imports, kv, snapshots, status, txn, unsupported
-from coordinator.gateways.consul.acl import policies, tokens
+from coordinator.gateways.consul.acl import logins, methods, policies, sweeping, templates, tokens
 from coordinator.gateways.consul.blocking import Queries
 from coordinator.gateways.consul.callers import Proxies
 from coordinator.gateways.consul.calls import Call, Frame, Route, indented
@@ -23,6 +23,8 @@ from coordinator.gateways.interface import Caller, Host
 from coordinator.state.model import SYSTEM
 
 PREFIX = "/v1/"
+_PUBLIC = (PREFIX + "acl/login", PREFIX + "acl/bootstrap")
+"""For callers without a token. One that they send is ignored: it may have expired, or be an agent's placeholder."""
 
 
 def setup(host: Host) -> None:
@@ -41,6 +43,8 @@ def setup(host: Host) -> None:
     host.task("Consul: blocking queries", queries.run)
     host.task("Consul: checks of sessions", partial(end_unhealthy, system), leader_only=True)
     host.task("Consul: lost hosts", partial(remove_lost, host.acting_as), leader_only=True)
+    sweep = partial(sweeping.sweep_for_ever, system.node)
+    host.task("Consul: expired tokens", sweep, leader_only=True)
     routes = [
         *kv.ROUTES,
         *txn.ROUTES,
@@ -48,6 +52,9 @@ def setup(host: Host) -> None:
         *tokens.ROUTES,
         *policies.Policies(host.workers).routes,
         *policies.ROLE_ROUTES,
+        *templates.ROUTES,
+        *methods.routes(host.workers),
+        *logins.Logins(host).routes,
         *events.ROUTES,
         *imports.ROUTES,
         *service_routes(host.acting_as),
@@ -58,10 +65,12 @@ def setup(host: Host) -> None:
     ]
     router = Router(Frame(site, settings, Proxies(settings.consul_proxies), queries), routes)
     # Paths are matched here, as aiohttp decodes them first.
-    site.route("*", "*", router.answer, own_reads=True)
+    site.route("*", "*", router.answer, own_reads=True, public=_PUBLIC)
 
 
 def _token_of(request: web.Request) -> str:
+    if request.rel_url.raw_path in _PUBLIC:
+        return ""
     return request.query.get("token") or request.headers.get("X-Consul-Token") or ""
 
 

@@ -17,10 +17,7 @@ _REFUSALS = {
     "Restoring into a running cluster is not supported: give the archive's state.bin to `coordinator restore`": (
         "snapshot"
     ),
-    "Bootstrapping is not supported: see `coordctl auth enable`, and `coordctl token create root`": "acl/bootstrap",
-    "Legacy tokens, auth methods and templated policies are not supported: use /v1/acl/policy and /v1/acl/token": (
-        "acl/*"
-    ),
+    "Logging in with a browser is not supported: use an auth method of the type jwt": "acl/oidc/*",
     "Changing autopilot is not supported: failed members stay until `coordctl member remove`": (
         "operator/autopilot/configuration"
     ),

@@ -25,6 +25,12 @@ const then = (given, check) => async (f) => {
 /** @param {unknown} given @returns {Row} */
 const only = (given) => then(given, async () => true);
 
+/** For a call that Consul has removed. @param {unknown} given @returns {Row} */
+const removed = (given) => async (f) => {
+  const error = await f(given).catch((/** @type {unknown} */ thrown) => thrown);
+  return error?.statusCode === 404;
+};
+
 /** Each row gets its call, and returns something true if the result is right. @type {Record<string, Row>} */
 const ROWS = {
   "kv.set": (f) => f("app/a", "1"),
@@ -98,14 +104,14 @@ const ROWS = {
   "status.leader": async (f) => (await c.status.peers()).includes(await f()),
   "status.peers": async (f) => (await f()).length === 3,
   "acl.replication": async (f) => (await f()).Enabled === false,
-  "acl.bootstrap": only({}),
-  "acl.legacy.create": only({}),
-  "acl.legacy.update": only({ id: "a" }),
-  "acl.legacy.destroy": only("a"),
-  "acl.legacy.info": only("a"),
-  "acl.legacy.get": only("a"),
-  "acl.legacy.clone": only("a"),
-  "acl.legacy.list": only({}),
+  "acl.bootstrap": async (f) => (await f()).SecretID,
+  "acl.legacy.create": removed({}),
+  "acl.legacy.update": removed({ id: "a" }),
+  "acl.legacy.destroy": removed("a"),
+  "acl.legacy.info": removed("a"),
+  "acl.legacy.get": removed("a"),
+  "acl.legacy.clone": removed("a"),
+  "acl.legacy.list": removed({}),
   "catalog.connect.nodes": only("web"),
   destroy: only(undefined),
 };

@@ -12,6 +12,7 @@ c = consul.Consul()
 LOST, LEARNER = os.environ["LOST_HOST"], os.environ["LEARNER"]
 ID = "11111111-2222-3333-4444-555555555555"
 RULES = {"key_prefix": {"app/": {"policy": "write"}}}
+CONFIG = {"JWTValidationPubKeys": [os.environ["JWT_KEY"]], "ClaimMappings": {"sub": "job"}}
 got = {}
 """The results of earlier rows."""
 
@@ -51,6 +52,10 @@ def names(found, field="Name"):
 
 def token():
     return id_of("acl.token.create", "AccessorID")
+
+
+def rule():
+    return id_of("acl.binding_rule.create")
 
 
 def session():
@@ -134,6 +139,28 @@ ROWS = {
     "acl.token.delete": lambda f: f(token()) and len(c.acl.token.list()) == 1,
     "acl.role.delete": lambda f: f(id_of("acl.role.create")) and c.acl.role.list() == [],
     "acl.policy.delete": lambda f: f(id_of("acl.policy.create")) and len(c.acl.policy.list()) == 1,
+    "acl.bootstrap": lambda f: names(f(ID)["Policies"]) == {"global-management"},
+    "acl.templated_policy.list": lambda f: "builtin/dns" in f(),
+    "acl.templated_policy.read": lambda f: "{{.Name}}" in f("builtin/node")["Template"],
+    "acl.templated_policy.preview": lambda f: (
+        'node "a"' in f("builtin/node", {"Name": "a"})["Rules"]
+    ),
+    "acl.auth_method.create": lambda f: f("ci", "jwt", config=CONFIG),
+    "acl.auth_method.update": lambda f: f("ci", "jwt", config=CONFIG, max_token_ttl="1h"),
+    "acl.auth_method.read": lambda f: f("ci")["Config"] == CONFIG,
+    "acl.auth_method.list": lambda f: names(f(), "MaxTokenTTL") == {"1h0m0s"},
+    "acl.binding_rule.create": lambda f: f("ci", "role", "team"),
+    "acl.binding_rule.update": lambda f: f(rule(), "ci", "service", "${value.job}"),
+    "acl.binding_rule.read": lambda f: f(rule())["BindType"] == "service",
+    "acl.binding_rule.list": lambda f: names(f("ci"), "ID") == {rule()},
+    "acl.login": lambda f: f("ci", os.environ["JWT"]),
+    "acl.logout": lambda f: (
+        names(c.acl.token.list(authmethod="ci")[0]["ServiceIdentities"], "ServiceName") == {"web"}
+        and f(id_of("acl.login", "SecretID"))
+        and c.acl.token.list(authmethod="ci") == []
+    ),
+    "acl.binding_rule.delete": lambda f: f(rule()) and c.acl.binding_rule.list() == [],
+    "acl.auth_method.delete": lambda f: f("ci") and c.acl.auth_method.read("ci") is None,
     "status.leader": lambda f: f() in c.status.peers(),
     "status.peers": lambda f: len(f()) == 3,
     "coordinate.datacenters": lambda f: f() == [],
@@ -151,13 +178,6 @@ ROWS = {
     "coordinate.update": lambda f: f("db1", {}),
     "snapshot.restore": lambda f: f(bytes(1000)),
     **refused(
-        *("acl.bootstrap", "acl.login m t", "acl.logout t"),
-        *("acl.auth_method.list", "acl.auth_method.read m", "acl.auth_method.delete m"),
-        *("acl.auth_method.create m jwt", "acl.auth_method.update m jwt"),
-        *("acl.binding_rule.list", "acl.binding_rule.read r", "acl.binding_rule.delete r"),
-        *("acl.binding_rule.create m role a", "acl.binding_rule.update r m role a"),
-        *("acl.templated_policy.list", "acl.templated_policy.read p"),
-        "acl.templated_policy.preview p",
         *("agent.metrics", "agent.token.set_default t", "agent.token.set_agent t"),
         *("agent.token.set_agent_recovery t", "agent.token.set_replication t"),
         "agent.token.set_config_file_service_registration t",

@@ -116,7 +116,7 @@ async def test_passwords_with_each_request_are_limited_too(desk: Desk) -> None:
     token = desk.logins.last_token("bob", "right")
     verifier = TokenVerifier()
     assert verifier.user_of(desk.accounts, token) == "bob"
-    assert verifier.seconds_left(token) > 365 * 86_400
+    assert verifier.seconds_left(desk.accounts, token) > 365 * 86_400
 
 
 async def test_guesses_from_elsewhere_do_not_delay_a_known_client(desk: Desk) -> None:

@@ -7,19 +7,47 @@ so nothing but the accounts decides what a token may do.
 from __future__ import annotations
 
 import contextlib
+import re
 import uuid
 from collections.abc import Collection, Iterable, Iterator
 from functools import lru_cache
 from itertools import takewhile
 
+import msgspec
+
+from coordinator.access.account_changes import change_accounts
+from coordinator.access.user_node import UserNode
 from coordinator.errors import RequestError
 from coordinator.gateways.consul.acl.permissions import require_additive
+from coordinator.gateways.consul.acl.templates import (
+    IDENTITY,
+    NODE,
+    SERVICE,
+    Identity,
+    Variables,
+    identities_of,
+    templated,
+)
 from coordinator.gateways.consul.calls import Call
 from coordinator.gateways.consul.documents import Document
 from coordinator.gateways.consul.errors import ConsulError, translated
+from coordinator.node.serving.failures import error_of
 from coordinator.state.accounts import ROOT, Accounts
-from coordinator.state.commands import AccountChange, AddUser, ChangeAccounts, GrantRole, RevokeRole
+from coordinator.state.commands import (
+    AccountChange,
+    AddRole,
+    AddUser,
+    DeleteRange,
+    GrantPermission,
+    GrantRole,
+    Put,
+    RevokeRole,
+    Selector,
+    Write,
+)
+from coordinator.state.consul import sessions
 from coordinator.state.model import Permission
+from coordinator.state.results import Failure
 
 POLICY, ROLE, TOKEN = "consul-policy:", "consul-role:", "consul-token:"
 """What the names of the accounts begin with."""
@@ -28,9 +56,19 @@ MANAGEMENT = ("global-management", "00000000-0000-0000-0000-000000000001")
 COUNT_MAX = 1_000
 """Of policies, and of roles."""
 LINKS_MAX = 16
-"""Policies of one token or role."""
+"""Policies and identities of one token or role."""
+TEXTS = sessions.ROOT + b"acl/"
+"""Below this, an account may have a key for what it has no field for. Others than root may be able to write it."""
+NAME = re.compile(r"[A-Za-z0-9_-]{1,128}")
 
 _IDS = uuid.UUID("8c1f7d52-0b6e-4a39-b7d4-52e9a6c3f180")
+_DONE_ALREADY = (
+    "ROLE_EXISTS",
+    "ROLE_NOT_FOUND",
+    "USER_NOT_FOUND",
+    "TOKEN_NOT_FOUND",
+    "PERMISSION_NOT_GRANTED",
+)
 
 
 class Link(Document):
@@ -38,24 +76,48 @@ class Link(Document):
     name: str = ""
 
 
+class ServiceIdentity(Document):
+    service_name: str = ""
+    datacenters: tuple[str, ...] = ()
+
+
+class NodeIdentity(Document):
+    node_name: str = ""
+    datacenter: str = ""
+
+
+class TemplatedPolicy(Document):
+    template_name: str = ""
+    template_variables: Variables = msgspec.field(default_factory=Variables)
+    datacenters: tuple[str, ...] = ()
+
+
 class Holder(Document):
     """What tokens and roles have in common."""
 
     description: str = ""
     policies: tuple[Link, ...] = ()
-    service_identities: tuple[Document, ...] = ()
-    node_identities: tuple[Document, ...] = ()
-    templated_policies: tuple[Document, ...] = ()
+    service_identities: tuple[ServiceIdentity, ...] = ()
+    node_identities: tuple[NodeIdentity, ...] = ()
+    templated_policies: tuple[TemplatedPolicy, ...] = ()
 
-    def validate(self) -> None:
-        """Raises ConsulError."""
-        if self.service_identities or self.node_identities or self.templated_policies:
-            raise ConsulError(
-                501,
-                "Identities and templated policies are not supported: create a policy with their rules",
-            )
-        if len(self.policies) > LINKS_MAX:
-            raise ConsulError(400, f"A token or a role may have {LINKS_MAX} policies")
+    def identities(self, datacenter: str) -> set[Identity]:
+        """Returns its identities and templated policies. Raises ConsulError."""
+        services, templates = self.service_identities, self.templated_policies
+        found = [
+            *((Identity(SERVICE, each.service_name), each.datacenters) for each in services),
+            *(
+                (Identity(NODE, each.node_name), (each.datacenter,))
+                for each in self.node_identities
+            ),
+            *(
+                (templated(t.template_name, t.template_variables.name), t.datacenters)
+                for t in templates
+            ),
+        ]
+        if any(where and datacenter not in where for _, where in found):
+            raise ConsulError(501, f"There is one datacenter: identities must be for {datacenter}")
+        return {identity for identity, _ in found}
 
 
 @lru_cache(maxsize=4 * COUNT_MAX)
@@ -73,7 +135,12 @@ def link_to(account: str) -> dict[str, object]:
 
 def policies_in(accounts: Accounts) -> list[str]:
     """Returns the roles that are policies."""
-    return [ROOT, *_beginning(POLICY, (role.name for role in accounts.roles(POLICY)))]
+    return [ROOT, *roles_beginning(accounts, POLICY)]
+
+
+def roles_beginning(accounts: Accounts, start: str) -> list[str]:
+    """Returns the names of the cluster's roles that have a prefix."""
+    return _beginning(start, (role.name for role in accounts.roles(start)))
 
 
 def roles_in(accounts: Accounts) -> list[str]:
@@ -85,10 +152,11 @@ def _beginning(start: str, names: Iterable[str]) -> list[str]:
     return [*takewhile(lambda name: name.startswith(start), names)]
 
 
-def policies_of(accounts: Accounts, name: str) -> list[dict[str, object]]:
-    """Returns the links to the policies of a user."""
-    roles = user.roles if (user := accounts.user(name)) else ()
-    return [link_to(role) for role in roles if role == ROOT or role.startswith(POLICY)]
+def links_of(call: Call, name: str) -> dict[str, list[dict[str, object]]]:
+    """Returns the fields for the policies and identities of a user."""
+    roles = user.roles if (user := call.node.state.accounts.user(name)) else ()
+    policies = [link_to(role) for role in roles if role == ROOT or role.startswith(POLICY)]
+    return {"Policies": policies} | identities_of(roles, call.settings.consul_datacenter)
 
 
 def find(candidates: Iterable[str], link: Link) -> str | None:
@@ -97,20 +165,25 @@ def find(candidates: Iterable[str], link: Link) -> str | None:
     return next((each for each in candidates if _name_and_id(each)[place] == wanted), None)
 
 
-def linked_policies(accounts: Accounts, links: Iterable[Link]) -> set[str]:
-    """Returns the roles for the policies of a token or a role. Raises RequestError."""
+def linked_policies(
+    accounts: Accounts, links: Collection[Link], identities: Collection[Identity]
+) -> set[str]:
+    """Returns the roles for the policies and identities of a token or a role. Raises RequestError."""
+    if len(links) + len(identities) > LINKS_MAX:
+        raise ConsulError(400, f"A token or a role may have {LINKS_MAX} policies and identities")
     known, found = policies_in(accounts), set[str]()
     for link in links:
         if (policy := find(known, link)) is None:
             raise ConsulError(400, f"No such ACL policy: {(link.id or link.name)[:200]!r}")
         found.add(policy)
-    require_additive(permissions_in(accounts, found))
-    return found
+    implied = [each for identity in identities for each in identity.permissions()]
+    require_additive([*permissions_in(accounts, found), *implied])
+    return found | {identity.role for identity in identities}
 
 
 def permissions_in(accounts: Accounts, roles: Iterable[str]) -> list[Permission]:
-    """Returns the permissions of those roles that are policies."""
-    found = (accounts.role(name) for name in roles if name.startswith(POLICY))
+    """Returns the permissions of those roles that are policies or identities."""
+    found = (accounts.role(name) for name in roles if name.startswith((POLICY, IDENTITY)))
     return [each for role in found if role is not None for each in role.permissions]
 
 
@@ -121,18 +194,49 @@ async def begin(call: Call) -> Accounts:
     return call.node.state.accounts
 
 
-async def change(call: Call, *changes: AccountChange) -> None:
+async def change(node: UserNode, *changes: AccountChange) -> None:
     """Makes changes one after the other. Raises RequestError."""
     for each in changes:
-        await call.propose(ChangeAccounts(each))
+        await change_accounts(node, each, node.timing.deadline())
 
 
-async def give_policies(call: Call, name: str, roles: Collection[str]) -> None:
+async def change_if_needed(node: UserNode, *changes: AccountChange) -> None:
+    """Like `change`, for deletions and new roles, which another request may have made already."""
+    for each in changes:
+        try:
+            await change(node, each)
+        except RequestError as error:
+            if error.reason not in _DONE_ALREADY:
+                raise
+
+
+async def store(node: UserNode, account: str, content: bytes | None) -> None:
+    """Writes or deletes the key of an account. Raises RequestError."""
+    key = TEXTS + account.encode()
+    op = DeleteRange(Selector(key)) if content is None else Put(key, content)
+    outcome = await node.propose(Write(op), node.timing.deadline())
+    if isinstance(outcome.result, Failure):
+        raise error_of(outcome.result)
+
+
+async def _provide(node: UserNode, name: str) -> None:
+    """Lets the role of an identity exist, with all its permissions."""
+    role, wanted = node.state.accounts.role(name), Identity.of(name).permissions()
+    if role is None:
+        await change_if_needed(node, AddRole(name))
+    missing = [each for each in wanted if role is None or each not in role.permissions]
+    await change(node, *(GrantPermission(name, each) for each in missing))
+
+
+async def give_policies(node: UserNode, name: str, roles: Collection[str]) -> None:
     """Lets a user exist with exactly these roles. It never has old ones together with new ones."""
-    user = call.node.state.accounts.user(name)
+    for role in roles:
+        if role.startswith(IDENTITY):
+            await _provide(node, role)
+    user = node.state.accounts.user(name)
     old = () if user is None else user.roles
     await change(
-        call,
+        node,
         *([AddUser(name)] if user is None else []),
         *(RevokeRole(name, role) for role in old if role not in roles),
         *(GrantRole(name, role) for role in sorted(roles) if role not in old),

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 from bisect import bisect_left
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from itertools import accumulate
 
 from coordinator.errors import RequestError, Status
@@ -33,7 +33,12 @@ _SERVICE_PREFIX = re.compile(r"[a-z0-9-]{0,63}")
 
 def permissions_of(text: str, consul_prefix: str) -> list[Permission]:
     """Returns the permissions for the rules of a policy. A job for a worker process. Raises RequestError."""
-    rules, found = rules_of(text), dict[Selector, Access]()
+    return granted_by(rules_of(text), consul_prefix)
+
+
+def granted_by(rules: Sequence[Rule], consul_prefix: str) -> list[Permission]:
+    """Returns the permissions for rules. Raises RequestError."""
+    found = dict[Selector, Access]()
     if len(rules) > RULES_MAX:
         raise _refusal(Status.INVALID_ARGUMENT, f"A policy may have {RULES_MAX} rules")
     for rule in rules:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Sequence
 
 import msgspec
@@ -11,32 +10,25 @@ from aiohttp import web
 from coordinator.access.api_tokens import DESCRIPTION_SIZE_BYTES_MAX
 from coordinator.errors import RequestError, Status
 from coordinator.gateways.consul.acl import accounts as mapped
-from coordinator.gateways.consul.acl.accounts import POLICY, ROLE, Holder, Link
+from coordinator.gateways.consul.acl.accounts import NAME, POLICY, ROLE, TEXTS, Holder, Link
 from coordinator.gateways.consul.acl.permissions import permissions_of, require_additive
 from coordinator.gateways.consul.blocking import Answer, LongList
 from coordinator.gateways.consul.calls import Call, Route, reply
 from coordinator.gateways.consul.documents import Document
 from coordinator.gateways.consul.errors import UNKNOWN_TOKEN, ConsulError
-from coordinator.state.accounts import ROOT, Accounts
+from coordinator.state.accounts import ROOT
 from coordinator.state.commands import (
     UNREADABLE,
     AddRole,
-    DeleteRange,
     DeleteRole,
     DeleteUser,
     GrantPermission,
-    Put,
     RevokePermission,
-    Selector,
-    Write,
 )
-from coordinator.state.consul import sessions
 from coordinator.state.model import Permission
 from coordinator.work.steps import Pace
 from coordinator.work.workers import Workers
 
-TEXTS = sessions.ROOT + b"acl/"
-"""Below this, each policy and role has a key with its `Texts`. No right depends on them."""
 RULES_SIZE_BYTES_MAX = 64 * 1024
 READING_S_MAX = 5.0
 DOCUMENT_SIZE_BYTES = 16 * 1024
@@ -44,11 +36,9 @@ DOCUMENT_SIZE_BYTES = 16 * 1024
 CHANGED = "These permissions were changed in another way: see `coordctl role get`"
 """In place of the rules. It is no HCL, so that a client can't write it back."""
 
-_NAME = re.compile(r"[A-Za-z0-9_-]{1,128}")
-
 
 class Texts(msgspec.Struct):
-    """What accounts have no field for."""
+    """What accounts have no field for. No right depends on it."""
 
     description: str = ""
     rules: str = ""
@@ -97,7 +87,7 @@ class Policies:
         old, ranges = set(role.permissions if role else ()), {(p.key, p.end) for p in new}
         with mapped.in_steps():
             await mapped.change(
-                call,
+                call.node,
                 *([] if role else [AddRole(name)]),
                 *(
                     RevokePermission(name, p.key, p.end)
@@ -135,7 +125,7 @@ class Policies:
         if name == ROOT:
             raise ConsulError(400, "The policy global-management can't be deleted")
         if name is not None:
-            await mapped.change(call, DeleteRole(name))
+            await mapped.change(call.node, DeleteRole(name))
             await _store(call, name, None)
         return reply(True)
 
@@ -159,12 +149,12 @@ def _policy(call: Call, name: str) -> dict[str, object]:
 async def put_role(call: Call) -> web.Response:
     call.node.require_root()
     wanted = await call.document(NewRole)
-    wanted.validate()
+    identities = wanted.identities(call.settings.consul_datacenter)
     accounts = await mapped.begin(call)
     name = _account_for(call, mapped.roles_in(accounts), ROLE, wanted)
-    policies = mapped.linked_policies(accounts, wanted.policies)
+    policies = mapped.linked_policies(accounts, wanted.policies, identities)
     with mapped.in_steps():
-        await mapped.give_policies(call, name, policies)
+        await mapped.give_policies(call.node, name, policies)
         await _store(call, name, Texts(wanted.description))
     return reply(_role(call, name))
 
@@ -179,7 +169,7 @@ async def list_roles(call: Call) -> web.Response:
     accounts = await mapped.begin(call)
     names = mapped.roles_in(accounts)
     if policy := call.text("policy"):
-        names = [name for name in names if _has_policy(accounts, name, policy)]
+        names = [name for name in names if _has_policy(call, name, policy)]
     found = LongList(names, lambda name: _role(call, name), DOCUMENT_SIZE_BYTES * len(names))
     return await call.respond(Answer(found, index=accounts.revision))
 
@@ -187,17 +177,17 @@ async def list_roles(call: Call) -> web.Response:
 async def delete_role(call: Call) -> web.Response:
     name = mapped.find(mapped.roles_in(await mapped.begin(call)), Link(id=call.name))
     if name is not None:
-        await mapped.change(call, DeleteUser(name))
+        await mapped.change(call.node, DeleteUser(name))
         await _store(call, name, None)
     return reply(True)
 
 
-def _has_policy(accounts: Accounts, name: str, id: str) -> bool:
-    return any(link["ID"] == id for link in mapped.policies_of(accounts, name))
+def _has_policy(call: Call, name: str, id: str) -> bool:
+    return any(link["ID"] == id for link in mapped.links_of(call, name)["Policies"])
 
 
 def _role(call: Call, name: str) -> dict[str, object]:
-    return _policy(call, name) | {"Policies": mapped.policies_of(call.node.state.accounts, name)}
+    return _policy(call, name) | mapped.links_of(call, name)
 
 
 # --- both ---------------------------------------------------------------------------------------------
@@ -214,7 +204,7 @@ def _named(call: Call, known: Sequence[str]) -> str:
 
 def _account_for(call: Call, known: Sequence[str], kind: str, wanted: NewPolicy | NewRole) -> str:
     """Returns the account that a request creates or updates. Raises ConsulError."""
-    if not _NAME.fullmatch(wanted.name):
+    if not NAME.fullmatch(wanted.name):
         raise ConsulError(400, "Invalid Name: it has 1 to 128 letters, digits, `-` and `_`")
     if len(wanted.description.encode()) > DESCRIPTION_SIZE_BYTES_MAX:
         raise ConsulError(413, f"A description may have {DESCRIPTION_SIZE_BYTES_MAX} bytes")
@@ -239,9 +229,7 @@ def _texts(call: Call, account: str) -> Texts:
 
 
 async def _store(call: Call, account: str, texts: Texts | None) -> None:
-    key = TEXTS + account.encode()
-    op = DeleteRange(Selector(key)) if texts is None else Put(key, msgspec.json.encode(texts))
-    await call.propose(Write(op))
+    await mapped.store(call.node, account, None if texts is None else msgspec.json.encode(texts))
 
 
 ROLE_ROUTES = (

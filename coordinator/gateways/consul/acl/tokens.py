@@ -1,4 +1,4 @@
-"""The endpoints `acl/token…`, for the cluster's API tokens.
+"""The endpoints `acl/token…` and `acl/bootstrap`, for the cluster's API tokens.
 
 A token acts as a user: one of its own that has its policies, the one that is its role, or one that it names.
 """
@@ -6,30 +6,44 @@ A token acts as a user: one of its own that has its policies, the one that is it
 from __future__ import annotations
 
 import contextlib
+import re
+import time
 import uuid
-from collections.abc import Collection
-from datetime import UTC, datetime
+from collections.abc import Callable, Collection
+from datetime import UTC, datetime, timedelta
 from functools import partial
 
 from aiohttp import web
 from msgspec.structs import replace
 
 from coordinator.access import api_tokens
-from coordinator.access.tokens import hash_of_secret
+from coordinator.access.tokens import api_token_with, has_expired, hash_of_secret
+from coordinator.access.user_node import UserNode
 from coordinator.errors import RequestError
 from coordinator.gateways.consul.acl import accounts as mapped
 from coordinator.gateways.consul.acl.accounts import MANAGEMENT, ROLE, TOKEN, Holder, Link
+from coordinator.gateways.consul.acl.templates import Identity
 from coordinator.gateways.consul.blocking import Answer, LongList, Pieces, encoded
 from coordinator.gateways.consul.calls import Call, Route, reply
+from coordinator.gateways.consul.documents import Document, decode
 from coordinator.gateways.consul.durations import Duration
 from coordinator.gateways.consul.errors import UNKNOWN_TOKEN, ConsulError, translated
 from coordinator.gateways.consul.session_ids import UUID
 from coordinator.state.accounts import ROOT, Accounts
 from coordinator.state.commands import AddToken, DeleteToken, DeleteUser
 from coordinator.state.model import ApiToken
+from coordinator.work.steps import Pace
 
 DOCUMENT_SIZE_BYTES = 2048
 """This much JSON is encoded in about the same time as a token."""
+FROM_LOGIN = "token created via login ({})"
+"""What the description of a token from an auth method begins with. A token has no other field for the method."""
+BOOTSTRAP_ID = "00000000-0000-0000-0000-0000000000b0"
+"""There can be only one token with an id, so only one of several calls succeeds."""
+
+_FROM_LOGIN = re.compile(r"token created via login \(([\w-]+)\)")
+_EPOCH = datetime.fromtimestamp(0, UTC)
+_MS = timedelta(milliseconds=1)
 
 Found = tuple[str, ApiToken]
 """A token with the name of its user."""
@@ -43,39 +57,75 @@ class NewToken(Holder):
     expiration_time: str = ""
 
 
+class Bootstrap(Document):
+    bootstrap_secret: str = ""
+
+
+def method_of(token: ApiToken) -> str:
+    """Returns the auth method that a token comes from; empty: none."""
+    return found[1] if (found := _FROM_LOGIN.match(token.description)) else ""
+
+
+def after(ttl: Duration) -> int:
+    """Returns `expires_ms` for a token that is created now."""
+    return ttl and time.time_ns() // 1_000_000 + ttl.ms
+
+
+def _expires_ms(wanted: NewToken) -> int:
+    """Returns when a token is to expire; 0: never. Raises ConsulError."""
+    if wanted.expiration_ttl < 0 or (wanted.expiration_ttl and wanted.expiration_time):
+        raise ConsulError(400, "Give a positive ExpirationTTL, or else an ExpirationTime")
+    if not wanted.expiration_time:
+        return after(wanted.expiration_ttl)
+    with contextlib.suppress(ValueError, OverflowError):
+        at = datetime.fromisoformat(wanted.expiration_time)
+        if at.tzinfo is not None and at.astimezone(UTC) > datetime.now(UTC):
+            return (at - _EPOCH) // _MS
+    raise ConsulError(400, "ExpirationTime must be in the future, such as 2100-01-31T12:00:00Z")
+
+
 async def _wanted(call: Call) -> NewToken:
     call.node.require_root()
     wanted = await call.document(NewToken)
-    wanted.validate()
-    if wanted.expiration_ttl or wanted.expiration_time:
-        raise ConsulError(501, "Tokens don't expire: delete one when it is no longer needed")
     if len(wanted.description.encode()) > (most := api_tokens.DESCRIPTION_SIZE_BYTES_MAX):
         raise ConsulError(413, f"A description may have {most} bytes")
     await call.read()
     return wanted
 
 
-def _user_for(accounts: Accounts, wanted: NewToken, id: str) -> tuple[str, set[str]]:
-    """Returns the user of a token, with its roles if it is the token's own. Raises RequestError."""
+def _user_or_named(call: Call, wanted: NewToken, id: str) -> tuple[str, set[str]]:
+    """Like `user_for`, but the only link of a token may also name any user."""
+    accounts, identities = (
+        call.node.state.accounts,
+        wanted.identities(call.settings.consul_datacenter),
+    )
     links = (*wanted.policies, *wanted.roles)
     names = {link.name or link.id for link in links}
     known = mapped.roles_in(accounts) if wanted.roles else mapped.policies_in(accounts)
     # The id of a deleted policy must not lead to a user with its name.
     by_name = all(link.id in ("", MANAGEMENT[1], *names) for link in links)
-    if len(names) == 1 and by_name and mapped.find(known, links[-1]) is None:
+    if len(names) == 1 and by_name and not identities and mapped.find(known, links[-1]) is None:
         name = names.pop()
         if name not in MANAGEMENT and accounts.user(name) is None:
             raise ConsulError(404, f"There is no policy, role or user {name[:200]!r}")
         return ROOT if name in MANAGEMENT else name, set()
+    return user_for(accounts, wanted, identities, id)
+
+
+def user_for(
+    accounts: Accounts, wanted: NewToken, identities: Collection[Identity], id: str
+) -> tuple[str, set[str]]:
+    """Returns the user of a token, with its roles if it is the token's own. Raises RequestError."""
     if wanted.roles:
-        if (role := mapped.find(known, wanted.roles[0])) is None:
+        if (role := mapped.find(mapped.roles_in(accounts), wanted.roles[0])) is None:
             raise ConsulError(400, "No such ACL role")
-        if len(links) > 1:
+        if len(wanted.roles) > 1 or wanted.policies or identities:
             raise ConsulError(
-                501, "A token has policies, or else one role: give the role all policies"
+                501,
+                "A token has policies and identities, or else one role: give the role all of them",
             )
         return role, set()
-    policies = mapped.linked_policies(accounts, wanted.policies)
+    policies = mapped.linked_policies(accounts, wanted.policies, identities)
     return (ROOT, set()) if ROOT in policies else (TOKEN + id, policies)
 
 
@@ -86,64 +136,105 @@ async def create(call: Call) -> web.Response:
         raise ConsulError(400, "AccessorID must be a UUID, and differ from SecretID")
     if accounts.token(id) is not None:
         raise ConsulError(400, "A token with this AccessorID exists already")
-    user, policies = _user_for(accounts, wanted, id)
-    return await _create(call, id, user, policies, wanted)
+    user, policies = _user_or_named(call, wanted, id)
+    return await _create(call, id, user, policies, wanted, _expires_ms(wanted))
+
+
+async def bootstrap(call: Call) -> web.Response:
+    """Acts as its caller, so it gets nothing if authentication is turned on meanwhile."""
+    await call.read()
+    accounts = call.node.state.accounts
+    if accounts.enabled or accounts.token(BOOTSTRAP_ID) is not None:
+        raise ConsulError(403, "Permission denied: ACL bootstrap no longer allowed")
+    secret = decode(Bootstrap, await call.body() or b"{}").bootstrap_secret
+    wanted = NewToken(description="Bootstrap Token (Global Management)", secret_id=secret)
+    # Not the user root, which may not exist yet, and could never get a password if it were added without one.
+    return await _create(call, BOOTSTRAP_ID, TOKEN + BOOTSTRAP_ID, [ROOT], wanted, 0)
 
 
 async def _create(
-    call: Call, id: str, user: str, policies: Collection[str], wanted: NewToken
+    call: Call, id: str, user: str, policies: Collection[str], wanted: NewToken, expires_ms: int
 ) -> web.Response:
+    found, secret = await add(call.node, id, user, policies, wanted, expires_ms)
+    return reply(document_of(call, found) | {"SecretID": secret})
+
+
+async def add(
+    node: UserNode, id: str, user: str, policies: Collection[str], wanted: NewToken, expires_ms: int
+) -> tuple[Found, str]:
+    """Creates a token, and its user if that is its own. Returns it with its secret. Raises RequestError."""
     own = user == TOKEN + id
     with mapped.in_steps() if own else contextlib.nullcontext():
         if own:
-            await mapped.give_policies(call, user, policies)
+            await mapped.give_policies(node, user, policies)
         try:
             token, secret = await api_tokens.create(
-                call.node, user, wanted.description, call.deadline, secret=wanted.secret_id, id=id
+                node,
+                user,
+                wanted.description,
+                node.timing.deadline(),
+                secret=wanted.secret_id,
+                id=id,
+                expires_ms=expires_ms,
             )
         except RequestError as error:
-            if own and translated(error).code < 500 and not call.node.state.accounts.token(id):
-                await mapped.change(call, DeleteUser(user))
+            if own and translated(error).code < 500 and not node.state.accounts.token(id):
+                await mapped.change(node, DeleteUser(user))
             raise
-    return reply(_document_of(call, (user, token)) | {"SecretID": secret})
+    return (user, token), secret
 
 
 async def update(call: Call) -> web.Response:
     wanted, accounts = await _wanted(call), call.node.state.accounts
     before, token = _found(accounts, call.name.removesuffix("/clone"))
     had_own = before == TOKEN + token.id
+    if method_of(token):
+        raise ConsulError(400, "A token from a log-in can't be changed or cloned")
     if call.name.endswith("/clone"):
         id, holder = str(uuid.uuid4()), accounts.user(before)
         clone = NewToken(description=wanted.description or token.description)
-        roles = () if holder is None else holder.roles
-        return await _create(call, id, TOKEN + id if had_own else before, roles, clone)
-    other_secret = wanted.secret_id and hash_of_secret(wanted.secret_id) != token.hash
-    if other_secret or wanted.accessor_id.lower() not in ("", token.id):
-        raise ConsulError(400, "AccessorID and SecretID can't be changed")
-    user, policies = _user_for(accounts, wanted, token.id)
+        user, roles = TOKEN + id if had_own else before, () if holder is None else holder.roles
+        return await _create(call, id, user, roles, clone, token.expires_ms)
+    other_secret = wanted.secret_id and hash_of_secret(wanted.secret_id) != token.secret_hash
+    other_end = _expires_ms(wanted) not in (0, token.expires_ms)
+    if other_secret or other_end or wanted.accessor_id.lower() not in ("", token.id):
+        raise ConsulError(400, "AccessorID, SecretID and the expiry can't be changed")
+    user, policies = _user_or_named(call, wanted, token.id)
     changed = replace(token, description=wanted.description)
     with mapped.in_steps():
         if user == TOKEN + token.id:
-            await mapped.give_policies(call, user, policies)
+            await mapped.give_policies(call.node, user, policies)
         if (user, changed) != (before, token):
             # No command changes a token.
-            await mapped.change(call, DeleteToken(token.id), AddToken(user, changed))
+            await mapped.change(call.node, DeleteToken(token.id), AddToken(user, changed))
         if had_own and user != before:
-            await mapped.change(call, DeleteUser(before))
-    return reply(_document_of(call, (user, changed)))
+            await mapped.change(call.node, DeleteUser(before))
+    return reply(document_of(call, (user, changed)))
 
 
 async def delete(call: Call) -> web.Response:
-    id = call.name.lower()
-    if (found := (await mapped.begin(call)).token(id)) is not None:
-        await mapped.change(
-            call, DeleteUser(found[0]) if found[0] == TOKEN + id else DeleteToken(id)
-        )
+    if (found := (await mapped.begin(call)).token(call.name.lower())) is not None:
+        await remove(call.node, found)
     return reply(True)
 
 
+async def remove(node: UserNode, found: Found) -> None:
+    """Deletes a token, and its user if that is its own. Raises RequestError."""
+    user, id = found[0], found[1].id
+    await mapped.change_if_needed(node, DeleteUser(user) if user == TOKEN + id else DeleteToken(id))
+
+
+async def remove_all(node: UserNode, selects: Callable[[ApiToken], bool]) -> None:
+    """Like `remove`, for some of all tokens."""
+    pace = Pace(node.user)
+    for found in node.state.accounts.tokens():
+        await pace.step()
+        if selects(found[1]) and node.state.accounts.token(found[1].id) == found:
+            await remove(node, found)
+
+
 def _found(accounts: Accounts, id: str) -> Found:
-    if (found := accounts.token(id.lower())) is None:
+    if (found := accounts.token(id.lower())) is None or has_expired(found[1]):
         raise ConsulError(403, UNKNOWN_TOKEN)
     return found
 
@@ -152,37 +243,49 @@ async def get(call: Call) -> web.Response:
     def look() -> Answer:
         call.node.require_root()
         accounts = call.node.state.accounts
-        return Answer(_document_of(call, _found(accounts, call.name)), index=accounts.revision)
+        return Answer(document_of(call, _found(accounts, call.name)), index=accounts.revision)
 
     call.node.require_root()
     return await call.query(look)
 
 
-async def get_own(call: Call) -> web.Response:
-    await call.read()
-    secret = call.caller.metadata.get("token", "")
-    found = call.node.state.accounts.token_with(hash_of_secret(secret))
+def of_caller(call: Call) -> Found:
+    """Returns the token that a request was sent with. Raises ConsulError."""
+    found = api_token_with(call.node.state.accounts, call.caller.metadata.get("token", ""))
     if found is None:
         raise ConsulError(403, UNKNOWN_TOKEN)
-    return await call.respond(Answer(_document_of(call, found) | {"SecretID": secret}))
+    return found
+
+
+async def get_own(call: Call) -> web.Response:
+    await call.read()
+    document = document_of(call, of_caller(call))
+    return await call.respond(Answer(document | {"SecretID": call.caller.metadata["token"]}))
 
 
 async def list_tokens(call: Call) -> web.Response:
-    policy, role = call.text("policy"), call.text("role")
+    policy, role, service, method = map(call.text, ("policy", "role", "servicename", "authmethod"))
 
     def selected(found: Found) -> bytes:
-        links = _links_of(call.node.state.accounts, found)
-        ids = {kind: {"", *(link["ID"] for link in links[kind])} for kind in links}
-        fits = policy in ids["Policies"] and role in ids["Roles"]
-        return encoded(_document_of(call, found)) if fits else b""
+        links = _links_of(call, found)
+
+        def has(kind: str, field: str, wanted: str) -> bool:
+            return not wanted or any(link[field] == wanted for link in links.get(kind, ()))
+
+        fits = has("Policies", "ID", policy) and has("Roles", "ID", role)
+        fits = fits and has("ServiceIdentities", "ServiceName", service)
+        return (
+            encoded(document_of(call, found))
+            if fits and method in ("", method_of(found[1]))
+            else b""
+        )
 
     def look() -> Answer:
         call.node.require_root()
         accounts = call.node.state.accounts
-        # No token comes from a log-in, or has an identity.
-        found = [] if call.text("authmethod") or call.text("servicename") else accounts.tokens()
-        every = LongList(found, partial(_document_of, call), DOCUMENT_SIZE_BYTES * len(found))
-        document = Pieces(map(selected, found)) if policy or role else every
+        found = [each for each in accounts.tokens() if not has_expired(each[1])]
+        every = LongList(found, partial(document_of, call), DOCUMENT_SIZE_BYTES * len(found))
+        document = Pieces(map(selected, found)) if policy or role or service or method else every
         return Answer(document, index=accounts.revision)
 
     return await call.query(look)
@@ -193,27 +296,31 @@ async def replication(call: Call) -> web.Response:
     return reply({"Enabled": False, "Running": False, "SourceDatacenter": "", "ReplicatedIndex": 0})
 
 
-def _links_of(accounts: Accounts, found: Found) -> dict[str, list[dict[str, object]]]:
+def _links_of(call: Call, found: Found) -> dict[str, list[dict[str, object]]]:
     user, token = found
     if user.startswith(ROLE):
         return {"Policies": [], "Roles": [mapped.link_to(user)]}
     if user == TOKEN + token.id:
-        return {"Policies": mapped.policies_of(accounts, user), "Roles": []}
+        return mapped.links_of(call, user) | {"Roles": []}
     return {"Policies": [{"ID": user, "Name": user}], "Roles": []}
 
 
-def _document_of(call: Call, found: Found) -> dict[str, object]:
-    token = found[1]
+def document_of(call: Call, found: Found) -> dict[str, object]:
+    """Returns a token as Consul shows it, without its secret."""
+    token, method = found[1], method_of(found[1])
     return {
         "AccessorID": token.id,
         "Description": token.description,
-        **_links_of(call.node.state.accounts, found),
+        **_links_of(call, found),
         "Local": False,
         "CreateTime": datetime.fromtimestamp(token.created_ms // 1000, UTC),
+        **({"AuthMethod": method} if method else {}),
+        **({"ExpirationTime": _EPOCH + token.expires_ms * _MS} if token.expires_ms else {}),
     }
 
 
 ROUTES = (
+    Route("PUT", "acl/bootstrap", bootstrap),
     Route("PUT", "acl/token", create),
     Route("GET", "acl/token/self", get_own),
     Route("GET", "acl/token/*", get),

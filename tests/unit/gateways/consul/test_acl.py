@@ -5,9 +5,14 @@ import uuid
 
 import pytest
 
+from coordinator.access import tokens
+from coordinator.access.user_node import UserNode
 from coordinator.gateways.consul import events
+from coordinator.gateways.consul.acl.permissions import permissions_of
+from coordinator.gateways.consul.acl.sweeping import sweep
 from coordinator.state.commands import AddUser, ChangePassword, DeleteUser
 from coordinator.state.machine import StateMachine
+from coordinator.state.model import SYSTEM
 from tests.unit.gateways.consul.conftest import serving
 from tests.waiting import until
 
@@ -56,14 +61,22 @@ async def test_a_token_ends_with_its_user(consul):
 @pytest.mark.parametrize(
     ("wrong", "status"),
     [
-        ({"ServiceIdentities": [{"ServiceName": "web"}]}, 501),
+        ({"ServiceIdentities": [{"ServiceName": "web"}]}, 400),
         ({"Policies": [{"Name": "ann", "ID": SECRET}]}, 400),
         ({"Policies": [], "SecretID": "short"}, 400),
         ({"Roles": [{"Name": "bob"}]}, 400),
         ({"Policies": [{"Name": "bob"}]}, 404),
         ({"SecretID": "short"}, 400),
         ({"AccessorID": SECRET}, 400),
-        ({"ExpirationTTL": "1h"}, 501),
+        ({"Policies": [], "ServiceIdentities": [{"ServiceName": "Web/*"}]}, 400),
+        ({"Policies": [], "ServiceIdentities": [{"ServiceName": ""}]}, 400),
+        ({"Policies": [], "NodeIdentities": [{"NodeName": "db1", "Datacenter": "far"}]}, 501),
+        ({"Policies": [], "TemplatedPolicies": [{"TemplateName": "builtin/api-gateway"}]}, 501),
+        ({"Policies": [], "TemplatedPolicies": [{"TemplateName": "builtin/node"}]}, 400),
+        ({"ExpirationTTL": "-1h"}, 400),
+        ({"ExpirationTime": "2001-01-01T00:00:00Z"}, 400),
+        ({"ExpirationTime": "2100-01-01"}, 400),
+        ({"ExpirationTime": "9999-12-31T23:59:59-10:00"}, 400),
         ({"Description": "x" * 257}, 413),
     ],
 )
@@ -72,6 +85,103 @@ async def test_bad_tokens(consul, wrong, status):
     assert (await consul.put("acl/token", FOR_ANN | wrong)).status == status
     assert not consul.node.state.accounts.tokens()
     assert [user.name for user in consul.node.state.accounts.users()] == ["ann"]
+
+
+async def test_a_token_expires(consul, monkeypatch):
+    root, own = await consul.user("root"), {"X_Consul_Token": SECRET}
+    await consul.user("ann", b"/consul/")
+    made = (await consul.put("acl/token", FOR_ANN | {"ExpirationTTL": "1m"}, **root)).json
+    path, accounts = f"acl/token/{made['AccessorID']}", consul.node.state.accounts
+    assert "exists already" in (await consul.put("acl/token", FOR_ANN, **root)).text
+    assert (await consul.put(path, FOR_ANN | {"ExpirationTTL": "1h"}, **root)).status == 400
+    for kept in (made, FOR_ANN | {"Description": "new"}):
+        assert (await consul.put(path, kept, **root)).json["ExpirationTime"] == made[
+            "ExpirationTime"
+        ]
+    clone = (await consul.put(f"{path}/clone", {}, **root)).json
+    assert clone["ExpirationTime"] == made["ExpirationTime"]
+    assert (await consul.put("kv/a", b"1", **own)).status == 200
+
+    restored = StateMachine()
+    restored.restore(StateMachine.prepare([*consul.node.state.capture().encode()]))
+    token = tokens.api_token_with(restored.accounts, SECRET)[1]
+    assert token.hash != tokens.hash_of_secret(SECRET), "an older member would accept it for ever"
+
+    monkeypatch.setattr("coordinator.access.user_streams.CHECK_S_MAX", 0.01)
+    watches = consul.node.watch_count
+    waiting = asyncio.create_task(consul.get("kv/a?index=999", **own))
+    await until(lambda: consul.node.watch_count > watches)
+    monkeypatch.setattr(tokens, "_now_ms", lambda: token.expires_ms)
+    for refused in (await waiting, await consul.get("kv/a", **own), await consul.get(path, **root)):
+        assert (refused.status, refused.text) == (403, "ACL not found")
+    assert (await consul.get("acl/tokens", **root)).json == []
+    await sweep(UserNode(consul.node, SYSTEM), set())
+    assert not accounts.tokens()
+
+
+@pytest.mark.parametrize("body", [None, {"BootstrapSecret": SECRET}])
+async def test_bootstrap_works_once_while_authentication_is_off(consul, body):
+    assert (await consul.put("acl/bootstrap", {"BootstrapSecret": "short"})).status == 400
+    answers = await asyncio.gather(*(consul.put("acl/bootstrap", body) for _ in range(3)))
+    (made,) = (each.json for each in answers if each.status == 200)
+    assert (made["SecretID"] == SECRET) == bool(body)
+    assert "no longer allowed" in (await consul.put("acl/bootstrap", body)).text
+    assert not consul.node.state.accounts.enabled
+    root = await consul.user("root")
+    assert (await consul.get("acl/tokens", X_Consul_Token=made["SecretID"])).status == 200
+    await consul.ask("DELETE", f"acl/token/{made['AccessorID']}", **root)
+    for headers in ({}, root):
+        refused = await consul.put("acl/bootstrap", body, **headers)
+        assert (refused.status, "no longer allowed" in refused.text) == (403, True)
+    assert not consul.node.state.accounts.tokens()
+
+
+@pytest.mark.parametrize(
+    "given",
+    [
+        {"ServiceIdentities": [{"ServiceName": "web"}]},
+        {
+            "TemplatedPolicies": [
+                {"TemplateName": "builtin/service", "TemplateVariables": {"Name": "web"}}
+            ]
+        },
+    ],
+)
+async def test_the_identity_of_a_service(consul, given):
+    root, system = await consul.user("root"), UserNode(consul.node, SYSTEM)
+    role = (await consul.put("acl/role", given | {"Name": "team"}, **root)).json
+    direct = (await consul.put("acl/token", given, **root)).json
+    assert role | given == role
+    assert direct | given == direct
+    by_role = (await consul.put("acl/token", {"Roles": [{"Name": "team"}]}, **root)).json
+    await sweep(system, await sweep(system, set()))
+    for token in (direct, by_role):
+        own = {"X_Consul_Token": token["SecretID"]}
+        for name, status in (("web", 200), ("db", 403)):
+            assert (
+                await consul.put("agent/service/register", {"Name": name}, **own)
+            ).status == status
+        assert (await consul.get("kv/a", **own)).status == 403
+        assert (await consul.get("acl/templated-policies", **own)).status == 403
+    for path in (f"role/{role['ID']}", f"token/{direct['AccessorID']}"):
+        await consul.ask("DELETE", f"acl/{path}", **root)
+    unused = await sweep(system, set())
+    assert {role.name for role in consul.node.state.accounts.roles()} == unused != set()
+    await sweep(system, unused)
+    assert not [*consul.node.state.accounts.roles()]
+
+
+@pytest.mark.parametrize(("template", "name"), [("service", "web"), ("node", "db1"), ("dns", "")])
+async def test_a_template_gives_what_its_preview_says(consul, template, name):
+    template, variables = f"builtin/{template}", {"Name": name}
+    read = (await consul.get(f"acl/templated-policy/name/{template}")).json
+    assert (await consul.get("acl/templated-policies")).json[template] == read
+    preview = await consul.ask("POST", f"acl/templated-policy/preview/{template}", variables)
+    assert preview.json["Rules"] == read["Template"].replace("{{.Name}}", name)
+    link = {"TemplateName": template, "TemplateVariables": variables}
+    assert (await consul.put("acl/token", {"TemplatedPolicies": [link]})).status == 200
+    (role,) = consul.node.state.accounts.roles()
+    assert set(role.permissions) == set(permissions_of(preview.json["Rules"], "/consul/"))
 
 
 async def test_no_token_enters_the_log_during_an_upgrade(monkeypatch):
@@ -97,7 +207,7 @@ async def test_events(consul, monkeypatch):
 
 @pytest.mark.parametrize(
     "path",
-    ["connect/ca/roots", "operator/keyring", "acl/list", "config/a/b", "health/service/a?peer=b"],
+    ["connect/ca/roots", "operator/keyring", "acl/oidc/x", "config/a/b", "health/service/a?peer=b"],
 )
 async def test_what_is_not_supported_says_so(consul, path):
     refused = await consul.get(path)

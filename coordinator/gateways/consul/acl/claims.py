@@ -1,0 +1,132 @@
+"""Checks a JWT by the configuration of an auth method, and extracts its claims. These are jobs for a worker process."""
+
+from __future__ import annotations
+
+import contextlib
+import json
+from typing import Any
+
+import msgspec
+
+from coordinator.errors import RequestError, Status
+
+ALGORITHMS = (
+    *(f"{kind}{bits}" for kind in ("RS", "PS", "ES") for bits in (256, 384, 512)),
+    "EdDSA",
+)
+"""Only those with public keys: with HS256, anybody who knows the key could sign."""
+KEYS_MAX = 16
+RSA_BITS_MIN = 2048
+
+
+class Trust(msgspec.Struct):
+    """Which JWTs are accepted, and what is taken from them."""
+
+    keys: tuple[str, ...]
+    algorithms: tuple[str, ...]
+    issuer: str
+    audiences: tuple[str, ...]
+    leeway_s: float
+    values: dict[str, str]
+    lists: dict[str, str]
+    """For both: the names in `Claims`, by the name of the claim or a JSON pointer."""
+
+
+class Claims(msgspec.Struct):
+    """What selectors and the names in binding rules refer to."""
+
+    value: dict[str, str]
+    list: dict[str, tuple[str, ...]]
+
+
+def check_trust(trust: Trust) -> bool:
+    """Raises RequestError unless the keys and algorithms can be used."""
+    try:
+        if not 0 < len(trust.keys) <= KEYS_MAX:
+            raise ValueError(f"JWTValidationPubKeys must have 1 to {KEYS_MAX} keys")
+        if not set(trust.algorithms) <= set(ALGORITHMS):
+            raise ValueError(f"JWTSupportedAlgs may have {', '.join(ALGORITHMS)}")
+        return all(map(_public_key, trust.keys))
+    except ValueError as error:
+        message = f"Invalid Auth Method: {error}"
+        raise RequestError(Status.INVALID_ARGUMENT, "INVALID_AUTH_METHOD", message) from None
+
+
+def _public_key(pem: str) -> Any:
+    from cryptography import x509
+    from cryptography.exceptions import UnsupportedAlgorithm
+    from cryptography.hazmat.primitives.asymmetric import ec, ed25519, rsa
+    from cryptography.hazmat.primitives.serialization import load_pem_public_key
+
+    key: object = None
+    with contextlib.suppress(ValueError, UnsupportedAlgorithm):
+        if "BEGIN CERTIFICATE" in pem:
+            key = x509.load_pem_x509_certificate(pem.encode()).public_key()
+        else:
+            key = load_pem_public_key(pem.encode())
+    strong = isinstance(key, rsa.RSAPublicKey) and key.key_size >= RSA_BITS_MIN
+    if strong or isinstance(key, ec.EllipticCurvePublicKey | ed25519.Ed25519PublicKey):
+        return key
+    raise ValueError(
+        f"each key must be a public one in PEM: ECDSA, Ed25519, or RSA with at least {RSA_BITS_MIN} bits"
+    )
+
+
+def verified(token: str, trust: Trust) -> tuple[str, Claims]:
+    """Returns the subject and the claims of a JWT. Raises RequestError unless it is valid."""
+    import jwt
+
+    for key in map(_public_key, trust.keys):
+        try:
+            found = jwt.decode(
+                token,
+                key,
+                algorithms=[each for each in trust.algorithms or ALGORITHMS if each in ALGORITHMS],
+                issuer=trust.issuer or None,
+                # Without any, a JWT that names an audience is refused.
+                audience=trust.audiences or None,
+                leeway=trust.leeway_s,
+                options={"require": ["exp"]},
+            )
+        except (jwt.InvalidSignatureError, jwt.InvalidKeyError, TypeError):
+            # It may be signed with the next key, which may be of another type.
+            continue
+        except (jwt.PyJWTError, ValueError, OverflowError, RecursionError) as error:
+            raise refused(f"the JWT is not valid: {str(error)[:200]}") from None
+        return found.get("sub", ""), _extracted(found, trust)
+    raise refused("no key of the auth method has signed the JWT")
+
+
+def _extracted(found: dict[str, Any], trust: Trust) -> Claims:
+    claims = Claims({}, {})
+    for claim, name in trust.values.items():
+        if (value := _claim(found, claim)) is not None:
+            claims.value[name] = _text(value, claim)
+    for claim, name in trust.lists.items():
+        if (value := _claim(found, claim)) is not None:
+            items = value if isinstance(value, list) else [value]
+            claims.list[name] = tuple(_text(item, claim) for item in items)
+    return claims
+
+
+def _claim(found: Any, name: str) -> object:
+    if not name.startswith("/"):
+        return found.get(name)
+    for part in name.split("/")[1:]:
+        if isinstance(found, list):
+            found = {str(place): item for place, item in enumerate(found)}
+        if not isinstance(found, dict):
+            return None
+        found = found.get(part.replace("~1", "/").replace("~0", "~"))
+    return found
+
+
+def _text(value: object, claim: str) -> str:
+    if not isinstance(value, str | int | float):
+        raise refused(f"the claim {claim!r} is not a text, a number or a boolean")
+    return value if isinstance(value, str) else json.dumps(value)
+
+
+def refused(why: str) -> RequestError:
+    """Returns the error for a log-in that gets no token."""
+    return RequestError(Status.PERMISSION_DENIED, "LOGIN_FAILED", f"Permission denied: {why}")

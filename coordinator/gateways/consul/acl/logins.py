@@ -1,0 +1,135 @@
+"""The endpoints `acl/login` and `acl/logout`. They change accounts in the cluster's name, for callers who may not."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import uuid
+from functools import partial
+
+import msgspec
+from aiohttp import web
+
+from coordinator.access import api_tokens
+from coordinator.audit.entries import LOGIN, OK, Event, short
+from coordinator.errors import RequestError
+from coordinator.gateways.consul.acl import accounts as mapped
+from coordinator.gateways.consul.acl import methods, tokens
+from coordinator.gateways.consul.acl.accounts import Link
+from coordinator.gateways.consul.acl.claims import Claims, refused, verified
+from coordinator.gateways.consul.acl.templates import Identity
+from coordinator.gateways.consul.calls import Call, Route, reply
+from coordinator.gateways.consul.documents import Document, decode
+from coordinator.gateways.consul.errors import ConsulError
+from coordinator.gateways.consul.services.filters import Filter
+from coordinator.gateways.interface import STRANGER_SIZE_BYTES_MAX, Host
+from coordinator.state.accounts import TOKENS_MAX
+from coordinator.state.model import SYSTEM
+from coordinator.work.steps import Pace
+
+TOKENS_RESERVED = 1_000
+"""Log-ins leave room for this many tokens, so that root can still create some."""
+
+
+class Login(Document):
+    auth_method: str = ""
+    bearer_token: str = ""
+    meta: dict[str, str] = msgspec.field(default_factory=dict)
+
+
+class Logins:
+    """Serves the endpoints."""
+
+    def __init__(self, host: Host) -> None:
+        self._host = host
+        self._system = host.acting_as(SYSTEM).node
+        self.routes = (
+            Route("POST", "acl/login", self.log_in),
+            Route("POST", "acl/logout", self.log_out),
+        )
+
+    async def log_in(self, call: Call) -> web.Response:
+        if len(body := await call.body()) > STRANGER_SIZE_BYTES_MAX:
+            raise ConsulError(413, f"A log-in may have {STRANGER_SIZE_BYTES_MAX} bytes")
+        login = decode(Login, body)
+        details, user, result = {"method": short(login.auth_method)}, "", "CANCELLED"
+        try:
+            await self._catch_up(call)
+            check = partial(self._check, login)
+            method, subject, claims = await self._host.logins.in_turn(login.auth_method, check)
+            details["subject"] = short(subject)
+            # Otherwise, callers who hang up could leave users without a token, which nothing removes.
+            found, secret = await asyncio.shield(self._issue(login, method, claims))
+            details["token"], user, result = found[1].id[:8], found[0], OK
+            return reply(tokens.document_of(call, found) | {"SecretID": secret})
+        except RequestError as error:
+            result = error.reason
+            raise
+        finally:
+            told, client = tuple(details.items()), call.caller.peer
+            event = Event(kind=LOGIN, user=user, client=client, details=told, result=result)
+            self._host.audit.record(event)
+
+    async def _catch_up(self, call: Call) -> None:
+        """Unlike `Call.read`, it does not let the caller choose old methods and rules."""
+        await call.node.read(local=False, min_revision=0, deadline=call.deadline)
+
+    async def _check(self, login: Login) -> tuple[methods.Method, str, Claims]:
+        if (method := methods.method_named(self._system, login.auth_method)) is None:
+            raise refused("there is no such auth method")
+        job = verified, login.bearer_token, method.trust()
+        return method, *await self._host.workers.run("", *job, limit_s=methods.CHECKING_S_MAX)
+
+    async def _bound(self, method: str, claims: Claims) -> tuple[tokens.NewToken, set[Identity]]:
+        """Returns what the rules of a method give. Policies and roles that don't exist are left out."""
+        identities, pace = set[Identity](), Pace("")
+        names = {methods.POLICY_TYPE: set[str](), methods.ROLE_TYPE: set[str]()}
+        for account in methods.rules_of(self._system, method):
+            await pace.step()
+            rule = methods.rule_in(self._system, account)
+            if rule is not None and Filter(rule.selector, Claims)(claims):
+                if isinstance(bound := rule.bound(claims.value), Identity):
+                    identities.add(bound)
+                else:
+                    names[rule.bind_type].add(bound)
+
+        def links(kind: str, known: list[str]) -> tuple[Link, ...]:
+            existing = {str(mapped.link_to(each)["Name"]) for each in known}
+            return tuple(Link(name=name) for name in names[kind] & existing)
+
+        accounts = self._system.state.accounts
+        policies = links(methods.POLICY_TYPE, mapped.policies_in(accounts))
+        roles = links(methods.ROLE_TYPE, mapped.roles_in(accounts))
+        return tokens.NewToken(policies=policies, roles=roles), identities
+
+    async def _issue(
+        self, login: Login, method: methods.Method, claims: Claims
+    ) -> tuple[tokens.Found, str]:
+        system, id = self._system, str(uuid.uuid4())
+        try:
+            wanted, identities = await self._bound(method.name, claims)
+        except RequestError as error:
+            raise refused(error.message) from None
+        if not (wanted.policies or wanted.roles or identities):
+            raise refused("no binding rule gives this JWT anything")
+        if system.state.accounts.token_count >= (most := TOKENS_MAX - TOKENS_RESERVED):
+            raise ConsulError(429, f"There are {most} tokens: log out, or set MaxTokenTTL")
+        user, roles = tokens.user_for(system.state.accounts, wanted, identities, id)
+        text = tokens.FROM_LOGIN.format(method.name)
+        text += f": {json.dumps(login.meta)}" if login.meta else ""
+        wanted.description = text[: api_tokens.DESCRIPTION_SIZE_BYTES_MAX]
+        expires_ms = tokens.after(method.max_token_ttl)
+        found, secret = await tokens.add(system, id, user, roles, wanted, expires_ms)
+        if methods.method_named(system, method.name) != method:
+            # Whoever deletes the method may have looked for its tokens already.
+            await tokens.remove(system, found)
+            raise refused("the auth method has just changed")
+        return found, secret
+
+    async def log_out(self, call: Call) -> web.Response:
+        await self._catch_up(call)
+        found = tokens.of_caller(call)
+        if not tokens.method_of(found[1]):
+            raise ConsulError(403, "Permission denied: the token does not come from a log-in")
+        await tokens.remove(self._system, found)
+        return reply(True)

@@ -1,0 +1,41 @@
+"""Documents on which rights depend. Each is a key, which counts only while a role has its hash.
+
+Others than root may be able to write the key, also with an earlier value. Only root can change a role.
+"""
+
+from __future__ import annotations
+
+import hashlib
+
+from coordinator.access.user_node import UserNode
+from coordinator.gateways.consul.acl.accounts import TEXTS, change, change_if_needed, store
+from coordinator.state.commands import AddRole, DeleteRole, GrantPermission, RevokePermission
+from coordinator.state.model import Access, Permission
+
+
+def _seal(account: str, content: bytes) -> Permission:
+    """Returns a permission for a key that does not exist."""
+    digest = hashlib.sha256(content).hexdigest()
+    return Permission(TEXTS + f"{account}/{digest}".encode(), None, Access.READ)
+
+
+def read(node: UserNode, account: str) -> bytes | None:
+    """Returns a document; None: there is none, or root has not written it."""
+    role = node.state.accounts.role(account)
+    kv = role and node.state.get(TEXTS + account.encode())
+    return kv.value if role and kv and _seal(account, kv.value) in role.permissions else None
+
+
+async def write(node: UserNode, account: str, content: bytes) -> None:
+    """Creates or replaces a document. At each moment, the old or the new one counts. Raises RequestError."""
+    role, seal = node.state.accounts.role(account), _seal(account, content)
+    await change(node, *([] if role else [AddRole(account)]), GrantPermission(account, seal))
+    await store(node, account, content)
+    old = [each for each in (role.permissions if role else ()) if each != seal]
+    await change_if_needed(node, *(RevokePermission(account, each.key, each.end) for each in old))
+
+
+async def delete(node: UserNode, account: str) -> None:
+    """Deletes a document, if it exists. Raises RequestError."""
+    await change_if_needed(node, DeleteRole(account))
+    await store(node, account, None)

@@ -1,0 +1,44 @@
+"""Removes expired tokens, and the roles of identities that nobody has. No refusal depends on it."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+
+from coordinator.access.tokens import has_expired
+from coordinator.access.user_node import UserNode
+from coordinator.errors import RequestError
+from coordinator.gateways.consul.acl import accounts as mapped
+from coordinator.gateways.consul.acl import tokens
+from coordinator.gateways.consul.acl.templates import IDENTITY
+from coordinator.state.commands import DeleteRole
+from coordinator.state.model import SYSTEM_NAME
+from coordinator.work.steps import Pace
+
+PERIOD_S = 60.0
+
+
+async def sweep_for_ever(system: UserNode) -> None:
+    """The leader's task."""
+    unused = set[str]()
+    while True:
+        await asyncio.sleep(PERIOD_S)
+        with contextlib.suppress(RequestError):
+            unused = await sweep(system, unused)
+
+
+async def sweep(system: UserNode, unused_before: set[str]) -> set[str]:
+    """Returns the roles that are unused now. They stay until the next time, as a new one is not granted at once."""
+    await tokens.remove_all(system, has_expired)
+    accounts, pace = system.state.accounts, Pace(SYSTEM_NAME)
+    unused, revision = set(mapped.roles_beginning(accounts, IDENTITY)), accounts.revision
+    for user in [*accounts.users()] if unused else ():
+        await pace.step()
+        unused.difference_update(user.roles)
+    for role in unused & unused_before:
+        # After a change by somebody else, the role may be in use again.
+        if system.state.accounts.revision != revision:
+            break
+        await mapped.change(system, DeleteRole(role))
+        revision += 1
+    return unused

@@ -1,0 +1,212 @@
+"""Auth methods, binding rules, and the tokens that they give for a JWT."""
+
+import asyncio
+import hmac
+import time
+
+import jwt
+import pytest
+from cryptography.hazmat.primitives import serialization
+from cryptography.hazmat.primitives.asymmetric import ec, ed25519
+from jwt.utils import base64url_encode
+
+from coordinator.audit.entries import LOGIN
+from coordinator.audit.log import AuditLog
+from coordinator.errors import RequestError
+from coordinator.gateways.consul.acl import logins
+from coordinator.gateways.consul.acl.accounts import TEXTS
+from coordinator.gateways.consul.acl.claims import Claims, Trust, verified
+from coordinator.settings.core import Limits
+from coordinator.state.commands import Put, Write
+from coordinator.work.workers import Workers
+from tests.unit.gateways.consul.conftest import serving
+
+KEY, OTHER = (ec.generate_private_key(ec.SECP256R1()) for _ in range(2))
+
+
+def pem_of(key):
+    form = serialization.Encoding.PEM, serialization.PublicFormat.SubjectPublicKeyInfo
+    return key.public_key().public_bytes(*form).decode()
+
+
+CONFIG = {
+    "JWTValidationPubKeys": [pem_of(ed25519.Ed25519PrivateKey.generate()), pem_of(KEY)],
+    "BoundIssuer": "ci",
+    "BoundAudiences": ["consul"],
+    "ClaimMappings": {"/job/name": "job"},
+    "ListClaimMappings": {"groups": "groups"},
+}
+METHOD = {"Name": "ci", "Type": "jwt", "MaxTokenTTL": "1h0m0s", "Config": CONFIG}
+RULE = {
+    "AuthMethod": "ci",
+    "Selector": "shop in list.groups",
+    "BindType": "service",
+    "BindName": "${value.job}",
+}
+
+
+def signed(key=KEY, algorithm="ES256", **changes):
+    claims = {"iss": "ci", "aud": "consul", "sub": "build", "exp": time.time() + 3600}
+    claims |= {"job": {"name": "web"}, "groups": ["shop"]} | changes
+    return jwt.encode({k: v for k, v in claims.items() if v is not None}, key, algorithm)
+
+
+@pytest.fixture
+async def consul(monkeypatch):
+    """With the method and its rule. Jobs run in this process, which is quicker."""
+
+    async def run(self, user, function, *arguments, limit_s):
+        return function(*arguments)
+
+    monkeypatch.setattr(Workers, "run", run)
+    async with serving(Limits(logins_per_s_max=1000)) as consul:
+        consul.root = await consul.user("root")
+        assert (await consul.put("acl/auth-method", METHOD, **consul.root)).status == 200
+        consul.rule = (await consul.put("acl/binding-rule", RULE, **consul.root)).json["ID"]
+        yield consul
+
+
+async def log_in(consul, token=None, method="ci", **headers):
+    body = {"AuthMethod": method, "BearerToken": token or signed(), "Meta": {"pod": "é" * 300}}
+    return await consul.ask("POST", "acl/login", body, **headers)
+
+
+async def test_a_log_in_gives_what_the_rules_say_until_the_log_out(consul, monkeypatch):
+    events = []
+    monkeypatch.setattr(AuditLog, "record", lambda self, event: events.append(event))
+    first, second = await asyncio.gather(log_in(consul), log_in(consul, X_Consul_Token="old"))
+    assert first.json["ServiceIdentities"] == [{"ServiceName": "web"}]
+    assert first.json["AuthMethod"] == "ci"
+    assert first.json["ExpirationTime"] > first.json["CreateTime"]
+    own = {"X_Consul_Token": first.json["SecretID"]}
+    for name, status in (("web", 200), ("db", 403)):
+        assert (await consul.put("agent/service/register", {"Name": name}, **own)).status == status
+    clone = await consul.put(f"acl/token/{first.json['AccessorID']}/clone", {}, **consul.root)
+    assert clone.status == 400
+    assert [(await consul.ask("POST", "acl/logout", **own)).status for _ in "12"] == [200, 403]
+    (left,) = (await consul.get("acl/tokens?authmethod=ci&servicename=web", **consul.root)).json
+    assert left["AccessorID"] == second.json["AccessorID"]
+    await log_in(consul, signed(OTHER))
+    found = [(e.result, dict(e.details).get("subject")) for e in events if e.kind == LOGIN]
+    assert found == [("OK", "build"), ("OK", "build"), ("LOGIN_FAILED", None)]
+
+
+async def test_only_a_token_from_a_log_in_can_log_out(consul):
+    other = {"X_Consul_Token": (await consul.put("acl/token", {}, **consul.root)).json["SecretID"]}
+    for headers in ({}, consul.root, other):
+        assert (await consul.ask("POST", "acl/logout", **headers)).status == 403
+    assert consul.node.state.accounts.token_count == 1
+
+
+def signed_with_the_public_key():
+    text = base64url_encode(b'{"alg":"HS256"}') + b"." + signed().split(".")[1].encode()
+    return (
+        text + b"." + base64url_encode(hmac.digest(pem_of(KEY).encode(), text, "sha256"))
+    ).decode()
+
+
+async def test_what_gets_no_token(consul):
+    revision = consul.node.state.accounts.revision
+    for token in (
+        *(
+            "nonsense",
+            "a.b.c",
+            "é",
+            signed(OTHER),
+            signed(None, "none"),
+            signed_with_the_public_key(),
+        ),
+        *(signed(exp=time.time() - 3600), signed(exp=None), signed(exp=float("inf"))),
+        *(signed(nbf=time.time() + 3600), signed(iss="c"), signed(iss=None)),
+        *(signed(aud="vault"), signed(aud=None), signed(groups=["shopping"]), signed(groups=None)),
+        *(signed(job={"name": name}) for name in ("", "Web", "a/b", "consul_nodes", None, ["web"])),
+    ):
+        assert (await log_in(consul, token)).status == 403, token
+    assert (await log_in(consul, method="other")).status == 403
+    assert (await log_in(consul, "x" * 20_000)).status == 413
+    assert (await consul.ask("POST", "acl/login", b"[")).status == 400
+    assert consul.node.state.accounts.revision == revision
+
+
+def test_an_audience_must_be_bound_and_the_algorithm_listed():
+    def trust(*algorithms):
+        return Trust((pem_of(KEY),), algorithms, "", (), 0, {"n": "n"}, {"sub": "all"})
+
+    token = signed(aud=None, n=7)
+    assert verified(token, trust()) == ("build", Claims({"n": "7"}, {"all": ("build",)}))
+    for wrong in ((signed(), trust()), (token, trust("RS256"))):
+        with pytest.raises(RequestError):
+            verified(*wrong)
+
+
+@pytest.mark.parametrize(("kind", "field"), [("role", "Roles"), ("policy", "Policies")])
+async def test_a_claim_names_a_role_or_a_policy_but_never_a_user(consul, kind, field):
+    await consul.put(f"acl/binding-rule/{consul.rule}", RULE | {"BindType": kind}, **consul.root)
+    assert (await log_in(consul, signed(job={"name": "root"}))).status == 403
+    assert (await log_in(consul)).status == 403
+    await consul.put(f"acl/{kind}", {"Name": "web"}, **consul.root)
+    assert [link["Name"] for link in (await log_in(consul)).json[field]] == ["web"]
+
+
+async def test_only_a_rule_that_names_it_gives_global_management(consul):
+    path, rule = f"acl/binding-rule/{consul.rule}", RULE | {"BindType": "policy"}
+    await consul.put(path, rule, **consul.root)
+    assert (await log_in(consul, signed(job={"name": "global-management"}))).status == 403
+    await consul.put(path, rule | {"BindName": "global-management"}, **consul.root)
+    own = {"X_Consul_Token": (await log_in(consul)).json["SecretID"]}
+    assert (await consul.get("acl/tokens", **own)).status == 200
+
+
+async def test_log_ins_leave_room_for_other_tokens(consul, monkeypatch):
+    monkeypatch.setattr(logins, "TOKENS_RESERVED", logins.TOKENS_MAX - 1)
+    assert [(await log_in(consul)).status for _ in "12"] == [200, 429]
+
+
+async def test_deleting_a_method_deletes_its_rules_and_tokens(consul):
+    own = {"X_Consul_Token": (await log_in(consul)).json["SecretID"]}
+    for _ in "12":
+        assert (await consul.ask("DELETE", "acl/auth-method/ci", **consul.root)).json is True
+    assert (await consul.get("acl/token/self", **own)).status == 403
+    assert (await consul.put("acl/auth-method", METHOD, **consul.root)).status == 200
+    assert (await consul.get("acl/binding-rules", **consul.root)).json == []
+
+
+async def test_only_root_decides_who_may_log_in(consul):
+    ann, key = await consul.user("ann", b"/"), TEXTS + b"consul-auth-method:ci"
+    for path in ("auth-method/ci", f"binding-rule/{consul.rule}"):
+        for method in ("GET", "PUT", "DELETE"):
+            assert (await consul.ask(method, f"acl/{path}", **ann)).status == 403
+    for path in ("auth-methods", "binding-rules"):
+        assert (await consul.get(f"acl/{path}", **ann)).status == 403
+    old = consul.node.state.get(key).value
+    rotated = METHOD | {"Config": CONFIG | {"JWTValidationPubKeys": [pem_of(OTHER)]}}
+    await consul.put("acl/auth-method/ci", rotated, **consul.root)
+    read = (await consul.get("acl/auth-method/ci", **consul.root)).json
+    assert read | rotated == read
+    assert [(await log_in(consul, signed(each))).status for each in (KEY, OTHER)] == [403, 200]
+    await consul.propose(Write(Put(key, old), author="ann"))
+    assert (await log_in(consul)).status == 403
+
+
+async def test_bad_methods_and_rules(consul):
+    for wrong, status in (
+        ({"Name": "ci"}, 400),
+        ({"Name": "a:b"}, 400),
+        ({"Type": "kubernetes"}, 501),
+        ({"MaxTokenTTL": "-1s"}, 400),
+        ({"Description": "x" * 40_000}, 413),
+        ({"Config": {}}, 400),
+        ({"Config": {"JWKSURL": "https://keys.example"}}, 501),
+        ({"Config": CONFIG | {"BoundIsuer": "ci"}}, 400),
+        ({"Config": CONFIG | {"JWTSupportedAlgs": ["HS256"]}}, 400),
+        ({"Config": CONFIG | {"JWTValidationPubKeys": ["secret"]}}, 400),
+    ):
+        body = METHOD | {"Name": "new"} | wrong
+        assert (await consul.put("acl/auth-method", body, **consul.root)).status == status, wrong
+    for wrong in (
+        *({"AuthMethod": "new"}, {"Selector": "job =="}, {"Selector": "job == a"}),
+        *({"BindType": "user"}, {"BindName": "${value.other}"}, {"BindName": "${list.groups}"}),
+    ):
+        assert (await consul.put("acl/binding-rule", RULE | wrong, **consul.root)).status == 400
+    for path in ("auth-methods", "binding-rules"):
+        assert len((await consul.get(f"acl/{path}", **consul.root)).json) == 1
