@@ -12,6 +12,8 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
+import pytest
+
 from tests.simulation.loop import SimLoop
 
 TURN_S_MAX = 50e-6
@@ -84,6 +86,11 @@ class WorkClock:
 
     def spend(self, seconds: float) -> None:
         self.now += seconds
+
+    def charge(self, patch: pytest.MonkeyPatch, owner: object, name: str, seconds: float) -> None:
+        """Lets each call of a function take this long."""
+        function = getattr(owner, name)
+        patch.setattr(owner, name, lambda *a, **k: self.spend(seconds) or function(*a, **k))
 
     @contextmanager
     def turns(self) -> Iterator[list[float]]:

@@ -136,6 +136,10 @@ class UserCatalog:
     def record(self, node: str, services: Iterable[str]) -> Instance | None:
         return self._catalog.record(node, services) if self.shows(NODES) else None
 
+    def counts_for(self, record: Instance, services: Iterable[str]) -> bool:
+        """See `Catalog.counts_for`."""
+        return self.shows(NODES) and self._catalog.counts_for(record, services)
+
     def instance(self, name: str, id: str) -> Instance | None:
         return self._catalog.instance(name, id) if self.shows(name) else None
 

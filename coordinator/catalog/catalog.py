@@ -155,7 +155,11 @@ class Catalog:
     def record(self, node: str, services: Iterable[str]) -> Instance | None:
         """Returns the record of a machine, if it counts for all these services (ownership.py)."""
         record = self._index.instance(NODES, portable_id(node))
-        return record if record and counts_for(self._node.state, record, services) else None
+        return record if record and self.counts_for(record, services) else None
+
+    def counts_for(self, record: Instance, services: Iterable[str]) -> bool:
+        """Returns whether the record of a machine counts for all these services."""
+        return counts_for(self._node.state, record, services)
 
     def snapshot(self, service: str) -> tuple[tuple[Instance, ...], ...]:
         """Returns the instances of a service, or of EVERY, by service and in order of registration."""

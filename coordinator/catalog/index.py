@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from bisect import bisect_left, insort
+from operator import attrgetter
 from typing import AnyStr
 
 from coordinator.catalog.health import CheckResult, parse_result, with_health
@@ -22,6 +23,8 @@ from coordinator.state.model import KeyValue
 
 EMPTIED_MAX = 1_000
 """Services that are remembered after they have lost their last instance."""
+_PLACE = attrgetter("create_revision", "id")
+"""`Instance.place`, without a call in Python."""
 
 
 class _Service:
@@ -34,10 +37,10 @@ class _Service:
         self.states: dict[str, InstanceState] = {}
         self.results: dict[str, dict[str, CheckResult]] = {}
         """The results of checks, by the id of the instance and the name of the check."""
-        self.order: list[tuple[int, str]] = []
-        """The `place` of each instance, sorted."""
+        self.order: list[Instance] = []
+        """The instances, sorted by `place`."""
         self.listed: tuple[Instance, ...] | None = None
-        """The instances in that order; None: not built since the last change."""
+        """A copy of that; None: not made since the last change."""
         self.settings = NO_SETTINGS
         self.revision = 0
 
@@ -50,8 +53,8 @@ class _Service:
 class Index:
     """Instances by service and by address.
 
-    The cost of a change hardly depends on the size of the service. The first listing after a change takes time in
-    proportion to the number of instances.
+    The cost of a change hardly depends on the size of the service. The first listing after a change copies a list of
+    its instances.
     """
 
     def __init__(self) -> None:
@@ -84,8 +87,7 @@ class Index:
         if service is None:
             return ()
         if service.listed is None:
-            instances = service.instances
-            service.listed = tuple(instances[id] for _, id in service.order)
+            service.listed = tuple(service.order)
         return service.listed
 
     def settings(self, name: str) -> ServiceSettings:
@@ -208,20 +210,21 @@ class Index:
         old = service.instances.get(id)
         if old is not None:
             state, results = service.states.get(id, PASSING), service.results.get(id, {})
-            service.instances[id] = with_health(old, state, results)
+            new = service.instances[id] = with_health(old, state, results)
+            service.order[bisect_left(service.order, old.place, key=_PLACE)] = new
             service.listed = None
 
     def _replace(self, name: str, service: _Service, id: str, new: Instance | None) -> None:
         self.defined_at = service.revision
         old = service.instances.pop(id, None)
         if old is not None:
-            del service.order[bisect_left(service.order, old.place)]
+            del service.order[bisect_left(service.order, old.place, key=_PLACE)]
             _forget(self._addresses, old.packed, old)
             _forget(self._nodes, old.node, old)
             self._checked.pop((name, id), None)
         if new is not None:
             service.instances[id] = new
-            insort(service.order, new.place)
+            insort(service.order, new, key=_PLACE)
             self._nodes.setdefault(new.node, {})[name, id] = None
             if new.packed:
                 self._addresses.setdefault(new.packed, {})[name, id] = None

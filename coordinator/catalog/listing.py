@@ -86,7 +86,7 @@ async def list_services(catalog: Services, node: Node, token: str, limit: int) -
     summaries, pace = [], Pace(node.user)
     for name, instances in found:
         healthy = warning = 0
-        for part in _slices(instances):
+        for part in slices(instances):
             healthy += sum(instance.healthy for instance in part)
             warning += sum(instance.state.status == "warning" for instance in part)
             await pace.step()
@@ -113,7 +113,7 @@ async def list_instances(
     items, size, last, limit = list[ItemT](), 0, "", _page_length(limit)
     start = bisect_right(instances, after, key=lambda instance: instance.place)
     pace = Pace(node.user)
-    for part in _slices(instances, start):
+    for part in slices(instances, start):
         for instance in filter(matches, part):
             item = convert(instance)
             size += size_of(item) + ITEM_OVERHEAD_BYTES
@@ -139,6 +139,7 @@ def _page_length(limit: int) -> int:
     return min(limit or PAGE_LENGTH_MAX, PAGE_LENGTH_MAX)
 
 
-def _slices(instances: Sequence[Instance], start: int = 0) -> Iterator[Sequence[Instance]]:
+def slices(instances: Sequence[Instance], start: int = 0) -> Iterator[Sequence[Instance]]:
+    """Yields the instances for each step."""
     for position in range(start, len(instances), SLICE_INSTANCES):
         yield instances[position : position + SLICE_INSTANCES]

@@ -36,8 +36,8 @@ MUTATIONS = [
     of_eureka(
         "a-delta-lists-deletions-last",
         "registry",
-        "listed[1] == DELETED",
-        "0",
+        "deleted.append(entry)",
+        "add(entry, DELETED)",
         "registry",
     ),
     of_eureka(

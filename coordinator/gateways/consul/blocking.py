@@ -13,9 +13,11 @@ from functools import partial
 from typing import Any, NamedTuple
 
 import msgspec
+from aiohttp import hdrs, web
 
 from coordinator.errors import RequestError
 from coordinator.gateways.interface import User
+from coordinator.gateways.kit.bodies import PART_SIZE_BYTES, Body
 from coordinator.node.reads.watches import Filter, Watcher
 from coordinator.state.commands import Selector
 from coordinator.work.scheduler import Kind, Turn, current_scheduler
@@ -27,7 +29,6 @@ BODIES_SIZE_BYTES_MAX = 64 * 1024 * 1024
 """Encoded answers that are kept."""
 ITEM_SIZE_BYTES = 64
 """About what an answer takes for each item that it has not encoded yet."""
-PART_SIZE_BYTES = 256 * 1024
 WHOLE_SIZE_BYTES_MAX = 8 * 1024 * 1024
 """A longer list is never in memory as JSON: each request encodes it as fast as its client reads."""
 
@@ -68,12 +69,12 @@ class Answer:
     """What a query finds."""
 
     __slots__ = (
+        "_before",
+        "_body",
         "_failure",
         "_lock",
-        "_parts",
         "_rest",
         "_streamed",
-        "body",
         "changed",
         "content_type",
         "grown",
@@ -101,7 +102,8 @@ class Answer:
         `hash`: for endpoints that block by it instead of the index. `changed`: the revision after which the answer has
         stayed the same, if the index also rises with other changes. `items`: how many `Pieces` are made from.
         """
-        self._parts: list[bytes] = []
+        self._before = b""
+        """What comes before the next member."""
         self._rest: Pieces | None = None
         self._failure: Exception | None = None
         self._streamed: LongList | None = None
@@ -111,9 +113,9 @@ class Answer:
         elif isinstance(document, LongList):
             document = Pieces(document.parts(), document.around)
         if isinstance(document, Pieces):
-            self._rest, self._lock, document = document, asyncio.Lock(), None
-        self.body = encoded(document)
-        self.size_bytes = len(self.body) + items * ITEM_SIZE_BYTES
+            self._rest, self._lock, document = document, asyncio.Lock(), document.around[0]
+        self._body = Body(encoded(document))
+        self.size_bytes = self._body.size_bytes + items * ITEM_SIZE_BYTES
         """Of what is encoded so far, and of what that is made from."""
         self.grown: Callable[[Answer], None] = lambda _: None
         """Called when more is encoded."""
@@ -125,34 +127,39 @@ class Answer:
         self.hash = hash
         self.content_type = content_type
 
-    async def finish(self, user: str) -> bytes | AsyncIterator[bytes]:
-        """Returns the body. That of a `LongList` or of `Pieces` is completed once for all requests.
+    async def finish(self, user: str) -> web.Response:
+        """Returns a response. The body of a `LongList` or of `Pieces` is completed once for all requests.
 
         Raises RequestError.
         """
+        headers: dict[str, str] = {hdrs.CONTENT_TYPE: self.content_type}
         if self._streamed is not None:
-            return self._streamed.stream(Pace(user))
+            parts = self._streamed.stream(Pace(user))
+            return web.Response(body=parts, status=self.status, headers=headers)
         if self._rest is not None:
             async with self._lock:
                 if self._rest is not None:
                     await self._encode(self._rest, Pace(user))
         if self._failure is not None:
             raise self._failure.with_traceback(None)
-        return self.body
+        return self._body.response(user, headers if self._body.size_bytes else {}, self.status)
 
     async def _encode(self, pieces: Pieces, pace: Pace) -> None:
         try:
             # If this request is cancelled, the next one continues.
             for member in pieces.members:
-                self._parts.append(member)
-                self.size_bytes += len(member)
+                if member:
+                    self._body.add(self._before, member)
+                    self._before = b","
+                    self.size_bytes += len(member)
                 if pace.due:
                     self.grown(self)
                     await pace.pause()
-            self.body = b",".join(filter(None, self._parts)).join(pieces.around)
+            self._body.add(pieces.around[1])
+            self._body.end_part()
         except Exception as error:
-            self._failure = error
-        self._parts, self._rest = [], None
+            self._failure, self._body = error, Body()
+        self._rest = None
         self.grown(self)
 
 

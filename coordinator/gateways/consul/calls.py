@@ -222,12 +222,11 @@ class Call:
 
     async def send(self, document: object) -> web.Response:
         """Like `reply`, for a document that is encoded in steps."""
-        body = await Answer(document).finish(self.node.user)
-        return web.Response(body=body, content_type="application/json")
+        return await Answer(document).finish(self.node.user)
 
     async def respond(self, answer: Answer, index_min: int = 0) -> web.Response:
         """Returns an answer at once, with the headers of a query."""
-        body = await answer.finish(self.node.user)
+        response = await answer.finish(self.node.user)
         if answer.hash:
             headers = {"X-Consul-ContentHash": answer.hash}
         else:
@@ -239,9 +238,8 @@ class Call:
                 "X-Consul-KnownLeader": "true" if known else "false",
                 "X-Consul-LastContact": "0" if confirmed else str(int(1000 * freshness.age_s_min)),
             }
-        if body:
-            headers[hdrs.CONTENT_TYPE] = answer.content_type
-        return web.Response(body=body, status=answer.status, headers=headers)
+        response.headers.update(headers)
+        return response
 
 
 def wait_s_of(text: str) -> float:

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from typing import Any
 
+import msgspec
+
 from coordinator.catalog.conventions import full_metadata
 from coordinator.catalog.instances import Instance
 from coordinator.gateways.eureka.details import (
@@ -19,23 +21,31 @@ from coordinator.gateways.eureka.statuses import UNKNOWN, UP, standing_of
 from coordinator.node.interface import State
 
 
-class ListedInstance:
-    """One version of an instance, which keeps its encodings."""
+class ListedInstance(msgspec.Struct, gc=False):
+    """One version of an instance, which keeps its encodings. Nothing in it is work for the garbage collector."""
 
-    __slots__ = ("_details", "_encoded", "_metadata", "_override", "app", "instance", "status")
+    instance: Instance
+    app: str
+    status: str
+    _details: Details
+    _is_own: bool
+    """Whether it was registered through Eureka's API."""
+    _encoded: dict[str, bytes] = {}
+    """By media type."""
 
-    def __init__(self, state: State, instance: Instance, *, last_resort: bool = False) -> None:
+    @classmethod
+    def of(cls, state: State, instance: Instance, *, last_resort: bool = False) -> ListedInstance:
         """`last_resort`: no instance of the service is healthy, so those that the guard keeps should be used."""
-        self.instance = instance
-        self.app = instance.spelled(str.upper)
         own = own_details(instance)
-        self._details = permitted(state, instance, own or derived_details(instance))
-        self._metadata = instance.metadata if own else full_metadata(instance)
-        self.status = standing_of(instance.state).status
-        self._override = standing_of(instance.own_state).override
-        if last_resort and instance.spare and self._details.ready and not _fails(instance):
-            self.status = UP
-        self._encoded: dict[Format, bytes] = {}
+        details = permitted(state, instance, own or derived_details(instance))
+        used = last_resort and instance.spare and details.ready and not _fails(instance)
+        status = UP if used else standing_of(instance.state).status
+        return cls(instance, instance.spelled(str.upper), status, details, own is not None)
+
+    def looks_like(self, other: ListedInstance) -> bool:
+        """Returns whether both have the same encodings."""
+        same = self.instance is other.instance and self.status == other.status
+        return same and self._details == other._details
 
     def addresses(self, field: str) -> list[str]:
         """Returns the virtual addresses in the field `vipAddress` or `secureVipAddress`."""
@@ -44,20 +54,20 @@ class ListedInstance:
 
     def encoded(self, format: Format, action: str) -> tuple[bytes, bytes]:
         """Returns the instance and its ending."""
-        found = self._encoded.get(format)
+        found = self._encoded.get(format.media_type)
         if found is None:
-            found = self._encoded[format] = format.instance(self._fields())
+            found = self._encoded[format.media_type] = format.instance(self._fields())
         return found, format.endings[action]
 
     def _fields(self) -> dict[str, Any]:
-        details = self._details
-        fields: dict[str, Any] = {"instanceId": self.instance.full_id} if details.has_id else {}
+        details, instance = self._details, self.instance
+        fields: dict[str, Any] = {"instanceId": instance.full_id} if details.has_id else {}
         return fields | {
             "hostName": details.host_name,
             "app": self.app,
             "ipAddr": details.ip_address,
             "status": self.status,
-            "overriddenStatus": self._override or UNKNOWN,
+            "overriddenStatus": standing_of(instance.own_state).override or UNKNOWN,
             "port": _port(*details.port),
             "securePort": _port(*details.secure_port),
             "countryId": details.country,
@@ -70,7 +80,7 @@ class ListedInstance:
                 "evictionTimestamp": 0,
                 "serviceUpTimestamp": details.registered_ms if details.ready else 0,
             },
-            "metadata": dict(self._metadata),
+            "metadata": dict(instance.metadata if self._is_own else full_metadata(instance)),
             **{str(name): text for name, text in details.texts.items()},
             "isCoordinatingDiscoveryServer": "false",
             "lastUpdatedTimestamp": str(details.registered_ms),

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping
 from typing import Any, Protocol
 
 import msgspec
@@ -11,8 +11,8 @@ from coordinator.gateways.eureka.xml_text import escaped, write_fields
 
 ADDED, MODIFIED, DELETED = ACTIONS = "ADDED", "MODIFIED", "DELETED"
 
-Parts = list[bytes]
-"""To be joined."""
+Around = tuple[bytes, bytes]
+"""What comes before and after some content."""
 
 
 class Format(Protocol):
@@ -21,50 +21,45 @@ class Format(Protocol):
     media_type: str
     endings: Mapping[str, bytes]
     """What follows `instance`, for each of the ACTIONS."""
+    separator: bytes
+    """Between two instances, or two applications."""
 
     def instance(self, fields: Mapping[str, Any]) -> bytes:
         """Returns an instance without its ending."""
         ...
 
-    def application(self, name: str, instances: Sequence[tuple[bytes, bytes]]) -> Parts:
-        """Returns an application with instances and their endings."""
+    def application(self, name: str) -> Around:
+        """Returns an application, without its instances."""
         ...
 
-    def applications(self, version: int, hash: str, applications: Sequence[Parts]) -> Parts:
-        """Returns the document with these applications."""
+    def applications(self, version: int, hash: str) -> Around:
+        """Returns the document for several applications."""
         ...
 
-    def alone(self, kind: str, parts: Parts) -> Parts:
-        """Returns the document with one `instance` or `application`."""
+    def alone(self, kind: str) -> Around:
+        """Returns the document for one `instance` or `application`."""
         ...
 
 
 class _Json:
     media_type = "application/json"
     endings: Mapping[str, bytes] = {a: f',"actionType":"{a}"}}'.encode() for a in ACTIONS}
+    separator = b","
 
     def instance(self, fields: Mapping[str, Any]) -> bytes:
         # Spring's clients expect the class in place of empty metadata, and drop it.
         metadata = fields["metadata"] or {"@class": "java.util.Collections$EmptyMap"}
         return msgspec.json.encode({**fields, "metadata": metadata})[:-1]
 
-    def application(self, name: str, instances: Sequence[tuple[bytes, bytes]]) -> Parts:
-        return [b'{"name":%b,"instance":[' % msgspec.json.encode(name), *_listed(instances), b"]}"]
+    def application(self, name: str) -> Around:
+        return b'{"name":%b,"instance":[' % msgspec.json.encode(name), b"]}"
 
-    def applications(self, version: int, hash: str, applications: Sequence[Parts]) -> Parts:
+    def applications(self, version: int, hash: str) -> Around:
         head = f'{{"applications":{{"versions__delta":"{version}","apps__hashcode":"{hash}","application":['
-        return [head.encode(), *_listed(applications), b"]}}"]
+        return head.encode(), b"]}}"
 
-    def alone(self, kind: str, parts: Parts) -> Parts:
-        return [f'{{"{kind}":'.encode(), *parts, b"}"]
-
-
-def _listed(items: Sequence[Sequence[bytes]]) -> Parts:
-    parts: Parts = []
-    for item in items:
-        parts += item
-        parts.append(b",")
-    return parts[:-1]
+    def alone(self, kind: str) -> Around:
+        return f'{{"{kind}":'.encode(), b"}"
 
 
 class _Xml:
@@ -72,25 +67,22 @@ class _Xml:
     endings: Mapping[str, bytes] = {
         action: f"<actionType>{action}</actionType></instance>".encode() for action in ACTIONS
     }
+    separator = b""
 
     def instance(self, fields: Mapping[str, Any]) -> bytes:
         renamed = dict(fields)
         renamed["overriddenstatus"] = renamed.pop("overriddenStatus")
         return f"<instance>{write_fields(renamed)}".encode()
 
-    def application(self, name: str, instances: Sequence[tuple[bytes, bytes]]) -> Parts:
-        head = f"<application><name>{escaped(name)}</name>".encode()
-        return [head, *(part for instance in instances for part in instance), b"</application>"]
+    def application(self, name: str) -> Around:
+        return f"<application><name>{escaped(name)}</name>".encode(), b"</application>"
 
-    def applications(self, version: int, hash: str, applications: Sequence[Parts]) -> Parts:
+    def applications(self, version: int, hash: str) -> Around:
         head = f"<applications><versions__delta>{version}</versions__delta><apps__hashcode>{hash}</apps__hashcode>"
-        parts = [head.encode()]
-        for application in applications:
-            parts += application
-        return [*parts, b"</applications>"]
+        return head.encode(), b"</applications>"
 
-    def alone(self, kind: str, parts: Parts) -> Parts:
-        return parts
+    def alone(self, kind: str) -> Around:
+        return b"", b""
 
 
 JSON: Format = _Json()

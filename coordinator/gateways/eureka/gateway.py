@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import re
-from collections.abc import AsyncIterator
 from functools import partial
 from urllib.parse import unquote
 
@@ -26,8 +25,6 @@ from coordinator.net.naming import is_loopback
 from coordinator.state.model import SYSTEM, Access
 
 PREFIX = "/eureka"
-CHUNK_SIZE_BYTES = 256 * 1024
-"""Larger replies are sent in parts, so that a slow client does not hold a copy."""
 
 _GZIP = re.compile(r"\bgzip\b(?!\s*;\s*q=0(?:\.0*)?\s*(?:,|$))", re.IGNORECASE)
 _STATUS_OF_REASON = {"BODY_TOO_LARGE": 413, "TOO_SLOW": 408}
@@ -112,11 +109,7 @@ class EurekaApi:
             headers[PARTIAL_VIEW] = "true"
         if compressed:
             headers["Content-Encoding"] = "gzip"
-        if len(body) <= CHUNK_SIZE_BYTES:
-            return web.Response(body=body, headers=headers)
-        return web.Response(
-            body=_chunks(body), headers=headers | {"Content-Length": f"{len(body)}"}
-        )
+        return body.response(caller.node.user, headers)
 
     def _probing(self, caller: Caller) -> leases.Probing | None:
         if not self._settings.eureka_probes:
@@ -171,8 +164,3 @@ async def _body_of(site: Site, request: web.Request) -> bytes:
         error = too_many_bytes("the size of the body", len(content), BODY_SIZE_BYTES_MAX)
         raise RequestError(error.status, "BODY_TOO_LARGE", error.message)
     return content
-
-
-async def _chunks(body: bytes) -> AsyncIterator[bytes]:
-    for start in range(0, len(body), CHUNK_SIZE_BYTES):
-        yield body[start : start + CHUNK_SIZE_BYTES]

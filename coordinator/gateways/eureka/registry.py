@@ -7,10 +7,11 @@ services that have changed are read again, and only instances that have changed 
 from __future__ import annotations
 
 import asyncio
-import gzip
 import time
+import zlib
 from collections import Counter
 from collections.abc import AsyncIterator, Callable, Hashable, Iterable
+from itertools import chain
 from typing import Literal, NamedTuple, TypeVar
 from weakref import WeakValueDictionary
 
@@ -26,9 +27,10 @@ from coordinator.catalog.instances import (
 )
 from coordinator.catalog.subscriptions import EVERY
 from coordinator.gateways.eureka.entries import ListedInstance
-from coordinator.gateways.eureka.formats import ADDED, DELETED, MODIFIED, Format, Parts
+from coordinator.gateways.eureka.formats import ADDED, DELETED, MODIFIED, Around, Format
 from coordinator.gateways.eureka.recent_changes import WHOLE_SERVICE, RecentChange, RecentChanges
 from coordinator.gateways.interface import User
+from coordinator.gateways.kit.bodies import Body
 from coordinator.state.model import SYSTEM
 from coordinator.work.steps import Pace
 
@@ -42,10 +44,11 @@ REPLY_OVERHEAD_BYTES = 512
 INLINE_SIZE_BYTES_MAX = 64 * 1024
 """Larger replies are compressed on a thread."""
 GZIP_LEVEL = 3
+_GZIP_WINDOW = 16 + zlib.MAX_WBITS
 
 ItemT = TypeVar("ItemT")
-Listed = list[tuple[ListedInstance, str]]
-"""Instances with their actions."""
+Listed = dict[str, list[ListedInstance]]
+"""Instances by their applications."""
 
 
 class Question(NamedTuple):
@@ -59,6 +62,8 @@ class Question(NamedTuple):
 
 class _Service(NamedTuple):
     revision: int
+    accounts_revision: int
+    """That by which its virtual addresses are permitted."""
     entries: dict[str, ListedInstance]
     statuses: Counter[str]
 
@@ -81,8 +86,8 @@ class Registry:
         self._revision = -1
         """That of `_services`; -1 until an update is complete."""
         self._accounts_revision = 0
-        """That by which the virtual addresses in `_services` are permitted."""
-        self._replies: dict[Hashable, bytes] = {}
+        """That of all `_services`, when an update is complete."""
+        self._replies: dict[Hashable, Body] = {}
         self._size_bytes = 0
         self._lock = asyncio.Lock()
         """Held for all work, so that nothing changes under it, and no reply is encoded twice."""
@@ -93,7 +98,7 @@ class Registry:
 
     async def reply(
         self, user: User, question: Question, format: Format, *, compressed: bool
-    ) -> bytes | None:
+    ) -> Body | None:
         """Returns the body of a reply, as new as the catalog is now; None: there is no such application or instance."""
         wanted, catalog = self._catalog.revision, user.catalog
         everything = catalog.shows(EVERY)
@@ -104,19 +109,18 @@ class Registry:
             return self._replies[key]
         async with self._locks.setdefault(user.node.user, asyncio.Lock()), self._lock:
             if self._accounts_revision != (accounts := self._node.state.accounts.revision):
-                self._accounts_revision, self._revision, self._services = accounts, -1, {}
+                self._accounts_revision, self._revision = accounts, -1
             if self._revision < wanted:
                 await self._update()
             if key not in self._replies:
-                parts = await self._answer(question, format, None if everything else catalog)
-                if parts is None:
+                body = await self._answer(question, format, None if everything else catalog)
+                if body is None:
                     return None
-                body = b"".join(parts)
                 self._keep(key, question, await _compress(body) if compressed else body)
             return self._replies[key]
 
-    def _keep(self, key: Hashable, question: Question, body: bytes) -> None:
-        size_bytes = len(body) + len(question.name) + len(question.id) + REPLY_OVERHEAD_BYTES
+    def _keep(self, key: Hashable, question: Question, body: Body) -> None:
+        size_bytes = body.size_bytes + len(question.name) + len(question.id) + REPLY_OVERHEAD_BYTES
         if self._size_bytes + size_bytes > CACHE_SIZE_BYTES_MAX:
             self._drop_replies()
         self._replies[key] = body
@@ -145,7 +149,7 @@ class Registry:
         changed = [
             (name, catalog.endpoints(name))
             for name, each in revisions.items()
-            if name not in services or services[name].revision != each
+            if name not in services or services[name][:2] != (each, self._accounts_revision)
         ]
         async for name, instances in self._paced(changed):
             services[name] = await self._read(revisions[name], instances, services.get(name))
@@ -158,12 +162,14 @@ class Registry:
         self, revision: int, instances: tuple[Instance, ...], before: _Service | None
     ) -> _Service:
         known = {} if before is None else before.entries
+        permitted = before is not None and before.accounts_revision == self._accounts_revision
         last_resort = not any(instance.healthy for instance in instances)
-        service = _Service(revision, {}, Counter())
+        service = _Service(revision, self._accounts_revision, {}, Counter())
         async for instance in self._paced(instances):
             entry = known.get(instance.id)
-            if entry is None or entry.instance is not instance or instance.spare:
-                entry = ListedInstance(self._node.state, instance, last_resort=last_resort)
+            if entry is None or entry.instance is not instance or instance.spare or not permitted:
+                new = ListedInstance.of(self._node.state, instance, last_resort=last_resort)
+                entry = entry if entry is not None and entry.looks_like(new) else new
             service.entries[instance.id] = entry
             service.statuses[entry.status] += 1
         return service
@@ -172,7 +178,7 @@ class Registry:
 
     async def _answer(
         self, question: Question, format: Format, visible: UserCatalog | None
-    ) -> Parts | None:
+    ) -> Body | None:
         """`visible`: the services of a user who may not see all."""
         kind, name, id = question
         shows = (lambda _: True) if visible is None else visible.shows
@@ -189,25 +195,27 @@ class Registry:
         }
         if kind == "instance":
             entry = await self._find(services.values(), name, id)
-            return None if entry is None else format.alone(kind, [*entry.encoded(format, ADDED)])
+            head, tail = format.alone(kind)
+            return None if entry is None else Body(head, *entry.encoded(format, ADDED), tail)
         if kind == "application":
             listed = await self._select(services.values(), lambda entry: entry.app == name)
-            found = await self._applications(listed, format)
-            return format.alone(kind, found[0]) if found else None
+            return await self._body(format.alone(kind), listed, {}, format) if listed else None
         statuses: Counter[str] = Counter()
+        actions: dict[int, str] = {}
         if kind in ("all", "delta"):
             async for service in self._paced(services.values()):
                 statuses.update(service.statuses)
         if kind == "all":
             version, listed = 1, await self._select(services.values(), lambda _: True)
         elif kind == "delta":
-            version, listed = self._revision, await self._delta(services, shows)
+            version, listed = self._revision, await self._delta(services, shows, actions)
         else:
             version = -1
             listed = await self._select(services.values(), lambda e: name in e.addresses(kind))
-            statuses.update(entry.status for entry, _ in listed)
+            async for entry in self._paced(chain.from_iterable(listed.values())):
+                statuses[entry.status] += 1
         hash = "".join(f"{status}_{count}_" for status, count in sorted(statuses.items()))
-        return format.applications(version, hash, await self._applications(listed, format))
+        return await self._body(format.applications(version, hash), listed, actions, format)
 
     async def _find(self, services: Iterable[_Service], app: str, id: str) -> ListedInstance | None:
         key = portable_id(id)
@@ -219,27 +227,43 @@ class Registry:
     async def _select(
         self, services: Iterable[_Service], wanted: Callable[[ListedInstance], bool]
     ) -> Listed:
-        entries = (entry for service in services for entry in service.entries.values())
-        return [(entry, ADDED) async for entry in self._paced(entries) if wanted(entry)]
+        listed: Listed = {}
+        entries = chain.from_iterable(service.entries.values() for service in services)
+        async for entry in self._paced(entries):
+            if wanted(entry):
+                listed.setdefault(entry.app, []).append(entry)
+        return listed
 
-    async def _delta(self, services: dict[str, _Service], shows: Callable[[str], bool]) -> Listed:
+    async def _delta(
+        self, services: dict[str, _Service], shows: Callable[[str], bool], actions: dict[int, str]
+    ) -> Listed:
+        """Returns the instances that have changed, and fills `actions`; see `_body`."""
         since_ms = _delta_start_ms()
         await self._recent.advance(self._revision, since_ms, now_ms())
-        changed: dict[tuple[str, str], tuple[ListedInstance, str]] = {}
+        listed: Listed = {}
+        deleted: list[ListedInstance] = []
+
+        def add(entry: ListedInstance, action: str) -> None:
+            if id(entry) not in actions:
+                actions[id(entry)] = action
+                listed.setdefault(entry.app, []).append(entry)
+
         whole = [] if self._recent.complete_since(since_ms) else [*services]
-        async for (name, id), change in self._paced(self._recent.changes.items()):
-            if name in services and id == WHOLE_SERVICE:
+        async for (name, key), change in self._paced(self._recent.changes.items()):
+            if name in services and key == WHOLE_SERVICE:
                 whole.append(name)
-            elif name in services and (entry := services[name].entries.get(id)):
-                changed[name, id] = entry, ADDED if change.created else MODIFIED
-            elif name != NODES and shows(name) and (entry := self._former(name, id, change)):
-                changed[name, id] = entry, DELETED
+            elif name in services and (entry := services[name].entries.get(key)):
+                add(entry, ADDED if change.created else MODIFIED)
+            elif name != NODES and shows(name) and (entry := self._former(name, key, change)):
+                deleted.append(entry)
         for name in whole:
-            async for id, entry in self._paced(services[name].entries.items()):
-                changed.setdefault((name, id), (entry, MODIFIED))
+            async for entry in self._paced(services[name].entries.values()):
+                add(entry, MODIFIED)
         # Deletions come last. If they emptied an application, Java's client would take the delta's copy of it for the
         # next instance, with the deleted ones.
-        return sorted(changed.values(), key=lambda listed: listed[1] == DELETED)
+        async for entry in self._paced(deleted):
+            add(entry, DELETED)
+        return listed
 
     def _former(self, service: str, id: str, change: RecentChange) -> ListedInstance | None:
         """Returns an instance that is gone, as it was; None if it never was one."""
@@ -247,20 +271,38 @@ class Registry:
             return None
         state = PASSING if change.state is None else parse_state(change.state.value)
         instance = parse_instance(service, id, change.definition, state)
-        return None if instance is None else ListedInstance(self._node.state, instance)
+        return None if instance is None else ListedInstance.of(self._node.state, instance)
 
-    async def _applications(self, listed: Listed, format: Format) -> list[Parts]:
-        by_name: dict[str, list[tuple[bytes, bytes]]] = {}
-        async for entry, action in self._paced(listed):
-            by_name.setdefault(entry.app, []).append(entry.encoded(format, action))
-        return [format.application(*each) async for each in self._paced(by_name.items())]
+    async def _body(
+        self, document: Around, listed: Listed, actions: dict[int, str], format: Format
+    ) -> Body:
+        """Returns a document with applications. `actions`: by the `id` of each entry; ADDED if it is missing."""
+        body, between = Body(document[0], shares=True), b""
+        for app, entries in listed.items():
+            head, tail = format.application(app)
+            before = between + head
+            async for entry in self._paced(entries):
+                body.add(before, *entry.encoded(format, actions.get(id(entry), ADDED)))
+                before = between = format.separator
+            body.add(tail)
+        body.add(document[1])
+        return body
 
 
 def _delta_start_ms() -> int:
     return (now_ms() - DELTA_MS) // DELTA_STEP_MS * DELTA_STEP_MS
 
 
-async def _compress(body: bytes) -> bytes:
-    if len(body) > INLINE_SIZE_BYTES_MAX:
-        return await asyncio.to_thread(gzip.compress, body, GZIP_LEVEL, mtime=0)
-    return gzip.compress(body, GZIP_LEVEL, mtime=0)
+async def _compress(body: Body) -> Body:
+    if body.size_bytes > INLINE_SIZE_BYTES_MAX:
+        return await asyncio.to_thread(_gzipped, body)
+    return _gzipped(body)
+
+
+def _gzipped(body: Body) -> Body:
+    gzip, packed = zlib.compressobj(GZIP_LEVEL, wbits=_GZIP_WINDOW), Body()
+    for part in body.parts():
+        packed.add(gzip.compress(part))
+    packed.add(gzip.flush())
+    packed.end_part()
+    return packed

@@ -20,6 +20,7 @@ _ESCAPED_IN_NAME = re.compile(r"__|_-|_\.[0-9a-fA-F]{4}")
 _SHORT_ESCAPES = {"_": "__", "$": "_-"}
 _SHORT_ESCAPED = {escape: character for character, escape in _SHORT_ESCAPES.items()}
 _UNFIT_IN_TEXT = re.compile('[&<>"\x00-\x08\x0b-\x1f\ud800-\udfff\ufffe\uffff]')
+_PLAIN = str, int
 _REFERENCES = {"&": "&amp;", "<": "&lt;", ">": "&gt;", '"': "&quot;", "\r": "&#xd;"}
 
 
@@ -85,30 +86,48 @@ def _unescaped_name(name: str) -> str:
 
 def write_fields(fields: Mapping[str, Any]) -> str:
     """Returns an element for each field. Values are texts, numbers or mappings."""
-    return "".join([_element(name, value) for name, value in fields.items()])
+    return "".join(
+        [
+            _plain(name, value) if isinstance(value, _PLAIN) else _nested(name, value)
+            for name, value in fields.items()
+        ]
+    )
 
 
 def escaped(text: str) -> str:
     """Returns text for an element or attribute. Characters that XML can't hold become U+FFFD."""
-    return _UNFIT_IN_TEXT.sub(lambda found: _REFERENCES.get(found[0], "\ufffd"), text)
+    return _UNFIT_IN_TEXT.sub(_reference, text)
 
 
-def _element(name: str, value: Any) -> str:
-    tag, attributes = _escaped_name(name), ""
-    if isinstance(value, str):
-        content = escaped(value)
-    elif isinstance(value, int):
-        content = str(value)
-    elif name == "metadata":
+def _reference(found: re.Match[str]) -> str:
+    return _REFERENCES.get(found[0], "\ufffd")
+
+
+# Most are the same in all instances of a service.
+@lru_cache(maxsize=256, typed=True)
+def _plain(name: str, value: str | int) -> str:
+    tag = _escaped_name(name)
+    return f"<{tag}>{escaped(str(value))}</{tag}>"
+
+
+@lru_cache(maxsize=16)
+def _attribute(name: str, text: str) -> str:
+    return f' {name[1:]}="{escaped(text)}"'
+
+
+def _nested(name: str, fields: Mapping[str, Any]) -> str:
+    tag, attributes, content = _escaped_name(name), "", ""
+    if name == "metadata":
         # Users choose its keys, so none is taken for an attribute.
-        content = write_fields(value)
+        content = write_fields(fields)
     else:
-        content = ""
-        for key, each in value.items():
+        for key, each in fields.items():
             if key[0] == "@":
-                attributes += f' {key[1:]}="{escaped(each)}"'
+                attributes += _attribute(key, each)
+            elif key == "$":
+                content += str(each)
             else:
-                content += str(each) if key == "$" else _element(key, each)
+                content += _plain(key, each) if isinstance(each, _PLAIN) else _nested(key, each)
     return f"<{tag}{attributes}>{content}</{tag}>"
 
 

@@ -93,7 +93,7 @@ class Agent:
         matches = filter_of(call, replies.Check)
         await call.read(catalog=True)
         listing = self._registered(call)
-        found = (check for check in listing.checks() if check.check_id != replies.NODE_ALIVE)
+        found = (c for c in listing.checks() if c and c.check_id != replies.NODE_ALIVE)
         pairs = ((check.check_id, check) if matches(check) else None for check in found)
         return await call.send(mapping(pairs))
 

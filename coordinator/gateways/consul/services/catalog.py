@@ -114,7 +114,7 @@ class Catalog:
 
         def render(listing: Listing) -> object:
             matches = filter_of(call, replies.Service)
-            if (node := next(_nodes(call, listing), None)) is None:
+            if (node := next(filter(None, _nodes(call, listing)), None)) is None:
                 return b"null"
 
             def pairs() -> Iterator[tuple[str, object] | None]:
@@ -135,7 +135,7 @@ class Catalog:
 
         def render(listing: Listing) -> object:
             matches = filter_of(call, replies.Service)
-            if (node := next(_nodes(call, listing), None)) is None:
+            if (node := next(filter(None, _nodes(call, listing)), None)) is None:
                 return {"Node": None, "Services": None}
             services = array(_services(call, node, listing), matches)
             return services._replace(around=(_opening(node) + b"[", b"]}"))
@@ -233,9 +233,10 @@ def _check_node(call: Call, node: str, datacenter: str) -> None:
         raise ConsulError(400, f"Invalid node name: {fault}")
 
 
-def _nodes(call: Call, listing: Listing) -> Iterator[replies.Node]:
+def _nodes(call: Call, listing: Listing) -> Iterator[replies.Node | None]:
     datacenter = call.settings.consul_datacenter
-    return (replies.node_of(i, own_of(i), record, datacenter) for i, record in listing.nodes())
+    for node in listing.nodes():
+        yield node and replies.node_of(node[0], own_of(node[0]), node[1], datacenter)
 
 
 def _services(call: Call, node: replies.Node, listing: Listing) -> Iterator[replies.Service]:

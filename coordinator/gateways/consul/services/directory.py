@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence, Sized
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence, Sized
 from typing import NamedTuple
 
 from coordinator.access.user_catalog import UserCatalog, keys_of
@@ -10,8 +10,10 @@ from coordinator.catalog.instances import (
     NODES,
     PASSING,
     Instance,
+    portable_id,
     portable_service,
 )
+from coordinator.catalog.listing import slices
 from coordinator.catalog.subscriptions import EVERY
 from coordinator.consensus.interface import Peer
 from coordinator.gateways.consul.services import replies
@@ -29,28 +31,41 @@ class Listing(NamedTuple):
     revision: int
     """The index of a reply."""
     keys: tuple[Selector, ...]
+    steps: Iterable[None] = ()
+    """They fill `records`, so they must be taken first."""
 
     def record(self, instance: Instance) -> Instance | None:
         """Returns the record of an instance's node. It does not count for instances of other interfaces."""
         pair = instance.node, instance.service
         return self.records.get(pair) if instance.interface == INTERFACE else None
 
-    def nodes(self) -> Iterator[tuple[Instance, Instance | None]]:
-        """Yields an instance of each node, with the node's record."""
-        nodes = sorted(_by_node(self.instances).items())
-        return ((representative(found), self.records.get((name, EVERY))) for name, found in nodes)
+    def nodes(self) -> Iterator[tuple[Instance, Instance | None] | None]:
+        """Yields an instance of each node, with the node's record; and None where the caller may pause."""
+        nodes: dict[str, list[Instance]] = {}
+        yield from _group(self.instances, nodes)
+        for name in sorted(nodes):
+            best: list[Instance] = []
+            for part in slices(nodes.pop(name)):
+                best = [representative([*best, *part])]
+                yield None
+            yield best[0], self.records.get((name, EVERY))
 
     def services(self) -> Iterator[Instance]:
         """Yields the instances that are no records of nodes."""
         return (instance for instance in self.instances if instance.service != NODES)
 
-    def checks(self) -> Iterator[replies.Check]:
-        """Yields the checks of all nodes, and then those of all services."""
-        for instance, record in self.nodes():
+    def checks(self) -> Iterator[replies.Check | None]:
+        """Yields the checks of all nodes, and then those of all services; and None where the caller may pause."""
+        for node in self.nodes():
+            if node is None:
+                yield None
+                continue
+            instance, record = node
             own = own_of(record or instance)
             yield from replies.node_checks(own.node if own else instance.node, record)
         for instance in self.services():
             yield from replies.checks_of(instance, own_of(instance))
+            yield None
 
 
 class Directory:
@@ -89,7 +104,31 @@ class Directory:
         instances = self._servers()
         for name in self._visible.services():
             instances += self._visible.service(name)
-        return self._of_all_services(instances)
+        if not self._visible.shows(EVERY):
+            # Its index depends on the records.
+            return self._of_all_services(instances)
+        records: dict[tuple[str, str], Instance] = {}
+        steps = self._find_later(self._system.service(NODES), instances, records)
+        return Listing(instances, records, self._visible.revision, (keys_of(EVERY),), steps)
+
+    def _find_later(
+        self,
+        stored: Sequence[Instance],
+        instances: Sequence[Instance],
+        records: dict[tuple[str, str], Instance],
+    ) -> Iterator[None]:
+        """Like `_find_records`, among the records that were stored at the revision of the instances."""
+        by_id: dict[str, Instance] = {}
+        for part in slices(stored):
+            by_id.update((record.id, record) for record in part)
+            yield None
+
+        def record_of(node: str, services: Iterable[str]) -> Instance | None:
+            record = by_id.get(portable_id(node))
+            return record if record and self._system.counts_for(record, services) else None
+
+        if stored:
+            yield from _find_records(record_of, instances, records)
 
     def _of_all_services(self, instances: list[Instance]) -> Listing:
         visible, records = self._visible, records_of(self._system, instances)
@@ -108,25 +147,40 @@ class Directory:
         return list(map(_server, self._members)) if self._visible.shows(SERVERS) else []
 
 
-def _by_node(instances: Sequence[Instance]) -> dict[str, list[Instance]]:
-    nodes: dict[str, list[Instance]] = {}
-    for instance in instances:
-        nodes.setdefault(instance.node, []).append(instance)
-    return nodes
+def _group(instances: Sequence[Instance], nodes: dict[str, list[Instance]]) -> Iterator[None]:
+    """Adds instances to their nodes, in steps."""
+    for part in slices(instances):
+        for instance in part:
+            nodes.setdefault(instance.node, []).append(instance)
+        yield None
 
 
 def records_of(
     system: UserCatalog, instances: Sequence[Instance]
 ) -> dict[tuple[str, str], Instance]:
     """Returns `Listing.records` for instances."""
-    records = {}
-    for node, found in _by_node(instances).items() if system.revision_of(NODES) else ():
-        if system.record(node, ()) and any(each.interface == INTERFACE for each in found):
+    records: dict[tuple[str, str], Instance] = {}
+    for _ in _find_records(system.record, instances, records) if system.revision_of(NODES) else ():
+        pass
+    return records
+
+
+def _find_records(
+    record_of: Callable[[str, Iterable[str]], Instance | None],
+    instances: Sequence[Instance],
+    records: dict[tuple[str, str], Instance],
+) -> Iterator[None]:
+    """Fills `Listing.records` for instances, in steps."""
+    nodes: dict[str, list[Instance]] = {}
+    yield from _group(instances, nodes)
+    for node, found in nodes.items():
+        if record_of(node, ()) and any(each.interface == INTERFACE for each in found):
             services = {each.service for each in found}
             for name in (EVERY, *services):
-                if record := system.record(node, services if name == EVERY else [name]):
+                if record := record_of(node, services if name == EVERY else [name]):
                     records[node, name] = record
-    return records
+                yield None
+        yield None
 
 
 def _server(member: Peer) -> Instance:

@@ -73,7 +73,7 @@ class Health:
         self,
         call: Call,
         find: Callable[[Directory], Listing],
-        checks_in: Callable[[Listing], Iterable[replies.Check]],
+        checks_in: Callable[[Listing], Iterable[replies.Check | None]],
         status: str = "any",
         uses: str | None = None,
     ) -> web.Response:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping
 from contextlib import AbstractContextManager, nullcontext, suppress
+from itertools import chain
 from typing import TypeVar
 
 import msgspec
@@ -42,9 +43,9 @@ def node_meta_of(call: Call) -> Callable[[Mapping[str, str]], bool]:
     return lambda meta: all(meta.get(name) == value for name, _, value in pairs)
 
 
-def array(items: Iterable[ItemT], matches: Callable[[ItemT], bool]) -> Pieces:
-    """Returns a JSON array of the items that match."""
-    encoded = (msgspec.json.encode(item) if matches(item) else b"" for item in items)
+def array(items: Iterable[ItemT | None], matches: Callable[[ItemT], bool]) -> Pieces:
+    """Returns a JSON array of the items that match; None stands for work that led to no item."""
+    encoded = (msgspec.json.encode(i) if i is not None and matches(i) else b"" for i in items)
     return Pieces(encoded)
 
 
@@ -88,8 +89,12 @@ async def query(
 
     def look() -> Answer:
         listing = find(Directory(call.catalog, system.catalog, members))
-        items = len(listing.instances)
-        return Answer(render(listing), index=listing.revision, keys=listing.keys, items=items)
+        items, document = len(listing.instances), render(listing)
+        if listing.steps:
+            assert isinstance(document, Pieces), "anything else has read the listing already"
+            steps = (b"" for _ in listing.steps)
+            document = document._replace(members=chain(steps, document.members))
+        return Answer(document, index=listing.revision, keys=listing.keys, items=items)
 
     partial = not call.catalog.shows(EVERY)
     with nullcontext() if uses is None else using(call, uses):

@@ -164,7 +164,7 @@ async def test_users_take_turns_when_their_queries_are_evaluated(consul, block, 
     answers.clear()
     await consul.put("kv/a", b"2", **ann)
     await asyncio.gather(*tasks)
-    assert [answer.body for answer in answers].index(b"2") == 1
+    assert [(await answer.finish("")).body for answer in answers].index(b"2") == 1
 
 
 async def test_an_index_from_before_a_restore_returns_at_once(consul, block):

@@ -3,16 +3,29 @@
 from __future__ import annotations
 
 import asyncio
-import gzip
+import gc
 import json
 from xml.etree import ElementTree
+
+from aiohttp.http_writer import StreamWriter
 
 from coordinator.gateways.eureka import recent_changes, registry
 from coordinator.gateways.eureka.entries import ListedInstance
 from coordinator.gateways.eureka.formats import JSON, XML
 from coordinator.gateways.eureka.registry import Question, Registry
-from coordinator.state.commands import Compact, DeleteRange, Put, Selector, Txn, Write
+from coordinator.gateways.kit import bodies
+from coordinator.state.commands import (
+    AddUser,
+    ChangeAccounts,
+    Compact,
+    DeleteRange,
+    Put,
+    Selector,
+    Txn,
+    Write,
+)
 from coordinator.state.model import SYSTEM
+from coordinator.work.scheduler import TURN_S
 from coordinator.work.steps import Pace
 from tests.eureka.api import Copy, instances_in
 from tests.hosting import Hosted
@@ -120,11 +133,11 @@ async def fill(eureka: Eureka, count: int) -> None:
 async def test_a_large_reply_is_encoded_once(eureka: Eureka, monkeypatch) -> None:
     await fill(eureka, 600)
     encoded, compressed = [], []
-    fields, compress = ListedInstance._fields, gzip.compress
+    fields, compress = ListedInstance._fields, registry._gzipped
     monkeypatch.setattr(
         ListedInstance, "_fields", lambda self: encoded.append(self) or fields(self)
     )
-    monkeypatch.setattr(gzip, "compress", lambda *a, **k: compressed.append(1) or compress(*a, **k))
+    monkeypatch.setattr(registry, "_gzipped", lambda body: compressed.append(1) or compress(body))
     replies = await asyncio.gather(*(eureka.ask("GET", "apps") for _ in range(5)))
     assert {reply.headers["Content-Encoding"] for reply in replies} == {"gzip"}
     assert (len(encoded), len(compressed)) == (600, 1)
@@ -150,7 +163,7 @@ async def test_a_reply_is_of_one_revision_and_lets_others_work(eureka: Eureka, m
     await eureka.propose(Write(DeleteRange(Selector(b"/services/s6/", b"/services/s60"))))
     await hosted.catalog.reach(eureka.node.state.revision, soon())
     assert not reply.done()
-    delta = json.loads(await reply)
+    delta = json.loads(b"".join((await reply).parts()))
     assert delta["applications"]["apps__hashcode"] == "UP_100_"
     Copy({"applications": {"application": []}}).apply(delta)
 
@@ -168,3 +181,33 @@ async def test_users_take_turns(eureka: Eureka, monkeypatch) -> None:
 
     await asyncio.gather(*(ask("ann", address) for address in "abc"), ask("bob", "d"))
     assert answered == ["ann", "bob", "ann", "ann"]
+
+
+async def test_a_large_reply_is_made_and_sent_in_steps(eureka: Eureka, work_clock, monkeypatch):
+    await fill(eureka, 300)
+    monkeypatch.setattr(bodies, "PART_SIZE_BYTES", 2_000)
+    monkeypatch.setattr(bodies, "WHOLE_SIZE_BYTES_MAX", 2_000)
+    work_clock.charge(monkeypatch, ListedInstance, "encoded", TURN_S / 8)
+    write = StreamWriter.write
+
+    async def slow_write(self, chunk, **options):
+        work_clock.spend(TURN_S / 8 * len(chunk) / 2_000)
+        await write(self, chunk, **options)
+
+    monkeypatch.setattr(StreamWriter, "write", slow_write)
+    with work_clock.turns() as turns:
+        plain = await eureka.ask("GET", "apps", headers={"Accept-Encoding": "identity"})
+        packed = await eureka.ask("GET", "apps", headers={})
+    assert max(turns) < 3 * TURN_S < sum(turns) / 10
+    assert int(plain.headers["Content-Length"]) == len(plain.body) and plain.body == packed.body
+    assert len(ElementTree.fromstring(plain.body).findall("application/instance")) == 300
+
+
+async def test_instances_are_kept_when_accounts_change(eureka: Eureka, monkeypatch) -> None:
+    await fill(eureka, 100)
+    encoded, fields = [], ListedInstance._fields
+    monkeypatch.setattr(ListedInstance, "_fields", lambda it: encoded.append(it) or fields(it))
+    before = await eureka.get("apps")
+    await eureka.propose(ChangeAccounts(AddUser("ann"), SYSTEM))
+    assert await eureka.get("apps") == before and len(encoded) == 100
+    assert not any(map(gc.is_tracked, encoded))
