@@ -182,7 +182,6 @@ class UserNode:
         self._node = node
         self._user = user
         self._record = record
-        self._state = UserState(node, self)
 
     @property
     def user(self) -> str:
@@ -309,7 +308,10 @@ class UserNode:
     def state(self) -> State:
         state = self._node.state
         accounts = state.accounts
-        return state if not accounts.enabled or accounts.rights(self._user).root else self._state
+        if not accounts.enabled or accounts.rights(self._user).root:
+            return state
+        # Not kept, as every connection would then leave a reference cycle.
+        return UserState(self._node, self)
 
     async def propose(self, command: ClientCommand, deadline: float) -> Outcome:
         return await self.offer(command, deadline)
@@ -698,12 +700,11 @@ class UserState:
         return msgspec.structs.replace(session, metadata=(), author="")
 
     def sessions(self, start_after: int = 0) -> Iterator[Session]:
-        user = self._user.user
-        return (
-            session
-            for session in self._node.state.sessions(start_after)
-            if user and session.author == user
-        )
+        return self.sessions_of(self._user.user, start_after)
+
+    def sessions_of(self, author: str, start_after: int) -> Iterator[Session]:
+        own = author == self._user.user
+        return self._node.state.sessions_of(author, start_after) if own else iter(())
 
     def foresee(self, request: RequestId) -> Failure | None:
         session = self._node.state.session(request.session)

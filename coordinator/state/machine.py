@@ -345,6 +345,10 @@ class StateMachine:
         """Yields the sessions with a greater id, ascending. Must be consumed before the next `apply`."""
         return self._sessions.above(start_after)
 
+    def sessions_of(self, author: str, start_after: int) -> Iterator[Session]:
+        """Like `sessions`, for those of one author."""
+        return self._sessions.of(author, start_after)
+
     def session_keys(self, id: int) -> tuple[bytes, ...]:
         """Returns the keys that a session owns, ascending."""
         return self._keyspace.keys_of(id)

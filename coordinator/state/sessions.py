@@ -249,6 +249,8 @@ class Sessions:
     def __init__(self) -> None:
         self._sessions: CopyOnWriteMap[int, Session] = CopyOnWriteMap()
         self.get = self._sessions.get
+        self._by_author: dict[str, SortedList] = {}
+        """The ids of the sessions that have an author."""
         # Only of sessions that ever numbered a request.
         self._results: CopyOnWriteMap[int, RequestResults] = CopyOnWriteMap()
         self.hash_of_sessions = self.hash_of_results = 0
@@ -268,9 +270,18 @@ class Sessions:
         """Yields the sessions with a greater id, ascending. No session may open or end meanwhile."""
         return self._sessions.above(id)
 
+    def of(self, author: str, above: int) -> Iterator[Session]:
+        """Like `above`, for the sessions of one author; it looks at no others."""
+        if (ids := self._by_author.get(author)) is not None:
+            yield from filter(None, map(self.get, ids.irange(above, None, (False, False))))
+
     def open(self, session: Session) -> None:
         assert session.id not in self._sessions
         self._sessions.set(session.id, session)
+        if author := session.author:
+            if author not in self._by_author:
+                self._by_author[author] = SortedList()
+            self._by_author[author].add(session.id)
         self.hash_of_sessions += hash_of(session)
         size = size_of_session(session)
         self.size_bytes += size
@@ -280,6 +291,10 @@ class Sessions:
         """Removes an open session, and with it the results of its requests."""
         results, session = self._results.remove(id), self._sessions.remove(id)
         assert session is not None
+        if author := session.author:
+            self._by_author[author].remove(id)
+            if not self._by_author[author]:
+                del self._by_author[author]
         self.hash_of_sessions -= hash_of(session)
         size = size_of_session(session)
         self.size_bytes -= size
@@ -291,7 +306,7 @@ class Sessions:
 
     def disown(self, author: str) -> None:
         """Takes the sessions of a deleted user from it, and drops their results. They last until they expire."""
-        for session in [each for each in self.above(0) if each.author == author]:
+        for session in list(self.of(author, 0)):
             self.end(session.id)
             self.open(msgspec.structs.replace(session, author=DELETED))
 
@@ -376,3 +391,4 @@ class Sessions:
         """Yields the containers that grow with the content, so that `ReplacedStates` can empty them in steps."""
         yield from self._sessions.containers()
         yield from self._results.containers()
+        yield from self._by_author.values()

@@ -128,8 +128,8 @@ MUTATIONS = [
     of(
         "users-list-only-their-sessions",
         "gateways/consul/sessions",
-        "if not call.node.rights.root:",
-        "if False:",
+        "root = call.node.rights.root",
+        "root = True",
         "kv rights",
     ),
     of(

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from itertools import islice
 
 import msgspec
 from aiohttp import web
@@ -123,15 +124,23 @@ class Sessions:
         selector, node = with_prefix(RECORDS), call.name.lower()
 
         def look() -> Answer:
-            records = self._records(selector)
-            if not call.node.rights.root:
-                own = {record_key(session.id) for session in call.node.state.sessions()}
-                records = [kv for kv in records if kv.key in own]
+            root = call.node.rights.root
+            records = self._records(selector) if root else self._own_records(call, selector)
             if node:
                 records = [kv for kv in records if record_in(kv).node.lower() == node]
             return self._answer(selector, records)
 
         return await call.query(look)
+
+    def _own_records(self, call: Call, selector: Selector) -> Sequence[KeyValue]:
+        """Goes through the sessions of the caller's user, or through the records if these are fewer."""
+        state, user = self._node.state, call.node.user
+        count = read(state, Range(selector, count_only=True)).count
+        own = list(islice(call.node.state.sessions(), count + 1))
+        if len(own) <= count:
+            return [kv for session in own if (kv := state.get(record_key(session.id))) is not None]
+        pairs = ((kv, state.session(session_of(kv.key))) for kv in self._records(selector))
+        return [kv for kv, session in pairs if session is not None and session.author == user]
 
     def _records(self, selector: Selector) -> Sequence[KeyValue]:
         return read(self._node.state, Range(selector)).kvs

@@ -21,11 +21,13 @@ from coordinator.state.commands import (
     UseVersion,
     Write,
 )
+from coordinator.state.copy_on_write import CopyOnWriteMap
 from coordinator.state.digest import encode
 from coordinator.state.machine import StateMachine
-from coordinator.state.model import IDENTITY_VERSION, SYSTEM, User
+from coordinator.state.model import DELETED, IDENTITY_VERSION, SYSTEM, User
 from coordinator.state.results import Code, Failure
 from tests.unit.state.workload import bundle
+from tests.unit.work.costs import MIB, measured
 
 
 def run(machine: StateMachine, *commands):
@@ -85,3 +87,17 @@ def test_members_of_version_2_get_the_same_state() -> None:
     ann = machine.accounts.user("ann")
     assert encode(stored_account(ann)) == msgspec.msgpack.encode(["ann", "hash", [], ann.epoch])
     assert stored_account(User("ann", created_revision=1)) != stored_account(User("ann"))
+
+
+def test_the_sessions_of_others_are_not_looked_at(monkeypatch) -> None:
+    machine = with_ann(IDENTITY_VERSION)
+    run(machine, *(SessionOpen(id, 1000, None, (), "root") for id in range(3, 2000)))
+    copy = StateMachine()
+    copy.restore(StateMachine.prepare(machine.capture().encode()))
+    monkeypatch.delattr(CopyOnWriteMap, "above")
+    for each in machine, copy:
+        with measured(calls_max=1000, bytes_max=MIB):
+            assert [session.id for session in each.sessions_of("ann", 0)] == [1]
+            change(each, DeleteUser("ann"))
+        assert not list(each.sessions_of("ann", 0)) and each.session(1).author == DELETED
+        assert [session.id for session in each.sessions_of("root", 1997)] == [1998, 1999]

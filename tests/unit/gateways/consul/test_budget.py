@@ -1,0 +1,61 @@
+"""Lists of the whole catalog and of sessions make no turn of the event loop long."""
+
+from __future__ import annotations
+
+import json
+
+import pytest
+
+from coordinator.catalog import listing
+from coordinator.catalog.catalog import Catalog
+from coordinator.gateways.consul import sessions
+from coordinator.gateways.consul.services import directory
+from coordinator.gateways.kit import bodies
+from coordinator.state.commands import Put, SessionOpen, Txn, Write
+from coordinator.state.copy_on_write import CopyOnWriteMap
+from coordinator.work.scheduler import TURN_S
+
+
+@pytest.mark.parametrize(
+    ("path", "count"), [("health/state/any", 205), ("catalog/nodes", 103), ("catalog/services", 3)]
+)
+async def test_the_whole_catalog_is_listed_in_steps(consul, work_clock, monkeypatch, path, count):
+    values = (json.dumps({"address": f"10.0.0.{n}", "port": 1}).encode() for n in range(100))
+    puts = tuple(Put(b"/services/a/instances/%d" % n, value) for n, value in enumerate(values))
+    await consul.propose(Write(Txn((), puts)))
+    node = {
+        "Node": "db",
+        "Address": "10.0.1.1",
+        "Service": {"Service": "b"},
+        "NodeMeta": {"k": "v"},
+    }
+    assert (await consul.put("catalog/register", node | {"Check": {"Name": "disk"}})).status == 200
+    whole = await consul.get(f"{path}?node-meta=k:v")
+    assert len(whole.json) == 1
+    monkeypatch.setattr(listing, "SLICE_INSTANCES", 2)
+    monkeypatch.setattr(bodies, "PART_SIZE_BYTES", 10)
+    monkeypatch.setattr(bodies, "WHOLE_SIZE_BYTES_MAX", 10)
+    for owner, name in (
+        (directory, "representative"),
+        (directory, "portable_id"),
+        (Catalog, "record"),
+    ):
+        work_clock.charge(monkeypatch, owner, name, TURN_S / 4)
+    with work_clock.turns() as turns:
+        assert len((await consul.get(path)).json) == count
+    assert max(turns) < 3 * TURN_S < sum(turns) / 5
+
+
+@pytest.mark.parametrize("others", [(20, 0), (0, 20)], ids=["of Consul", "native"])
+async def test_a_user_lists_its_sessions_without_a_look_at_all(consul, monkeypatch, others):
+    ann, bob = await consul.user("ann"), await consul.user("bob")
+    own = [(await consul.put("session/create", **ann)).json["ID"] for _ in range(2)]
+    for _ in range(1 + others[0]):
+        await consul.put("session/create", **bob)
+    for id in range(1, 1 + others[1]):
+        await consul.propose(SessionOpen(id, 60_000, None, (), "ann"))
+    looks, session_of = [], sessions.session_of
+    monkeypatch.setattr(sessions, "session_of", lambda key: looks.append(key) or session_of(key))
+    monkeypatch.delattr(CopyOnWriteMap, "above")
+    assert [each["ID"] for each in (await consul.get("session/list", **ann)).json] == sorted(own)
+    assert len(looks) <= 5
