@@ -491,15 +491,29 @@ WATCHES = [
     of_node(
         "unsynced-watches-own-no-queue",
         "reads/watches",
-        "if not watcher.synced or last < start:",
-        "if last < start:",
+        "if not watcher.synced or last < start",
+        "if last < start",
         "watches",
     ),
     of_node(
         "replaced-states-are-replayed",
         "reads/watches",
-        "watcher.next_revision = max(watcher.next_revision, before + 1)",
+        "watcher.next_revision = max(watcher.next_revision, self.gaps[gaps] + 1)",
         "watcher.next_revision = max(watcher.next_revision, self._revision + 1)",
+        "watches",
+    ),
+    of_node(
+        "rights-are-checked-before-a-delivery",
+        "reads/watches",
+        "self._hub.review(watcher)",
+        "pass",
+        "watches",
+    ),
+    of_node(
+        "watches-behind-a-snapshot-get-no-new-events",
+        "reads/watches",
+        " or watcher.gaps != gaps",
+        "",
         "watches",
     ),
     of_node(

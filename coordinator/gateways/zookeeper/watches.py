@@ -158,6 +158,9 @@ class Watches:
 
     def catch_up(self) -> None:
         """Sends the events of all applied changes. Must be called before a reply that may show them."""
+        for watcher in self._stream.watchers.values():
+            if not watcher.idle:
+                self._stream.wake(watcher)  # After a snapshot, the hub may not have got to it yet.
         while self._stream.ready_count:
             self._take()
 

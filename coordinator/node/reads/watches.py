@@ -7,6 +7,9 @@ takes a limited amount of memory, and does not delay others. If history that a w
 with an error that names the compacted revision.
 
 Streams with something to deliver continue as the scheduler has time for them.
+
+After a change of rights, or a snapshot that skips revisions, every watcher has to be *reviewed*. That is done in steps.
+A watcher that was not reviewed yet delivers nothing, so it is reviewed early if it has something to deliver.
 """
 
 from __future__ import annotations
@@ -22,6 +25,7 @@ from coordinator.metrics.measures import Measures
 from coordinator.node.reads.selector_index import SelectorIndex
 from coordinator.node.reads.snapshot_pages import Page, SnapshotPages
 from coordinator.node.serving.refusals import lacking
+from coordinator.node.sessions.jobs import Job, Jobs
 from coordinator.settings.core import Limits
 from coordinator.shares.fairness import WATCHES, Shares
 from coordinator.state.accounts import Need
@@ -34,6 +38,8 @@ from coordinator.work.scheduler import Kind, Turn, current_scheduler
 
 REPLAY_BATCHES = 256
 """Batches that one watcher reads from history before it is the turn of others."""
+REVIEW_WORK = 2
+"""Reviewing a watcher takes as long as looking at this many sessions."""
 _FIRST_KEY = attrgetter("key")
 
 
@@ -149,9 +155,11 @@ class Watcher:
 
     __slots__ = (
         "filter",
+        "gaps",
         "next_revision",
         "queue",
         "ready",
+        "reviewed",
         "revoked",
         "snapshot_after",
         "snapshot_part",
@@ -181,6 +189,8 @@ class Watcher:
         self.queue: list[MatchedBatch] = []
         self.ready = False
         self.revoked = False
+        # `WatchHub.reviews`, and the length of `WatchHub.gaps`, at its last review.
+        self.reviewed = self.gaps = 0
         # The revision of the snapshot that is still to be delivered; 0: none.
         self.snapshot_revision = 0
         # Its keys have been the same since this revision.
@@ -191,7 +201,8 @@ class Watcher:
     @property
     def idle(self) -> bool:
         """Whether everything up to the applied revision has been delivered."""
-        return self.synced and not self.queue and not self.snapshot_revision
+        current = self.synced and self.gaps == len(self.stream._hub.gaps)
+        return current and not self.queue and not self.snapshot_revision
 
 
 def _kind_of(watcher: Watcher) -> Kind:
@@ -228,6 +239,14 @@ class WatchHub:
         self._groups: dict[tuple[object, ...], _Group] = {}
         self._index = SelectorIndex[_Group]()
         self._revision = state.revision
+        self.reviews = 0
+        """How often all watchers have become due for a review."""
+        self.gaps: list[int] = []
+        """The last revision that was published before each snapshot."""
+        self._skipped_to = 0
+        """The revision of the last snapshot."""
+        self._jobs = Jobs()
+        self._review_waits = False
         self.pages = SnapshotPages(state, limits)
         self.scheduler = current_scheduler()
         self.pool = (shares or Shares()).pool(WATCHES, limits.watches_max)
@@ -268,9 +287,10 @@ class WatchHub:
         backlog_max = self._limits.watch_backlog_batches_max
         first, last = matched[0].revision, matched[-1].revision
         group.unchanged_since = last
+        gaps = len(self.gaps)
         for watcher in group.watchers:
             start = watcher.next_revision
-            if not watcher.synced or last < start:
+            if not watcher.synced or last < start or watcher.gaps != gaps:
                 continue
             watcher.queue += matched if first >= start else _from(start, matched)
             if len(watcher.queue) > backlog_max:
@@ -283,29 +303,45 @@ class WatchHub:
 
     def accounts_changed(self) -> None:
         """Ends the watches whose users may not read their keys any more."""
-        for group in self._groups.values():
-            for watcher in group.watchers:
-                if not watcher.stream.allows_filter(group.filter):
-                    watcher.revoked = True
-                    watcher.stream.wake(watcher)
+        self._review_all()
 
     def state_replaced(self) -> None:
         """Lets all watchers continue from history, as a snapshot has replaced the state and skipped revisions."""
-        before = self._revision
-        self._revision = self._state.revision
+        self.gaps.append(self._revision)
+        self._revision = self._skipped_to = self._state.revision
         self.pages.clear()
-        for group in self._groups.values():
-            group.unchanged_since = self._revision
-            for watcher in group.watchers:
-                if watcher.synced:
-                    if watcher.queue:
-                        watcher.next_revision = watcher.queue[0].revision
-                        watcher.queue.clear()
-                    else:
-                        watcher.next_revision = max(watcher.next_revision, before + 1)
-                    watcher.synced = False
-                    self.measures.watches_behind += 1
-                watcher.stream.wake(watcher)
+        self._review_all()
+
+    def _review_all(self) -> None:
+        self.reviews += 1
+        if not self._review_waits:
+            self._review_waits = True
+            self._jobs.add(self._review_in_steps())
+
+    def _review_in_steps(self) -> Job:
+        self._review_waits = False
+        for group in list(self._groups.values()):
+            for watcher in list(group.watchers):
+                if watcher.reviewed != self.reviews and watcher in group.watchers:
+                    self.review(watcher)
+                yield REVIEW_WORK
+            yield 1
+
+    def review(self, watcher: Watcher) -> None:
+        """Applies to a watcher the changes of rights and the snapshots since its last review."""
+        gaps, watcher.gaps, watcher.reviewed = watcher.gaps, len(self.gaps), self.reviews
+        if gaps < watcher.gaps and watcher.synced:
+            if watcher.queue:
+                watcher.next_revision = watcher.queue[0].revision
+                watcher.queue.clear()
+            else:
+                watcher.next_revision = max(watcher.next_revision, self.gaps[gaps] + 1)
+            watcher.synced = False
+            self.measures.watches_behind += 1
+        if not watcher.stream.allows_filter(watcher.filter):
+            watcher.revoked = True
+        if watcher.revoked or gaps < watcher.gaps:
+            watcher.stream.wake(watcher)
 
     def add(self, watcher: Watcher) -> None:
         """Adds a watcher; new batches are matched for it from now on. Raises RequestError beyond its user's share."""
@@ -316,6 +352,8 @@ class WatchHub:
             group = self._groups[filter_.identity] = _Group(filter_, self._state.revision)
             self._index.add(filter_.selector, group)
         group.watchers[watcher] = None
+        group.unchanged_since = max(group.unchanged_since, self._skipped_to)
+        watcher.reviewed, watcher.gaps = self.reviews, len(self.gaps)
         heard_all = self._revision == self._state.revision and not (
             filter_.no_put or filter_.no_delete
         )
@@ -460,6 +498,7 @@ class WatchStream:
         if (
             len(watcher.queue) != 1
             or watcher.revoked
+            or watcher.reviewed != self._hub.reviews
             or watcher.snapshot_revision
             or self._watchers.get(watcher.watch_id) is not watcher
         ):
@@ -476,13 +515,14 @@ class WatchStream:
         """
         alike: dict[Hashable, tuple[Hashable, list[MatchedBatch], list[int]]] = {}
         ready, behind = self._ready, deque[Watcher]()
-        watchers = self._watchers
+        watchers, reviews = self._watchers, self._hub.reviews
         for watcher in ready:
             watch_id, queue = watcher.watch_id, watcher.queue
             if watchers.get(watch_id) is not watcher:
                 continue
             if (
                 watcher.revoked
+                or watcher.reviewed != reviews
                 or not watcher.synced
                 or watcher.snapshot_revision
                 or not 0 < len(queue) <= REPLAY_BATCHES
@@ -510,7 +550,9 @@ class WatchStream:
             watcher = self._ready.popleft()
             if self._watchers.get(watcher.watch_id) is not watcher:
                 continue
-            watcher.ready = False
+            if watcher.reviewed != self._hub.reviews:
+                self._hub.review(watcher)
+            watcher.ready, replays = False, not watcher.synced
             delivery = self._next(watcher)
             ended = isinstance(delivery, (Compacted, Revoked))
             if ended:
@@ -518,6 +560,8 @@ class WatchStream:
             elif not watcher.idle:
                 self.wake(watcher)
             if ended or delivery or not watcher.synced:
+                return watcher, delivery
+            if replays and self._ready and not self._hub.scheduler.has_time():
                 return watcher, delivery
         return None
 

@@ -7,7 +7,15 @@ import random
 
 import pytest
 
-from coordinator.node.reads.watches import Compacted, Filter, Snapshot, WatchHub, WatchStream
+from coordinator.node.reads.watches import (
+    Compacted,
+    Filter,
+    Revoked,
+    Snapshot,
+    WatchHub,
+    WatchStream,
+)
+from coordinator.node.sessions import jobs
 from coordinator.settings.core import Limits
 from coordinator.state.commands import (
     Command,
@@ -23,6 +31,8 @@ from coordinator.state.commands import (
     encode_proposal,
 )
 from coordinator.state.machine import StateMachine
+from coordinator.work.scheduler import TURN_S
+from tests.waiting import until
 
 pytestmark = pytest.mark.virtual_clock
 
@@ -336,3 +346,60 @@ async def test_a_watch_of_an_unchanged_key_still_learns_of_compaction() -> None:
     stream.create(1, Filter(Selector(b"a")), world.state.revision - 2)
     taken = stream.take()
     assert taken is not None and isinstance(taken[1], Compacted)
+
+
+@pytest.mark.parametrize("groups", [1, 100])
+async def test_changed_rights_are_checked_in_steps_and_before_any_delivery(
+    work_clock, monkeypatch, groups: int
+) -> None:
+    monkeypatch.setattr(jobs, "TURN_SESSIONS", 20)
+    world, allowed = World(), True
+
+    def allows(_: Selector) -> bool:
+        work_clock.spend(1)
+        return allowed
+
+    streams = [WatchStream(world.hub, world.limits, allows) for _ in range(100)]
+    for number, stream in enumerate(streams):
+        stream.create(1, Filter(Selector(b"/%d" % (number % groups))), 2)
+    allowed = False
+    with work_clock.turns() as turns:
+        world.hub.accounts_changed()
+        world.put(f"/{99 % groups}")
+        assert streams[-1].take_sole() is None and not streams[-1].take_alike()
+        assert isinstance(streams.pop().take()[1], Revoked)
+        streams.pop().close()
+        await until(lambda: all(stream.watchers[1].revoked for stream in streams))
+    assert max(turns) <= 21 and sum(turns) == 99
+    assert all(isinstance(stream.take()[1], Revoked) for stream in streams)
+
+
+async def test_watches_miss_nothing_while_snapshots_are_applied_to_them_in_steps(
+    monkeypatch,
+) -> None:
+    monkeypatch.setattr(jobs, "TURN_SESSIONS", 20)
+    ahead, behind = World(), World()
+    streams = [behind.stream() for _ in range(100)]
+    watchers = [stream.create(1, Filter(ALL), 2) for stream in streams]
+    for key in "/a", "/b":
+        ahead.put(key)
+        install(ahead, behind)
+        behind.hub.state_replaced()
+        for world in ahead, behind:
+            world.put(key + "+")
+    assert sum(stream.ready_count for stream in streams) == 10
+    assert not any(watcher.idle for watcher in watchers)
+    await until(lambda: all(stream.ready_count for stream in streams))
+    events = [(2, (b"/a",)), (3, (b"/a+",)), (4, (b"/b",)), (5, (b"/b+",))]
+    assert all(drain(stream) == {1: events} for stream in streams)
+    assert all(watcher.idle for watcher in watchers) and not behind.hub.measures.watches_behind
+
+
+async def test_replays_that_find_nothing_end_with_the_turn(work_clock, monkeypatch) -> None:
+    world = World()
+    world.put("/other")
+    stream = world.stream()
+    for number in range(100):
+        stream.create(number, Filter(Selector(b"/a", b"/b")), 2)
+    work_clock.charge(monkeypatch, Filter, "match", TURN_S / 4)
+    assert stream.take()[1] == [] and stream.ready_count > 90
