@@ -17,6 +17,8 @@ import secrets
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
+from functools import partial
+from itertools import islice
 from typing import Annotated
 
 import msgspec
@@ -33,6 +35,7 @@ from coordinator.catalog.instances import (
     split_key,
 )
 from coordinator.node.sessions.expiry import Inheritance
+from coordinator.node.sessions.jobs import PART_SESSIONS, Job, parts
 from coordinator.settings.core import Limits, Timing
 from coordinator.state.commands import Heir, Keep, Range, Selector
 from coordinator.state.machine import StateMachine
@@ -50,7 +53,7 @@ RECOUNT_S = 1.0
 """How old the count of kept instances may be."""
 
 SERVICE_WORK = 10
-"""Judging a service takes as long as looking at this many sessions, and at one for each of its losses."""
+"""Judging a service takes as long as looking at this many sessions, and at one for each instance that it loses."""
 
 _CAUSES = {
     Cause.CONNECTION_LOST: "its connection was lost",
@@ -90,12 +93,29 @@ class _Service:
     peaks: deque[tuple[float, int]] = field(default_factory=deque)
     """(time, number of instances), with falling numbers: the first is the highest number within the window."""
     guarded: bool = False
-    kept: int = 0
+    kept: set[str] = field(default_factory=set)
     """Instances that the guard keeps at present."""
     ending: int = 0
     """Instances that still exist, but whose sessions are about to end."""
     counted_at: float = float("-inf")
     window_ms: int = 0
+
+    def recount(self, is_kept: Callable[[str], bool], now_s: float) -> Job:
+        """Finds the kept instances again. Those that are added to `kept` while it pauses stay there."""
+        self.kept, self.counted_at = set(), float("-inf")
+        for part in parts(list(self.losses)):
+            self.kept.update(filter(is_kept, part))
+            yield len(part)
+        self.counted_at = now_s
+
+    def drop_old_losses(self, now_s: float) -> Job:
+        """Drops the losses before the window."""
+        since, losses = now_s - self.window_ms / 1000, self.losses
+        while losses and next(iter(losses.values())) < since:
+            old = [id for id, at in islice(losses.items(), PART_SESSIONS) if at < since]
+            for id in old:
+                del losses[id]
+            yield len(old)
 
     def lose(self, ids: Sequence[str], present: int, now_s: float) -> tuple[int, int]:
         """Records the loss of instances; returns how many were lost within the window, and out of how many."""
@@ -109,8 +129,6 @@ class _Service:
         for id in ids:
             losses.pop(id, None)
             losses[id] = now_s
-        while (oldest := next(iter(losses), None)) is not None and losses[oldest] < since:
-            del losses[oldest]
         peak = peaks[0][1]
         return min(len(losses), peak - (present - len(ids))), peak
 
@@ -162,12 +180,18 @@ class Guard:
                 decision.open.setdefault(service, {})[session_id, id] = None
             yield 1 + len(registered)
         for service in list(decision.open):
+            rule = read_rule(_get(state, f"{service}/{SETTINGS}"), self._rule)
+            if (known := self._services.get(service)) is not None:
+                known.window_ms = rule.window_ms
+                if now_s - known.counted_at > RECOUNT_S:
+                    yield from known.recount(partial(_is_kept, state, service), now_s)
+                yield from known.drop_old_losses(now_s)
             instances = [id for _, id in decision.open[service]]
-            if instances and self._is_guarded(state, service, instances, now_s):
+            if instances and self._is_guarded(state, service, rule, instances, now_s):
                 decision.guarded.add(service)
             del decision.open[service]
             if instances:
-                yield SERVICE_WORK + len(self._services[service].losses)
+                yield SERVICE_WORK + len(instances)
 
     def settled(self, state: StateMachine, id: int) -> None:
         """Takes note that the session has ended, or does not end now."""
@@ -180,7 +204,8 @@ class Guard:
                 continue
             service = self._services[name]
             service.ending -= 1
-            service.kept += _is_kept(state, name, instance)
+            if _is_kept(state, name, instance):
+                service.kept.add(instance)
 
     def _drop_old(self, now_s: float) -> None:
         """Drops the records of services without recent losses."""
@@ -195,15 +220,13 @@ class Guard:
         for name in old:
             del self._services[name]
 
-    def _is_guarded(self, state: StateMachine, name: str, ids: list[str], now_s: float) -> bool:
+    def _is_guarded(
+        self, state: StateMachine, name: str, rule: Rule, ids: list[str], now_s: float
+    ) -> bool:
         """Records that a service loses these instances; returns whether it is guarded."""
-        rule = read_rule(_get(state, f"{name}/{SETTINGS}"), self._rule)
-        service = self._services.setdefault(name, _Service())
-        service.window_ms = rule.window_ms
-        if now_s - service.counted_at > RECOUNT_S:
-            service.kept = sum(_is_kept(state, name, id) for id in service.losses)
-            service.counted_at = now_s
-        present = max(_count(state, name) - service.kept - service.ending, len(ids))
+        new = _Service(counted_at=now_s, window_ms=rule.window_ms)
+        service = self._services.setdefault(name, new)
+        present = max(_count(state, name) - len(service.kept) - service.ending, len(ids))
         lost, peak = service.lose(ids, present, now_s)
         guarded = (
             rule.window_ms > 0
@@ -301,9 +324,9 @@ def _registered(state: StateMachine, session_id: int) -> Iterator[tuple[str, str
     if session is None or is_system(session):
         return
     for key in state.session_keys(session_id):
-        parts = split_key(key)
-        if parts is not None and parts[1] == DEFINITIONS:
-            yield parts[0], parts[2]
+        found = split_key(key)
+        if found is not None and found[1] == DEFINITIONS:
+            yield found[0], found[2]
 
 
 def _get(state: StateMachine, name: str) -> KeyValue | None:

@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import asyncio
 import ipaddress
-import math
 from collections import Counter, OrderedDict
 from collections.abc import Collection, Iterator, Mapping
 from contextlib import contextmanager
@@ -87,8 +86,11 @@ class Subscribers:
         self._catalog = catalog
         self._now = asyncio.get_running_loop().time
         self._open = Counter[Use]()
-        self._recent = OrderedDict[Use, float]()
-        """When each was seen last, the oldest first."""
+        self._recent = OrderedDict[Use, int]()
+        """The place of each lookup in the two lists, the oldest first."""
+        self._lookups: list[Use] = []
+        """A lookup keeps its place until another replaces it. So a report can read the list in steps."""
+        self._seen_at: list[float] = []
         self._complete_at = 0.0
         """Until then, lookups are missing for which there was no room."""
         self._sessions: dict[str, dict[object, Collection[int]]] = {}
@@ -126,15 +128,19 @@ class Subscribers:
         if use.service != EVERY and not self._catalog.revision_of(use.service):
             return
         recent, now = self._recent, self._now()
-        known = use in recent
-        recent[use] = now
-        if known:
+        if (place := recent.get(use)) is not None:
             recent.move_to_end(use)
+            self._seen_at[place] = now
             return
-        oldest = next(iter(recent.values()))
-        if len(recent) > RECENT_MAX or oldest + RECENT_S < now:
-            recent.popitem(last=False)
+        oldest = self._seen_at[next(iter(recent.values()))] if recent else now
+        if len(recent) >= RECENT_MAX or oldest + RECENT_S < now:
+            place = recent[use] = recent.popitem(last=False)[1]
+            self._lookups[place], self._seen_at[place] = use, now
             self._complete_at = oldest + RECENT_S
+        else:
+            recent[use] = len(recent)
+            self._lookups.append(use)
+            self._seen_at.append(now)
 
     @contextmanager
     def renewing(self, peer: str, sessions: Collection[int]) -> Iterator[None]:
@@ -178,9 +184,8 @@ class Subscribers:
         for use in [*self._open]:
             count = self._open[use]
             yield self._row(use, count, 0) if count and _concerns(use, wanted) else None
-        # Copying the lookups in their order would take much longer.
-        for use in [*dict.keys(self._recent)]:
-            idle_s = self._now() - self._recent.get(use, -math.inf)
+        for use, seen_at in zip(self._lookups, self._seen_at, strict=True):
+            idle_s = self._now() - seen_at
             due = idle_s < RECENT_S and use not in self._open and _concerns(use, wanted)
             yield self._row(use, 0, int(idle_s)) if due else None
 

@@ -100,7 +100,7 @@ MUTATIONS = [
     of_services(
         "losses-expire",
         "catalog/guard",
-        "losses[oldest] < since",
+        "next(iter(losses.values())) < since",
         "False",
         "guard",
     ),
@@ -163,8 +163,8 @@ MUTATIONS = [
     of_services(
         "a-state-counts-as-a-change",
         "catalog/index",
-        "with_health(old, state, results)\n            service.listed = None",
-        "with_health(old, state, results)",
+        "key=_PLACE)] = new\n            service.listed = None",
+        "key=_PLACE)] = new",
         "index",
     ),
     of_services(

@@ -32,6 +32,7 @@ from coordinator.state.view import with_prefix
 from coordinator_client.pb import registry_pb2, session_pb2, subscribers_pb2, watch_pb2
 from tests.bus import Bus
 from tests.unit.access.teams import HERE, THERE, sharing
+from tests.unit.work.costs import measured
 from tests.waiting import soon, until
 
 
@@ -283,6 +284,20 @@ async def test_lookups_are_bounded_in_time_and_number(members, monkeypatch):
     )
     found = await members.ask()
     assert (found.total, found.coverage.missing) == (0, {})
+
+
+@pytest.mark.virtual_clock
+async def test_a_report_reads_lookups_in_steps_while_they_change(members, monkeypatch):
+    monkeypatch.setattr(subscribers, "RECENT_MAX", 2_000)
+    addresses = [f"10.0.{number >> 8}.{number & 255}" for number in range(2_001)]
+    for address in addresses[:-1]:
+        members.look_up(1, address)
+    rows = filter(None, members.gates[1].subscribers._rows("web"))
+    with measured(calls_max=500, bytes_max=8_000):
+        first = next(rows)
+    for address in addresses[0], addresses[5], addresses[-1]:
+        members.look_up(1, address)
+    assert sorted(row.address for row in (first, *rows)) == sorted({*addresses} - {addresses[1]})
 
 
 @pytest.mark.virtual_clock

@@ -7,8 +7,10 @@ import json
 
 import pytest
 
+from coordinator.catalog import guard as guards
 from coordinator.catalog.guard import Guard, Rule, guarded_state, read_rule
 from coordinator.catalog.instances import parse_state
+from coordinator.node.sessions import jobs
 from coordinator.node.sessions.expiry import Inheritance
 from coordinator.settings.core import Limits, Timing
 from coordinator.state.commands import (
@@ -396,3 +398,28 @@ def test_an_instance_moves_between_sessions_while_they_are_judged(settled_early:
     for session in (first, second):
         guard.settled(state, session)
     assert [service.ending for service in guard._services.values()] == [0, 0]
+
+
+@pytest.mark.parametrize("later_s", [2.0, 10.5])
+def test_earlier_losses_are_counted_in_steps(monkeypatch, later_s: float) -> None:
+    monkeypatch.setattr(jobs, "PART_SESSIONS", 4)
+    monkeypatch.setattr(guards, "PART_SESSIONS", 4)
+    cluster = Cluster()
+    sessions = cluster.register(*names(0, 40))
+    cluster.expire(*sessions[:35])
+    cluster.now += 0.5
+    pending = cluster.decide(sessions[35])
+    cluster.now += later_s
+    looks, is_kept = [], guards._is_kept
+    monkeypatch.setattr(guards, "_is_kept", lambda *a: looks.append(a) or is_kept(*a))
+    service = cluster.guard._services["pay"]
+    losses = len(service.losses)
+    for step, work in enumerate(cluster.guard.judge(cluster.state, sessions[37:], cluster.now)):
+        assert max(len(looks), losses - len(service.losses)) <= min(work, 4)
+        if step == 5:
+            # It is kept while the others are counted, and counts once.
+            cluster.carry_out(pending, sessions[35])
+        looks.clear()
+        losses = len(service.losses)
+    assert (len(service.kept), len(service.losses)) == (36, 39 if later_s < 10 else 3)
+    assert len(cluster.guard.keep(cluster.state, sessions[37:], Cause.NONE).kept) == 3
