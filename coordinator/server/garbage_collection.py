@@ -5,6 +5,8 @@ A full collection visits every session and every key with old versions, and mean
 watches were added, all present objects are exempted from collections (`gc.freeze`), right after a full collection, so
 that no garbage is kept. With a large state, the same is done whenever many other objects have survived, such as the
 caches of gateways. Frozen objects that become garbage in a reference cycle stay, so their number is limited.
+
+They can only be collected all at once. So when most watches have ended, that is only done if their objects have stayed.
 """
 
 from __future__ import annotations
@@ -19,6 +21,10 @@ SURVIVORS_MIN = 20_000
 """The same for objects of any kind. Collecting this many takes about 15 ms."""
 SURVIVORS_PER_KEY_MAX = 5
 """The limit for all objects that are frozen for this reason."""
+GROWTH_MAX = 1.25
+"""Frozen objects may grow by this factor before they are collected. Counting them is much quicker."""
+OBJECTS_PER_WATCH = 100
+"""More than an open watch needs, with a stream of its own."""
 
 
 class GcFreezer:
@@ -32,6 +38,8 @@ class GcFreezer:
         """The objects that were frozen because there were many."""
         self._collections = 0
         """Those of the middle generation, when survivors were last counted."""
+        self._live = 0
+        """The number of objects after the last collection of all; 0: one is due."""
 
     def update(self, keys: int, watches: int = 0) -> bool:
         """Freezes objects if the number of keys or watches has changed enough; returns whether it did."""
@@ -39,10 +47,10 @@ class GcFreezer:
         more = watches >= self._watches + NEW_WATCHES_MIN
         if not fewer and not more and keys < max(KEYS_MIN, 2 * self._keys):
             return self._freeze_survivors(keys)
-        if fewer:
-            # Streams that ended leave reference cycles, which only a collection frees, and only if they are not frozen.
+        if fewer and gc.get_freeze_count() > GROWTH_MAX * self._live + OBJECTS_PER_WATCH * watches:
+            # Streams that ended may leave reference cycles, which a collection only frees if they are not frozen.
             gc.unfreeze()
-            self._survivors = 0
+            self._survivors = self._live = 0
         self._watches = watches
         self.freeze(keys)
         return True
@@ -62,3 +70,4 @@ class GcFreezer:
         self._keys = max(self._keys, keys)
         gc.collect()
         gc.freeze()
+        self._live = self._live or gc.get_freeze_count()

@@ -52,21 +52,26 @@ def test_objects_are_frozen_when_many_watches_were_added_or_ended() -> None:
     assert [freezer.update(0, count) for count in counts] == worth
 
 
-def test_reference_cycles_of_ended_watches_are_collected() -> None:
+@pytest.mark.parametrize("cycles", [False, True])
+def test_frozen_objects_are_only_collected_if_ended_watches_left_many(cycles: bool) -> None:
     class Circle:
         def __del__(self) -> None:
             gone.append(True)
 
     gone: list[bool] = []
+    freezer = GcFreezer()
+    freezer.freeze()
     circle = Circle()
     circle.self = circle  # type: ignore[attr-defined]  # creates the cycle
-    freezer = GcFreezer()
+    streams: list[object] = [[] for _ in range(gc.get_freeze_count() // 3)]
+    if cycles:
+        streams.append(streams)
     assert freezer.update(0, NEW_WATCHES_MIN)
-    del circle
+    del circle, streams
     gc.collect()
     assert not gone
     assert freezer.update(0, 0)
-    assert gone == [True]
+    assert bool(gone) == cycles
 
 
 def test_other_survivors_are_frozen_up_to_a_limit(monkeypatch: pytest.MonkeyPatch) -> None:
