@@ -13,36 +13,15 @@ CoordinatorError
 
 from __future__ import annotations
 
-import enum
 import errno
 import socket
 from collections.abc import Callable, Mapping
 
 from coordinator_client._shared.sizes import over_limit
+from coordinator_client._shared.statuses import Status as Status
 
 ENDED_BY_SERVER = "ended by the server"
 """The message with which a task is cancelled if the server ends its call although the client may be alive."""
-
-
-class Status(enum.Enum):
-    """The gRPC status codes (https://grpc.github.io/grpc/core/md_doc_statuscodes.html)."""
-
-    CANCELLED = 1
-    UNKNOWN = 2
-    INVALID_ARGUMENT = 3
-    DEADLINE_EXCEEDED = 4
-    NOT_FOUND = 5
-    ALREADY_EXISTS = 6
-    PERMISSION_DENIED = 7
-    RESOURCE_EXHAUSTED = 8
-    FAILED_PRECONDITION = 9
-    ABORTED = 10
-    OUT_OF_RANGE = 11
-    UNIMPLEMENTED = 12
-    INTERNAL = 13
-    UNAVAILABLE = 14
-    DATA_LOSS = 15
-    UNAUTHENTICATED = 16
 
 
 class CoordinatorError(Exception):

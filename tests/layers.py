@@ -203,7 +203,7 @@ PACKAGES = {
     ),
     "net.rpc": allow("errors settings.core", ""),
     "net.protobuf": allow("net.rpc", ""),
-    "errors": allow("", ""),
+    "errors": allow("", "coordinator_client._shared.statuses"),
     "limit_log": allow("", "structlog"),
     "metrics": allow("", "prometheus_client"),
     "metrics.measures": allow("", ""),

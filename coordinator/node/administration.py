@@ -311,8 +311,8 @@ class Administration:
 
     def answered(self, member: int, message: AdministrationReply) -> None:
         """Takes the reply of the leader. Raises ValueError if it is not valid."""
-        if message.refusal is not None:
-            Status(message.refusal.status)
+        if message.refusal is not None and Status(message.refusal.status) is Status.OK:
+            raise ValueError("a refusal has the status OK")
         asked, future = self._asked.get(message.number, (0, None))
         if future is not None and asked == member and not future.done():
             future.set_result(message)

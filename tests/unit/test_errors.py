@@ -24,7 +24,7 @@ def test_the_hierarchy() -> None:
 
 def test_statuses_are_those_of_grpc() -> None:
     codes = {code.name: code.value[0] for code in grpc.StatusCode}
-    assert {s.name: s.value for s in Status}.items() <= codes.items()
+    assert {s.name: s.value for s in Status} == codes
 
 
 def test_an_unknown_outcome_has_its_own_reason() -> None:

@@ -136,16 +136,9 @@ class Administration(io.LoopBound):
         member is down or not upgraded.
         """
         request = cluster_pb2.FinalizeUpgradeRequest()
-        try:
-            reply = self._connection.call(
-                calls.FINALIZE_UPGRADE, request, safe=True, timeout_s=timeout_s
-            )
-        except errors.RequestRefused as error:
-            if error.reason:
-                raise
-            # The node does not know the method.
-            message = f"{self._connection.endpoint} runs an older release: upgrade it, then finalize the upgrade"
-            raise errors.RequestRefused(message, "OLD_VERSION") from error
+        reply = self._connection.call(
+            calls.FINALIZE_UPGRADE, request, safe=True, timeout_s=timeout_s
+        )
         return reply.format
 
     def save_snapshot(

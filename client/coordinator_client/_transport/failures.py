@@ -11,34 +11,13 @@ from google.protobuf.message import DecodeError
 from google.rpc import error_details_pb2, status_pb2
 
 from coordinator_client import errors
+from coordinator_client._shared.statuses import Status
 from coordinator_client._shared.tls import explain
 
 DOMAIN = "coordinator"
 DETAILS_KEY = "grpc-status-details-bin"
 
-
-class Code(enum.Enum):
-    """The status codes of gRPC. Not `grpc.StatusCode`, as most programs need not import grpcio."""
-
-    OK = 0
-    CANCELLED = 1
-    UNKNOWN = 2
-    INVALID_ARGUMENT = 3
-    DEADLINE_EXCEEDED = 4
-    NOT_FOUND = 5
-    ALREADY_EXISTS = 6
-    PERMISSION_DENIED = 7
-    RESOURCE_EXHAUSTED = 8
-    FAILED_PRECONDITION = 9
-    ABORTED = 10
-    OUT_OF_RANGE = 11
-    UNIMPLEMENTED = 12
-    INTERNAL = 13
-    UNAVAILABLE = 14
-    DATA_LOSS = 15
-    UNAUTHENTICATED = 16
-
-
+Code = Status
 CODES = {code.value: code for code in Code}
 """By number."""
 
@@ -228,6 +207,9 @@ def error_of(failure: Failure, *, safe: bool) -> errors.CoordinatorError:
         return errors.Compacted(
             message, _number(failure.metadata), failure.reason, failure.metadata
         )
+    if failure.code is Code.UNIMPLEMENTED and not failure.reason:
+        hint = "the node does not know this call, so it probably runs an older release: upgrade it, or ask another"
+        return errors.RequestRefused(f"{hint} ({message})", "OLD_VERSION")
     kind = _BY_REASON.get(failure.reason) or _BY_CODE.get(failure.code)
     if kind is None and failure.code not in _REFUSALS:
         return errors.CoordinatorError(f"{failure.code.name}: {message}")

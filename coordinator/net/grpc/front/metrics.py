@@ -36,7 +36,7 @@ class Statistics:
     """Violations of HTTP/2, and other unusual behaviour of clients."""
 
 
-STATUS_NAMES = {0: "OK", **{status.value: status.name for status in Status}}
+STATUS_NAMES = {status.value: status.name for status in Status}
 PREFIX = "coordinator_front_"
 
 

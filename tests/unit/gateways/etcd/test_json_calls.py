@@ -88,7 +88,7 @@ def test_too_many_values_are_not_parsed(monkeypatch: pytest.MonkeyPatch) -> None
 
 
 def test_every_status_has_an_http_status() -> None:
-    assert set(HTTP_STATUS) == set(Status)
+    assert set(HTTP_STATUS) == set(Status) - {Status.OK}
     # The current mapping of grpc-gateway; Python's HTTPStatus does not contain 499.
     assert HTTP_STATUS[Status.FAILED_PRECONDITION] == 400 and HTTP_STATUS[Status.CANCELLED] == 499
     answer = failure(RequestError(Status.NOT_FOUND, "ETCD", "not there"))

@@ -1,0 +1,27 @@
+"""The status codes of gRPC, for server and client. Not `grpc.StatusCode`, as most programs need not import grpcio."""
+
+from __future__ import annotations
+
+import enum
+
+
+class Status(enum.Enum):
+    """See https://grpc.github.io/grpc/core/md_doc_statuscodes.html."""
+
+    OK = 0
+    CANCELLED = 1
+    UNKNOWN = 2
+    INVALID_ARGUMENT = 3
+    DEADLINE_EXCEEDED = 4
+    NOT_FOUND = 5
+    ALREADY_EXISTS = 6
+    PERMISSION_DENIED = 7
+    RESOURCE_EXHAUSTED = 8
+    FAILED_PRECONDITION = 9
+    ABORTED = 10
+    OUT_OF_RANGE = 11
+    UNIMPLEMENTED = 12
+    INTERNAL = 13
+    UNAVAILABLE = 14
+    DATA_LOSS = 15
+    UNAUTHENTICATED = 16
