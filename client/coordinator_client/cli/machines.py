@@ -9,6 +9,7 @@ import click
 
 from coordinator_client._model import calls
 from coordinator_client.cli import arguments
+from coordinator_client.cli.calls import ask
 from coordinator_client.cli.options import EXIT_FAILED, options, print_error, shared_options
 from coordinator_client.pb import registry_pb2
 
@@ -29,7 +30,7 @@ def list_machines() -> None:
     request, found = registry_pb2.MachineListRequest(), list[registry_pb2.Machine]()
     with options().connect() as client:
         while True:
-            reply = client._connection.call(calls.MACHINE_LIST, request, safe=True)
+            reply = ask(client, calls.MACHINE_LIST, request)
             found += reply.machines
             if not reply.next_page_token:
                 break
@@ -57,7 +58,7 @@ def show(name: str) -> None:
         raise click.UsageError("MACHINE is empty")
     with options().connect() as client:
         request = registry_pb2.MachineListRequest(machine=name)
-        reply = client._connection.call(calls.MACHINE_LIST, request, safe=True)
+        reply = ask(client, calls.MACHINE_LIST, request)
     document = {"address": reply.machines[0].address, "partial": reply.partial}
     show_instances(document, reply.instances, INSTANCE_FIELDS)
     if reply.partial and not options().printer.as_json:
@@ -84,7 +85,7 @@ def drain(name: str, note: str, off: bool, visible_only: bool) -> None:
         machine=name, reason=note, off=off, visible_only=visible_only
     )
     with options().connect() as client:
-        reply = client._connection.call(calls.DRAIN_MACHINE, request, safe=True)
+        reply = ask(client, calls.DRAIN_MACHINE, request)
     fields: tuple[str, ...] = (*INSTANCE_FIELDS, "outcome", "error")
     as_json = options().printer.as_json
     if not as_json and not any(each.error for each in reply.instances):

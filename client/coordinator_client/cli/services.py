@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import logging
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from functools import partial
 from typing import Any
 
@@ -24,7 +24,8 @@ from coordinator_client import (
 from coordinator_client._services.instances import ROOT, service_prefix, unlisted_because
 from coordinator_client._services.service_table import ServiceTable
 from coordinator_client._shared import validation
-from coordinator_client._shared.service_rules import DEFINITIONS, SERVICE_PATTERN
+from coordinator_client._shared.service_reader import parse_object
+from coordinator_client._shared.service_rules import DEFINITIONS, SERVICE_PATTERN, portable_id
 from coordinator_client.cli import arguments, output
 from coordinator_client.cli.child import Child
 from coordinator_client.cli.keys import fail_not_found
@@ -264,6 +265,7 @@ def list_services(client: Client) -> None:
 
 def list_instances(client: Client, name: str) -> None:
     instances = client.instances(name, proxies=False)
+    definitions = list(client.range_all(f"{service_prefix(name)}{DEFINITIONS}/", prefix=True))
     printer = options().printer
     if printer.as_json:
         shown = [output.instance_json(instance) for instance in instances]
@@ -271,8 +273,9 @@ def list_instances(client: Client, name: str) -> None:
     elif instances:
         checked = any(instance.checks for instance in instances)
         columns = (*INSTANCE_COLUMNS, "checks") if checked else INSTANCE_COLUMNS
-        printer.table(columns, (instance_row(i)[: len(columns)] for i in instances))
-    for kv in client.range_all(f"{service_prefix(name)}{DEFINITIONS}/", prefix=True):
+        names = dict(pair for kv in definitions if checked for pair in check_names(kv.value))
+        printer.table(columns, (instance_row(i, names)[: len(columns)] for i in instances))
+    for kv in definitions:
         # `register` rejects invalid definitions, but they can also be written as plain keys.
         if (reason := unlisted_because(name, kv)) is not None:
             print_error(f"{kv.name} is not listed: {reason}")
@@ -280,7 +283,22 @@ def list_instances(client: Client, name: str) -> None:
         fail_not_found(f"service {name} has no instances")
 
 
-def instance_row(instance: Instance) -> tuple[object, ...]:
+def check_names(definition: bytes) -> Iterator[tuple[str, str]]:
+    """Yields the portable name and the id of each check that a client of Consul has registered."""
+    match parse_object(definition):
+        case {"interface": "consul", "own": {"checks": dict(checks)}}:
+            for name, check in checks.items():
+                match check:
+                    # Whoever may write the definition may have written anything.
+                    case {"id": str(id)} if portable_id(id) == name:
+                        yield name, id
+
+
+def instance_row(instance: Instance, names: Mapping[str, str]) -> tuple[object, ...]:
+    """`names`: those to show for the portable names of checks."""
+    checks = sorted(
+        (names.get(name, name), check.status) for name, check in instance.checks.items()
+    )
     metadata = " ".join(f"{name}={value}" for name, value in sorted(instance.metadata.items()))
     return (
         instance.id,
@@ -289,7 +307,7 @@ def instance_row(instance: Instance) -> tuple[object, ...]:
         instance.zone,
         instance.version,
         metadata,
-        " ".join(f"{name}={check.status}" for name, check in sorted(instance.checks.items())),
+        " ".join(f"{name}={status}" for name, status in checks),
     )
 
 

@@ -8,10 +8,10 @@ from typing import Any
 import click
 from google.protobuf.message import Message
 
-from coordinator_client import Client, errors
 from coordinator_client._model.calls import method_of
 from coordinator_client.cli import arguments
-from coordinator_client.cli.options import options, print_error, shared_options, warn
+from coordinator_client.cli.calls import ask
+from coordinator_client.cli.options import EXIT_FAILED, options, print_error, shared_options, warn
 from coordinator_client.pb import subscribers_pb2 as pb
 
 LIST = method_of(pb.ListSubscribersRequest, pb.ListSubscribersResponse)
@@ -25,18 +25,19 @@ def subscribers(service: str | None) -> None:
     """Shows who uses SERVICE: the programs that watch it or looked it up lately, on all nodes.
 
     Without SERVICE, shows which services use which others. A program's own service is marked with `?` if it is only
-    known from its address. Exits with 1 if a node is left out, as the list may then be incomplete.
+    known from its address. Exits with 1 if the list is incomplete: it is too long, or a node is left out.
 
     Needs the rights to discover and to register the service. Names and addresses of other users need the role root.
     """
+    reply: Any
     with options().connect() as client:
         if service is None:
-            reply = _ask(client, DEPENDENCIES, pb.DependenciesRequest())
+            reply = ask(client, DEPENDENCIES, pb.DependenciesRequest())
             columns: Sequence[str] = ("caller", "uses", "subscribers")
             name, items = "dependencies", reply.dependencies
             rows = [_edge(each) for each in items]
         else:
-            reply = _ask(client, LIST, pb.ListSubscribersRequest(service=service))
+            reply = ask(client, LIST, pb.ListSubscribersRequest(service=service))
             columns = ("service", "user", "address", "interface", "follows", "seen")
             name, items = "subscribers", reply.subscribers
             rows = [_row(each, service) for each in items]
@@ -51,19 +52,8 @@ def subscribers(service: str | None) -> None:
         warn(f"these are the first {len(items)} of {reply.total}")
     for node, why in missing.items():
         warn(f"the list is incomplete: {node} {why}")
-    if missing:
-        click.get_current_context().exit(1)
-
-
-def _ask(client: Client, method: Any, request: Message) -> Any:
-    try:
-        return client._connection.call(method, request, safe=True)
-    except errors.RequestRefused as error:
-        if error.reason:
-            raise
-        # The node does not know the method.
-        message = f"{client._connection.endpoint} runs an older release: ask an upgraded node"
-        raise errors.RequestRefused(message, "OLD_VERSION") from error
+    if missing or reply.total > len(items):
+        click.get_current_context().exit(EXIT_FAILED)
 
 
 def _json(item: Message) -> dict[str, Any]:

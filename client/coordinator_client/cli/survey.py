@@ -20,6 +20,7 @@ from coordinator_client._shared.diagnosis.facts import (
 )
 from coordinator_client._shared.diagnosis.replies import examination_in
 from coordinator_client._shared.diagnosis.rules import Diagnosis, diagnose
+from coordinator_client.cli.calls import ask
 from coordinator_client.cli.options import error_message
 from coordinator_client.pb import cluster_pb2
 
@@ -82,9 +83,7 @@ def examined_members(client: Client) -> Sequence[ExaminedMember]:
 
 def examine(client: Client) -> Examination:
     """Returns what the node in use finds out about the members."""
-    return examination_in(
-        client._connection.call(calls.EXAMINE, cluster_pb2.ExamineRequest(), safe=True)
-    )
+    return examination_in(ask(client, calls.EXAMINE, cluster_pb2.ExamineRequest()))
 
 
 class _Asker:

@@ -1,5 +1,6 @@
 from __future__ import annotations
 
+import json
 import logging
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -21,6 +22,7 @@ from coordinator_client import (
     KeyValue,
     TcpCheck,
 )
+from coordinator_client._shared.service_rules import portable_id
 from coordinator_client.cli.commands import root
 from coordinator_client.cli.services import checks_of, services_in
 from coordinator_client.errors import NotFound
@@ -44,6 +46,17 @@ def test_services_and_instances(coordctl: Coordctl) -> None:
     assert row.split() == ["w-1", "10.0.0.1:80", "passing", "z", "a=1", "b=2"]
     client.answers["instances"] = ()
     assert coordctl.json("services", "web", code=3)["instances"] == []
+
+
+def test_checks_of_consuls_clients_have_their_own_names(coordctl: Coordctl) -> None:
+    name = portable_id("service:web")
+    own = {"checks": {name: {"id": "service:web"}, "disk": {"id": "another"}, "odd": 1}}
+    fields = json.loads(WEB.to_json()) | {"interface": "consul", "own": own}
+    kv = KeyValue(key_of(WEB), json.dumps(fields).encode(), 5, 5, 1)
+    web = replace(WEB, checks=dict.fromkeys((name, "disk"), CheckResult("passing")))
+    coordctl.client.answers |= {"instances": (web,), "range_all": [kv]}
+    row = coordctl.run("services", "web").stdout.splitlines()[1]
+    assert row.split()[-2:] == ["disk=passing", "service:web=passing"]
 
 
 def test_invalid_definitions_are_reported(coordctl: Coordctl) -> None:
