@@ -2,9 +2,9 @@
 
 import { h } from "../lib/dom.js";
 import { below, clipped } from "../lib/table.js";
-import { ago, counted, inLine, number } from "../lib/text.js";
+import { counted, number } from "../lib/text.js";
 import { linkTo } from "../routes.js";
-import { byTime, healthBadge, overview, pageOf } from "../views/overview.js";
+import { byTime, healthBadge, LAST_CHANGE, overview, pageOf } from "../views/overview.js";
 
 /** @type {import("../views/overview.js").Healths} */
 const HEALTHS = {
@@ -51,14 +51,7 @@ const COLUMNS = [
     kind: "number",
   },
   { title: "Programs", cell: ({ programs }) => programs > 0 && number(programs), kind: "number" },
-  {
-    title: "Changed",
-    order: "time",
-    descending: true,
-    cell: ({ time }) => ago(time),
-    kind: "short",
-  },
-  { title: "By", cell: ({ author }) => author && inLine(author) },
+  ...LAST_CHANGE,
 ];
 
 /**

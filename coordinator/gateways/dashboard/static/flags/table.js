@@ -2,10 +2,10 @@
 
 import { h } from "../lib/dom.js";
 import { below, clipped } from "../lib/table.js";
-import { ago, inLine } from "../lib/text.js";
+import { ago } from "../lib/text.js";
 import { linkTo } from "../routes.js";
 import { nothing } from "../views/listing.js";
-import { byTime, healthBadge, overview, pageOf } from "../views/overview.js";
+import { byTime, healthBadge, LAST_CHANGE, overview, pageOf } from "../views/overview.js";
 
 /** @type {import("../views/overview.js").Healths} */
 const HEALTHS = {
@@ -56,14 +56,7 @@ const COLUMNS = [
     cell: ({ evaluated }) => (evaluated ? ago(evaluated) : h("span", { class: "quiet" }, "never")),
     kind: "short",
   },
-  {
-    title: "Changed",
-    order: "time",
-    descending: true,
-    cell: ({ time }) => ago(time),
-    kind: "short",
-  },
-  { title: "By", cell: ({ author }) => author && inLine(author) },
+  ...LAST_CHANGE,
 ];
 
 /**

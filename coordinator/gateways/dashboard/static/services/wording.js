@@ -9,10 +9,13 @@ export const STATE_COLOURS = { passing: "good", warning: "warning", critical: "b
 const INTERFACES = new Map(
   Object.entries({
     native: "Native",
+    grpc: "Library, gRPC",
     http: "HTTP",
+    etcd: "etcd",
     consul: "Consul",
     eureka: "Eureka",
     zookeeper: "ZooKeeper",
+    dns: "DNS",
     cluster: "Cluster",
   }),
 );

@@ -6,20 +6,12 @@ import { counted, duration, inLine, number } from "../lib/text.js";
 import { linkTo } from "../routes.js";
 import { account, mayReadAll, mayWriteAll } from "../server/account.js";
 import { read } from "../server/api.js";
+import { interfaceName } from "../services/wording.js";
 import { isIncomplete, missingNodes, notSeen, POLL_MS } from "./coverage.js";
 
 /** Rows at first, and the most that are read. */
 const FIRST = 10;
 const LIMIT = 500;
-
-const INTERFACES = {
-  grpc: "Library, gRPC",
-  http: "HTTP",
-  etcd: "etcd",
-  consul: "Consul",
-  eureka: "Eureka",
-  dns: "DNS",
-};
 
 const quiet = (text) => h("span", { class: "quiet" }, text);
 
@@ -43,7 +35,7 @@ const COLUMNS = [
   {
     title: "Interface",
     cell: (each) => [
-      INTERFACES[each.interface] ?? inLine(each.interface),
+      inLine(interfaceName(each.interface)),
       each.follows_all && below("follows all services, or many"),
     ],
   },

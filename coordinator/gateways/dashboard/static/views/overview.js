@@ -2,7 +2,7 @@
 
 import { h } from "../lib/dom.js";
 import { badge, table } from "../lib/table.js";
-import { counted, number } from "../lib/text.js";
+import { ago, counted, inLine, number } from "../lib/text.js";
 import { filters, nothing } from "./listing.js";
 
 /** Rows on a page. */
@@ -64,6 +64,22 @@ export function pageOf(rows, listing, healths, orders) {
 
 /** Orders rows by the time of their last change. */
 export const byTime = ({ time }) => (time ? Date.parse(time) : 0);
+
+/**
+ * The columns for rows with `time` and `author`.
+ *
+ * @type {import("../lib/table.js").Column[]}
+ */
+export const LAST_CHANGE = [
+  {
+    title: "Changed",
+    order: "time",
+    descending: true,
+    cell: ({ time }) => ago(time),
+    kind: "short",
+  },
+  { title: "By", cell: ({ author }) => author && inLine(author) },
+];
 
 /**
  * @param {Layout} layout
