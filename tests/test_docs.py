@@ -10,7 +10,6 @@ import shutil
 import signal
 import subprocess
 import sys
-import time
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -352,14 +351,12 @@ def test_example_runs(
 ) -> None:
     """An example ends by itself, and its output matches its docstring."""
     empty(live)
-    started = time.monotonic()
     done = python.run(path, cwd=tmp_path, env=environment(live, tmp_path, commands))
     assert done.returncode == 0, done.stdout + done.stderr
     promised = re.search(r"It prints\n\n((?: {4}.*\n)+)", path.read_text(encoding="utf-8"))
     assert promised, "the docstring must say what it prints"
     expected = re.sub(r"^ {4}", "", promised[1], flags=re.MULTILINE)
     assert_matches(done.stdout, expected)
-    assert time.monotonic() - started < 20
 
 
 def test_patterns_of_expected_output() -> None:

@@ -8,10 +8,10 @@ import os
 import signal
 import subprocess
 import sys
-import time
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
+from urllib.request import urlopen
 
 import pytest
 from click.testing import CliRunner, Result
@@ -299,10 +299,16 @@ def test_sessions(shell: Shell, client: Client) -> None:
     assert opened["id"] in shell.text("session", "list")
     assert shell.json("session", "close", opened["id"]) == {"id": opened["id"], "deleted": 1}
     shell.run("get", "/s/a", code=3)
-    with shell.running("session", "open", "--ttl", "5", "--keep") as keeping:
+    with shell.running("session", "open", "--ttl", "9", "--keep") as keeping:
         id = int(next(lines_of(keeping)))
-        time.sleep(6)
-        assert id in [session.id for session in client.sessions()]
+        url, left_s = f"http://{client.endpoints[0]}/api/v1/sessions/{id}", []
+
+        def renewed() -> bool:
+            with urlopen(url, timeout=60) as reply:
+                left_s.extend(filter(None, [json.load(reply)["left_s"]]))
+            return bool(left_s) and left_s[-1] > min(left_s) + 1
+
+        wait_until(renewed, 60)
         keeping.send_signal(signal.SIGTERM)
         assert keeping.wait(10) == 0
     assert id not in [session.id for session in client.sessions()]

@@ -22,6 +22,8 @@ from __future__ import annotations
 import random
 from collections.abc import Callable
 
+import structlog
+
 from coordinator.consensus.codec import PreVote, RequestVote, Send
 from coordinator.consensus.engine.core import Core
 from coordinator.consensus.engine.giving_way import GivingWay
@@ -44,6 +46,8 @@ START_HEARTBEATS_MAX = 2.5
 
 RACE_SHARE = 0.25
 """Share of the shortest election timeout during which, of two members that ask for pre-votes, one gives way."""
+
+log = structlog.get_logger()
 
 
 class Elections:
@@ -167,6 +171,7 @@ class Elections:
         core = self._core
         if core.leading or core.leader != member:
             return
+        log.info("the leader's connection broke; an election follows unless it returns")
         share = random.uniform(SUSPICION_SHARE_MIN, SUSPICION_SHARE_MAX)
         self._suspected = member
         self._gone_at = core.now() + share * self._timeout_s_min
