@@ -27,7 +27,7 @@ loop is closed before that, the program's next loop logs a traceback.
 
 def _failure(error: grpc.aio.AioRpcError) -> Failure:
     trailing = [(str(key), value) for key, value in error.trailing_metadata() or ()]
-    return failure_from(Code[error.code().name], error.details(), trailing)
+    return failure_from(Code.__members__[error.code().name], error.details(), trailing)
 
 
 class GrpcioTransport:

@@ -26,7 +26,7 @@ def _failure(error: Any) -> Failure:
     # What grpcio raises is both an RpcError and a Call, which its declared types do not show.
     trailing = [(str(key), value) for key, value in error.trailing_metadata() or ()]
     code = error.code() or grpc.StatusCode.UNKNOWN
-    return failure_from(Code[code.name], error.details(), trailing)
+    return failure_from(Code.__members__[code.name], error.details(), trailing)
 
 
 class GrpcioTransport:
