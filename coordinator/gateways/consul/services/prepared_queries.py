@@ -20,6 +20,7 @@ from coordinator.gateways.consul.services.records import INTERFACE
 from coordinator.gateways.consul.services.replies import entry_of
 from coordinator.gateways.consul.session_ids import UUID, session_in
 from coordinator.gateways.interface import User
+from coordinator.node.reads.watches import Filter, Watcher
 from coordinator.state.commands import UNREADABLE, Range
 from coordinator.state.consul.sessions import ROOT, record_key
 from coordinator.state.model import KeyValue
@@ -35,6 +36,9 @@ REGEXP_LENGTH_MAX = 256
 TTL_S_MAX = (1 << 31) - 1
 TEMPLATE = "name_prefix_match"
 
+_START = b'{"ID":"'
+_ID_END = len(_START) + 37
+"""Where the quote behind the UUID ends in a stored query."""
 _VARIABLE = re.compile(r"\$\{([^}]*)(\}?)")
 _MATCH = re.compile(r"match\(\s*([0-9]{1,3})\s*\)")
 
@@ -155,6 +159,9 @@ class PreparedQueries:
     def __init__(self, system: User) -> None:
         self._node = system.node
         self._catalog = system.catalog
+        self._keys: dict[bytes, list[bytes]] = {}
+        """By how their values begin, up to the end of the id."""
+        self._watcher: Watcher | None = None
 
     def stored(self) -> Sequence[KeyValue]:
         """Returns the keys of all queries, also of those whose session has ended."""
@@ -178,9 +185,20 @@ class PreparedQueries:
 
     def with_id(self, id: str) -> KeyValue | None:
         """Returns the key of a query."""
-        start = b'{"ID":"%s"' % id.lower().encode(errors="replace")
-        found = (kv for kv in self.stored() if kv.value.startswith(start) and self.read(kv))
-        return next(found, None)
+        if self._watcher is None or not self._watcher.idle:
+            self._index()
+        keys = self._keys.get(_START + id.lower().encode(errors="replace") + b'"', ())
+        return next((kv for kv in map(self._node.state.get, keys) if self.read(kv)), None)
+
+    def _index(self) -> None:
+        """Looks at all queries. The watch only tells whether one has changed since, so nothing reads it."""
+        if self._watcher is not None:
+            self._watcher.stream.close()
+        self._keys = {}
+        for kv in self.stored():
+            self._keys.setdefault(kv.value[:_ID_END], []).append(kv.key)
+        watched, revision = Filter(with_prefix(QUERIES)), self._node.state.revision
+        self._watcher = self._node.open_watch_stream().create(1, watched, revision + 1)
 
     def resolve(self, name: str) -> Definition | None:
         """Returns the query with an id or a name, or else the template with its longest prefix. Raises ConsulError."""

@@ -59,6 +59,19 @@ async def test_the_api_and_dns_select_the_same(fleet, selection, wanted):
     assert answer.answer[0].ttl == 7 if wanted else answer.rcode() == dns.rcode.NXDOMAIN
 
 
+async def test_ids_are_looked_up_without_reading_all_queries(fleet, monkeypatch):
+    first = (await create(fleet, WEB)).json["ID"]
+    assert await executed(fleet, first)
+    with monkeypatch.context() as patch:
+        patch.setattr(prepared_queries.PreparedQueries, "stored", None)
+        await fleet.put("kv/other", b"1")
+        assert await executed(fleet, first)
+        assert (await fleet.get(f"query/{first[:-12]}{'0' * 12}/execute")).status == 404
+    watches = fleet.node.watch_count
+    assert await executed(fleet, (await create(fleet, WEB | {"Name": "second"})).json["ID"])
+    assert fleet.node.watch_count == watches
+
+
 async def test_the_life_of_a_query(fleet):
     id = (await create(fleet, WEB)).json["ID"]
     assert (await create(fleet, WEB | {"Name": "FRONT"})).status == 400
