@@ -1,4 +1,4 @@
-"""The endpoints `catalog/…` and `coordinate/…`."""
+"""The endpoints `catalog/…`."""
 
 from __future__ import annotations
 
@@ -10,7 +10,6 @@ from aiohttp import web
 from msgspec.structs import replace
 
 from coordinator.catalog.subscriptions import EVERY
-from coordinator.gateways.consul.blocking import Answer
 from coordinator.gateways.consul.calls import Call, Route, reply
 from coordinator.gateways.consul.errors import ConsulError
 from coordinator.gateways.consul.services import declared_checks, replies
@@ -53,8 +52,6 @@ class Catalog:
             # Our own, for a dry run of `import-consul`.
             Route("PUT", "coordinator/try-register", partial(self.register, trial=True)),
             Route("PUT", "catalog/deregister", self.deregister),
-            Route("GET", "coordinate/datacenters", no_coordinates),
-            Route("GET", "coordinate/nodes", no_coordinates),
         )
 
     async def services(self, call: Call) -> web.Response:
@@ -218,10 +215,6 @@ class Catalog:
 
 async def datacenters(call: Call) -> web.Response:
     return reply([call.settings.consul_datacenter])
-
-
-async def no_coordinates(call: Call) -> web.Response:
-    return await call.query(lambda: Answer([]))
 
 
 def _check_node(call: Call, node: str, datacenter: str) -> None:

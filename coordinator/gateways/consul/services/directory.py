@@ -32,7 +32,22 @@ class Listing(NamedTuple):
     """The index of a reply."""
     keys: tuple[Selector, ...]
     steps: Iterable[None] = ()
-    """They fill `records`, so they must be taken first."""
+    """They fill `records` and order the instances, so they must be taken first."""
+    distance: Callable[[str], float] = lambda node: 0.0
+    """By which its nodes are ordered, before their names."""
+
+    def ordered(self, distance: Callable[[str], float]) -> Listing:
+        """Returns it with the nearest nodes first, once its steps are taken. `distance` caches, by a node's name."""
+        instances = list(self.instances)
+
+        def steps() -> Iterator[None]:
+            yield from self.steps
+            for instance in instances:
+                distance(instance.node)
+                yield None
+            instances.sort(key=lambda instance: distance(instance.node))
+
+        return self._replace(instances=instances, steps=steps(), distance=distance)
 
     def record(self, instance: Instance) -> Instance | None:
         """Returns the record of an instance's node. It does not count for instances of other interfaces."""
@@ -43,7 +58,7 @@ class Listing(NamedTuple):
         """Yields an instance of each node, with the node's record; and None where the caller may pause."""
         nodes: dict[str, list[Instance]] = {}
         yield from _group(self.instances, nodes)
-        for name in sorted(nodes):
+        for name in sorted(sorted(nodes), key=self.distance):
             best: list[Instance] = []
             for part in slices(nodes.pop(name)):
                 best = [representative([*best, *part])]

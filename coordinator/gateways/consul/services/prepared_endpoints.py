@@ -10,15 +10,15 @@ import msgspec
 from aiohttp import web
 from msgspec.structs import replace
 
-from coordinator.catalog.instances import node_name
 from coordinator.gateways.consul.blocking import Answer, Pieces
 from coordinator.gateways.consul.calls import Call, Route, reply
 from coordinator.gateways.consul.entries import last_deletion
 from coordinator.gateways.consul.errors import ConsulError
 from coordinator.gateways.consul.services import prepared_queries as stored
+from coordinator.gateways.consul.services.coordinates import Coordinates
 from coordinator.gateways.consul.services.directory import Directory
 from coordinator.gateways.consul.services.prepared_queries import Definition, PreparedQueries
-from coordinator.gateways.consul.services.queries import using
+from coordinator.gateways.consul.services.queries import near_of, using
 from coordinator.gateways.consul.services.replies import entry_of
 from coordinator.gateways.consul.session_ids import UUID
 from coordinator.gateways.interface import User
@@ -160,15 +160,16 @@ class PreparedEndpoints:
         query, datacenter = self._resolve(name), call.settings.consul_datacenter
         wanted, members = query.service, [member.peer for member in call.node.members()]
         listing = Directory(call.catalog, self._system.catalog, members).service(wanted.service)
-        near = call.text("near") or wanted.near
-        if near in ("_agent", "_ip"):
-            near = call.text("host") or node_name(call.address)
-        instances = random.sample(listing.instances, len(listing.instances))
-        instances.sort(key=lambda instance: instance.node != near.lower())
+        listing = listing._replace(
+            instances=random.sample(listing.instances, len(listing.instances))
+        )
+        if near := near_of(call, wanted.near):
+            listing = listing.ordered(Coordinates(self._system).distances(near))
 
         def entries() -> Iterator[bytes]:
+            yield from (b"" for _ in listing.steps)
             matches, count = self._queries.matcher(wanted), 0
-            for instance in instances:
+            for instance in listing.instances:
                 if not (matches(instance) and self._queries.is_healthy(wanted, instance)):
                     yield b""
                     continue

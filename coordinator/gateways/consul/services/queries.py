@@ -10,15 +10,17 @@ from typing import TypeVar
 import msgspec
 from aiohttp import hdrs, web
 
-from coordinator.catalog.instances import portable_service
+from coordinator.catalog.instances import node_name, portable_service
 from coordinator.catalog.interface import PARTIAL_VIEW
 from coordinator.catalog.subscriptions import EVERY
 from coordinator.gateways.consul.blocking import Answer, Pieces
 from coordinator.gateways.consul.calls import Call
 from coordinator.gateways.consul.errors import ConsulError
+from coordinator.gateways.consul.services.coordinates import COORDINATES, Coordinates
 from coordinator.gateways.consul.services.directory import Directory, Listing
 from coordinator.gateways.consul.services.filters import Filter
 from coordinator.gateways.interface import User
+from coordinator.state.view import with_prefix
 
 ItemT = TypeVar("ItemT")
 
@@ -73,6 +75,12 @@ def using(call: Call, service: str) -> AbstractContextManager[None]:
     return call.catalog.using(portable_service(service), address, "consul")
 
 
+def near_of(call: Call, default: str = "") -> str:
+    """Returns the node from which the caller wants distances to count; empty: none."""
+    near = call.text("near") or default
+    return (call.text("host") or node_name(call.address)) if near in ("_agent", "_ip") else near
+
+
 async def query(
     call: Call,
     system: User,
@@ -85,10 +93,13 @@ async def query(
     `uses`: the service, or EVERY, of which the caller counts as a subscriber.
     """
 
-    members = tuple([member.peer for member in call.node.members()])
+    members, near = tuple([member.peer for member in call.node.members()]), near_of(call)
 
     def look() -> Answer:
         listing = find(Directory(call.catalog, system.catalog, members))
+        if near and listing.instances:
+            listing = listing.ordered(Coordinates(system).distances(near))
+            listing = listing._replace(keys=(*listing.keys, with_prefix(COORDINATES)))
         items, document = len(listing.instances), render(listing)
         if listing.steps:
             assert isinstance(document, Pieces), "anything else has read the listing already"
@@ -98,7 +109,7 @@ async def query(
 
     partial = not call.catalog.shows(EVERY)
     with nullcontext() if uses is None else using(call, uses):
-        response = await call.query(look, catalog=True, cached=True, variant=members)
+        response = await call.query(look, catalog=True, cached=True, variant=(members, near))
     if partial or not call.catalog.shows(EVERY):
         response.headers[PARTIAL_VIEW] = "true"
     return response

@@ -7,6 +7,7 @@ from collections.abc import Callable
 from coordinator.gateways.consul.calls import Route
 from coordinator.gateways.consul.services.agent import Agent
 from coordinator.gateways.consul.services.catalog import Catalog
+from coordinator.gateways.consul.services.coordinate_endpoints import CoordinateEndpoints
 from coordinator.gateways.consul.services.edits import Editor
 from coordinator.gateways.consul.services.health import Health
 from coordinator.gateways.consul.services.hosts import Hosts
@@ -20,5 +21,5 @@ def service_routes(acting_as: Callable[[str], User]) -> list[Route]:
     """Returns the endpoints."""
     system, editor = acting_as(SYSTEM), Editor(acting_as)
     parts = Agent(system), Registrations(system, editor), Health(system), Catalog(system, editor)
-    more = Hosts(system, editor), PreparedEndpoints(system)
+    more = Hosts(system, editor), PreparedEndpoints(system), CoordinateEndpoints(system)
     return [route for part in (*parts, *more) for route in part.routes]

@@ -1,0 +1,96 @@
+"""The endpoints `coordinate/…`. Whoever sees a node sees its coordinate, and its owner may set it."""
+
+from __future__ import annotations
+
+import math
+
+import msgspec
+from aiohttp import web
+
+from coordinator.catalog import ownership
+from coordinator.catalog.instances import portable_id
+from coordinator.gateways.consul.blocking import Answer
+from coordinator.gateways.consul.calls import Call, Route, reply
+from coordinator.gateways.consul.entries import last_deletion, read
+from coordinator.gateways.consul.errors import ConsulError
+from coordinator.gateways.consul.services.coordinates import (
+    COORDINATES,
+    DIMENSIONS,
+    Coordinates,
+    Placed,
+    key_of,
+)
+from coordinator.gateways.consul.services.directory import Directory, Listing
+from coordinator.gateways.consul.services.queries import array, named
+from coordinator.gateways.interface import User
+from coordinator.node.serving.failures import error_of
+from coordinator.state.commands import Put, Range, Selector, Write
+from coordinator.state.results import Failure
+from coordinator.state.view import with_prefix
+from coordinator_client._shared.service_rules import id_fault
+
+
+class CoordinateEndpoints:
+    """Serves the endpoints."""
+
+    def __init__(self, system: User) -> None:
+        self._system = system
+        self.routes = (
+            Route("GET", "coordinate/datacenters", datacenters),
+            Route("GET", "coordinate/nodes", self.nodes),
+            Route("GET", "coordinate/node/*", self.node),
+            Route("PUT", "coordinate/update", self.update),
+        )
+
+    def _directory(self, call: Call) -> Directory:
+        members = [member.peer for member in call.node.members()]
+        return Directory(call.catalog, self._system.catalog, members)
+
+    def _answer(self, document: object, nodes: Listing, keys: Selector, status: int) -> Answer:
+        state = self._system.node.state
+        written = (kv.mod_revision for kv in read(state, Range(keys)).kvs)
+        index = max(nodes.revision, last_deletion(state, keys), *written)
+        return Answer(document, index=index, keys=(*nodes.keys, keys), status=status)
+
+    async def nodes(self, call: Call) -> web.Response:
+        def look() -> Answer:
+            listing, stored = self._directory(call).everything(), Coordinates(self._system)
+            found = array((node and stored.of(node[0].node) for node in listing.nodes()), bool)
+            return self._answer(found, listing, with_prefix(COORDINATES), 200)
+
+        return await call.query(look, catalog=True)
+
+    async def node(self, call: Call) -> web.Response:
+        name = named(call, "node name")
+
+        def look() -> Answer:
+            listing, keys = self._directory(call).node(name), Selector(key_of(name))
+            placed = Coordinates(self._system).of(name) if listing.instances else None
+            return self._answer(placed and [placed], listing, keys, 200 if placed else 404)
+
+        return await call.query(look, catalog=True)
+
+    async def update(self, call: Call) -> web.Response:
+        wanted = await call.document(Placed)
+        if (fault := id_fault(wanted.node)) is not None:
+            raise ConsulError(400, f"Invalid node name: {fault}")
+        if not ownership.owns(call.node.rights, portable_id(wanted.node.lower())):
+            raise ConsulError(403, "Permission denied: this needs a role with --machine")
+        if wanted.segment:
+            raise ConsulError(501, "Segments are not supported")
+        if len(wanted.coord.vec) != DIMENSIONS:
+            raise ConsulError(400, f"incompatible coordinate: Vec must have {DIMENSIONS} numbers")
+        await call.read(catalog=True)
+        if Coordinates(self._system).since(wanted.node) == math.inf:
+            raise ConsulError(404, f'Unknown node "{wanted.node}": register it first')
+        put = Put(key_of(wanted.node), msgspec.json.encode(wanted))
+        outcome = await self._system.node.propose(Write(put), call.deadline)
+        if isinstance(outcome.result, Failure):
+            raise error_of(outcome.result)
+        return reply()
+
+
+async def datacenters(call: Call) -> web.Response:
+    """There is no WAN, in which the servers would have coordinates."""
+    datacenter = call.settings.consul_datacenter
+    return reply([{"Datacenter": datacenter, "AreaID": "wan", "Coordinates": []}])

@@ -1,0 +1,115 @@
+"""The network coordinates that clients have given to nodes. Nobody here measures any."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import math
+from collections.abc import Callable
+from functools import cache
+
+import msgspec
+from msgspec import field
+
+from coordinator.errors import RequestError
+from coordinator.gateways.consul.documents import Document
+from coordinator.gateways.consul.entries import read
+from coordinator.gateways.interface import User
+from coordinator.node.serving.slots import unchanged
+from coordinator.state.commands import UNREADABLE, DeleteRange, Range, Selector, Txn, Write
+from coordinator.state.consul.sessions import ROOT
+from coordinator.state.model import KeyValue
+from coordinator.state.view import with_prefix
+from coordinator.work.steps import Pace
+
+COORDINATES = ROOT + b"coordinates/"
+"""A coordinate is below this under the name of its node in lower case."""
+DIMENSIONS = 8
+SIZE_BYTES_MAX = 2_048
+SWEEP_PERIOD_S = 600.0
+
+
+class Coordinate(Document, rename="pascal"):
+    """A place in a space in which distances are round-trip times, in seconds."""
+
+    vec: list[float] = field(default_factory=list)
+    error: float = 0.0
+    adjustment: float = 0.0
+    height: float = 0.0
+
+    def distance_s(self, other: Coordinate) -> float:
+        plain = math.dist(self.vec, other.vec) + self.height + other.height
+        adjusted = plain + self.adjustment + other.adjustment
+        return adjusted if adjusted > 0 else plain
+
+
+class Placed(Document, rename="pascal"):
+    """A node with its coordinate, as clients see it and as it is stored."""
+
+    node: str = ""
+    segment: str = ""
+    coord: Coordinate = field(default_factory=Coordinate)
+
+
+_decode = msgspec.json.Decoder(Placed).decode
+
+
+def key_of(node: str) -> bytes:
+    return COORDINATES + node.lower().encode(errors="replace")
+
+
+class Coordinates:
+    """The stored coordinates, for the time of one request."""
+
+    def __init__(self, system: User) -> None:
+        self._system = system
+        self._members = {member.peer.name.lower() for member in system.node.members()}
+
+    def since(self, node: str) -> float:
+        """Returns the revision from which on a node is known to exist; infinity: it does not."""
+        there = (each.create_revision for each in self._system.catalog.on_node(node.lower()))
+        return 0 if node.lower() in self._members else min(there, default=math.inf)
+
+    def of(self, node: str) -> Placed | None:
+        """Returns the coordinate of a node. One that is older than the node belonged to another with its name."""
+        kv = self._system.node.state.get(key_of(node))
+        if kv is None or len(kv.value) > SIZE_BYTES_MAX or kv.mod_revision < self.since(node):
+            return None
+        try:
+            placed = _decode(kv.value)
+        except UNREADABLE:
+            return None
+        return placed if len(placed.coord.vec) == DIMENSIONS else None
+
+    def distances(self, near: str) -> Callable[[str], float]:
+        """Returns the sort key for names of nodes: first `near` itself, and last those without a coordinate."""
+        origin = self.of(near)
+
+        @cache
+        def distance_s(node: str) -> float:
+            if node == near.lower():
+                return -math.inf
+            placed = origin and self.of(node)
+            return origin.coord.distance_s(placed.coord) if origin and placed else math.inf
+
+        return distance_s
+
+
+async def remove_orphans(system: User) -> None:
+    """As leader, deletes the coordinates of nodes that are gone, for ever."""
+    node = system.node
+
+    async def remove(kv: KeyValue) -> None:
+        txn = Txn((unchanged(kv.key, kv.mod_revision),), (DeleteRange(Selector(kv.key)),))
+        await node.propose(Write(txn), node.timing.deadline())
+
+    while True:
+        await asyncio.sleep(SWEEP_PERIOD_S)
+        with contextlib.suppress(RequestError):
+            kvs, pace = read(node.state, Range(with_prefix(COORDINATES))).kvs, Pace(node.user)
+            await system.catalog.reach(node.state.revision, node.timing.deadline())
+            stored = Coordinates(system)
+            for kv in kvs:
+                if stored.of(kv.key.removeprefix(COORDINATES).decode(errors="replace")) is None:
+                    await remove(kv)
+                await pace.step()
