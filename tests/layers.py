@@ -116,6 +116,10 @@ PACKAGES = {
         f"state.consul.sessions {GATEWAY}",
         "aiohttp cryptography jwt msgspec coordinator_client._shared.purposes coordinator_client.errors",
     ),
+    "gateways.consul.saved_state": allow(
+        f"consensus.disk consensus.snapshots gateways.consul state.consul.sessions state.machine {GATEWAY}",
+        "msgspec",
+    ),
     "gateways.dns": allow(
         f"net.outbound.resolver gateways.consul.settings gateways.consul.services.records {GATEWAY} "
         "gateways.consul.errors gateways.consul.services.prepared_queries",
@@ -213,7 +217,7 @@ PACKAGES = {
     ),
     "agent": allow(
         "errors access.browsers catalog checks gateways.consul gateways.dns gateways.interface net.naming "
-        "net.outbound server.logs server.readiness settings.core",
+        "net.outbound server.logs server.readiness settings.core work.process",
         "aiohttp click msgspec structlog yarl coordinator_client._shared coordinator_client.errors",
     ),
     "tools": allow("", ""),

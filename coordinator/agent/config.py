@@ -36,11 +36,14 @@ class Tokens(Document):
     default: str = ""
     agent: str = ""
     config_file_service_registration: str = ""
+    agent_recovery: str = ""
+    agent_master: str = ""
 
 
 class Acl(Document):
     enabled: bool = False
     default_policy: Literal["", "allow", "deny"] = ""
+    enable_token_persistence: bool = False
     tokens: Tokens = field(default_factory=Tokens)
 
 
@@ -89,13 +92,15 @@ class Options(Certificates):
     log_json: bool = False
 
     @property
-    def default_token(self) -> str:
-        return self.acl.tokens.default or self.acl_token
-
-    @property
-    def agent_token(self) -> str:
-        """Empty: the agent is the user in its certificate."""
-        return self.acl.tokens.agent or self.acl_agent_token
+    def tokens(self) -> dict[str, str]:
+        """By their kinds, which are their names in `acl.tokens` of today's Consul."""
+        given = self.acl.tokens
+        return {
+            "default": given.default or self.acl_token,
+            "agent": given.agent or self.acl_agent_token,
+            "agent_recovery": given.agent_recovery or given.agent_master,
+            "config_file_service_registration": given.config_file_service_registration,
+        }
 
     @property
     def denies(self) -> bool:

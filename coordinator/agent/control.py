@@ -12,11 +12,11 @@ from aiohttp import web
 
 from coordinator.agent.addresses import with_port
 from coordinator.agent.host import Host
-from coordinator.agent.registry import HOST
-from coordinator.agent.relay import token_of
+from coordinator.agent.relay import is_sendable, token_of
 from coordinator.agent.rights import Rights
 from coordinator.errors import ConfigError
 from coordinator.gateways.consul.calls import reply
+from coordinator.gateways.consul.documents import Document, decode
 from coordinator.gateways.consul.errors import ConsulError
 from coordinator_client._shared.printing import visible
 
@@ -32,6 +32,21 @@ LEVELS = {
 """Ours for those of Consul, in rising order."""
 LINES_MAX = 512
 """That wait for a slow reader of the log; further ones are dropped."""
+TOKEN_LENGTH_MAX = 4_096
+_OLD_KINDS = {
+    "acl_token": "default",
+    "acl_agent_token": "agent",
+    "acl_agent_master_token": "agent_recovery",
+    "agent_master": "agent_recovery",
+}
+_UNUSED_KINDS = {
+    **dict.fromkeys(("replication", "acl_replication_token"), "there is one datacenter"),
+    **dict.fromkeys(("dns", "dns_token"), "DNS shows what the user dns may discover"),
+}
+
+
+class NewToken(Document):
+    token: str = ""
 
 
 class Monitors:
@@ -72,11 +87,27 @@ class Control:
             ("PUT", "leave", self.leave),
             ("PUT", "join/*", self.join),
             ("GET", "monitor", self.monitor),
+            ("PUT", "token/*", self.set_token),
         )
 
     async def reload(self, request: web.Request) -> web.Response:
-        await self._rights.require(token_of(request), HOST)
+        await self._rights.require_agent(token_of(request))
         await asyncio.shield(self._host.reload())
+        return reply()
+
+    async def set_token(self, request: web.Request) -> web.Response:
+        host, name = self._host, request.match_info["name"]
+        if host.sync.authentication is False and not host.options.acl.enabled:
+            raise ConsulError(401, "ACL support disabled")
+        await self._rights.require_agent(token_of(request))
+        if name in _UNUSED_KINDS:
+            raise ConsulError(501, f"This token is not supported: {_UNUSED_KINDS[name]}")
+        if (kind := _OLD_KINDS.get(name, name)) not in host.tokens:
+            raise ConsulError(404, f"Token {name[:100]!r} is unknown")
+        token = decode(NewToken, await request.read()).token
+        if len(token) > TOKEN_LENGTH_MAX or not is_sendable(token):
+            raise ConsulError(400, f"A token has up to {TOKEN_LENGTH_MAX} visible ASCII characters")
+        await asyncio.shield(host.set_token(kind, token))
         return reply()
 
     async def leave(self, request: web.Request) -> web.Response:
@@ -84,13 +115,13 @@ class Control:
             await self._host.sync.leave()
             self._stop()
 
-        await self._rights.require(token_of(request), HOST)
+        await self._rights.require_agent(token_of(request))
         await asyncio.shield(leave())
         return reply()
 
     async def join(self, request: web.Request) -> web.Response:
         """There is nothing to do for a member of this cluster, and tokens must not go to another."""
-        await self._rights.require(token_of(request), HOST)
+        await self._rights.require_agent(token_of(request))
         host, address = self._host, request.match_info["name"]
         asked = host.nodes.ask("GET", "agent/members", token=host.own_token, repeatable=True)
         members = msgspec.json.decode((await asked).checked())
@@ -101,7 +132,7 @@ class Control:
         raise ConsulError(500, f"{address} is no member of this cluster: see --nodes of the agent")
 
     async def monitor(self, request: web.Request) -> web.StreamResponse:
-        await self._rights.require(token_of(request), HOST)
+        await self._rights.require_agent(token_of(request))
         if (level := request.query.get("loglevel", "").lower() or "info") not in LEVELS:
             raise ConsulError(400, f"Unknown log level: {level[:100]}")
         queue: asyncio.Queue[bytes] = asyncio.Queue(LINES_MAX)

@@ -23,12 +23,13 @@ RESULTS_AGE_S_MAX = 40.0
 
 
 class Folder:
-    """The data folder. It may be that of a Consul agent, whose id this one then takes over."""
+    """The data folder. It may be that of a Consul agent, whose id and tokens this one then takes over."""
 
     def __init__(self, path: str) -> None:
         self._path = Path(path)
         self._registry = self._path / "registrations.json"
         self._results = self._path / "results.json"
+        self._tokens = self._path / "acl-tokens.json"
 
     def node_id(self) -> str:
         """Returns the id of the host, which is created at the first start. Raises ConfigError."""
@@ -59,6 +60,22 @@ class Folder:
     def save_registry(self, registry: Registry) -> None:
         """Raises OSError."""
         private.replace(self._registry, msgspec.json.encode(registry, enc_hook=int))
+
+    def tokens(self) -> dict[str, str]:
+        """Returns the tokens that were set through the API, by their kinds. Raises ConfigError."""
+        try:
+            return msgspec.json.decode(self._tokens.read_bytes(), type=dict[str, str])
+        except FileNotFoundError:
+            return {}
+        except (OSError, ValueError) as error:
+            raise ConfigError(
+                f"can't read {self._tokens}: {error}. Delete it, and set the tokens again"
+            ) from None
+
+    def save_token(self, kind: str, token: str) -> None:
+        """An empty one is forgotten. Raises ConfigError or OSError."""
+        tokens = {name: each for name, each in (self.tokens() | {kind: token}).items() if each}
+        private.replace(self._tokens, msgspec.json.encode(tokens))
 
     def results(self, registry: Registry) -> dict[str, InstanceState]:
         """Returns the results of those checks for which they are recent enough."""

@@ -5,7 +5,7 @@ from __future__ import annotations
 from fnmatch import fnmatchcase
 
 _IGNORED = """
-    acl.*_ttl acl.down_policy acl.enable_key_list_policy acl.enable_token_persistence acl.enable_token_replication
+    acl.*_ttl acl.down_policy acl.enable_key_list_policy acl.enable_token_replication
     acl.tokens.* acl_agent_master_token acl_datacenter acl_down_policy acl_enable_key_list_policy
     acl_enforce_version_8 acl_master_token acl_replication_token acl_ttl addresses.grpc* addresses.https
     advertise_addr_* advertise_reconnect_timeout alt_domain audit auto_config auto_encrypt auto_reload_config

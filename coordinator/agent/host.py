@@ -37,7 +37,7 @@ class Host:
         folder: Folder,
         nodes: Nodes,
     ) -> None:
-        """`load`: reads the files again."""
+        """`load`: reads the files again. Raises ConfigError."""
         self.identity = identity
         self.options, self.registry = config.options, config.registry
         self.nodes = nodes
@@ -49,6 +49,8 @@ class Host:
         self._first = config
         self._load = load
         self._folder = folder
+        self.tokens = self._tokens_of(config)
+        """By their kinds; see `Options.tokens`."""
         self._ignored = config.ignored
         self._watches: dict[bytes, asyncio.Task[None]] = {}
         self._removals: set[asyncio.Task[None]] = set()
@@ -104,10 +106,12 @@ class Host:
         async with self.sync.lock:
             try:
                 config = await asyncio.to_thread(self._load, self.registry.remembered())
+                tokens = await asyncio.to_thread(self._tokens_of, config)
             except ConfigError as error:
                 log.error("the old configuration stays", reason=str(error))
                 raise ConsulError(500, f"Failed to reload configs: {error}") from None
             await self._adopt(config.registry)
+            self.tokens = tokens
             first, self.options = asdict(self._first.options), config.options
             later = [n for n, v in asdict(self.options).items() if v != first[n]]
             if later := [name for name in later if name not in RELOADED]:
@@ -119,6 +123,23 @@ class Host:
             self._watch(config.watches)
             self.sync.wake()
             log.info("reloaded the configuration")
+
+    def _tokens_of(self, config: Config) -> dict[str, str]:
+        """As in Consul, a token that was kept in the data folder replaces that in the files."""
+        kept = self._folder.tokens() if config.options.acl.enable_token_persistence else {}
+        return {kind: kept.get(kind) or token for kind, token in config.options.tokens.items()}
+
+    async def set_token(self, kind: str, token: str) -> None:
+        """Replaces a token: until the next reload, unless tokens are persistent. Raises ConsulError."""
+        async with self.sync.lock:
+            if self.options.acl.enable_token_persistence:
+                try:
+                    await asyncio.to_thread(self._folder.save_token, kind, token)
+                except (ConfigError, OSError) as error:
+                    raise ConsulError(500, f"Can't keep the token: {error}") from None
+            self.tokens[kind] = token
+            self.sync.wake()
+            log.info("a token was set through the API", kind=kind)
 
     async def _adopt(self, registry: Registry) -> None:
         if (remembered := registry.remembered()) != self.registry.remembered():
@@ -179,14 +200,14 @@ class Host:
     @property
     def own_token(self) -> str:
         """Empty: the agent is the user in its certificate."""
-        return self.options.agent_token
+        return self.tokens["agent"]
 
     def token_of_caller(self, given: str) -> str:
         """Returns the token for a caller's request, which is never the agent's."""
-        return given or self.options.default_token or ANONYMOUS
+        return given or self.tokens["default"] or ANONYMOUS
 
     def _token_of_files(self, given: str) -> str:
-        return given or self.options.default_token or self.own_token
+        return given or self.tokens["default"] or self.own_token
 
     def ids(self) -> Iterable[str]:
         return self.registry.services
@@ -218,8 +239,8 @@ class Host:
         service = CatalogService(**fields, service=local.definition.name)
         document = protocol.HostedService(service=service, checks=checks, maintenance=maintenance)
         if local.from_file:
-            tokens = self.options.acl.tokens
-            token = self._token_of_files(local.token or tokens.config_file_service_registration)
+            token = local.token or self.tokens["config_file_service_registration"]
+            token = self._token_of_files(token)
         else:
             token = self.token_of_caller(local.token)
         return Entry(msgspec.json.encode(document), token)

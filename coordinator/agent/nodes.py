@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import random
-from collections.abc import Awaitable, Callable, Mapping, Sequence
+from collections.abc import AsyncIterable, Awaitable, Callable, Mapping, Sequence
 from typing import Any, NamedTuple
 
 import aiohttp
@@ -113,7 +113,7 @@ class Nodes:
         self,
         method: str,
         target: str,
-        body: bytes = b"",
+        body: bytes | AsyncIterable[bytes] = b"",
         *,
         token: str,
         repeatable: bool,
@@ -159,7 +159,7 @@ class Nodes:
         self,
         method: str,
         url: str,
-        body: bytes,
+        body: bytes | AsyncIterable[bytes],
         headers: Mapping[str, str],
         limit_s: float,
         repeatable: bool,
@@ -189,9 +189,9 @@ class Nodes:
         finally:
             self._movable.discard(deadline)
         if reply.status == 500 and reply.body.startswith(_SICK):
-            raise _Failed(
-                reply.body.decode(errors="replace"), sent=NOT_APPLIED not in reply.headers
-            )
+            # The parts of a body can be sent only once.
+            sent = NOT_APPLIED not in reply.headers or not isinstance(body, bytes)
+            raise _Failed(reply.body.decode(errors="replace"), sent=sent)
         if headers.get("X-Consul-Token") == ANONYMOUS and reply.body == UNKNOWN_TOKEN.encode():
             return reply._replace(body=b"Permission denied") if reply.status == 403 else reply
         return reply

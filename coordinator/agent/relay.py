@@ -23,6 +23,7 @@ POLL_S = 0.5
 """How often a query that waits for the end of an outage looks whether it is over."""
 SNAPSHOT_S = 120.0
 """How long a node may take to write a snapshot, and then each part to reach the caller."""
+RESTORE_S = 600.0
 
 _REPEATABLE = ("session/renew/", "session/destroy/")
 """Writes that have the same effect if they are applied twice, whatever happens in between."""
@@ -37,9 +38,14 @@ def token_of(request: web.Request) -> str:
     scheme, _, bearer = request.headers.get(hdrs.AUTHORIZATION, "").partition(" ")
     token = request.query.get("token") or request.headers.get("X-Consul-Token")
     token = token or (bearer.strip() if scheme.lower() == "bearer" else "")
-    if not (token.isascii() and token.isprintable()) or token != token.strip():
+    if not is_sendable(token):
         raise ConsulError(403, "ACL not found")
     return token
+
+
+def is_sendable(token: str) -> bool:
+    """Returns whether a token can be the value of a header."""
+    return token.isascii() and token.isprintable() and token == token.strip()
 
 
 class Relay:
@@ -59,9 +65,17 @@ class Relay:
         token = self._host.own_token if public else self._host.token_of_caller(given)
         pairs = request.rel_url.raw_query_string.split("&")
         pairs = [pair for pair in pairs if pair and _name(pair) not in ("token", "wait", "host")]
-        if path in _ABOUT_HOST or (path.startswith("query/") and path.endswith("/execute")):
+        executes = path.startswith("query/") and path.endswith("/execute")
+        if path in _ABOUT_HOST or executes or "near" in query:
             pairs.append(f"host={quote(self._host.identity.name, safe='')}")
         target = f"{path}?{'&'.join(pairs)}"
+        if path == "snapshot" and request.method == "PUT":
+            # In parts, as it may be larger than the agent's memory.
+            parts = request.content.iter_any()
+            reply = await self._nodes.ask(
+                "PUT", target, parts, token=token, repeatable=False, attempt_s=RESTORE_S
+            )
+            return _response(reply)
         if path == "snapshot":
             return await self._download(request, target, token)
         if request.method != "GET":
@@ -81,7 +95,7 @@ class Relay:
         return await self._stale(question, target, query.get("index", ""), wait_s)
 
     async def _download(self, request: web.Request, target: str, token: str) -> web.StreamResponse:
-        """Passes a snapshot on in parts, as it may be larger than the agent's memory. None can be uploaded."""
+        """Passes a snapshot on in parts, as it may be larger than the agent's memory."""
         response = web.StreamResponse(headers=HEADERS)
 
         async def copy(source: aiohttp.ClientResponse) -> None:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import hmac
 from collections.abc import Iterable
 
 import msgspec
@@ -68,6 +69,12 @@ class Rights:
                 raise Unavailable("the rights of this token are not known")
             if level < access:
                 raise ConsulError(403, "Permission denied")
+
+    async def require_agent(self, token: str, access: int = WRITE) -> None:
+        """Like `require`, for the agent itself. Its recovery token needs no cluster."""
+        recovery = self._host.tokens["agent_recovery"]
+        if not (recovery and hmac.compare_digest(recovery.encode(), token.encode())):
+            await self.require(token, HOST, access=access)
 
     async def require_name(self, token: str, name: str) -> None:
         """Raises if the caller is known not to be allowed to register a service. The cluster checks that again."""

@@ -77,6 +77,11 @@ class Sync:
         """Whether the cluster has it on; None: unknown."""
         self.datacenter = identity.datacenter or "dc1"
 
+    @property
+    def connected(self) -> bool:
+        """Whether the cluster has accepted the last heartbeat."""
+        return not self._trouble
+
     def wake(self) -> None:
         """Has the differences written soon."""
         self._due.set()

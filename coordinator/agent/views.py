@@ -5,6 +5,8 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import hashlib
+import time
+from collections import Counter
 
 import msgspec
 from aiohttp import web
@@ -17,12 +19,15 @@ from coordinator.agent.rights import Rights
 from coordinator.catalog.instances import InstanceState
 from coordinator.gateways.consul.calls import reply, wait_s_of
 from coordinator.gateways.consul.errors import ConsulError
+from coordinator.gateways.consul.figures import Figure, metrics_reply
 from coordinator.gateways.consul.services import replies
 from coordinator.gateways.consul.services.agent import STATUSES, as_wanted, description
 from coordinator.gateways.consul.services.filters import Filter
 from coordinator.gateways.consul.services.host_protocol import READ
 from coordinator.gateways.consul.services.records import OwnCheck, TaggedAddress
 from coordinator.gateways.consul.services.requests import Weights
+from coordinator.work.process import resident_bytes
+from coordinator_client._shared.service_rules import RESULTS
 
 
 class Views:
@@ -33,6 +38,7 @@ class Views:
         self._rights = rights
         self.routes = (
             ("GET", "self", self.describe),
+            ("GET", "metrics", self.metrics),
             ("GET", "services", self.services),
             ("GET", "service/*", self.service),
             ("GET", "checks", self.checks),
@@ -46,11 +52,24 @@ class Views:
         return sorted(readable & {HOST, *self._host.registry.services})
 
     async def describe(self, request: web.Request) -> web.Response:
-        await self._rights.require(token_of(request), HOST, access=READ)
+        await self._rights.require_agent(token_of(request), READ)
         host = self._host
         name, id, address = host.identity[:3]
         datacenter, meta = host.sync.datacenter, host.options.node_meta
         return reply(description(name, id, address, datacenter, len(host.nodes), meta))
+
+    async def metrics(self, request: web.Request) -> web.Response:
+        await self._rights.require_agent(token_of(request), READ)
+        host = self._host
+        checks = Counter(running.result.status for running in host.checks.running.values())
+        figures: list[Figure] = [
+            ("process_cpu_seconds_total", {}, time.process_time()),
+            ("process_resident_memory_bytes", {}, resident_bytes()),
+            ("coordinator_agent_connected", {}, int(host.sync.connected)),
+            ("coordinator_agent_services", {}, len(host.registry.services)),
+            *(("coordinator_agent_checks", {"status": s}, checks[s]) for s in sorted(RESULTS)),
+        ]
+        return metrics_reply(request, figures)
 
     async def services(self, request: web.Request) -> web.Response:
         matches = Filter(request.query.get("filter", ""), replies.Service)

@@ -34,10 +34,10 @@ def answer(job: Job) -> Answer:
     except RequestError as refusal:
         error = refusal.status.value, refusal.reason, refusal.message, refusal.details
     signal.setitimer(signal.ITIMER_PROF, 0)
-    return Answer(msgspec.Raw(encode(result)), error, _size_bytes() > KEPT_BYTES_MAX)
+    return Answer(msgspec.Raw(encode(result)), error, resident_bytes() > KEPT_BYTES_MAX)
 
 
-def _size_bytes() -> int:
+def resident_bytes() -> int:
     """Returns the resident memory of this process."""
     try:
         # On Linux, `ru_maxrss` includes the size of the node that has started the process.

@@ -55,7 +55,7 @@ def test_every_call(cluster, processes, program):
     command, learner = program(), f"127.0.0.1:{find_free_ports(1)[0]}"
     start_agent(processes, cluster, "lost")
     processes.kill("lost")
-    api = start_agent(processes, cluster, "db1")
+    api = start_agent(processes, cluster, "db1", acl={"enabled": True})
     wait_until(lambda: api.get("health/state/critical").json, 120, poll_s=0.5)
     if program is py_consul:
         # A member that never starts, for the call that removes one.
@@ -83,8 +83,14 @@ def test_the_command_of_consul(cluster, processes, real, tmp_path):
     assert "team" in consul(api.address, "acl", "token", "create", "-role-name=team")
     assert "app/" in consul(api.address, "acl", "policy", "read", "-name=app")
     assert "false" in consul(api.address, "operator", "autopilot", "get-config")
+    consul(api.address, "operator", "autopilot", "set-config", "-max-trailing-logs=77")
+    assert "77" in consul(api.address, "operator", "autopilot", "get-config")
 
     assert "verified" in consul(api.address, "snapshot", "save", saved)
+    assert api.put("kv/later", b"1").json
+    consul(api.address, "snapshot", "restore", saved)
+    assert api.get("kv/later").status == 404
+    assert "import-consul" in api.put("snapshot", real.get("snapshot").body).text
     with tarfile.open(saved) as archive:
         (tmp_path / "state.bin").write_bytes(archive.extractfile("state.bin").read())
     subprocess.run([*COORDINATOR, "restore", "state.bin"], cwd=tmp_path, check=True)

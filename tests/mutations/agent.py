@@ -47,8 +47,8 @@ MUTATIONS = [
     of(
         "callers-never-act-as-the-agent",
         "agent/host",
-        "default_token or ANONYMOUS",
-        "default_token or self.own_token",
+        '["default"] or ANONYMOUS',
+        '["default"] or self.own_token',
         RIGHTS,
     ),
     of(

@@ -181,4 +181,18 @@ MUTATIONS = [
         "Directory(self._system.catalog,",
         "prepared_queries a_query_gives_no_rights",
     ),
+    of(
+        "a-restore-takes-no-lock",
+        "gateways/consul/restores",
+        "(Compare(Selector(key), Operator.EQUAL, Target.SESSION, 0),)",
+        "()",
+        "restores locks_stay_with_their_present_holders",
+    ),
+    of(
+        "a-restore-keeps-authors",
+        "gateways/consul/restores",
+        "user = self._host.acting_as(wanted.author).node",
+        "pass",
+        "restores entries_of_the_catalog_keep_their_authors",
+    ),
 ]

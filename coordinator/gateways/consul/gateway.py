@@ -9,11 +9,14 @@ from aiohttp import web
 
 from coordinator.gateways.consul import events, imports, kv, snapshots, status, txn, unsupported
 from coordinator.gateways.consul.acl import logins, methods, policies, sweeping, templates, tokens
+from coordinator.gateways.consul.autopilot import Autopilot
 from coordinator.gateways.consul.blocking import Queries
 from coordinator.gateways.consul.callers import Proxies
 from coordinator.gateways.consul.calls import Call, Frame, Route, indented
 from coordinator.gateways.consul.errors import ConsulError, failure
 from coordinator.gateways.consul.relayed_dns import RelayedDns
+from coordinator.gateways.consul.restores import Restores
+from coordinator.gateways.consul.services.coordinates import remove_orphans
 from coordinator.gateways.consul.services.hosts import remove_lost
 from coordinator.gateways.consul.services.routes import service_routes
 from coordinator.gateways.consul.session_checks import end_unhealthy
@@ -45,6 +48,7 @@ def setup(host: Host) -> None:
     host.task("Consul: lost hosts", partial(remove_lost, host.acting_as), leader_only=True)
     sweep = partial(sweeping.sweep_for_ever, system.node)
     host.task("Consul: expired tokens", sweep, leader_only=True)
+    host.task("Consul: coordinates", partial(remove_orphans, system), leader_only=True)
     routes = [
         *kv.ROUTES,
         *txn.ROUTES,
@@ -60,7 +64,10 @@ def setup(host: Host) -> None:
         *service_routes(host.acting_as),
         *RelayedDns(host).routes,
         *status.ROUTES,
+        Route("GET", "agent/metrics", partial(status.metrics, host)),
+        *Autopilot(system).routes,
         *snapshots.ROUTES,
+        *Restores(host).routes,
         *unsupported.ROUTES,
     ]
     router = Router(Frame(site, settings, Proxies(settings.consul_proxies), queries), routes)

@@ -1,4 +1,4 @@
-"""The endpoint `snapshot`: our snapshot, as `state.bin` in the archive that Consul's clients expect."""
+"""`GET snapshot`: our snapshot, as `state.bin` in the archive that Consul's clients expect."""
 
 from __future__ import annotations
 
@@ -12,12 +12,11 @@ import msgspec
 from aiohttp import web
 
 from coordinator.gateways.consul.calls import Call, Route
+from coordinator.gateways.consul.saved_state import FORMAT_VERSION
 from coordinator.gateways.kit.parts import send_parts
 from coordinator.node.reads.snapshot_downloads import SnapshotDownload
 
 CHUNK_SIZE_BYTES = 256 * 1024
-FORMAT_VERSION = 1_000
-"""Consul knows only 0 and 1, so it refuses the archive before it tries to load a state that it can't read."""
 _GZIP = 16 + zlib.MAX_WBITS
 
 
@@ -28,7 +27,8 @@ async def save(call: Call) -> web.StreamResponse:
         headers = {"X-Consul-Index": str(download.revision), "X-Consul-KnownLeader": "true"}
         headers |= {"X-Consul-LastContact": "0", "Content-Type": "application/x-gzip"}
         response = web.StreamResponse(headers=headers)
-        await send_parts(call, response, _compressed(_archive(download)))
+        parts = _archive(download, call.settings.consul_prefix)
+        await send_parts(call, response, _compressed(parts))
     return response
 
 
@@ -40,10 +40,10 @@ async def _compressed(parts: AsyncGenerator[bytes]) -> AsyncGenerator[bytes]:
     yield gzip.flush()
 
 
-async def _archive(download: SnapshotDownload) -> AsyncGenerator[bytes]:
+async def _archive(download: SnapshotDownload, prefix: str) -> AsyncGenerator[bytes]:
     file, state = download.file, hashlib.sha256()
     about = {"Version": FORMAT_VERSION, "ID": f"coordinator-{download.revision}", "Size": file.size}
-    meta = msgspec.json.encode(about | {"Index": file.index, "Term": file.term})
+    meta = msgspec.json.encode(about | {"Index": file.index, "Term": file.term, "Prefix": prefix})
     yield _member("meta.json", meta) + _header("state.bin", file.size)
     for offset in range(0, file.size, CHUNK_SIZE_BYTES):
         chunk = await file.read(offset, CHUNK_SIZE_BYTES)

@@ -1,4 +1,4 @@
-"""The members of the cluster as Consul's servers: the endpoints `status/…` and `operator/…`."""
+"""The members of the cluster as Consul's servers: the endpoints `status/…`, `operator/…` and `agent/metrics`."""
 
 from __future__ import annotations
 
@@ -10,9 +10,9 @@ from coordinator.catalog.instances import NODES
 from coordinator.consensus.interface import Remove
 from coordinator.gateways.consul.blocking import Answer
 from coordinator.gateways.consul.calls import Call, Route, reply
-from coordinator.gateways.consul.durations import SECOND, format_duration
 from coordinator.gateways.consul.errors import ConsulError
-from coordinator.node.interface import EXAMINE_S
+from coordinator.gateways.consul.figures import metrics_reply
+from coordinator.gateways.interface import Host
 from coordinator.work.steps import Pace
 
 
@@ -29,7 +29,7 @@ async def raft_configuration(call: Call) -> web.Response:
     call.node.require_user()
     servers = [
         {
-            "ID": _id_of(member.peer.id),
+            "ID": server_id(member.peer.id),
             "Node": member.peer.name,
             "Address": member.peer.address,
             "Leader": member.leader,
@@ -58,52 +58,32 @@ async def transfer_leader(call: Call) -> web.Response:
 def _named(call: Call) -> int:
     """Returns the member with the `id` or the `address` of a request. Raises ConsulError."""
     for member in call.node.members():
-        if call.text("id") == _id_of(member.peer.id) or call.text("address") == member.peer.address:
+        if (
+            call.text("id") == server_id(member.peer.id)
+            or call.text("address") == member.peer.address
+        ):
             return member.peer.id
     text = (call.text("id") or call.text("address"))[:300]
     raise ConsulError(500, f"{text!r} was not found in the Raft configuration")
 
 
-def _id_of(member: int) -> str:
+def server_id(member: int) -> str:
+    """Returns the id under which Consul's clients know a member."""
     return str(uuid.UUID(int=member))
 
 
-async def autopilot_configuration(call: Call) -> web.Response:
-    """Describes what the cluster does by itself: it removes no member, and has no threshold for the log."""
+async def keyring(call: Call) -> web.Response:
+    """Answers as Consul does without gossip encryption."""
     call.node.require_user()
-    fixed = {"CleanupDeadServers": False, "MaxTrailingLogs": 0, "MinQuorum": 0}
-    return reply(fixed | {"CreateIndex": 1, "ModifyIndex": 1})
+    what = "Keyring is empty" if call.request.method == "GET" else "No keyring to modify"
+    why = "there is no gossip; nodes and agents use TLS"
+    raise ConsulError(500, f"{what} (encryption not enabled): {why}")
 
 
-async def autopilot_health(call: Call) -> web.Response:
+async def metrics(host: Host, call: Call) -> web.Response:
     call.node.require_user()
-    found, commit_index = (
-        await call.node.examine(EXAMINE_S),
-        call.node.consensus_status.commit_index,
-    )
-    servers, healthy_voters = [], 0
-    for member in found.members:
-        vitals = member.vitals
-        healthy = vitals is not None and not vitals.trouble
-        healthy_voters += healthy and member.voter
-        server: dict[str, object] = {
-            "ID": _id_of(member.id),
-            "Name": member.name,
-            "Address": member.peer_address,
-            "SerfStatus": "failed" if vitals is None else "alive",
-            "Leader": member.name == found.leader,
-            "Healthy": healthy,
-            "Voter": member.voter,
-        }
-        if vitals is not None:
-            server |= {"Version": vitals.version, "LastIndex": max(commit_index - member.lag, 0)}
-            if vitals.staleness_s is not None:
-                server["LastContact"] = format_duration(int(vitals.staleness_s * SECOND))
-        servers.append(server)
-    majority = sum(member.voter for member in found.members) // 2 + 1
-    healthy = bool(found.leader) and all(server["Healthy"] for server in servers)
-    document = {"Healthy": healthy, "FailureTolerance": max(healthy_voters - majority, 0)}
-    return reply(document | {"Servers": servers}, 200 if healthy else 429)
+    samples = (sample for family in host.collect() for sample in family.samples)
+    return metrics_reply(call.request, ((s.name, s.labels, s.value) for s in samples))
 
 
 async def usage(call: Call) -> web.Response:
@@ -129,7 +109,6 @@ ROUTES = (
     Route("GET", "operator/raft/configuration", raft_configuration),
     Route("DELETE", "operator/raft/peer", remove_peer),
     Route("POST", "operator/raft/transfer-leader", transfer_leader),
-    Route("GET", "operator/autopilot/configuration", autopilot_configuration),
-    Route("GET", "operator/autopilot/health", autopilot_health),
+    *(Route(method, "operator/keyring", keyring) for method in ("GET", "POST", "PUT", "DELETE")),
     Route("GET", "operator/usage", usage),
 )

@@ -14,19 +14,14 @@ _REFUSALS = {
         "connect/* agent/connect/* catalog/connect/* catalog/gateway-services/* health/connect/* health/ingress/* "
         "discovery-chain/* config config/*"
     ),
-    "Restoring into a running cluster is not supported: give the archive's state.bin to `coordinator restore`": (
-        "snapshot"
-    ),
     "Logging in with a browser is not supported: use an auth method of the type jwt": "acl/oidc/*",
-    "Changing autopilot is not supported: failed members stay until `coordctl member remove`": (
-        "operator/autopilot/configuration"
-    ),
-    "Gossip and its keys are not supported: nodes and agents use TLS; see `coordinator certs`": "operator/keyring",
     "This part of Consul's operator API is not supported: see `coordctl member`": "operator/*",
-    "Only an agent serves this: run `coordinator agent`": "agent/reload agent/leave agent/monitor agent/join/*",
-    "Consul's metrics are not supported: see `metrics_address`": "agent/metrics agent/metrics/* agent/host",
-    "Tokens can't be set through the API: change the agent's files, and reload it": "agent/token/*",
-    "Network coordinates are not supported: select near instances by tags or metadata": "coordinate/*",
+    "Only an agent serves this: run `coordinator agent`": (
+        "agent/reload agent/leave agent/monitor agent/join/* agent/token/*"
+    ),
+    "Streams of metrics, and facts about the machine, are not supported: use /v1/agent/metrics": (
+        "agent/metrics/* agent/host"
+    ),
     "There is one datacenter, without namespaces, partitions or peers": (
         "namespace namespaces namespace/* partition partitions partition/* peerings peering/*"
     ),

@@ -13,6 +13,7 @@ LOST, LEARNER = os.environ["LOST_HOST"], os.environ["LEARNER"]
 ID = "11111111-2222-3333-4444-555555555555"
 RULES = {"key_prefix": {"app/": {"policy": "write"}}}
 CONFIG = {"JWTValidationPubKeys": [os.environ["JWT_KEY"]], "ClaimMappings": {"sub": "job"}}
+PLACE = {"Vec": [0.5] * 8, "Error": 1.5, "Adjustment": 0, "Height": 0}
 got = {}
 """The results of earlier rows."""
 
@@ -60,6 +61,18 @@ def rule():
 
 def session():
     return got["session.create"]
+
+
+def without_gossip(*given):
+    """The row of a call of the keyring, which fails as it does with Consul without encryption."""
+
+    def row(call):
+        try:
+            return call(*given) and False
+        except consul.ConsulException as error:
+            return str(error).startswith("500") and "(encryption not enabled)" in str(error)
+
+    return row
 
 
 def refused(*rows):
@@ -163,24 +176,38 @@ ROWS = {
     "acl.auth_method.delete": lambda f: f("ci") and c.acl.auth_method.read("ci") is None,
     "status.leader": lambda f: f() in c.status.peers(),
     "status.peers": lambda f: len(f()) == 3,
-    "coordinate.datacenters": lambda f: f() == [],
-    "coordinate.nodes": lambda f: f()[1] == [],
-    "snapshot.save": lambda f: f().startswith(b"\x1f\x8b"),
+    "coordinate.datacenters": lambda f: names(f(), "Datacenter") == {"dc1"},
+    "coordinate.update": lambda f: f("db1", PLACE),
+    "coordinate.node": lambda f: f("db1")[1][0]["Coord"] == PLACE,
+    "coordinate.nodes": lambda f: names(f()[1], "Node") == {"db1"},
+    "snapshot.save": lambda f: f(),
+    "snapshot.restore": lambda f: (
+        c.kv.put("app/a", "2") and f(got["snapshot.save"]) and c.kv.get("app/a")[1]["Value"] == b"1"
+    ),
     "operator.raft_config": lambda f: LEARNER in names(f()["Servers"], "Address"),
     "operator.autopilot_health": lambda f: f()["Healthy"] is False,
     "operator.raft_remove_peer": lambda f: f(LEARNER),
     "operator.autopilot_configuration": lambda f: f()["CleanupDeadServers"] is False,
     "operator.usage": lambda f: f()["Usage"]["dc1"]["Nodes"] > 3,
     "operator.raft_transfer_leader": lambda f: f(),
+    "operator.update_autopilot_configuration": lambda f: (
+        f(max_trailing_logs=250, cas=c.operator.autopilot_configuration()["ModifyIndex"])
+        and c.operator.autopilot_configuration()["MaxTrailingLogs"] == 250
+    ),
+    "operator.keyring_list": without_gossip(),
+    "operator.keyring_install": without_gossip("k"),
+    "operator.keyring_use": without_gossip("k"),
+    "operator.keyring_remove": without_gossip("k"),
+    "agent.metrics": lambda f: "coordinator_agent_services" in names(f()["Gauges"]),
     "agent.token.set": lambda f: f("default", ID),
+    "agent.token.set_default": lambda f: f(""),
+    "agent.token.set_agent": lambda f: f(""),
+    "agent.token.set_agent_recovery": lambda f: f(ID),
+    "agent.token.set_config_file_service_registration": lambda f: f(ID),
     "config.set": lambda f: f("service-defaults", "web"),
     "connect.ca.update_configuration": lambda f: f("consul", {}),
-    "coordinate.update": lambda f: f("db1", {}),
-    "snapshot.restore": lambda f: f(bytes(1000)),
     **refused(
-        *("agent.metrics", "agent.token.set_default t", "agent.token.set_agent t"),
-        *("agent.token.set_agent_recovery t", "agent.token.set_replication t"),
-        "agent.token.set_config_file_service_registration t",
+        "agent.token.set_replication t",
         *("agent.connect.authorize web uri 1", "agent.connect.ca.roots"),
         *("agent.connect.ca.leaf web", "catalog.connect web", "catalog.gateway_services web"),
         *("health.connect web", "health.ingress web", "discovery_chain.get web"),
@@ -188,9 +215,7 @@ ROWS = {
         *("connect.ca.roots", "connect.ca.configuration", "connect.intentions.list"),
         *("connect.intentions.upsert a b", "connect.intentions.read a b"),
         *("connect.intentions.delete a b", "connect.intentions.check a b"),
-        *("connect.intentions.match source a", "coordinate.node db1"),
-        *("operator.update_autopilot_configuration", "operator.keyring_list"),
-        *("operator.keyring_install k", "operator.keyring_use k", "operator.keyring_remove k"),
+        "connect.intentions.match source a",
     ),
     "agent.leave": lambda f: f(),
 }

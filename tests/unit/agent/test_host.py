@@ -269,6 +269,7 @@ async def test_rights(consul, cable, tmp_path):
                 ("maintenance?enable=true", None),
                 ("force-leave/db1", None),
                 ("reload", None),
+                ("token/default", {"Token": "a"}),
                 ("leave", None),
             ):
                 assert (await agent.put(f"agent/{path}", body, **header)).status == 403, path
@@ -294,6 +295,48 @@ async def test_rights(consul, cable, tmp_path):
         await until(lambda: not agent.host.nodes.down)
         assert (await agent.put("agent/service/deregister/web", **web)).status == 200
         assert (await consul.get("catalog/service/web", **root)).json == []
+
+
+@pytest.mark.parametrize("persistent", [False, True])
+async def test_tokens_are_set_through_the_api(consul, agent, persistent):
+    owner, ann = await machine_user(consul, "db1"), await consul.user("ann", b"/consul/")
+
+    async def set_token(kind, token):
+        return (await agent.put(f"agent/token/{kind}", {"Token": token}, **owner)).status
+
+    agent.write("acl", acl={"enable_token_persistence": persistent})
+    async with agent.running():
+        assert await set_token("agent", owner["X_Consul_Token"]) == 200
+        await until(lambda: consul.hosted.catalog.on_node("db1"))
+        assert (await agent.get("kv/a")).status == 403
+        for kind, token, status in (
+            *[("acl_token", ann["X_Consul_Token"], 200)] * 2,
+            ("default", "a\nb", 400),
+            ("default", 1, 400),
+            ("other", "a", 404),
+            ("replication", "a", 501),
+        ):
+            assert await set_token(kind, token) == status
+        assert (await agent.get("kv/a")).status == 404
+        assert (await agent.put("agent/reload", **owner)).status == 200
+        assert (await agent.get("kv/a")).status == (404 if persistent else 403)
+    async with agent.running():
+        assert (await agent.get("kv/a")).status == (404 if persistent else 403)
+        assert await set_token("default", "") == 200
+        assert (await agent.get("kv/a")).status == 403
+
+
+async def test_the_recovery_token_controls_an_agent_without_its_cluster(tmp_path):
+    agent, rescue = Agent(tmp_path, *find_free_ports(1)), {"X_Consul_Token": "rescue"}
+    agent.write("acl", acl={"tokens": {"agent_recovery": "rescue"}}, service=WEB)
+    async with agent.running():
+        for header in {}, {"X_Consul_Token": "other"}:
+            assert (await agent.put("agent/reload", **header)).status == 500
+        assert (await agent.put("agent/reload", **rescue)).status == 200
+        assert (await agent.put("agent/service/deregister/web", **rescue)).status == 500
+        text = (await agent.get("agent/metrics?format=prometheus", **rescue)).text
+    assert "coordinator_agent_connected 0\n" in text
+    assert 'coordinator_agent_checks{status="passing"} 1\n' in text
 
 
 async def test_a_check_can_ask_the_agent_itself(agent):
@@ -329,7 +372,8 @@ async def test_deny_is_not_ignored_while_authentication_is_off(agent):
         ("PUT", "kv/a", bytes(600_000), {}, 413),
         ("GET", "agent/leave", None, {}, 405),
         ("GET", "agent/service/none", None, {}, 404),
-        ("GET", "agent/metrics", None, {}, 501),
+        ("GET", "agent/host", None, {}, 501),
+        ("PUT", "agent/token/default", {"Token": "a"}, {}, 401),
         ("PUT", "agent/service/register", {"Name": "a", "Port": 70_000}, {}, 400),
         ("PUT", "agent/check/register", {"Name": "serfHealth", "TTL": "9s"}, {}, 400),
     ],

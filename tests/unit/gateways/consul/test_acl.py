@@ -207,7 +207,7 @@ async def test_events(consul, monkeypatch):
 
 @pytest.mark.parametrize(
     "path",
-    ["connect/ca/roots", "operator/keyring", "acl/oidc/x", "config/a/b", "health/service/a?peer=b"],
+    ["connect/ca/roots", "operator/area", "acl/oidc/x", "config/a/b", "health/service/a?peer=b"],
 )
 async def test_what_is_not_supported_says_so(consul, path):
     refused = await consul.get(path)

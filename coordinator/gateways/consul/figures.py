@@ -1,0 +1,36 @@
+"""The reply to `agent/metrics`, at a node and at an agent."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Iterable, Mapping
+
+from aiohttp import web
+
+from coordinator.gateways.consul.calls import reply
+
+Figure = tuple[str, Mapping[str, str], float]
+"""Name, labels and value."""
+
+_PROMETHEUS = "text/plain; version=0.0.4; charset=utf-8"
+_ESCAPES = str.maketrans({"\\": r"\\", '"': r"\"", "\n": r"\n"})
+
+
+def metrics_reply(request: web.Request, figures: Iterable[Figure]) -> web.Response:
+    """Returns the figures as JSON, or for Prometheus if the request asks for that."""
+    accepted = request.headers.get("Accept", "")
+    scraped = "application/openmetrics-text" in accepted or "version=0.0.4" in accepted
+    if scraped or request.query.get("format") == "prometheus":
+        text = "".join(_line(*figure) for figure in figures)
+        return web.Response(
+            body=text.encode(errors="replace"), headers={"Content-Type": _PROMETHEUS}
+        )
+    # Consul's counters and samples are about its last ten seconds, and ours are totals.
+    gauges = [{"Name": name, "Value": value, "Labels": labels} for name, labels, value in figures]
+    now = time.strftime("%Y-%m-%d %H:%M:%S +0000 UTC", time.gmtime())
+    return reply({"Timestamp": now, "Gauges": gauges, "Points": [], "Counters": [], "Samples": []})
+
+
+def _line(name: str, labels: Mapping[str, str], value: float) -> str:
+    pairs = ",".join(f'{label}="{text.translate(_ESCAPES)}"' for label, text in labels.items())
+    return f"{name}{{{pairs}}} {value}\n" if pairs else f"{name} {value}\n"
