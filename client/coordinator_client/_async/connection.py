@@ -13,6 +13,7 @@ from coordinator_client import errors
 from coordinator_client._async.cluster_identity import ClusterIdentity
 from coordinator_client._async.keepalive import KeepAlive
 from coordinator_client._async.login import Login
+from coordinator_client._async.pacing import Pacing
 from coordinator_client._async.single_flight import SingleFlight
 from coordinator_client._async.watch_stream import Subscription, WatchStream
 from coordinator_client._model import calls
@@ -129,6 +130,7 @@ class Connection:
         self._leader_search = SingleFlight()
         self._leader_probe = SingleFlight()
         self.cluster = ClusterIdentity(self)
+        self.new_registrations = Pacing()
         self._mutex = io.Mutex()
         self._closed = io.Flag()
         self._affinity = io.Affinity()

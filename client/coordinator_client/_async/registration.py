@@ -404,6 +404,16 @@ class Registration(Opening):
 
     async def _register(self, timeout_s: float | None = None) -> None:
         """Opens a session if there is none, within `timeout_s` seconds, and writes the instance if necessary."""
+        if self._session is not None:
+            return await self._register_now(timeout_s)
+        pacing = self._connection.new_registrations
+        await pacing.begin()
+        try:
+            return await self._register_now(timeout_s)
+        finally:
+            pacing.finish()
+
+    async def _register_now(self, timeout_s: float | None) -> None:
         session = self._session
         if session is not None and session.lost.is_set():
             await session.close()

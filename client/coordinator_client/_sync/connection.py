@@ -23,6 +23,7 @@ from coordinator_client._shared.tls import Tls, explain, is_distrust, is_unclear
 from coordinator_client._sync.cluster_identity import ClusterIdentity
 from coordinator_client._sync.keepalive import KeepAlive
 from coordinator_client._sync.login import Login
+from coordinator_client._sync.pacing import Pacing
 from coordinator_client._sync.single_flight import SingleFlight
 from coordinator_client._sync.watch_stream import Subscription, WatchStream
 from coordinator_client._transport import io_sync as io
@@ -130,6 +131,7 @@ class Connection:
         self._leader_search = SingleFlight()
         self._leader_probe = SingleFlight()
         self.cluster = ClusterIdentity(self)
+        self.new_registrations = Pacing()
         self._mutex = io.Mutex()
         self._closed = io.Flag()
         self._affinity = io.Affinity()

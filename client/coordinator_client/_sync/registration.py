@@ -405,6 +405,16 @@ class Registration(Opening):
 
     def _register(self, timeout_s: float | None = None) -> None:
         """Opens a session if there is none, within `timeout_s` seconds, and writes the instance if necessary."""
+        if self._session is not None:
+            return self._register_now(timeout_s)
+        pacing = self._connection.new_registrations
+        pacing.begin()
+        try:
+            return self._register_now(timeout_s)
+        finally:
+            pacing.finish()
+
+    def _register_now(self, timeout_s: float | None) -> None:
         session = self._session
         if session is not None and session.lost.is_set():
             session.close()

@@ -21,6 +21,7 @@ from coordinator_client import (
     Unavailable,
     aio,
 )
+from coordinator_client._async import pacing
 from coordinator_client._sync import registration
 from coordinator_client._transport import io_sync
 from tests.ports import NOWHERE
@@ -65,6 +66,19 @@ async def test_an_instance_is_removed_soon_after_its_program_ends(
         assert mine.session is not None
         record = await client.get_session(mine.session.id)
         assert record.disconnect_grace_s == grace_s
+
+
+async def test_a_write_does_not_wait_behind_all_new_registrations(client: aio.Client, monkeypatch):
+    monkeypatch.setattr(pacing, "AT_ONCE_MAX", 2)
+    monkeypatch.setattr(pacing, "STALL_S", 60)
+    await client.put("/probe")
+    many = [client.register("pay", "127.0.0.1", 80, id=f"i-{n}") for n in range(30)]
+    opening = asyncio.gather(*(each.open() for each in many))
+    await until(lambda: many[0].registered)
+    written = await client.put("/probe")
+    await opening
+    assert sum(each.instance.create_revision > written.revision for each in many) >= 10
+    await asyncio.gather(*(each.close() for each in many))
 
 
 async def test_an_instance_registers_again_after_a_lost_session(client: aio.Client) -> None:

@@ -1,0 +1,65 @@
+# Generated from coordinator_client/_async/pacing.py by scripts/unasync.py; edit that file instead.
+"""Lets many callers start a few at a time, so that other calls of their client don't wait behind all of them."""
+
+from __future__ import annotations
+
+from coordinator_client._process import forks
+from coordinator_client._transport import io_sync as io
+
+AT_ONCE_MAX = 64
+STALL_S = 1.0
+"""If none finishes for this long, the others start, too. Without a node, they then fail together, not one by one."""
+
+
+class Pacing:
+    """Callers start in the order in which they call `begin`, and then have to call `finish`."""
+
+    def __init__(self) -> None:
+        self._mutex = io.Mutex()
+        self._running = 0
+        self._waiting: dict[io.Flag, None] = {}
+        self._finished_s = io.now_s()
+        """When one last finished, or the first of those that run began."""
+        forks.register(self)
+
+    def restart_in_child(self) -> None:
+        """See `forks`: the callers are in the parent."""
+        self._running, self._waiting = 0, {}
+
+    def begin(self) -> None:
+        """Waits until the caller may start."""
+        with self._mutex:
+            if not self._running:
+                self._finished_s = io.now_s()
+            if self._running < AT_ONCE_MAX:
+                self._running += 1
+                return
+            turn = io.Flag()
+            self._waiting[turn] = None
+        try:
+            while (left_s := self._finished_s + STALL_S - io.now_s()) > 0:
+                if turn.wait(left_s):
+                    return
+        except BaseException:
+            self._start(turn)
+            self.finish()
+            raise
+        self._start(turn)
+
+    def _start(self, turn: io.Flag) -> None:
+        """Counts a caller that no longer waits for its turn, unless it has just got it."""
+        with self._mutex:
+            if turn in self._waiting:
+                del self._waiting[turn]
+                self._running += 1
+
+    def finish(self) -> None:
+        """Lets the next caller start."""
+        with self._mutex:
+            self._finished_s = io.now_s()
+            if self._waiting and self._running <= AT_ONCE_MAX:
+                turn = next(iter(self._waiting))
+                del self._waiting[turn]
+                turn.set()
+            else:
+                self._running -= 1
