@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import math
 import socket
 from collections.abc import Sequence
 
@@ -16,7 +17,7 @@ from coordinator.net.grpc import health, reflection
 from coordinator.net.grpc.common import STOP_EXCESS_S
 from coordinator.net.grpc.front.metrics import Statistics
 from coordinator.net.grpc.front.new_connection import NewConnection
-from coordinator.net.grpc.front.server_state import Http1Factory, ServerState
+from coordinator.net.grpc.front.server_state import Http1Factory, OpenConnection, ServerState
 from coordinator.net.grpc.front.users import Users
 from coordinator.net.listening import listen, waiting_connections
 from coordinator.net.rpc import Service
@@ -26,6 +27,9 @@ BACKLOG = 4096
 """How many connections the system queues until they are accepted."""
 CHECK_INTERVAL_S = 1.0
 """How often all connections are checked for silent and slow clients."""
+CHECKED_AT_ONCE = 250
+CHECK_STEPS_MAX = 16
+"""More connections are checked in several steps, four in each interval, up to this many steps."""
 GOAWAY_SHARE = 0.5
 """Share of the grace period in which clients may confirm the GOAWAY."""
 
@@ -127,16 +131,28 @@ class FrontServer:
     def _check_connections(self) -> None:
         """Checks all connections and the TLS certificate; repeats itself."""
         assert self._state is not None
-        now = self._state.loop.time()
         if self._renewed():
             self._close_refused(self._state)
-        for connection in list(self._state.connections):
+        connections = list(self._state.connections)
+        size = max(CHECKED_AT_ONCE, math.ceil(len(connections) / CHECK_STEPS_MAX))
+        self._check_some(self._state, connections, size, CHECK_INTERVAL_S)
+
+    def _check_some(
+        self, state: ServerState, unchecked: list[OpenConnection], size: int, left_s: float
+    ) -> None:
+        now, loop, step_s = state.loop.time(), state.loop, CHECK_INTERVAL_S / 4
+        for connection in filter(state.connections.__contains__, unchecked[:size]):
             try:
                 connection.check(now)
             except Exception:
                 log.exception("checking a connection failed")
                 connection.abort()
-        self._checking = self._state.loop.call_later(CHECK_INTERVAL_S, self._check_connections)
+        if rest := unchecked[size:]:
+            self._checking = loop.call_later(
+                step_s, self._check_some, state, rest, size, left_s - step_s
+            )
+        else:
+            self._checking = loop.call_later(max(left_s, step_s), self._check_connections)
 
     def _renewed(self) -> bool:
         """Returns whether changed certificate files were taken into use since the last call."""

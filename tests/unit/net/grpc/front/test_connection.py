@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import gzip
 import socket
+from collections import Counter
 from pathlib import Path
 from typing import Any
 from unittest.mock import Mock
@@ -150,6 +151,27 @@ async def test_an_idle_client_is_pinged(
         await asyncio.wait_for(silent[0].read(), 5)
         assert front.statistics.connections_silent == 1  # type: ignore[union-attr]  # a front server
         silent[1].close()
+
+
+@pytest.mark.idle_clock
+async def test_many_connections_are_checked_in_steps(monkeypatch: pytest.MonkeyPatch) -> None:
+    from coordinator.net.grpc.front import server
+
+    class Idle:
+        def check(self, now):
+            checked.append((now, self))
+
+    checked, many = [], [Idle() for _ in range(10_000)]
+    monkeypatch.setattr(server, "CHECK_INTERVAL_S", 0.02)
+    async with serving() as (front, _, _):
+        connections = front._state.connections
+        connections.update(dict.fromkeys(many))
+        await until(lambda: checked)
+        del connections[many.pop()]
+        await until(lambda: len(checked) >= 2 * len(many))
+        connections.clear()
+    assert [each for _, each in checked[: 2 * len(many)]] == 2 * many
+    assert max(Counter(now for now, _ in checked).values()) == 10_000 / server.CHECK_STEPS_MAX
 
 
 @pytest.mark.idle_clock
