@@ -1,8 +1,9 @@
 """HPACK, the header compression of HTTP/2 (RFC 7541).
 
 The package `hpack` decodes too, but takes seven times as long and does not report changes of its dynamic table. Its
-Huffman code is used here, and the tests compare both decoders. The encoder uses no dynamic table, so its blocks are
-valid on every connection and can be shared.
+Huffman decoder is used here, and the tests compare both decoders. The encoder uses no dynamic table, so its blocks are
+valid on every connection and can be shared. Nor does it use the Huffman code, which would save some dozen bytes of a
+block, and cost both sides of each new connection more time than the rest of its headers.
 """
 
 from __future__ import annotations
@@ -10,8 +11,6 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from hpack import HPACKDecodingError
-from hpack.huffman import HuffmanEncoder
-from hpack.huffman_constants import REQUEST_CODES, REQUEST_CODES_LENGTH
 from hpack.huffman_table import decode_huffman
 from hpack.table import HeaderTable
 
@@ -188,9 +187,6 @@ class Decoder:
         del entries[:gone]
 
 
-_HUFFMAN = HuffmanEncoder(REQUEST_CODES, REQUEST_CODES_LENGTH)
-PACKED_SIZE_BYTES_MAX = 512
-"""Longer strings are not Huffman-coded, as the time for that grows with the square of the size."""
 TABLE_SIZE_ZERO = b"\x20"
 """A table size update to 0: informs a peer with a smaller table than the default that none is used."""
 
@@ -211,10 +207,6 @@ def _encode_field(name: bytes, value: bytes) -> bytes:
 
 
 def _encode_string(string: bytes) -> bytes:
-    if 0 < len(string) <= PACKED_SIZE_BYTES_MAX:
-        packed = _HUFFMAN.encode(string)
-        if len(packed) < len(string):
-            return _encode_integer(len(packed), 0x7F, 0x80) + packed
     return _encode_integer(len(string), 0x7F, 0x00) + string
 
 
