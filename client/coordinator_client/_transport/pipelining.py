@@ -28,6 +28,10 @@ Then the node works on them while the program makes the others.
 """
 SILENCE_S = 0.3
 """A node that answers no call for this time may be dead or hang, so other nodes are asked which one leads."""
+NEW_CONNECTION_S = 0.7
+"""A node that has just accepted a connection runs, so it gets this much longer. When thousands of programs start, it is
+slow, and would be slower still if each connected to the other nodes, too.
+"""
 UNKNOWN_PAUSE_S = 60.0
 """How long calls to a node that does not support pipelines are made without trying again whether it does."""
 
@@ -104,6 +108,10 @@ class PipelinedCalls(Generic[Waiter]):
         call.number = next(self._numbers)
         self._open[call.number] = call
         self._queue.append(call)
+
+    def connected(self, now_s: float) -> None:
+        """Called when the node has accepted the connection that the calls waited for."""
+        self._waiting_since_s = now_s + NEW_CONNECTION_S
 
     def forget(self, call: PipelinedCall[Waiter]) -> None:
         """Removes a call whose caller no longer waits. Idempotent."""
@@ -192,11 +200,12 @@ class BasePipeline(Generic[Waiter, StreamT]):
         self._note_silence = note_silence
         self.failure: Failure | None = None
         self._now_s = now_s
-        self._calls = PipelinedCalls[Waiter]()
+        self._calls: PipelinedCalls[Waiter] = PipelinedCalls()
         self._lock = lock
-        self._retired = False
+        self._retired = self._connecting = False
         with self._lock:  # The stream may be ready at once.
             self._stream = open_stream(self)
+            self._connecting = not self._stream.writable
 
     @property
     def leader(self) -> str:
@@ -225,6 +234,9 @@ class BasePipeline(Generic[Waiter, StreamT]):
         if self.failure is not None:
             return
         stream = self._stream
+        if self._connecting and stream.writable:
+            self._connecting = False
+            self._calls.connected(self._now_s())
         try:
             while stream.writable and (message := self._calls.take(self._now_s())) is not None:
                 stream.send(message)

@@ -105,6 +105,21 @@ async def test_a_slow_leader_is_not_abandoned() -> None:
             assert await asyncio.wait_for(reading, WAIT_S) == "leader"
 
 
+async def test_a_node_that_has_just_accepted_the_connection_gets_more_time(monkeypatch) -> None:
+    monkeypatch.setattr(pipelining, "NEW_CONNECTION_S", 60)
+    busy, other = Node("busy"), Node("other")
+    async with scripted() as first, scripted() as second:
+        serve(first, busy.run)
+        serve(second, other.run)
+        busy.leader = other.leader = second.endpoint
+        busy.goes.clear()
+        async with aio.connect([first.endpoint, second.endpoint], shuffle=False) as client:
+            reading = asyncio.create_task(value(client))
+            await idle(3 * pipelining.SILENCE_S)
+            busy.goes.set()
+            assert await reading == "busy" and not other.kinds
+
+
 async def test_the_blocking_client_leaves_it_too() -> None:
     old, new = Node("old"), Node("new")
     async with scripted() as first, scripted() as second:
