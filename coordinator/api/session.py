@@ -10,7 +10,7 @@ from contextlib import AbstractContextManager, nullcontext
 from coordinator.api import render
 from coordinator.api.convert import Converter
 from coordinator.errors import ENDED_BY_SERVER, RequestError, Status, invalid, too_large
-from coordinator.net.protobuf import PartlyEncoded
+from coordinator.net.protobuf import EncodedMessage
 from coordinator.net.rpc import (
     Bidi,
     Call,
@@ -84,6 +84,7 @@ class SessionService:
         self._node = node
         self._renewing: Renewing = renewing or (lambda *_: nullcontext())
         self._convert = Converter(node.limits)
+        self._common = b""
 
     def service(self) -> Service:
         """Returns the service for a gRPC server."""
@@ -168,11 +169,20 @@ class SessionService:
             renewed.numbers(ids),
             periodic=periodic,
         )
-        response = session_pb2.SessionKeepAliveResponse(
-            spread_ms=node.load.spread_ms, learners=render.learners(node)
-        )
-        header = render.encoded_header(node, node.state.revision)
-        await stream.send(PartlyEncoded(response, (header, renewed.results(ids, renewals))))
+        results = renewed.results(ids, renewals)
+        await stream.send(EncodedMessage(self._common_fields() + results))
+
+    def _common_fields(self) -> bytes:
+        """Returns all but the results of a response. The streams that a round of keep-alives wakes share it."""
+        if not self._common:
+            node = self._node
+            self._common = session_pb2.SessionKeepAliveResponse(
+                header=render.header(node),
+                spread_ms=node.load.spread_ms,
+                learners=render.learners(node),
+            ).SerializeToString()
+            asyncio.get_running_loop().call_soon(setattr, self, "_common", b"")
+        return self._common
 
     def _check_count(self, ids: tuple[int, ...], attachments: dict[int, int]) -> None:
         """Raises RequestError if a stream would have too many sessions with these."""

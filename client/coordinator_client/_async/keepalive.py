@@ -90,7 +90,7 @@ class KeepAlive:
         """The last stream that was answered, as long as it is open."""
         self._ending: deque[_Stream] = deque()
         """Streams that were left, and that their nodes have not ended yet."""
-        self._mailbox = io.Mailbox[_Message]()
+        self._mailbox: io.Mailbox[_Message] = io.Mailbox()
         self._worker = io.Worker(self._run, "coordinator-keep-alive")
 
     @property
@@ -176,6 +176,9 @@ class KeepAlive:
         now_s = io.now_s()
         with self._mutex:
             self._woken = False
+            wait_s = self._schedule.wait_s(now_s)
+            if wait_s != 0 and not (self._ended or self._nodes.closed):
+                return wait_s
             expired = self._schedule.expired(now_s)
             late = self._schedule.late(now_s)
         if self._nodes.closed:
@@ -207,17 +210,23 @@ class KeepAlive:
         stream.send(session_pb2.SessionKeepAliveRequest(ids=ids))
 
     def _listen(self, stream: _Stream, login_number: int) -> None:
-        async def listen() -> None:
+        def take(response: session_pb2.SessionKeepAliveResponse) -> bool:
+            self._mailbox.put((stream, response))
+            return False
+
+        async def await_end() -> None:
             try:
                 while True:
-                    self._mailbox.put((stream, await stream.next()))
+                    await stream.next()
             except CallFailed as failed:
+                stream.intercept = None
                 failure = await self._nodes.log_in_again(
                     stream.endpoint, failed.failure, login_number
                 )
                 self._mailbox.put((stream, failure))
 
-        io.Worker(listen, "coordinator-keep-alive-answers")
+        stream.intercept = take
+        io.Worker(await_end, "coordinator-keep-alive-answers")
 
     async def _receive(
         self, stream: _Stream, message: session_pb2.SessionKeepAliveResponse | Failure
@@ -239,7 +248,7 @@ class KeepAlive:
             return
         self._confirm(stream)
         with self._mutex:
-            ended = self._schedule.answered(message.results, now_s)
+            ended = self._schedule.answered(message.results, now_s, crowded=message.spread_ms > 0)
             renew = (stream.long or self._moving) and not self._schedule.unanswered
         if renew:
             self._drop_stream()

@@ -57,7 +57,7 @@ class Subscription:
     def __init__(self, stream: WatchStream, watch_id: int) -> None:
         self._stream = stream
         self._watch_id = watch_id
-        self._mailbox = io.Mailbox[Update | Failure | Lagged]()
+        self._mailbox: io.Mailbox[Update | Failure | Lagged] = io.Mailbox()
         self._end: Failure | Lagged | None = None
         # Two counters, so that the thread that adds and the one that takes each write only their own.
         self._added_bytes = 0

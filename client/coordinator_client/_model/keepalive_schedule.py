@@ -26,6 +26,11 @@ from coordinator_client.pb import session_pb2
 
 EARLY_SHARE = 1 / 6
 """A keep-alive may be sent early, together with others, by this share of the TTL."""
+CROWDED_SHARE = 1 / 3 - 1 / 40
+"""The most of the TTL between the answer of a node with many clients and the next keep-alive. Such a node answers in
+rounds, a fortieth of the TTL apart. Counted from the answer, the keep-alives of a round arrive together again, which
+costs the node less than being woken for each.
+"""
 
 
 class Lifetime:
@@ -253,36 +258,45 @@ class KeepAliveSchedule:
         `spread_s`: the answer may take this much longer, as long as half of the time is left for other nodes.
         """
         self._collect_ready(now_s)
-        due = []
+        due: dict[int, _Entry] = {}
+        alone = True
         for session_id, entry in list(self._ready.items()):
             if not entry.pending and entry.due_s <= now_s:
-                due.append((session_id, entry))
+                due[session_id] = entry
+                alone = alone and entry.untied
             elif entry.lost_s > now_s:
                 self._requeue(session_id, entry)
-        if not all(entry.untied for _, entry in due):
-            due = [
-                (i, entry)
+        if not alone and len(due) < len(self._entries):
+            due = {
+                i: entry
                 for i, entry in self._entries.items()
                 if not entry.pending and entry.due_s <= now_s + entry.life.ttl_s * EARLY_SHARE
-            ]
+            }
         if not due:
             return []
         timeout_s = math.inf
-        for session_id, entry in due:
+        for session_id, entry in due.items():
             life = entry.life
             entry.pending, entry.untied, entry.repeat = True, False, False
             life.sent(now_s)
             answer_s, left_s = life.answer_timeout_s, life.remaining_s(now_s)
             timeout_s = min(timeout_s, answer_s + spread_s, max(answer_s, left_s / 2), left_s)
             self._requeue(session_id, entry)
-        ids = self._with_followers(session_id for session_id, _ in due)
+        ids = self._with_followers(due)
         self._requests.append(_Request(ids, now_s, timeout_s))
         return ids
 
     def answered(
-        self, results: Sequence[session_pb2.SessionKeepAliveResponse.Result], now_s: float
+        self,
+        results: Sequence[session_pb2.SessionKeepAliveResponse.Result],
+        now_s: float,
+        *,
+        crowded: bool = False,
     ) -> list[int]:
-        """Called with the answer to the oldest unanswered message; returns the sessions that have ended."""
+        """Called with the answer to the oldest unanswered message; returns the sessions that have ended.
+
+        `crowded`: the node has many clients.
+        """
         if not self._requests:
             return []
         request = self._requests.popleft()
@@ -305,17 +319,26 @@ class KeepAliveSchedule:
                 for each in (entry, *self._followers.get(session_id, {}).values()):
                     each.life.confirmed(request.sent_s, ttl_ms / 1000)
                 entry.due_s = now_s + (0 if entry.repeat else entry.life.until_next_s(now_s))
+                if crowded:
+                    entry.due_s = min(entry.due_s, now_s + entry.life.ttl_s * CROWDED_SHARE)
                 if not (entry.repeat or entry.untied) and entry.life.sent_s == request.sent_s:
                     alike.append(session_id)
             else:
                 ended.append(session_id)
             self._requeue(session_id, entry)
-        self._join(alike)
+        if len(alike) > 1:
+            self._join(alike)
         return ended
 
     def late(self, now_s: float) -> bool:
         """Whether an answer is overdue. Pauses of the program don't count."""
-        return any(not request.patience.wait_s(now_s) for request in self._requests)
+        return not self._answer_wait_s(now_s)
+
+    def _answer_wait_s(self, now_s: float) -> float:
+        wait_s = math.inf
+        for request in self._requests:
+            wait_s = min(wait_s, request.patience.wait_s(now_s))
+        return wait_s
 
     def tie_again(self, now_s: float) -> None:
         """Called when an earlier stream may have renewed the sessions last, which tied them to that one."""
@@ -348,17 +371,19 @@ class KeepAliveSchedule:
     def expired(self, now_s: float) -> list[int]:
         """Returns the sessions that no node confirmed within their TTL."""
         self._collect_ready(now_s)
-        for entry in self._ready.values():
+        lost = []
+        for session_id, entry in self._ready.items():
             life = entry.life
             unread = entry.pending and overslept(life.ends_s, now_s) and life.ends_at_best_s > now_s
             if unread and not entry.last_look_s:
                 entry.last_look_s = now_s + LAST_LOOK_S
-        return self._with_followers(i for i, each in self._ready.items() if each.lost_s <= now_s)
+            if entry.lost_s <= now_s:
+                lost.append(session_id)
+        return self._with_followers(lost)
 
     def wait_s(self, now_s: float) -> float | None:
         """Returns in how many seconds something has to be done; None: not before an answer arrives."""
         if self._ready:
             return 0.0
-        wait_s = min((r.patience.wait_s(now_s) for r in self._requests), default=math.inf)
-        wait_s = min(wait_s, self._next_s() - now_s)
+        wait_s = min(self._answer_wait_s(now_s), self._next_s() - now_s)
         return None if wait_s == math.inf else max(0.0, wait_s)

@@ -54,7 +54,8 @@ class Crowd:
 
         What hinders one learner often hinders all, and a session does not last until each of them has been tried.
         """
-        named = self.learners
+        if not (named := self.learners):
+            return order
         learners = [each for each in order if each in named]
         others = [each for each in order if each not in named]
         return [*filter(None, chain.from_iterable(zip_longest(learners, others)))]

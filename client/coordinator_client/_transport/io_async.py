@@ -7,7 +7,6 @@ blocking client, `_sync/`, can be generated from it.
 from __future__ import annotations
 
 import asyncio
-import contextlib
 import functools
 import inspect
 import weakref
@@ -21,7 +20,7 @@ from coordinator_client._process.clock import now_s
 from coordinator_client._shared import validation
 from coordinator_client._transport.failures import CANCELED
 from coordinator_client._transport.link_async import Link, Stream
-from coordinator_client._transport.mailbox_async import Mailbox, Waiters
+from coordinator_client._transport.mailbox_async import Mailbox, Mutex, Waiters
 
 __all__ = [
     "CANCELED",
@@ -134,10 +133,6 @@ def _checked(method: Any, *, closes: bool) -> Any:
         return result
 
     return call
-
-
-class Mutex(contextlib.nullcontext[None]):
-    """Does nothing: code between two awaits has the event loop for itself. `io_sync.Mutex` excludes other threads."""
 
 
 def current_task() -> object:

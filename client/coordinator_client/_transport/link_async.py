@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import contextlib
 from collections.abc import Callable
 from typing import TYPE_CHECKING, cast
 
@@ -15,7 +14,7 @@ from coordinator_client._transport.failures import CallFailed
 from coordinator_client._transport.http2_async import Http2Transport
 from coordinator_client._transport.interface import ByteStream, Receiver
 from coordinator_client._transport.link import BaseLink, BaseStream, not_coded
-from coordinator_client._transport.mailbox_async import Waiters
+from coordinator_client._transport.mailbox_async import Mutex, Waiters
 from coordinator_client._transport.pipeline_async import Pipeline
 
 if TYPE_CHECKING:
@@ -25,7 +24,7 @@ if TYPE_CHECKING:
 class Link(BaseLink["Http2Transport | GrpcioTransport", Pipeline]):
     """The connection to one endpoint."""
 
-    _make_lock = contextlib.nullcontext
+    _make_lock = Mutex
     _make_pipeline = Pipeline
 
     def _make_transport(self, secured: Secured | None) -> Http2Transport | GrpcioTransport:
@@ -97,7 +96,7 @@ class Stream(BaseStream[Request, Reply]):
         open_stream: Callable[[Receiver], ByteStream],
     ) -> None:
         self._news = Waiters()
-        super().__init__(endpoint, method, open_stream, contextlib.nullcontext(), self._news.wake)
+        super().__init__(endpoint, method, open_stream, Mutex(), self._news.wake)
 
     async def next(self, timeout_s: float | None = None) -> Reply:
         """Returns the next message; raises TimeoutError, or CallFailed when the stream has ended."""

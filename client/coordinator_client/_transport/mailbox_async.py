@@ -1,12 +1,22 @@
-"""The asyncio client's queue. A program at rest does little else than wait in these with a timeout."""
+"""The asyncio client's queue and mutex. A program at rest does little else than use these."""
 
 from __future__ import annotations
 
 import asyncio
+import contextlib
 from collections import deque
-from typing import Generic, TypeVar
+from typing import TYPE_CHECKING, Generic, TypeVar
 
 Item = TypeVar("Item")
+
+
+class Mutex(contextlib.nullcontext[None]):
+    """Does nothing: code between two awaits has the event loop for itself. `io_sync.Mutex` excludes other threads."""
+
+    if not TYPE_CHECKING:
+        # A function in C that takes any arguments and returns something false. Methods in Python would be a tenth of
+        # the calls of a program at rest.
+        __enter__ = __exit__ = "".format
 
 
 class Waiters:

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
-from contextlib import nullcontext
 
 from google.protobuf.message import Message
 
 from coordinator_client._process.clock import LAST_LOOK_S, overslept
 from coordinator_client._transport.failures import CallFailed, Failure
 from coordinator_client._transport.interface import ByteStream, Receiver
+from coordinator_client._transport.mailbox_async import Mutex
 from coordinator_client._transport.pipelining import SILENCE_S, BasePipeline, PipelinedCall
 
 Waiter = asyncio.Future[Message | Failure]
@@ -30,7 +30,7 @@ class Pipeline(BasePipeline[Waiter, ByteStream]):
         self._loop = asyncio.get_running_loop()
         self._timer: asyncio.TimerHandle | None = None
         self._silence: asyncio.TimerHandle | None = None
-        super().__init__(open_stream, note_leader, note_silence, self._loop.time, nullcontext())
+        super().__init__(open_stream, note_leader, note_silence, self._loop.time, Mutex())
 
     def _tell(self, call: PipelinedCall[Waiter], answer: Message | Failure) -> None:
         if not call.waiter.done():

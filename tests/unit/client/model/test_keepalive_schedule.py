@@ -52,6 +52,21 @@ def test_sessions_soon_share_messages() -> None:
     assert all(ids == everyone for _, ids in sent)
 
 
+@pytest.mark.parametrize(
+    ("crowded", "due_s"), [(True, [2.975, 3.025, 3.025]), (False, [2.975, 3.075, 3.175])]
+)
+def test_clients_that_a_crowded_node_answers_together_send_together(crowded, due_s) -> None:
+    found = []
+    for sent_s in (-0.025, 0.075, 0.175):
+        schedule = KeepAliveSchedule()
+        schedule.add(1, Lifetime(9, sent_s), sent_s)
+        assert schedule.due(sent_s) == [1]
+        schedule.answered(alive(1), 0.25, crowded=crowded)
+        found.append(0.25 + schedule.wait_s(0.25))
+    # None is later than a third of the TTL after the last one.
+    assert found == pytest.approx(due_s)
+
+
 def test_the_timeout_of_a_message_depends_on_its_most_urgent_session() -> None:
     schedule = KeepAliveSchedule()
     schedule.add(1, Lifetime(60, 0), 0)
