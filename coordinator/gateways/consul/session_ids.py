@@ -31,7 +31,8 @@ def session_in(text: str) -> int:
 
 def malformed(text: str) -> ConsulError | None:
     """Returns Consul's error if a text is no UUID."""
-    if UUID.fullmatch(text):
+    # Consul only counts the characters, and does not miss the dashes.
+    if UUID.fullmatch(text) or re.fullmatch("[0-9a-fA-F]{36}", text):
         return None
     why = "UUID must be 36 characters" if len(text) != 36 else "Invalid UUID"
     return ConsulError(500, f"failed session lookup: index error: {why}")

@@ -173,7 +173,8 @@ async def members(call: Call) -> web.Response:
         for member in call.node.members():
             name, place = member.peer.name, split_address(member.peer.address)
             status = _ALIVE if member.connected else _FAILED
-            yield _member(name, replies.node_id(name.lower()), place, datacenter, "consul", status)
+            shown = f"{name}.{datacenter}" if call.has("wan") else name
+            yield _member(shown, replies.node_id(name.lower()), place, datacenter, "consul", status)
         for record in () if call.has("wan") else records:
             if has_agent(record) and (own := own_of(record)) is not None:
                 status = _FAILED if is_lost(record) else _ALIVE

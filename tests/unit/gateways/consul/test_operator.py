@@ -84,6 +84,11 @@ async def test_thresholds_decide_who_is_healthy(consul, monkeypatch, thresholds,
     assert found.status == (200 if healthy else 429)
 
 
+async def test_servers_have_their_datacenter_in_their_wan_names(consul):
+    names = [member["Name"] for member in (await consul.get("agent/members?wan=1")).json]
+    assert names == ["a.dc1", "b.dc1"]
+
+
 async def test_the_keyring_answers_as_without_encryption(consul):
     for method in "GET", "POST", "PUT", "DELETE":
         found = await consul.ask(method, "operator/keyring")

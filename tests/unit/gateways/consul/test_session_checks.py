@@ -20,3 +20,8 @@ async def test_a_session_needs_its_checks(consul, failure: str) -> None:
     await consul.put(failure)
     await until(lambda: not consul.node.state.get(b"/consul/lock").session)
     assert [each["ID"] for each in (await consul.get("session/list")).json] == [other]
+
+
+async def test_an_id_without_dashes_is_an_unknown_session(consul):
+    assert (await consul.put(f"session/renew/{'1' * 36}")).status == 404
+    assert (await consul.put(f"session/renew/{'x' * 36}")).status == 500
