@@ -3,12 +3,14 @@
 
 from __future__ import annotations
 
+import math
+
 from coordinator_client._process import forks
 from coordinator_client._transport import io_sync as io
 
 AT_ONCE_MAX = 64
 STALL_S = 1.0
-"""If none finishes for this long, the others start, too. Without a node, they then fail together, not one by one."""
+"""If none succeeds for this long, the others start, too. Without a node, they then fail together, not one by one."""
 
 
 class Pacing:
@@ -18,31 +20,32 @@ class Pacing:
         self._mutex = io.Mutex()
         self._running = 0
         self._waiting: dict[io.Flag, None] = {}
-        self._finished_s = io.now_s()
-        """When one last finished, or the first of those that run began."""
+        self._succeeded_s = io.now_s()
+        """When one last succeeded, or the first of those that run began."""
         forks.register(self)
 
     def restart_in_child(self) -> None:
         """See `forks`: the callers are in the parent."""
         self._running, self._waiting = 0, {}
 
-    def begin(self) -> None:
-        """Waits until the caller may start."""
+    def begin(self, limit_s: float = math.inf) -> None:
+        """Waits until the caller may start, at most `limit_s` seconds."""
+        until_s = io.now_s() + limit_s
         with self._mutex:
             if not self._running:
-                self._finished_s = io.now_s()
+                self._succeeded_s = io.now_s()
             if self._running < AT_ONCE_MAX:
                 self._running += 1
                 return
             turn = io.Flag()
             self._waiting[turn] = None
         try:
-            while (left_s := self._finished_s + STALL_S - io.now_s()) > 0:
+            while (left_s := min(self._succeeded_s + STALL_S, until_s) - io.now_s()) > 0:
                 if turn.wait(left_s):
                     return
         except BaseException:
             self._start(turn)
-            self.finish()
+            self.finish(succeeded=False)
             raise
         self._start(turn)
 
@@ -53,10 +56,11 @@ class Pacing:
                 del self._waiting[turn]
                 self._running += 1
 
-    def finish(self) -> None:
+    def finish(self, *, succeeded: bool = True) -> None:
         """Lets the next caller start."""
         with self._mutex:
-            self._finished_s = io.now_s()
+            if succeeded:
+                self._succeeded_s = io.now_s()
             if self._waiting and self._running <= AT_ONCE_MAX:
                 turn = next(iter(self._waiting))
                 del self._waiting[turn]

@@ -6,6 +6,7 @@ from __future__ import annotations
 import contextlib
 import enum
 import logging
+import math
 import weakref
 from collections.abc import Callable
 from dataclasses import replace
@@ -406,13 +407,18 @@ class Registration(Opening):
     def _register(self, timeout_s: float | None = None) -> None:
         """Opens a session if there is none, within `timeout_s` seconds, and writes the instance if necessary."""
         if self._session is not None:
-            return self._register_now(timeout_s)
-        pacing = self._connection.new_registrations
-        pacing.begin()
+            self._register_now(timeout_s)
+            return
+        pacing, succeeded = self._connection.new_registrations, False
+        # `open` must still have time to learn of a refusal.
+        pacing.begin(math.inf if self._wait_s is None else self._wait_s / 2)
         try:
-            return self._register_now(timeout_s)
+            if self._stop.is_set():
+                raise errors.Closed("the registration was closed")
+            self._register_now(timeout_s)
+            succeeded = True
         finally:
-            pacing.finish()
+            pacing.finish(succeeded=succeeded)
 
     def _register_now(self, timeout_s: float | None) -> None:
         session = self._session

@@ -63,6 +63,15 @@ async def test_all_start_if_none_finishes(monkeypatch):
     tasks[2].cancel()
 
 
+async def test_failures_are_no_progress_and_a_caller_can_limit_its_wait():
+    paced = Pacing()
+    await begin(paced, 2)
+    await paced.begin(0.001)
+    before = paced._succeeded_s
+    paced.finish(succeeded=False)
+    assert paced._succeeded_s == before and paced._running == 2
+
+
 async def test_a_forked_process_does_not_wait_for_its_parent():
     paced = Pacing()
     await begin(paced, 2)
