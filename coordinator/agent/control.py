@@ -99,7 +99,7 @@ class Control:
         host, name = self._host, request.match_info["name"]
         if host.sync.authentication is False and not host.options.acl.enabled:
             raise ConsulError(401, "ACL support disabled")
-        await self._rights.require_agent(token_of(request))
+        await self._rights.require_agent(token_of(request), fresh=True)
         if name in _UNUSED_KINDS:
             raise ConsulError(501, f"This token is not supported: {_UNUSED_KINDS[name]}")
         if (kind := _OLD_KINDS.get(name, name)) not in host.tokens:

@@ -70,8 +70,13 @@ class Rights:
             if level < access:
                 raise ConsulError(403, "Permission denied")
 
-    async def require_agent(self, token: str, access: int = WRITE) -> None:
-        """Like `require`, for the agent itself. Its recovery token needs no cluster."""
+    async def require_agent(self, token: str, access: int = WRITE, *, fresh: bool = False) -> None:
+        """Like `require`, for the agent itself. Its recovery token needs no cluster.
+
+        `fresh`: no earlier answer of the cluster is used, as the caller could give itself lasting rights.
+        """
+        if fresh:
+            self._answers.pop((self._host.token_of_caller(token), HOST), None)
         recovery = self._host.tokens["agent_recovery"]
         if not (recovery and hmac.compare_digest(recovery.encode(), token.encode())):
             await self.require(token, HOST, access=access)

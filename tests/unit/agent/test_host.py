@@ -9,8 +9,9 @@ import dns.flags
 import dns.rcode
 import pytest
 
+from coordinator.access.tokens import TokenVerifier
 from coordinator.gateways.consul.services import declared_checks, hosts
-from coordinator.state.commands import GrantPermission, Put, Write
+from coordinator.state.commands import ChangeAccounts, DeleteUser, GrantPermission, Put, Write
 from coordinator.state.model import Access, Permission
 from tests.ports import find_free_ports
 from tests.unit.agent.conftest import Agent, shows, statuses
@@ -324,6 +325,16 @@ async def test_tokens_are_set_through_the_api(consul, agent, persistent):
         assert (await agent.get("kv/a")).status == (404 if persistent else 403)
         assert await set_token("default", "") == 200
         assert (await agent.get("kv/a")).status == 403
+
+
+async def test_a_revoked_token_can_not_install_a_recovery_token(consul, agent):
+    owner = await machine_user(consul, "db1")
+    async with agent.running():
+        assert (await agent.put("agent/reload", **owner)).status == 200
+        user = TokenVerifier().user_of(consul.node.state.accounts, owner["X_Consul_Token"])
+        await consul.propose(ChangeAccounts(DeleteUser(user), author="root"))
+        answer = await agent.put("agent/token/agent_recovery", {"Token": "mine"}, **owner)
+        assert answer.status == 403
 
 
 async def test_the_recovery_token_controls_an_agent_without_its_cluster(tmp_path):
