@@ -323,12 +323,13 @@ class Host(Background, Protocol):
         *,
         address: str = "",
         limit: str = "",
-        token_of: Callable[[web.Request], str] | None = None,
+        token_of: Callable[[web.Request], str | None] | None = None,
         asks_for_stale: Callable[[web.Request], bool] | None = None,
     ) -> Site:
         """Returns a site on the client port and `http_address`, or else on an `address` of its own, with a `limit`.
 
         `token_of`: returns the token of a request, for protocols that don't only use the header Authorization.
+        If it returns None, that header is ignored, too.
         `asks_for_stale`: returns whether the client of a request accepts stale data; None: the protocol can't say so.
         """
         ...

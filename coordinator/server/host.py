@@ -154,7 +154,7 @@ class NodeHost:
         *,
         address: str = "",
         limit: str = "",
-        token_of: Callable[[web.Request], str] | None = None,
+        token_of: Callable[[web.Request], str | None] | None = None,
         asks_for_stale: Callable[[web.Request], bool] | None = None,
     ) -> Site:
         address = address or HTTP_ADDRESS

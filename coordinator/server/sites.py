@@ -89,7 +89,7 @@ class HttpSite:
         self,
         server: HttpServer,
         errors: ErrorFormat | None,
-        token_of: Callable[[web.Request], str] | None,
+        token_of: Callable[[web.Request], str | None] | None,
         asks_for_stale: Callable[[web.Request], bool] | None,
     ) -> None:
         self._asks_for_stale = asks_for_stale
@@ -190,8 +190,8 @@ class HttpSite:
         return client
 
     def _credentials(self, request: web.Request) -> str:
-        if self._token_of is not None and (token := self._token_of(request)):
-            return f"Bearer {token}"
+        if self._token_of is not None and (token := self._token_of(request)) != "":
+            return "" if token is None else f"Bearer {token}"
         return request.headers.get(hdrs.AUTHORIZATION, "")
 
     def _check(self, request: web.Request, *, reads: bool) -> None:

@@ -365,6 +365,10 @@ class Accounts:
         return None if id is None else self._tokens[id]
 
     @property
+    def role_count(self) -> int:
+        return len(self._roles)
+
+    @property
     def token_count(self) -> int:
         return len(self._tokens)
 

@@ -75,9 +75,9 @@ def setup(host: Host) -> None:
     site.route("*", "*", router.answer, own_reads=True, public=_PUBLIC)
 
 
-def _token_of(request: web.Request) -> str:
+def _token_of(request: web.Request) -> str | None:
     if request.rel_url.raw_path in _PUBLIC:
-        return ""
+        return None
     return request.query.get("token") or request.headers.get("X-Consul-Token") or ""
 
 

@@ -23,12 +23,13 @@ from coordinator.gateways.consul.documents import Document, decode
 from coordinator.gateways.consul.errors import ConsulError
 from coordinator.gateways.consul.services.filters import Filter
 from coordinator.gateways.interface import STRANGER_SIZE_BYTES_MAX, Host
-from coordinator.state.accounts import TOKENS_MAX
+from coordinator.state.accounts import ROLES_MAX, TOKENS_MAX
 from coordinator.state.model import SYSTEM
+from coordinator.work.scheduler import overloaded
 from coordinator.work.steps import Pace
 
-TOKENS_RESERVED = 1_000
-"""Log-ins leave room for this many tokens, so that root can still create some."""
+TOKENS_RESERVED = ROLES_RESERVED = 1_000
+"""Log-ins leave room for this many, so that root can still create some."""
 
 
 class Login(Document):
@@ -78,7 +79,13 @@ class Logins:
         if (method := methods.method_named(self._system, login.auth_method)) is None:
             raise refused("there is no such auth method")
         job = verified, login.bearer_token, method.trust()
-        return method, *await self._host.workers.run("", *job, limit_s=methods.CHECKING_S_MAX)
+        try:
+            # Other log-ins wait for this one, and the workers may be busy for much longer.
+            async with asyncio.timeout(methods.CHECKING_S_MAX):
+                found = await self._host.workers.run("", *job, limit_s=methods.CHECKING_S_MAX)
+        except TimeoutError:
+            raise overloaded(round(1000 * methods.CHECKING_S_MAX)) from None
+        return method, *found
 
     async def _bound(self, method: str, claims: Claims) -> tuple[tokens.NewToken, set[Identity]]:
         """Returns what the rules of a method give. Policies and roles that don't exist are left out."""
@@ -114,6 +121,8 @@ class Logins:
             raise refused("no binding rule gives this JWT anything")
         if system.state.accounts.token_count >= (most := TOKENS_MAX - TOKENS_RESERVED):
             raise ConsulError(429, f"There are {most} tokens: log out, or set MaxTokenTTL")
+        if identities and system.state.accounts.role_count >= (most := ROLES_MAX - ROLES_RESERVED):
+            raise ConsulError(429, f"There are {most} policies and identities: log out")
         user, roles = tokens.user_for(system.state.accounts, wanted, identities, id)
         text = tokens.FROM_LOGIN.format(method.name)
         text += f": {json.dumps(login.meta)}" if login.meta else ""

@@ -1,4 +1,4 @@
-"""Removes expired tokens, and the roles of identities that nobody has. No refusal depends on it."""
+"""Removes expired tokens, users that were left without their token, and unused identities. No refusal depends on it."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from coordinator.errors import RequestError
 from coordinator.gateways.consul.acl import accounts as mapped
 from coordinator.gateways.consul.acl import tokens
 from coordinator.gateways.consul.acl.templates import IDENTITY
-from coordinator.state.commands import DeleteRole
+from coordinator.state.commands import DeleteRole, DeleteUser
 from coordinator.state.model import SYSTEM_NAME
 from coordinator.work.steps import Pace
 
@@ -28,17 +28,20 @@ async def sweep_for_ever(system: UserNode) -> None:
 
 
 async def sweep(system: UserNode, unused_before: set[str]) -> set[str]:
-    """Returns the roles that are unused now. They stay until the next time, as a new one is not granted at once."""
+    """Returns the accounts that are unused now. They stay until the next time, as a new one is not used at once."""
     await tokens.remove_all(system, has_expired)
     accounts, pace = system.state.accounts, Pace(SYSTEM_NAME)
     unused, revision = set(mapped.roles_beginning(accounts, IDENTITY)), accounts.revision
-    for user in [*accounts.users()] if unused else ():
+    for user in [*accounts.users()]:
         await pace.step()
         unused.difference_update(user.roles)
-    for role in unused & unused_before:
-        # After a change by somebody else, the role may be in use again.
+        if user.name.startswith(mapped.TOKEN) and not user.tokens:
+            unused.add(user.name)
+    for name in unused & unused_before:
+        # After a change by somebody else, the account may be in use again.
         if system.state.accounts.revision != revision:
             break
-        await mapped.change(system, DeleteRole(role))
+        is_user = name.startswith(mapped.TOKEN)
+        await mapped.change(system, DeleteUser(name) if is_user else DeleteRole(name))
         revision += 1
     return unused

@@ -10,7 +10,7 @@ from coordinator.access.user_node import UserNode
 from coordinator.gateways.consul import events
 from coordinator.gateways.consul.acl.permissions import permissions_of
 from coordinator.gateways.consul.acl.sweeping import sweep
-from coordinator.state.commands import AddUser, ChangePassword, DeleteUser
+from coordinator.state.commands import AddUser, ChangeAccounts, ChangePassword, DeleteUser
 from coordinator.state.machine import StateMachine
 from coordinator.state.model import SYSTEM
 from tests.unit.gateways.consul.conftest import serving
@@ -117,6 +117,16 @@ async def test_a_token_expires(consul, monkeypatch):
     assert (await consul.get("acl/tokens", **root)).json == []
     await sweep(UserNode(consul.node, SYSTEM), set())
     assert not accounts.tokens()
+
+
+async def test_a_user_that_never_got_its_token_is_removed(consul):
+    system, accounts = UserNode(consul.node, SYSTEM), consul.node.state.accounts
+    kept = "consul-token:" + (await consul.put("acl/token", {})).json["AccessorID"]
+    await consul.propose(ChangeAccounts(AddUser("consul-token:left")))
+    unused = await sweep(system, set())
+    assert accounts.user("consul-token:left")
+    await sweep(system, unused)
+    assert [user.name for user in accounts.users()] == [kept]
 
 
 @pytest.mark.parametrize("body", [None, {"BootstrapSecret": SECRET}])

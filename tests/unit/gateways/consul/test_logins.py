@@ -162,6 +162,22 @@ async def test_log_ins_leave_room_for_other_tokens(consul, monkeypatch):
     assert [(await log_in(consul)).status for _ in "12"] == [200, 429]
 
 
+async def test_log_ins_leave_room_for_other_roles(consul, monkeypatch):
+    room = logins.ROLES_MAX - consul.node.state.accounts.role_count
+    monkeypatch.setattr(logins, "ROLES_RESERVED", room - 1)
+    assert [(await log_in(consul, signed(job={"name": n}))).status for n in "ab"] == [200, 429]
+
+
+async def test_a_log_in_ignores_an_old_bearer_token(consul):
+    assert (await log_in(consul, Authorization="Bearer old")).status == 200
+
+
+async def test_a_log_in_does_not_wait_long_for_busy_workers(consul, monkeypatch):
+    monkeypatch.setattr(Workers, "run", lambda *_, **__: asyncio.Event().wait())
+    monkeypatch.setattr(logins.methods, "CHECKING_S_MAX", 0.01)
+    assert "overloaded" in (await log_in(consul)).text
+
+
 async def test_deleting_a_method_deletes_its_rules_and_tokens(consul):
     own = {"X_Consul_Token": (await log_in(consul)).json["SecretID"]}
     for _ in "12":
