@@ -51,6 +51,7 @@ READING = {
     *("CHECK_WATCHES", "REMOVE_WATCHES", "MULTI_READ", "AUTH", "SET_WATCHES", "SET_WATCHES2"),
     *("SASL", "GET_EPHEMERALS", "GET_ALL_CHILDREN_NUMBER", "ADD_WATCH", "WHO_AM_I"),
     *("POST /login", "POST /check/config", "POST /check/flag", "POST /flags/{key}/explain"),
+    "POST acl/templated-policy/preview/*",
 }
 WITHOUT_KEYS = ("Auth", "Cluster", "Maintenance", "Quotas", "Webhooks", "Channel", "Subscribers")
 """The gRPC services that can't name a key of the catalog. They get an empty request."""
@@ -225,6 +226,8 @@ class Cases:
         service = {"ID": self.name, "Service": self.service}
         host = f"{self.node}?agent=a&id={self.name}"
         policy = {"Name": "bank", "Rules": 'service "bank" { policy = "write" }'}
+        method = {"Name": "bank", "Type": "jwt"}
+        rule = {"AuthMethod": "bank", "BindType": "service", "BindName": "bank"}
         query = {"Name": "bank", "Service": {"Service": self.service}}
         entry = {
             "Verb": "set",
@@ -245,6 +248,19 @@ class Cases:
             "PUT acl/role": ("", {"Name": "bank"}),
             "PUT acl/role/*": (self.uuid, {"Name": "bank"}),
             **{f"DELETE acl/{kind}/*": (self.uuid, None) for kind in ("token", "policy", "role")},
+            "PUT acl/bootstrap": ("", None),
+            "PUT acl/auth-method": ("", method),
+            "PUT acl/auth-method/*": ("bank", method),
+            "DELETE acl/auth-method/*": ("bank", None),
+            "PUT acl/binding-rule": ("", rule),
+            "PUT acl/binding-rule/*": (self.uuid, rule),
+            "DELETE acl/binding-rule/*": (self.uuid, None),
+            "POST acl/login": ("", {"AuthMethod": "bank", "BearerToken": "a.b.c"}),
+            "POST acl/logout": ("", None),
+            "PUT coordinate/update": ("", {"Node": self.node, "Coord": {"Vec": [1] * 8}}),
+            "PUT operator/autopilot/configuration": ("", {"MaxTrailingLogs": 1}),
+            **{f"{verb} operator/keyring": ("", None) for verb in ("POST", "PUT", "DELETE")},
+            "PUT snapshot": ("", self.value),
             "POST query": ("", query),
             "PUT query/*": (self.uuid, query),
             "DELETE query/*": (self.uuid, None),

@@ -251,6 +251,7 @@ async def read_http(teams, consul_routes, session: int) -> None:
         route for route in consul_routes if route.method == "GET" and "info" not in route.path
     ):
         paths.append("/v1/" + route.path.replace("*", NODE if "node" in route.path else "shop"))
+    paths.remove("/v1/operator/keyring")  # It always fails, as there is no gossip.
     for path in dict.fromkeys(paths):
         reply = await teams.ask("root", "GET", path)
         # These report the fault of the one thing that they are about with such a status.
