@@ -79,7 +79,7 @@ def test_a_missing_text_is_reported() -> None:
 @pytest.mark.full
 def test_a_change_without_effect_survives(checkout: Path) -> None:
     tests = "tests/unit/consensus/test_member_set.py"
-    harmless = Mutation("harmless", "coordinator/errors.py", "import enum", "import enum ", tests)
+    harmless = Mutation("harmless", "coordinator/errors.py", "import errno", "import errno ", tests)
     found = run_mutated(harmless, checkout)
     assert found is not None
     assert "survived" in found
@@ -88,7 +88,7 @@ def test_a_change_without_effect_survives(checkout: Path) -> None:
 @pytest.mark.full
 def test_tests_that_can_not_run_are_reported(checkout: Path) -> None:
     tests = "tests/unit/consensus/test_member_set.py"
-    broken = Mutation("broken", "coordinator/errors.py", "import enum", "import", tests)
+    broken = Mutation("broken", "coordinator/errors.py", "import errno", "import", tests)
     found = run_mutated(broken, checkout)
     assert found is not None
     assert "could not be run" in found
