@@ -28,6 +28,9 @@ from coordinator.state.model import Batch
 from coordinator.state.sessions import RequestResults, size_of_result, size_of_session
 from coordinator.state.znodes.tree import contribution_of_folder
 
+RECORD_SIZE_BYTES = 2048
+"""In the budget of a step, larger records count as several."""
+
 
 class ScrubResult(msgspec.Struct, frozen=True):
     """The result of a scrub."""
@@ -62,11 +65,11 @@ class Scrub:
         Returns None while there is more to check, then the result.
         """
         while self._result is None and budget > 0:
-            looked_at = next(self._steps, None)
+            size, looked_at = self._size, next(self._steps, None)
             if looked_at is None:
                 self._finish()
             else:
-                budget -= looked_at
+                budget -= max(looked_at, (self._size - size) // RECORD_SIZE_BYTES)
         return self._result
 
     def release(self) -> None:
@@ -125,9 +128,7 @@ class Scrub:
             _, _, hash, size = contribution_of(batch.revision, place, event, batch.stamp)
             sum += hash
             self._size += size
-            if not (place + 1) % PAGE_RECORDS_MAX:
-                yield PAGE_RECORDS_MAX
-        yield len(batch.events) % PAGE_RECORDS_MAX
+            yield 1
         return sum
 
     def _sessions(self) -> Step:
@@ -143,17 +144,17 @@ class Scrub:
         sum = 0
         for page in self._state.sessions.results():
             for id, results in page:
-                sum += self._results_of(id, results)
-                yield len(results.by_number)
+                sum += yield from self._results_of(id, results)
             yield PAGE_RECORDS_MAX
         return sum
 
-    def _results_of(self, id: int, results: RequestResults) -> int:
+    def _results_of(self, id: int, results: RequestResults) -> Step:
         sum = hash_of_floor(id, results.floor)
         for sequence, stored in results.by_number.items():
             encoded = encode(stored.result)
             sum += hash_of_result(id, sequence, stored.revision, encoded)
             self._size += size_of_result(stored.result, encoded) + RECORD_OVERHEAD_BYTES
+            yield 1
         return sum
 
     def _counters(self) -> Step:

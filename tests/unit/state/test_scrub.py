@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from itertools import pairwise
 from typing import Any
 
 import msgspec
@@ -265,3 +266,22 @@ def test_changes_during_a_scrub_are_not_reported_as_damage(
                 assert finding == ScrubResult(revision, ())
                 scrub, revision = machine.scrub(), machine.revision
         assert finish(scrub) == ScrubResult(revision, ())
+
+
+@pytest.mark.parametrize("kind", ["keys", "history", "results"])
+def test_a_step_checks_few_large_records(kind: str) -> None:
+    machine, value, count = StateMachine(), bytes(100_000), 30
+    commands = {
+        "keys": [Write(Put(b"%d" % n, value)) for n in range(count)],
+        "history": [Write(Put(b"%d" % n, value)) for n in range(count)]
+        + [Compact(count), Write(DeleteRange(Selector(b"", b"")))],
+        "results": [SessionOpen(1, 1000), Write(Put(b"a", value))]
+        + [Write(Put(b"a", value, prev_kv=True), RequestId(1, n + 1, 0)) for n in range(count)],
+    }
+    machine.apply(bundle(commands[kind]))
+    scrub, sizes = machine.scrub(), [0]
+    while (finding := scrub.step(100)) is None:
+        sizes.append(scrub._size)
+    assert finding.damaged == ()
+    assert scrub._size > count * len(value)
+    assert max(b - a for a, b in pairwise([*sizes, scrub._size])) < 6 * len(value)
