@@ -30,6 +30,11 @@ class Budget:
         if self.left < 0:
             raise OverBudget
 
+    def require(self, steps: int) -> None:
+        """Raises OverBudget before work that will count at least so many steps, if they are not left."""
+        if steps > self.left:
+            raise OverBudget
+
 
 _current: ContextVar[Budget | None] = ContextVar("budget", default=None)
 

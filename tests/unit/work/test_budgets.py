@@ -89,6 +89,13 @@ def test_large_rules_of_real_flags_fit():
     assert [flag.evaluate(user, attributes).value for user in ("149999", "7")] == [1, 0]
 
 
+@pytest.mark.parametrize("rule", [{"merge": [[0] * 9000]}, {"or": [0] * 20_000}, [[]] * 20_000])
+def test_long_lists_in_rules_take_few_calls(rule):
+    content = definition(rule)
+    with measured(Fault, calls_max=targeting.SIZE_MAX + 1000, bytes_max=8 * MIB):
+        read_flag("f", content)
+
+
 def test_an_evaluation_beyond_its_budget_fails():
     flag = read_flag("f", definition(RULES["a loop of a wide rule"](1000)))
     assert "more than 20000 steps" in flag.evaluate("u", {}).message

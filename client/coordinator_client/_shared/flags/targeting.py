@@ -161,6 +161,9 @@ class _Builder:
             raise Fault(f"there are more than {DEPTH_MAX} operations within each other")
         self._size.spend(1)
         if isinstance(rule, list):
+            self._size.require(len(rule))
+            if depth < DEPTH_MAX and _SIMPLE.issuperset(map(type, rule)):
+                return _Constant(_counted(self._size, [*rule]))
             items = [self.logic(item, depth + 1) for item in rule]
             constants = [item.value for item in items if isinstance(item, _Constant)]
             if len(constants) == len(items):
@@ -197,6 +200,7 @@ class _Builder:
                 known = ", ".join(versions.COMPARISONS)
                 raise Fault(f"'sem_ver' compares with {known}, not with {shown(arguments[1])}")
             self._size.spend(8)
+        self._size.require(len(arguments))
         made = make([argument(each, depth + 1) for each in arguments])
         if operator in _MAKING:
             return lambda run, data: _counted(run, made(run, data))
