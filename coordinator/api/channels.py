@@ -11,6 +11,7 @@ from coordinator.net.rpc import Bidi, Call, Message, Service, SplitMethod, Strea
 from coordinator.node.channels.listing import list_channels
 from coordinator.node.channels.subscriber import STREAM_COST, Delivery, Subscriber
 from coordinator.node.interface import Node
+from coordinator.work.steps import Pace
 from coordinator_client.pb import channel_pb2
 
 SubscribeStream = Stream[channel_pb2.SubscribeRequest, Message]
@@ -109,6 +110,8 @@ class _Subscription:
         self._news = asyncio.Event()
         self._unconfirmed = 0
         """Requests without a response so far."""
+        self._changing = False
+        """Whether a request is carried out in part. Messages wait, as they must follow its confirmation."""
         self.subscriber: Subscriber = node.open_subscriber(
             self._news.set, cost=STREAM_COST, peer=stream.peer
         )
@@ -121,12 +124,17 @@ class _Subscription:
         """Changes the subscriptions as the client requests it. Raises RequestError."""
         subscriber = self.subscriber
         while (request := await self._stream.receive()) is not None:
-            for names, pattern in ((request.channels, False), (request.patterns, True)):
+            pace, self._changing = Pace(subscriber.user), True
+            for change, names, pattern in (
+                (subscriber.subscribe, request.channels, False),
+                (subscriber.subscribe, request.patterns, True),
+                (subscriber.unsubscribe, request.end_channels, False),
+                (subscriber.unsubscribe, request.end_patterns, True),
+            ):
                 for name in names:
-                    subscriber.subscribe(name, pattern=pattern)
-            for names, pattern in ((request.end_channels, False), (request.end_patterns, True)):
-                for name in names:
-                    subscriber.unsubscribe(name, pattern=pattern)
+                    await pace.step()
+                    change(name, pattern=pattern)
+            self._changing = False
             self._unconfirmed += 1
             self._news.set()
 
@@ -140,11 +148,13 @@ class _Subscription:
                 self._unconfirmed -= 1
                 header = render.header(self._node)
                 await self._stream.send(channel_pb2.SubscribeResponse(header=header))
-            while deliveries := self.subscriber.take(size_max):
+            while not (self._changing or self._unconfirmed) and (
+                deliveries := self.subscriber.take(size_max)
+            ):
                 await self._stream.send(PartlyEncoded(_EMPTY, [*map(encoded, deliveries)]))
             if self.subscriber.failure is not None:
                 raise self.subscriber.failure
-            if reading.done():
+            if reading.done() and not self._unconfirmed:
                 reading.result()
                 if not self.subscriber.count:
                     return

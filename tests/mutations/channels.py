@@ -71,6 +71,12 @@ MUTATIONS = [
         "",
         "tests/unit/access/test_channels.py",
     ),
+    of_channels(
+        "no-message-passes-a-change-of-rights",
+        "hub",
+        "            if self._rights_changed:\n",
+        "            if self._rights_changed and not entries:\n",
+    ),
     Mutation(
         "a-page-can-not-publish-over-redis",
         "coordinator/gateways/redis/commands.py",

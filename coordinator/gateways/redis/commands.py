@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 
 import msgspec
@@ -155,17 +155,17 @@ class Commands:
         if sharded and client.executing:
             client.reply(replies.error("ERR SSUBSCRIBE isn't allowed for a DENY BLOCKING client"))
             return
-        subscriber = client.subscriber
-        for name in request[1:]:
-            subscriber.check(name, pattern=pattern)
-        confirmed = []
-        try:
-            for name in request[1:]:
+        subscriber, names = client.subscriber, request[1:]
+
+        def confirmations() -> Iterator[bytes]:
+            for name in names:
+                subscriber.check(name, pattern=pattern)
+                yield b""
+            for name in names:
                 subscriber.subscribe(name, pattern=pattern, sharded=sharded)
-                confirmed.append(_confirmation(client, kind, name))
-        finally:
-            # Together, as a client may subscribe to thousands.
-            client.reply(b"".join(confirmed))
+                yield _confirmation(client, kind, name)
+
+        client.reply_in_parts(confirmations(), len(names))
 
     def unsubscribe(self, client: Connection, request: Request) -> None:
         """Ends subscriptions; without names, all of this kind."""

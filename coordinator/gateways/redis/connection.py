@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections import deque
-from collections.abc import Callable, Coroutine
+from collections.abc import Callable, Coroutine, Iterator
 from typing import Any, Protocol, cast
 
 import structlog
@@ -18,6 +18,7 @@ from coordinator.gateways.redis.requests import ProtocolError, Request, RequestR
 from coordinator.limit_log import report_closed
 from coordinator.node.channels.subscriber import Subscriber
 from coordinator.work.scheduler import Kind, current_scheduler
+from coordinator.work.steps import Pace
 
 UNANSWERED_MAX = 1_000
 """Requests without a reply so far; with more, no further ones are read."""
@@ -25,6 +26,8 @@ UNSENT_BYTES = 256 << 10
 """With more data on the way to a client, its messages wait, and no further requests are read."""
 UNREAD_BYTES = 64 << 10
 """With more data that is not read yet, the client has to wait before it sends more."""
+AT_ONCE_MAX = 100
+"""So many subscriptions of one request are made without a pause."""
 
 WAITING = frozenset(
     b"subscribe unsubscribe psubscribe punsubscribe ssubscribe sunsubscribe exec".split()
@@ -276,6 +279,31 @@ class Connection(asyncio.Protocol):
         self._tasks.add(task)
         task.add_done_callback(ended)
         self.reply_with(task, lambda content: cast("bytes", content))
+
+    def reply_in_parts(self, parts: Iterator[bytes], count: int) -> None:
+        """Replies with the parts, and then with their RequestError, if any. No message comes before them.
+
+        `count`: for how many strings they are made. With many, other work runs meanwhile, except in a transaction.
+        """
+        made: list[bytes] = []
+
+        async def in_steps(pace: Pace) -> bytes:
+            try:
+                for part in parts:
+                    made.append(part)
+                    await pace.step()
+            except RequestError as error:
+                made.append(replies.failure(error))
+            return b"".join(made)
+
+        if count > AT_ONCE_MAX and not self._together:
+            self.reply_after(in_steps(Pace(self.node.user)))
+            self.answer_together()
+            return
+        try:
+            made += parts
+        finally:
+            self.reply(b"".join(made))
 
     def _release(self) -> None:
         """Sends the replies that wait for none that is not known yet."""

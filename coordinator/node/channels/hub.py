@@ -141,6 +141,8 @@ class ChannelHub:
         """The size of messages whose publishers wait."""
         self._notified: deque[Subscriber] = deque()
         """Subscribers to notify."""
+        self._rights_changed = False
+        """Whether all subscriptions have to be checked before the next round of messages."""
         self._steps: Iterator[int] | None = None
         self._answering: set[asyncio.Task[None]] = set()
 
@@ -222,9 +224,10 @@ class ChannelHub:
         return subscriber
 
     def accounts_changed(self) -> None:
-        """Ends the subscriptions of users who lost the right to them."""
-        for subscriber in list(self._subscribers):
-            subscriber.check_rights()
+        """Ends the subscriptions of users who lost the right to them, before any later message is delivered."""
+        if self._subscribers:
+            self._rights_changed = True
+            self._work()
 
     def enter(self, subscriber: Subscriber, name: bytes, *, pattern: bool, sharded: bool) -> None:
         """Adds a subscription. Raises RequestError at a limit."""
@@ -329,12 +332,15 @@ class ChannelHub:
 
     def _deliver(self) -> Iterator[int]:
         """Delivers all messages. Yields how many steps it has done."""
-        while self._inbox or self._unmatched:
+        while self._inbox or self._unmatched or self._rights_changed:
             for source in list(self._unmatched):
                 yield self._match_some(source)
-            if not self._inbox:
-                continue
+            # Taken first: a message that arrives during the checks may follow another change of rights.
             entries = self._next_round()
+            if self._rights_changed:
+                yield from self._check_rights()
+            if not entries:
+                continue
             now = self._loop.time()
             for entry in entries:
                 if isinstance(entry, Publication):
@@ -365,6 +371,16 @@ class ChannelHub:
                     self.exchange.acknowledge(entry.member, entry.number, receivers)
             # Subscribers with a task of their own take their messages now.
             yield STEPS_PER_TURN
+
+    def _check_rights(self) -> Iterator[int]:
+        self._rights_changed = False
+        for subscriber in list(self._subscribers):
+            try:
+                yield from subscriber.check_rights()
+            except Exception:
+                log.exception("a subscriber of channels failed", client=subscriber.peer)
+                subscriber.close()
+            yield 1
 
     def _match_some(self, source: str | int) -> int:
         """Gives a queue its turn. Returns how many steps it has done."""

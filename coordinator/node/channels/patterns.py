@@ -22,7 +22,7 @@ CHARACTERS_PER_STEP = 8
 """Of a pattern; see `hub.STEPS_PER_TURN`."""
 LOOKUPS_PER_STEP = 32
 
-_LITERAL = re.compile(rb"(?:[^*?[\\]|\\.|\\\Z)*", re.DOTALL)
+_LITERAL = re.compile(rb"(?:[^*?[\\]++|\\.|\\\Z)*", re.DOTALL)
 _ESCAPED = re.compile(rb"\\(.)", re.DOTALL)
 _MEMBER = re.compile(rb"\\(.)|([^\]])-(.)|([^\]])", re.DOTALL)
 _TOKEN = re.compile(rb"(\*++)|(\?)|\[(\^?+(?:\\.|[^\]]-.|[^\]])*+)\]?|\\?(.)", re.DOTALL)
@@ -62,7 +62,7 @@ class Pattern:
         self.text = text
         found = _LITERAL.match(text)
         assert found is not None
-        self.start = _ESCAPED.sub(rb"\1", found[0])
+        self.start = _ESCAPED.sub(rb"\1", found[0]) if b"\\" in found[0] else found[0]
         """The characters with which every matching name begins."""
         self._rest = text[found.end() :]
         self.steps = 1 + len(self._rest) // CHARACTERS_PER_STEP

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable, Hashable
+from collections.abc import Callable, Hashable, Iterator
 from typing import Protocol
 
 from coordinator.errors import RequestError, Status
@@ -154,16 +154,16 @@ class Subscriber:
             taken.append(delivery)
         return taken
 
-    def check_rights(self) -> None:
-        """Ends all subscriptions if the user may not have one of them any more."""
+    def check_rights(self) -> Iterator[int]:
+        """Ends all subscriptions if the user may not have one of them any more. Yields a step for each."""
         if self._refuses is None:
             return
         for names, pattern in ((self.channels, False), (self.shards, False), (self.patterns, True)):
-            for name in names:
-                refusal = self._refuses(name, pattern)
-                if refusal is not None:
+            for name in list(names):
+                if name in names and (refusal := self._refuses(name, pattern)) is not None:
                     self.fail(refusal)
                     return
+                yield 1
 
     def fail(self, error: RequestError) -> None:
         """Ends all subscriptions, and reports why."""

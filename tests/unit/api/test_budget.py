@@ -8,15 +8,17 @@ from collections.abc import AsyncIterator
 import pytest
 
 from coordinator.api import render, watch
+from coordinator.api.channels import ChannelService
 from coordinator.api.kv import KVService
 from coordinator.api.pipeline import PipelineService
 from coordinator.api.services import native_services
 from coordinator.catalog.catalog import Catalog
 from coordinator.errors import RequestError
+from coordinator.node.channels.subscriber import Subscriber
 from coordinator.node.reads import snapshot_pages
 from coordinator.state.commands import DeleteRange, Put, Selector, Write
 from coordinator.work.scheduler import READ_WAIT_S_MAX, TURN_S, Scheduler, overloaded
-from coordinator_client.pb import common_pb2, kv_pb2, pipeline_pb2, watch_pb2
+from coordinator_client.pb import channel_pb2, common_pb2, kv_pb2, pipeline_pb2, watch_pb2
 from tests.bus import Bus
 from tests.clocks import WorkClock
 from tests.waiting import soon, until
@@ -165,3 +167,22 @@ async def test_a_pipeline_refuses_the_ranges_that_have_waited_too_long(
     assert max(turns_s) <= LONGEST_S + 16 * PIECE_S and sum(turns_s) < 2 * READ_WAIT_S_MAX
     assert {each.error.reason for each in results() if each.id < 400} == {"", "OVERLOADED"}
     assert next(each for each in results() if each.id == 400).HasField("put")
+
+
+async def test_many_subscriptions_are_made_in_short_turns_and_confirmed_before_messages(
+    node, work_clock: WorkClock, monkeypatch
+) -> None:
+    work_clock.charge(monkeypatch, Subscriber, "check", PIECE_S)
+    request = channel_pb2.SubscribeRequest(channels=[b"%d" % number for number in range(200)])
+    with work_clock.turns() as turns_s:
+        wire = Wire(work_clock, ChannelService(node).subscribe, request)
+        while not await node.publish(b"0", b"early"):
+            pass
+        assert not wire.sent
+        while len(wire.sent) < 2:
+            await asyncio.sleep(0)
+    assert max(turns_s) <= LONGEST_S
+    confirmation, message = wire.parsed(channel_pb2.SubscribeResponse)
+    assert confirmation.HasField("header")
+    assert message.messages[0].messages == [b"early"]
+    wire.task.cancel()

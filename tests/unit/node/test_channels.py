@@ -9,8 +9,8 @@ from collections.abc import Sequence
 import msgspec
 import pytest
 
-from coordinator.errors import RequestError
-from coordinator.node.channels import exchange
+from coordinator.errors import RequestError, permission_denied
+from coordinator.node.channels import exchange, hub
 from coordinator.node.member import MemberNode
 from coordinator.node.messages import (
     ChannelQuestion,
@@ -22,7 +22,10 @@ from coordinator.node.messages import (
     encode_message,
 )
 from coordinator.settings.core import Limits
+from coordinator.state.commands import AddRole, ChangeAccounts
+from coordinator.state.model import SYSTEM
 from tests.bus import Bus
+from tests.waiting import soon
 
 pytestmark = pytest.mark.virtual_clock
 
@@ -355,3 +358,35 @@ async def test_a_new_pattern_gets_a_message_that_follows_one_under_way() -> None
         client = Client(node, patterns=[b"n*"])
         await asyncio.gather(first, node.publish(b"news", b"2"))
         assert client.received[-1] == (b"news", b"2", b"n*")
+
+
+async def test_rights_are_checked_in_steps_and_before_later_messages(work_clock) -> None:
+    async with Bus("a") as bus:
+        node, forbidden, checked = bus.nodes[0], set(), []
+
+        def refuses(name: bytes, pattern: bool) -> RequestError | None:
+            work_clock.spend(1)
+            checked.append(name)
+            return permission_denied("no") if name in forbidden else None
+
+        first, many, last = (node.open_subscriber(lambda: None, refuses=refuses) for _ in "123")
+        first.subscribe(b"first")
+        last.subscribe(b"last")
+        for number in range(10 * hub.STEPS_PER_TURN):
+            many.subscribe(b"%d" % number)
+        checked.clear()
+        with work_clock.turns() as turns:
+            forbidden.add(b"last")
+            await node.propose(ChangeAccounts(AddRole("one"), SYSTEM), soon())
+            to_last = node.publish(b"last", b"")
+            while b"first" not in checked:
+                await asyncio.sleep(0)
+            assert not (first.closed or last.closed)
+            # `first` has passed the checks that are under way.
+            forbidden.add(b"first")
+            await node.propose(ChangeAccounts(AddRole("two"), SYSTEM), soon())
+            assert not last.closed
+            assert await publish(node, b"first", b"") == [0]
+            assert await to_last == 0
+        assert max(turns) <= hub.STEPS_PER_TURN
+        assert [each.closed for each in (first, many, last)] == [True, False, True]

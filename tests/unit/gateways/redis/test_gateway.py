@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 
 from coordinator.access.logins import hash_password
+from coordinator.node.channels.subscriber import Subscriber
 from coordinator.settings.core import Limits, Timing
 from coordinator.state.commands import (
     AddRole,
@@ -259,3 +260,24 @@ async def test_rights_to_shard_channels_and_to_other_clients(
     entries = (tmp_path / f"audit{members.ports[0]}.log").read_text().splitlines()
     (killed,) = [entry for entry in entries if "kill Redis clients" in entry]
     assert '"root"' in killed and '"127.0.0.1"' in killed
+
+
+@pytest.mark.parametrize("last", ["fits", "x" * 10_000], ids=["all", "the last is refused"])
+async def test_many_subscriptions_are_made_in_short_turns(
+    members: Members, work_clock, monkeypatch, last: str
+) -> None:
+    work_clock.charge(monkeypatch, Subscriber, "check", 0.001)
+    node, names = members.bus.nodes[0], [str(number) for number in range(300)]
+    async with members.talk() as client:
+        with work_clock.turns() as turns_s:
+            client.send("SUBSCRIBE", *names, last)
+            client.send("PING")
+            while not await node.publish(b"0", b"early"):
+                pass
+            assert node.measures.subscriptions < len(names)
+            assert [(await client.read())[1].decode() for _ in names] == names
+        assert max(turns_s) < 0.02
+        found = await client.read()
+        assert found[1] == b"fits" if last == "fits" else found.startswith(b"-ERR")
+        assert await client.read() == [b"message", b"0", b"early"]
+        assert await client.read() == [b"pong", b""]
