@@ -121,7 +121,8 @@ class Logins:
             raise refused("no binding rule gives this JWT anything")
         if system.state.accounts.token_count >= (most := TOKENS_MAX - TOKENS_RESERVED):
             raise ConsulError(429, f"There are {most} tokens: log out, or set MaxTokenTTL")
-        if identities and system.state.accounts.role_count >= (most := ROLES_MAX - ROLES_RESERVED):
+        adds_role = any(system.state.accounts.role(each.role) is None for each in identities)
+        if adds_role and system.state.accounts.role_count >= (most := ROLES_MAX - ROLES_RESERVED):
             raise ConsulError(429, f"There are {most} policies and identities: log out")
         user, roles = tokens.user_for(system.state.accounts, wanted, identities, id)
         text = tokens.FROM_LOGIN.format(method.name)

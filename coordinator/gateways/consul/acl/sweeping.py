@@ -35,7 +35,7 @@ async def sweep(system: UserNode, unused_before: set[str]) -> set[str]:
     for user in [*accounts.users()]:
         await pace.step()
         unused.difference_update(user.roles)
-        if user.name.startswith(mapped.TOKEN) and not user.tokens:
+        if user.name.startswith(mapped.TOKEN) and not (user.tokens or user.password_hash):
             unused.add(user.name)
     for name in unused & unused_before:
         # After a change by somebody else, the account may be in use again.

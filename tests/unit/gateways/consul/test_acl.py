@@ -123,10 +123,11 @@ async def test_a_user_that_never_got_its_token_is_removed(consul):
     system, accounts = UserNode(consul.node, SYSTEM), consul.node.state.accounts
     kept = "consul-token:" + (await consul.put("acl/token", {})).json["AccessorID"]
     await consul.propose(ChangeAccounts(AddUser("consul-token:left")))
+    await consul.propose(ChangeAccounts(AddUser("consul-token:person", "a hash")))
     unused = await sweep(system, set())
     assert accounts.user("consul-token:left")
     await sweep(system, unused)
-    assert [user.name for user in accounts.users()] == [kept]
+    assert [user.name for user in accounts.users()] == [kept, "consul-token:person"]
 
 
 @pytest.mark.parametrize("body", [None, {"BootstrapSecret": SECRET}])

@@ -165,7 +165,8 @@ async def test_log_ins_leave_room_for_other_tokens(consul, monkeypatch):
 async def test_log_ins_leave_room_for_other_roles(consul, monkeypatch):
     room = logins.ROLES_MAX - consul.node.state.accounts.role_count
     monkeypatch.setattr(logins, "ROLES_RESERVED", room - 1)
-    assert [(await log_in(consul, signed(job={"name": n}))).status for n in "ab"] == [200, 429]
+    statuses = [(await log_in(consul, signed(job={"name": name}))).status for name in "aba"]
+    assert statuses == [200, 429, 200]
 
 
 async def test_a_log_in_ignores_an_old_bearer_token(consul):
