@@ -81,7 +81,7 @@ PACKAGES = {
         "coordinator_client._shared.revoked",
     ),
     "catalog": allow(
-        "audit.entries net.naming node.messages node.sessions.jobs "
+        "audit.entries net.naming node.messages "
         f"errors settings.core node.sessions.expiry state.accounts state.machine state.past state.view work {NODE}",
         "msgspec structlog coordinator_client._shared.validation",
     ),

@@ -35,12 +35,12 @@ from coordinator.catalog.instances import (
     split_key,
 )
 from coordinator.node.sessions.expiry import Inheritance
-from coordinator.node.sessions.jobs import PART_SESSIONS, Job, parts
 from coordinator.settings.core import Limits, Timing
 from coordinator.state.commands import Heir, Keep, Range, Selector
 from coordinator.state.machine import StateMachine
 from coordinator.state.model import SYSTEM_PREFIX, Cause, KeyValue, is_system
 from coordinator.state.results import RangeResult
+from coordinator.work.jobs import PART_SESSIONS, Job, parts
 from coordinator_client._shared.service_rules import OPERATORS_STATUSES
 
 KEPT_SIZE_BYTES_MAX = 4 * 1024 * 1024

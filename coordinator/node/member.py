@@ -74,7 +74,6 @@ from coordinator.node.reads.watches import Allows, Filter, Watcher, WatchHub, Wa
 from coordinator.node.sessions.attachments import Attachments
 from coordinator.node.sessions.deadlines import SessionExpirer
 from coordinator.node.sessions.expiry import ExpiryPolicy, KeepNothing
-from coordinator.node.sessions.jobs import Jobs
 from coordinator.node.sessions.keepalives import KeepAlives
 from coordinator.node.sessions.roll_call import RollCall
 from coordinator.node.sessions.silences import SilenceLedger
@@ -99,6 +98,7 @@ from coordinator.state.model import SYSTEM
 from coordinator.state.results import Outcome
 from coordinator.state.snapshot import Prepared
 from coordinator.work.freed_memory import return_freed_memory
+from coordinator.work.jobs import Jobs
 from coordinator.work.scheduler import Kind, Turn, current_scheduler
 from coordinator_client._shared.diagnosis.facts import Examination
 

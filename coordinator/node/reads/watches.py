@@ -25,7 +25,6 @@ from coordinator.metrics.measures import Measures
 from coordinator.node.reads.selector_index import SelectorIndex
 from coordinator.node.reads.snapshot_pages import Page, SnapshotPages
 from coordinator.node.serving.refusals import lacking
-from coordinator.node.sessions.jobs import Job, Jobs
 from coordinator.settings.core import Limits
 from coordinator.shares.fairness import WATCHES, Shares
 from coordinator.state.accounts import Need
@@ -34,6 +33,7 @@ from coordinator.state.machine import StateMachine
 from coordinator.state.model import SYSTEM, Access, Batch, Event, Stamp, ZnodeStep
 from coordinator.state.results import Failure
 from coordinator.state.view import bounds
+from coordinator.work.jobs import Job, Jobs
 from coordinator.work.scheduler import Kind, Turn, current_scheduler
 
 REPLAY_BATCHES = 256

@@ -19,8 +19,8 @@ from coordinator.consensus.interface import Consensus, Role
 from coordinator.node.health.load import OUTAGE_S
 from coordinator.node.messages import ConnectionLost, encode_message
 from coordinator.node.sessions.deadlines import SessionExpirer
-from coordinator.node.sessions.jobs import Job, Jobs, parts
 from coordinator.state.machine import StateMachine
+from coordinator.work.jobs import Job, Jobs, parts
 
 REPORT_LENGTH_MAX = 10_000
 """Attachments in one message to the leader."""

@@ -34,7 +34,6 @@ from coordinator.node.health.load import OUTAGE_S, Load
 from coordinator.node.messages import ONLY_LOOK, Renewal
 from coordinator.node.sessions.excuses import NO_ROUTE, ROAMING_TTLS, Excuses, Route
 from coordinator.node.sessions.expiry import ExpiryPolicy, Inheritance
-from coordinator.node.sessions.jobs import PART_SESSIONS, Job, Jobs, parts
 from coordinator.node.sessions.roll_call import RollCall
 from coordinator.node.sessions.silences import SilenceNotes
 from coordinator.settings.core import Timing
@@ -42,6 +41,7 @@ from coordinator.state.commands import SessionExpire
 from coordinator.state.machine import StateMachine
 from coordinator.state.model import Cause, Session, is_system
 from coordinator.state.results import Applied, Outcome, SessionResult
+from coordinator.work.jobs import PART_SESSIONS, Job, Jobs, parts
 
 EXPIRE_IDS_MAX = 100
 """The most sessions that one command ends, so that no entry takes long to apply."""

@@ -10,10 +10,10 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from typing import Protocol
 
-from coordinator.node.sessions.jobs import Job
 from coordinator.state.commands import Heir, Keep
 from coordinator.state.machine import StateMachine
 from coordinator.state.model import Cause
+from coordinator.work.jobs import Job
 
 
 @dataclass(frozen=True)

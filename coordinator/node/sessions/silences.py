@@ -18,10 +18,10 @@ from itertools import islice
 
 from coordinator.errors import RequestError
 from coordinator.node.health.load import Load, Overloads
-from coordinator.node.sessions.jobs import Jobs
 from coordinator.state.commands import SessionExpire, Silences
 from coordinator.state.machine import StateMachine
 from coordinator.state.results import Applied, Outcome
+from coordinator.work.jobs import Jobs
 
 DECLARED_IDS_MAX = 2_000
 HEARD_IDS_MAX = 5_000

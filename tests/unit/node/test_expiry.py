@@ -10,11 +10,11 @@ import pytest
 from coordinator.errors import OutcomeUnknown
 from coordinator.node.sessions.deadlines import EXPIRE_IDS_MAX, EXPIRE_KEYS_MAX
 from coordinator.node.sessions.expiry import Inheritance, KeepNothing
-from coordinator.node.sessions.jobs import Job
 from coordinator.state.commands import Heir, Keep, Put, Range, Selector, SessionOpen, Write
 from coordinator.state.machine import StateMachine
 from coordinator.state.model import Cause, KeyValue, Session, is_system
 from coordinator.state.results import Outcome, RangeResult
+from coordinator.work.jobs import Job
 from tests.bus import Bus
 from tests.waiting import soon, until
 

@@ -21,7 +21,6 @@ from coordinator.node.messages import (
     encode_message,
 )
 from coordinator.node.sessions import deadlines, jobs, silences
-from coordinator.node.sessions.jobs import Job, Jobs
 from coordinator.settings.core import Limits, Timing
 from coordinator.state.commands import (
     Put,
@@ -32,6 +31,7 @@ from coordinator.state.commands import (
     encode_proposal,
 )
 from coordinator.state.model import is_system
+from coordinator.work.jobs import Job, Jobs
 from tests.bus import Bus
 from tests.clocks import freeze, now
 from tests.waiting import soon, until
