@@ -10,7 +10,6 @@ import pytest
 from coordinator.catalog import guard as guards
 from coordinator.catalog.guard import Guard, Rule, guarded_state, read_rule
 from coordinator.catalog.instances import parse_state
-from coordinator.node.sessions import jobs
 from coordinator.node.sessions.expiry import Inheritance
 from coordinator.settings.core import Limits, Timing
 from coordinator.state.commands import (
@@ -31,6 +30,7 @@ from coordinator.state.commands import (
 from coordinator.state.machine import StateMachine
 from coordinator.state.model import Cause, KeyValue
 from coordinator.state.results import RangeResult
+from coordinator.work import jobs
 
 DEFINITION = b'{"address":"10.0.0.1","port":80}'
 

@@ -20,7 +20,7 @@ from coordinator.node.messages import (
     decode_message,
     encode_message,
 )
-from coordinator.node.sessions import deadlines, jobs, silences
+from coordinator.node.sessions import deadlines, silences
 from coordinator.settings.core import Limits, Timing
 from coordinator.state.commands import (
     Put,
@@ -31,6 +31,7 @@ from coordinator.state.commands import (
     encode_proposal,
 )
 from coordinator.state.model import is_system
+from coordinator.work import jobs
 from coordinator.work.jobs import Job, Jobs
 from tests.bus import Bus
 from tests.clocks import freeze, now

@@ -15,7 +15,6 @@ from coordinator.node.reads.watches import (
     WatchHub,
     WatchStream,
 )
-from coordinator.node.sessions import jobs
 from coordinator.settings.core import Limits
 from coordinator.state.commands import (
     Command,
@@ -31,6 +30,7 @@ from coordinator.state.commands import (
     encode_proposal,
 )
 from coordinator.state.machine import StateMachine
+from coordinator.work import jobs
 from coordinator.work.scheduler import TURN_S
 from tests.waiting import until
 
