@@ -89,10 +89,21 @@ def test_large_rules_of_real_flags_fit():
     assert [flag.evaluate(user, attributes).value for user in ("149999", "7")] == [1, 0]
 
 
-@pytest.mark.parametrize("rule", [{"merge": [[0] * 9000]}, {"or": [0] * 20_000}, [[]] * 20_000])
-def test_long_lists_in_rules_take_few_calls(rule):
+FEW_CALLS = {"calls_max": targeting.SIZE_MAX + 1000, "bytes_max": 8 * MIB}
+
+
+def test_a_long_list_of_constants_takes_few_calls():
+    rule = {"in": [{"var": "n"}, {"merge": [list(range(9000))]}]}
+    content = definition(rule, {"true": 1, "false": 0})
+    with measured(**FEW_CALLS):
+        flag = read_flag("f", content)
+    assert [flag.evaluate("u", {"n": n}).value for n in (8999, 9000)] == [1, 0]
+
+
+@pytest.mark.parametrize("rule", [{"or": [0] * 20_000}, [[]] * 20_000], ids=["arguments", "list"])
+def test_a_rule_with_too_many_items_is_refused_after_few_calls(rule):
     content = definition(rule)
-    with measured(Fault, calls_max=targeting.SIZE_MAX + 1000, bytes_max=8 * MIB):
+    with measured(**FEW_CALLS), pytest.raises(Fault, match="the rule is too large"):
         read_flag("f", content)
 
 
