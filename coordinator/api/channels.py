@@ -48,7 +48,13 @@ class ChannelService:
             "coordinator.v1.Channel",
             (
                 Unary("Publish", pb.PublishRequest, pb.PublishResponse, publish),
-                Bidi("Subscribe", pb.SubscribeRequest, pb.SubscribeResponse, self.subscribe),
+                Bidi(
+                    "Subscribe",
+                    pb.SubscribeRequest,
+                    pb.SubscribeResponse,
+                    self.subscribe,
+                    watches=True,
+                ),
                 Unary("List", pb.ChannelListRequest, pb.ChannelListResponse, self.list),
             ),
         )

@@ -52,7 +52,14 @@ class WatchService:
     def service(self) -> Service:
         """Returns the service for a gRPC server."""
         pb = watch_pb2
-        watch = Bidi("Watch", pb.WatchRequest, pb.WatchResponse, self.watch, checks_staleness=True)
+        watch = Bidi(
+            "Watch",
+            pb.WatchRequest,
+            pb.WatchResponse,
+            self.watch,
+            checks_staleness=True,
+            watches=True,
+        )
         return Service("coordinator.v1.Watch", (watch,))
 
     async def watch(self, stream: WatchStream) -> None:
@@ -201,7 +208,7 @@ class _StreamHandler:
             await self._refuse(watch_id, options, overloaded(retry_ms), retry_ms)
             return
         if not scheduler.has_time():
-            await scheduler.turn(user, Kind.RESUMED if resumed else Kind.REQUESTS)
+            await scheduler.turn(user, Kind.RESUMED if resumed else Kind.WATCHES)
         self._creates[watch_id] = options
         if create.local and not create.min_revision and not self._starting:
             await self._start(watch_id, create, options)

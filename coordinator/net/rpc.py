@@ -208,6 +208,8 @@ class Bidi:
     """Whether the handler sees to it that no old data is taken for current. Other streams end on a stale member."""
     urgent: bool = False
     """Whether a call begins at once, however busy the member is: for keep-alives."""
+    watches: bool = False
+    """Whether a call follows changes or messages. Such calls have their own queue, so that they delay no others."""
 
 
 @dataclass(frozen=True)

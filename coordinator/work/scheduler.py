@@ -51,6 +51,8 @@ class Kind(enum.IntEnum):
     """Parsing what a connection has received."""
     REQUESTS = enum.auto()
     """Beginning a request."""
+    WATCHES = enum.auto()
+    """Beginning a stream of watches or subscriptions, or a new watch."""
     RESUMED = enum.auto()
     """Beginning a watch that its client had before."""
     READS = enum.auto()
@@ -62,7 +64,6 @@ class Kind(enum.IntEnum):
 
 
 _OF_READS = (Kind.READS, Kind.LONG)
-_OF_ALL = (Kind.REQUESTS, *_OF_READS)
 
 
 class Turn(asyncio.Future[ValueT]):
@@ -177,11 +178,11 @@ class Scheduler:
         if wait_ms := self.retry_after_ms(user, reads=reads):
             raise overloaded(wait_ms)
 
-    def retry_after_ms(self, user: str, *, reads: bool = False) -> int:
-        """Returns when a new request should be sent again; 0: it may wait here."""
+    def retry_after_ms(self, user: str, start: Kind = Kind.REQUESTS, *, reads: bool = False) -> int:
+        """Returns when a new request should be sent again; 0: it may wait here. `start`: its first queue."""
         if not self.queues:
             return 0
-        kinds, most_s = (_OF_READS, READ_WAIT_S_MAX) if reads else (_OF_ALL, WAIT_S_MAX)
+        kinds, most_s = (_OF_READS, READ_WAIT_S_MAX) if reads else ((start, *_OF_READS), WAIT_S_MAX)
         for kind in kinds:
             queue = self.queues.get((user, kind))
             if queue is not None and (wait_s := queue.wait_s) > most_s:

@@ -55,6 +55,7 @@ class RegistryService:
                     pb.RegistryWatchResponse,
                     queries.watch,
                     checks_staleness=True,
+                    watches=True,
                 ),
             ),
         )

@@ -58,7 +58,8 @@ class WatchService:
     def service(self) -> Service:
         """Returns the service for a gRPC server."""
         return Service(
-            "etcdserverpb.Watch", (Bidi("Watch", pb.WatchRequest, pb.WatchResponse, self.watch),)
+            "etcdserverpb.Watch",
+            (Bidi("Watch", pb.WatchRequest, pb.WatchResponse, self.watch, watches=True),),
         )
 
     async def watch(self, stream: WatchStream) -> None:
@@ -110,7 +111,7 @@ class _StreamHandler:
         scheduler = current_scheduler()
         while (request := await self._stream.receive()) is not None:
             if not scheduler.has_time():
-                await scheduler.turn(self._node.user, Kind.REQUESTS)
+                await scheduler.turn(self._node.user, Kind.WATCHES)
             kind = request.WhichOneof("request_union")
             async with self._writing:
                 if kind == "create_request":

@@ -284,7 +284,9 @@ class FrontConnection(asyncio.Protocol):
         if route is None or route.urgent:
             return False
         late = now - self._input_pinged_at > INPUT_WAIT_S_MAX or now < self._input_late_until
-        return (late and self._input_paused) or self.server.scheduler.retry_after_ms(self.user) > 0
+        if late and self._input_paused:
+            return True
+        return self.server.scheduler.retry_after_ms(self.user, route.start) > 0
 
     def _forward_to_exchange(self, event: Content | Reset | Trailers) -> None:
         """Handles an event whose stream is not a call: it is an exchange, or has already ended."""
@@ -1132,7 +1134,7 @@ class StreamCall(FrontCall):
         scheduler = connection.server.scheduler
         try:
             if not (self.route.urgent or scheduler.has_time()):
-                await scheduler.turn(connection.user, Kind.REQUESTS)
+                await scheduler.turn(connection.user, self.route.start)
             await self.route.call(self)
             connection.end(self, OK_STATUS)
         except RequestError as error:

@@ -15,6 +15,7 @@ from typing import Any, cast
 from coordinator.errors import Status
 from coordinator.net.grpc.front.responses import Refusal, encoding_refusal, http_refusal, refusal
 from coordinator.net.rpc import Bidi, PerCaller, Service, Unary, split_method
+from coordinator.work.scheduler import Kind
 
 TIMEOUT = re.compile(rb"([0-9]{1,8})([HMSmun])")
 UNITS_S = {b"H": 3600.0, b"M": 60.0, b"S": 1.0, b"m": 1e-3, b"u": 1e-6, b"n": 1e-9}
@@ -37,13 +38,15 @@ WRONG_TYPE = http_refusal(
 class Route:
     """A method of a service, prepared for calls."""
 
-    __slots__ = ("call", "drains", "name", "parse", "parts", "select", "unary", "urgent")
+    __slots__ = ("call", "drains", "name", "parse", "parts", "select", "start", "unary", "urgent")
 
     def __init__(self, method: Unary | Bidi) -> None:
         self.name = method.name
         self.unary = isinstance(method, Unary)
         self.drains = isinstance(method, Bidi) and method.drains
         self.urgent = isinstance(method, Bidi) and method.urgent
+        self.start = Kind.WATCHES if isinstance(method, Bidi) and method.watches else Kind.REQUESTS
+        """The queue in which a call waits to begin."""
         self.call: Callable[..., Any] = method.call
         self.parts = split_method(cast("Callable[..., Any]", method.call))
         """Of a unary method."""

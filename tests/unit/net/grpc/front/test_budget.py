@@ -8,9 +8,10 @@ import weakref
 from dataclasses import replace
 
 from coordinator.api import watch
+from coordinator.api.kv import KVService
 from coordinator.net.grpc.front import connection
 from coordinator.settings.core import Limits
-from coordinator.work.scheduler import TURN_S, Scheduler
+from coordinator.work.scheduler import TURN_S, Kind, Scheduler, current_scheduler
 from coordinator.work.steps import Pace
 from coordinator_client.pb import common_pb2, watch_pb2
 from tests.bus import Bus
@@ -20,6 +21,7 @@ from tests.unit.net.grpc.front.raw_client import call_fields, connected, framed
 from tests.waiting import until
 
 ECHO, TALK, COLLECT = "/test.Service/Echo", "/test.Service/Talk", "/test.Service/Collect"
+WATCH, PUT = "/coordinator.v1.Watch/Watch", "/coordinator.v1.KV/Put"
 PIECE_S = 2**-10
 
 
@@ -85,6 +87,34 @@ async def test_an_overloaded_server_serves_only_urgent_calls(monkeypatch) -> Non
         busy.cancel()
 
 
+async def test_many_new_watches_hold_up_no_put_and_only_watches_are_refused(
+    work_clock: WorkClock, monkeypatch
+) -> None:
+    count = 400
+    work_clock.charge(monkeypatch, watch._StreamHandler, "__init__", 16 * PIECE_S)
+    create = watch_pb2.WatchCreate(selector=common_pb2.Selector(key=b"/a"))
+    request = framed(watch_pb2.WatchRequest(create=create).SerializeToString())
+    async with Bus("a") as bus:
+        node = bus.nodes[0]
+        services = [watch.WatchService(node).service(), KVService(node).service()]
+        server = SERVERS["front"](services, Limits())
+        port = server.bind("127.0.0.1:0")
+        await server.start()
+        try:
+            async with connected(port) as client:
+                for _ in range(count):
+                    client.send(client.open(call_fields(WATCH)), request)
+                while not current_scheduler().retry_after_ms("", Kind.WATCHES):
+                    assert node.watch_count < count
+                    await asyncio.sleep(0)
+                assert (await client.call(WATCH, request, fields=call_fields(WATCH))).status == "14"
+                reply = await client.call(PUT, framed(put(b"/b")), fields=call_fields(PUT))
+                assert reply.status == "0" and node.watch_count < count
+                await until(lambda: node.watch_count == count)
+        finally:
+            await server.stop(0)
+
+
 async def test_a_cancelled_stream_of_watches_is_freed_without_the_garbage_collector() -> None:
     create = watch_pb2.WatchCreate(selector=common_pb2.Selector(key=b"/a"))
     async with Bus("a") as bus:
@@ -95,7 +125,7 @@ async def test_a_cancelled_stream_of_watches_is_freed_without_the_garbage_collec
         gc.disable()
         try:
             async with connected(port) as client:
-                stream_id = client.open(call_fields("/coordinator.v1.Watch/Watch"))
+                stream_id = client.open(call_fields(WATCH))
                 request = watch_pb2.WatchRequest(create=create)
                 client.send(stream_id, framed(request.SerializeToString()))
                 await until(lambda: bus.nodes[0].watch_count)
