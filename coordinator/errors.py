@@ -22,6 +22,8 @@ from coordinator_client._shared.statuses import Status as Status
 
 ENDED_BY_SERVER = "ended by the server"
 """The message with which a task is cancelled if the server ends its call although the client may be alive."""
+INTERNAL_MESSAGE = "internal error; the member's log has more"
+"""What a client is told about an unexpected exception."""
 
 
 class CoordinatorError(Exception):

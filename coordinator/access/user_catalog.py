@@ -15,7 +15,7 @@ from coordinator.catalog.subscribers import Subscribers, Use
 from coordinator.catalog.subscriptions import EVERY, Subscription
 from coordinator.net.rpc import CLIENT
 from coordinator.node.interface import Node
-from coordinator.state.accounts import Need
+from coordinator.state.accounts import Concerned, Need
 from coordinator.state.commands import Range, Selector
 from coordinator.state.model import SYSTEM, Access
 from coordinator.state.view import bounds, with_prefix
@@ -49,7 +49,7 @@ class UserCatalogs:
         self.catalog = catalog
         self.subscribers = subscribers
         self._uses: dict[Subscription, Use] = {}
-        self._subscriptions: dict[Subscription, UserCatalog] = {}
+        self._subscriptions: dict[Subscription, tuple[UserCatalog, str]] = {}
         node.on_accounts_change(self._check_subscriptions)
 
     def of(self, user: UserNode) -> UserCatalog:
@@ -58,7 +58,7 @@ class UserCatalogs:
 
     def added(self, subscription: Subscription, catalog: UserCatalog, user: str) -> None:
         """Takes note of a subscription. Only the members themselves and clients of `Registry` make these."""
-        self._subscriptions[subscription] = catalog
+        self._subscriptions[subscription] = catalog, user
         if user != SYSTEM:
             use = self._uses[subscription] = Use(subscription.service, user, CLIENT.get(), "grpc")
             self.subscribers.begin(use)
@@ -69,9 +69,9 @@ class UserCatalogs:
         if (use := self._uses.pop(subscription, None)) is not None:
             self.subscribers.end(use)
 
-    def _check_subscriptions(self) -> None:
-        for subscription, catalog in self._subscriptions.items():
-            if not catalog.shows(subscription.service):
+    def _check_subscriptions(self, concerned: Concerned) -> None:
+        for subscription, (catalog, user) in self._subscriptions.items():
+            if user in concerned.rights and not catalog.shows(subscription.service):
                 subscription.revoke()
 
 

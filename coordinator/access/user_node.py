@@ -55,7 +55,7 @@ from coordinator.node.reads.watches import Allows, WatchStream
 from coordinator.node.serving.refusals import lacking
 from coordinator.settings.core import Limits, Timing
 from coordinator.shares.fairness import Pool
-from coordinator.state.accounts import Accounts, Need, Rights, may_use
+from coordinator.state.accounts import Accounts, Concerned, Need, Rights, may_use
 from coordinator.state.commands import (
     ClientCommand,
     Command,
@@ -534,7 +534,7 @@ class UserNode:
     async def figures(self, timeout_s: float) -> Mapping[int, Figures]:
         return await self._node.figures(timeout_s)
 
-    def on_accounts_change(self, callback: Callable[[], None]) -> None:
+    def on_accounts_change(self, callback: Callable[[Concerned], None]) -> None:
         self._node.on_accounts_change(callback)
 
     # --- what everybody may know ------------------------------------------------------------------------

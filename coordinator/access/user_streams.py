@@ -14,6 +14,7 @@ from typing import Any
 from coordinator.errors import ENDED_BY_SERVER, RequestError, permission_denied
 from coordinator.net.rpc import Call, DrainingStream
 from coordinator.node.interface import Node
+from coordinator.state.accounts import Concerned
 
 Identify = Callable[[Call], str]
 """Returns the user of a call, or raises RequestError."""
@@ -50,7 +51,7 @@ class UserStreams:
         self._node = node
         self._seconds_left = seconds_left
         self._streams: dict[_OpenStream, None] = {}
-        node.on_accounts_change(self._check_all)
+        node.on_accounts_change(self._accounts_changed)
 
     @contextmanager
     def checked(self, call: Call, identify: Identify, end: End | None = None) -> Iterator[None]:
@@ -98,9 +99,10 @@ class UserStreams:
         if self._check(stream):
             self._await_expiry(stream)
 
-    def _check_all(self) -> None:
-        for stream in list(self._streams):
-            self._check(stream)
+    def _accounts_changed(self, concerned: Concerned) -> None:
+        if users := concerned.credentials:
+            for stream in [each for each in self._streams if each.user in users]:
+                self._check(stream)
 
     def _check(self, stream: _OpenStream) -> bool:
         """Ends a stream if its credentials have ended; returns whether it goes on."""

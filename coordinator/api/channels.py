@@ -116,8 +116,8 @@ class _Subscription:
         self._news = asyncio.Event()
         self._unconfirmed = 0
         """Requests without a response so far."""
-        self._changing = False
-        """Whether a request is carried out in part. Messages wait, as they must follow its confirmation."""
+        self._earlier_bytes: int | None = None
+        """While a request is carried out: the queued messages from before it. Later ones follow its confirmation."""
         self.subscriber: Subscriber = node.open_subscriber(
             self._news.set, cost=STREAM_COST, peer=stream.peer
         )
@@ -130,7 +130,7 @@ class _Subscription:
         """Changes the subscriptions as the client requests it. Raises RequestError."""
         subscriber = self.subscriber
         while (request := await self._stream.receive()) is not None:
-            pace, self._changing = Pace(subscriber.user), True
+            pace, self._earlier_bytes = Pace(subscriber.user), subscriber.queued_bytes
             for change, names, pattern in (
                 (subscriber.subscribe, request.channels, False),
                 (subscriber.subscribe, request.patterns, True),
@@ -140,7 +140,7 @@ class _Subscription:
                 for name in names:
                     await pace.step()
                     change(name, pattern=pattern)
-            self._changing = False
+            self._earlier_bytes = None
             self._unconfirmed += 1
             self._news.set()
 
@@ -154,9 +154,7 @@ class _Subscription:
                 self._unconfirmed -= 1
                 header = render.header(self._node)
                 await self._stream.send(channel_pb2.SubscribeResponse(header=header))
-            while not (self._changing or self._unconfirmed) and (
-                deliveries := self.subscriber.take(size_max)
-            ):
+            while not self._unconfirmed and (deliveries := self._take(size_max)):
                 await self._stream.send(PartlyEncoded(_EMPTY, [*map(encoded, deliveries)]))
             if self.subscriber.failure is not None:
                 raise self.subscriber.failure
@@ -164,6 +162,13 @@ class _Subscription:
                 reading.result()
                 if not self.subscriber.count:
                     return
+
+    def _take(self, size_max: int) -> list[Delivery]:
+        if self._earlier_bytes is None:
+            return self.subscriber.take(size_max)
+        deliveries = self.subscriber.take(min(size_max, self._earlier_bytes))
+        self._earlier_bytes -= sum(run.size_bytes for run, _ in deliveries)
+        return deliveries
 
 
 _EMPTY = channel_pb2.SubscribeResponse()

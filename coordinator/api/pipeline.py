@@ -10,7 +10,7 @@ from typing import Any
 
 import structlog
 
-from coordinator.errors import RequestError, Status
+from coordinator.errors import INTERNAL_MESSAGE, RequestError, Status
 from coordinator.net.protobuf import PartlyEncoded, field_head, parts_of, varint_field
 from coordinator.net.rpc import (
     Bidi,
@@ -272,8 +272,7 @@ class _Pipeline:
     def _fail(self, number: int, kind: str, error: Exception) -> None:
         if not isinstance(error, RequestError):
             log.error("a handler failed", method=CALLS[kind], exc_info=error)
-            message = "internal error; the member's log has more"
-            error = RequestError(Status.INTERNAL, "", message)
+            error = RequestError(Status.INTERNAL, "", INTERNAL_MESSAGE)
         self._refuse(number, error)
 
     # --- replies --------------------------------------------------------------------------------

@@ -181,7 +181,7 @@ class Site(Protocol):
         Raises RequestError if these are not valid, if the request lacks TLS where that is required, or if a page of
         another site may have made a browser send it. `reads`: the request changes nothing, whatever its method is, so
         any page may send it. `user`: for credentials of the gateway's own. It returns their user or raises
-        RequestError, and is called again when the accounts change.
+        RequestError, and is called again when the credentials of that user change.
 
         A caller without a log-in is refused if it sends a body, unless the request is `public`. A member that is behind
         refuses all requests but those that ask for stale data, and those with `stale`: for what describes the member.

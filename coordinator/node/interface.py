@@ -27,7 +27,7 @@ from coordinator.node.reads.snapshot_downloads import SnapshotDownload, StateExp
 from coordinator.node.reads.watches import Allows, Filter, Watcher, WatchStream
 from coordinator.settings.core import Limits, Timing
 from coordinator.shares.fairness import Pool, Shares
-from coordinator.state.accounts import Accounts
+from coordinator.state.accounts import Accounts, Concerned
 from coordinator.state.commands import ClientCommand, Range, RequestId, Selector, Txn
 from coordinator.state.model import SYSTEM, Batch, Cause, KeyValue, Session
 from coordinator.state.past import Change
@@ -336,8 +336,8 @@ class Node(Protocol):
         """Waits until the term, the leader or the role of this member changes."""
         ...
 
-    def on_accounts_change(self, callback: Callable[[], None]) -> None:
-        """Calls a function after each change of users, roles, or whether they are used."""
+    def on_accounts_change(self, callback: Callable[[Concerned], None]) -> None:
+        """Calls a function after each change of users, roles, or whether they are used, with whom it concerns."""
         ...
 
     def open_watch_stream(self, allows: Allows | None = None) -> WatchStream:

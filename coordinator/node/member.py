@@ -91,7 +91,7 @@ from coordinator.settings.core import Limits, Timing
 from coordinator.shares.admission import Admission
 from coordinator.shares.fairness import Pool, Shares
 from coordinator.state import schemas
-from coordinator.state.accounts import Rights
+from coordinator.state.accounts import Concerned, Rights
 from coordinator.state.commands import Command, Write
 from coordinator.state.machine import StateMachine
 from coordinator.state.model import SYSTEM
@@ -180,7 +180,7 @@ class MemberNode:
         self.load = Load()
         self._silences = SilenceLedger(self.state)
         self._session_jobs = Jobs()
-        self._accounts_callbacks: list[Callable[[], None]] = []
+        self._accounts_callbacks: list[Callable[[Concerned], None]] = []
         self._disk_free = disk_free
         self._data_dir = data_dir
         self._policy = expiry_policy
@@ -681,16 +681,15 @@ class MemberNode:
     async def leadership_change(self) -> None:
         await self._leadership_changed.wait()
 
-    def on_accounts_change(self, callback: Callable[[], None]) -> None:
+    def on_accounts_change(self, callback: Callable[[Concerned], None]) -> None:
         self._accounts_callbacks.append(callback)
 
-    def _accounts_changed(self, *, rights: bool = True) -> None:
-        """`rights`: whether those of any user may differ, so that every watch and subscription has to be checked."""
-        if rights:
+    def _accounts_changed(self, concerned: Concerned) -> None:
+        if concerned.rights:
             self._hub.accounts_changed()
-            self._channels.accounts_changed()
+            self._channels.accounts_changed(concerned.rights)
         for callback in self._accounts_callbacks:
-            callback()
+            callback(concerned)
 
     def open_watch_stream(self, allows: Allows | None = None, user: str = SYSTEM) -> WatchStream:
         return WatchStream(self._hub, self.limits, allows, user)
@@ -731,17 +730,14 @@ class MemberNode:
 
     def apply(self, index: int, term: int, entry: bytes) -> None:
         compacted, accounts = self.state.compacted_revision, self.state.accounts.revision
-        token_changes = self.state.accounts.token_changes
         version = self.state.version
         applied = self.state.apply(entry)
         if self.state.version != version:
             self._log_format(version, index)
         if self.resting:
             self._wake()
-        if changes := self.state.accounts.revision - accounts:
-            self._accounts_changed(
-                rights=changes != self.state.accounts.token_changes - token_changes
-            )
+        if self.state.accounts.revision != accounts:
+            self._accounts_changed(self.state.accounts.take_concerned())
         if applied.elected is not None:
             if self.state.compacted_revision != compacted:
                 self._restored_cluster_began(compacted)
@@ -819,7 +815,7 @@ class MemberNode:
         self._hub.state_replaced()
         self.shares.quotas.state_replaced()
         self._admission.applied()
-        self._accounts_changed()
+        self._accounts_changed(Concerned(everybody=True))
         self._integrity.state_replaced()
         self._scrubbing.state_replaced()
         self._revisions.wake()

@@ -25,6 +25,7 @@ from coordinator.server.sites import HttpServer, HttpSite
 from coordinator.server.tasks import Supervisor
 from coordinator.settings.core import Settings
 from coordinator.settings.fields import Setting, declared
+from coordinator.state.accounts import Concerned
 from coordinator.work.workers import Workers
 
 if TYPE_CHECKING:
@@ -270,9 +271,10 @@ class NodeHost:
         for port in self._ports():
             await port.start()
 
-    def _accounts_changed(self) -> None:
-        for port in self._tcp.values():
-            port.accounts_changed()
+    def _accounts_changed(self, concerned: Concerned) -> None:
+        if concerned.credentials:
+            for port in self._tcp.values():
+                port.credentials_changed(concerned.credentials)
 
     def _freshness_changed(self) -> None:
         freshness, (was_stale, was_behind) = self.node.freshness, self._refusing

@@ -6,7 +6,7 @@ import asyncio
 import contextlib
 import socket
 import sys
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Container
 from dataclasses import dataclass
 from typing import Any, cast
 
@@ -184,10 +184,10 @@ class TcpPort:
         """Returns those of the established connections."""
         return [each.transport for each in self.connections if each.transport is not None]
 
-    def accounts_changed(self) -> None:
-        """Identifies the clients again, and cuts off those whose credentials are not valid any more."""
+    def credentials_changed(self, users: Container[str]) -> None:
+        """Identifies these users' clients again, and cuts off those whose credentials are not valid any more."""
         for connection in list(self.connections):
-            connection.identify_again()
+            connection.identify_again(users)
 
     async def stop(self, grace_s: float) -> None:
         """Stops listening, lets the gateway finish its requests, and closes all connections. Idempotent."""
@@ -277,11 +277,13 @@ class _Connection(asyncio.Protocol):
                 )
                 self._refuse(transport)
 
-    def identify_again(self) -> None:
+    def identify_again(self, users: Container[str]) -> None:
         """Closes the connection if the credentials of its client are not valid any more."""
         if self._client is None or self.transport is None:
             return
         if not (self._port.endpoint.log_in or self._client.identified):
+            return
+        if self._client.known and self._client.node.user not in users:
             return
         try:
             self._client.identify()

@@ -64,7 +64,7 @@ def take(file: Path) -> bytes | None:
 async def answer_requests(node: UserNode, data_dir: Path, record: Record) -> NoReturn:
     """Looks for requests while authentication is on. `node` may do everything."""
     changed = asyncio.Event()
-    node.on_accounts_change(changed.set)
+    node.on_accounts_change(lambda _: changed.set())
     while True:
         while not node.state.accounts.enabled:
             await changed.wait()

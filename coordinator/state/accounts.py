@@ -267,6 +267,29 @@ _NOTHING = Rights()
 # --- the accounts -----------------------------------------------------------------------------------
 
 
+class _Everybody(set[str]):
+    """A set that has every name."""
+
+    def __contains__(self, name: object) -> bool:
+        return True
+
+    def __bool__(self) -> bool:
+        return True
+
+
+class Concerned:
+    """Whom some changes of the accounts concern. What other users have opened need not be checked again."""
+
+    __slots__ = ("credentials", "rights")
+
+    def __init__(self, *, everybody: bool = False) -> None:
+        names = _Everybody if everybody else set[str]
+        self.rights: set[str] = names()
+        """Users whose rights may differ."""
+        self.credentials: set[str] = names()
+        """Users who were added or deleted, or whose password or one of whose API tokens has ended."""
+
+
 class FrozenAccounts:
     """The accounts at one moment, until they are released."""
 
@@ -308,8 +331,7 @@ class Accounts:
         """Whether authentication is on: only users may read and write, each what its roles allow."""
         self.revision = revision
         """Raised by each change."""
-        self.token_changes = 0
-        """How many of these, since this object was made, only added or deleted an API token."""
+        self._concerned = Concerned()
         self.secret = secret
         """Signs tokens; empty while authentication is off."""
         self._hash = 0
@@ -414,6 +436,11 @@ class Accounts:
             return self._add_user(change, store_revision) or Done()
         return _CHANGES[type(change)](self, change) or Done()
 
+    def take_concerned(self) -> Concerned:
+        """Returns whom the changes since the last call concern."""
+        concerned, self._concerned = self._concerned, Concerned()
+        return concerned
+
     def load(self, record: User | Role) -> None:
         """Adds a user or a role of a snapshot."""
         if isinstance(record, User):
@@ -452,15 +479,21 @@ class Accounts:
             if token.expires_ms:
                 self._expiring_ids.pop(token.secret_hash, None)
 
-    def _changed(self, user: str | None = None, role: str | None = None) -> None:
-        """Notes a change. `user`, `role`: whose rights it concerns.
+    def _changed(
+        self, user: str | None = None, role: str | None = None, credentials: str | None = None
+    ) -> None:
+        """Notes a change. `user`, `role`: whose rights it concerns. `credentials`: see `Concerned`.
 
         The rights of all others are kept: thousands may have open watches, which are checked after each change.
         """
         self.revision += 1
+        if credentials is not None:
+            self._concerned.credentials.add(credentials)
         if user is not None:
             self._rights.pop(user, None)
+            self._concerned.rights.add(user)
         if role is not None:
+            self._concerned.rights = _Everybody()
             self._rights_of_roles.pop(role, None)
             for name in [name for name in self._rights if role in self._roles_of(name)]:
                 del self._rights[name]
@@ -476,7 +509,7 @@ class Accounts:
             return Failure(Code.USER_EXISTS, "the user exists already")
         if len(self._users) >= USERS_MAX:
             return _full("users", USERS_MAX)
-        self._changed()
+        self._changed(credentials=change.name)
         self._set(
             self._users,
             change.name,
@@ -489,7 +522,7 @@ class Accounts:
             return _PROTECTED
         if change.name not in self._users:
             return _NO_USER
-        self._changed(user=change.name)
+        self._changed(user=change.name, credentials=change.name)
         self._remove(self._users, change.name)
         return None
 
@@ -497,7 +530,7 @@ class Accounts:
         user = self._users.get(change.name)
         if user is None:
             return _NO_USER
-        self._changed()
+        self._changed(credentials=user.name)
         password_hash = change.password_hash if user.password_hash else ""
         user = msgspec.structs.replace(user, password_hash=password_hash, epoch=self.revision)
         self._set(self._users, user.name, user)
@@ -556,8 +589,7 @@ class Accounts:
         self, user: User, tokens: tuple[ApiToken, ...], token: ApiToken, sign: int
     ) -> None:
         """Gives a user one token more, or with `sign` -1 one less."""
-        self._changed()
-        self.token_changes += 1
+        self._changed(credentials=user.name if sign < 0 else None)
         changed = msgspec.structs.replace(user, tokens=tokens)
         if len(tokens) <= _SHORT_LIST:
             self._set(self._users, user.name, changed)
@@ -624,12 +656,14 @@ class Accounts:
         if ROOT not in root.roles:
             return Failure(Code.ROOT_ROLE_MISSING, "the user root does not have the role root")
         self._changed()
+        self._concerned = Concerned(everybody=True)
         self.enabled, self.secret = True, change.secret
         return None
 
     def _disable(self, change: DisableAuth) -> Failure | None:
         if self.enabled:
             self._changed()
+            self._concerned = Concerned(everybody=True)
             self.enabled, self.secret = False, b""
         return None
 

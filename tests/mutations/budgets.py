@@ -44,6 +44,13 @@ MUTATIONS = [
         f"{TESTS}/test_scheduler.py",
     ),
     Mutation(
+        "new-watches-hold-up-no-put",
+        "coordinator/net/grpc/front/connection.py",
+        "scheduler.turn(connection.user, self.route.start)",
+        "scheduler.turn(connection.user, Kind.REQUESTS)",
+        "tests/unit/net/grpc/front/test_budget.py",
+    ),
+    Mutation(
         "confirmed-reads-wait-for-their-turn",
         "coordinator/node/reads/barriers.py",
         "self._scheduler.release(read.user, Kind.READS, read.future, read.value)",

@@ -67,15 +67,15 @@ MUTATIONS = [
     Mutation(
         "a-subscriber-that-loses-its-right-is-cut-off",
         "coordinator/node/member.py",
-        "            self._channels.accounts_changed()\n",
+        "            self._channels.accounts_changed(concerned.rights)\n",
         "",
         "tests/unit/access/test_channels.py",
     ),
     of_channels(
         "no-message-passes-a-change-of-rights",
         "hub",
-        "            if self._rights_changed:\n",
-        "            if self._rights_changed and not entries:\n",
+        "yield from self._check_rights()",
+        "yield from () if entries else self._check_rights()",
     ),
     Mutation(
         "a-page-can-not-publish-over-redis",

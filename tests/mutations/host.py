@@ -30,8 +30,8 @@ MUTATIONS = [
     of_host(
         "connections-end-with-their-password",
         "host",
-        "            port.accounts_changed()",
-        "            pass",
+        "port.credentials_changed(concerned.credentials)",
+        "pass",
     ),
     of_host("optional-log-ins-end-too", "ports", " or self._client.identified", ""),
     of_host(

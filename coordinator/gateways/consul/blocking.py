@@ -19,6 +19,7 @@ from coordinator.errors import RequestError
 from coordinator.gateways.interface import User
 from coordinator.gateways.kit.bodies import PART_SIZE_BYTES, Body
 from coordinator.node.reads.watches import Filter, Watcher
+from coordinator.state.accounts import Concerned
 from coordinator.state.commands import Selector
 from coordinator.work.scheduler import Kind, Turn, current_scheduler
 from coordinator.work.steps import Pace
@@ -283,7 +284,7 @@ class Queries:
             if delivery and (query := self._by_watch.get(watcher.watch_id)) is not None:
                 self._outdate(query)
 
-    def _accounts_changed(self) -> None:
+    def _accounts_changed(self, _: Concerned) -> None:
         for query in self._queries.values():
             # That lets `run` continue.
             for watcher in query.watchers[:1]:

@@ -25,6 +25,7 @@ from coordinator.gateways.zookeeper.traffic import Traffic
 from coordinator.gateways.zookeeper.watches import NO_ZXID, Watches
 from coordinator.limit_log import Excess, report_closed
 from coordinator.metrics.measures import Measures
+from coordinator.state.accounts import Concerned
 from coordinator.state.znodes.events import EventType, ZnodeEvent
 from coordinator.state.znodes.paths import CONFIG
 
@@ -75,9 +76,10 @@ class Service:
         self._configuration = membership.configuration(node)
         node.on_accounts_change(self._accounts_changed)
 
-    def _accounts_changed(self) -> None:
-        for connection in self.connections:
-            connection.client.update_rights()
+    def _accounts_changed(self, concerned: Concerned) -> None:
+        if concerned.rights or concerned.credentials:
+            for connection in self.connections:
+                connection.client.update_rights()
 
     def traffic(self) -> Traffic:
         """Returns the figures of all connections since the node started."""

@@ -19,7 +19,6 @@ KEEP_ALIVE_TIMEOUT_S = 5.0
 """How long the client may take to answer the PING."""
 ERROR_DOMAIN = "coordinator"
 STATUS_METADATA = "grpc-status-details-bin"
-INTERNAL_MESSAGE = "internal error; the member's log has more"
 
 
 def receive_size_bytes_max(limits: Limits) -> int:

@@ -12,10 +12,9 @@ import structlog
 from grpc_health.v1 import health, health_pb2, health_pb2_grpc
 from grpc_reflection.v1alpha import reflection
 
-from coordinator.errors import ConfigError, RequestError, Status
+from coordinator.errors import INTERNAL_MESSAGE, ConfigError, RequestError, Status
 from coordinator.net.encryption import REVOCATION_CHECK_S, Encryption
 from coordinator.net.grpc.common import (
-    INTERNAL_MESSAGE,
     KEEP_ALIVE_S,
     KEEP_ALIVE_TIMEOUT_S,
     METADATA_SIZE_BYTES_MAX,

@@ -17,14 +17,15 @@ channels of the same name, and no pattern matches them.
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import math
 from collections import deque
-from collections.abc import Callable, Generator, Iterable, Iterator
+from collections.abc import Callable, Container, Generator, Iterable, Iterator
 
 import structlog
 
 from coordinator.consensus.interface import Consensus
-from coordinator.errors import RequestError, Status
+from coordinator.errors import INTERNAL_MESSAGE, RequestError, Status
 from coordinator.limit_log import Excess, report_closed
 from coordinator.metrics.measures import Measures
 from coordinator.node.channels.exchange import Exchange, Publication, read_runs
@@ -96,6 +97,13 @@ def _runs_of(entry: Publication | _Received) -> list[Run]:
     return [entry.run] if isinstance(entry, Publication) else entry.runs
 
 
+def _end_defective(subscriber: Subscriber) -> None:
+    """Handles the exception of one subscriber, which must not end the work for all others."""
+    log.exception("a subscriber of channels failed", client=subscriber.peer)
+    with contextlib.suppress(Exception):  # The defect may be in `notify`.
+        subscriber.fail(RequestError(Status.INTERNAL, "", INTERNAL_MESSAGE))
+
+
 class _Lane:
     """The messages of one user or member, until their patterns are known."""
 
@@ -141,8 +149,8 @@ class ChannelHub:
         """The size of messages whose publishers wait."""
         self._notified: deque[Subscriber] = deque()
         """Subscribers to notify."""
-        self._rights_changed = False
-        """Whether all subscriptions have to be checked before the next round of messages."""
+        self._unchecked: dict[Subscriber, None] = {}
+        """Subscribers whose rights have to be checked before the next round of messages."""
         self._steps: Iterator[int] | None = None
         self._answering: set[asyncio.Task[None]] = set()
 
@@ -223,10 +231,12 @@ class ChannelHub:
         self._subscribers[subscriber] = None
         return subscriber
 
-    def accounts_changed(self) -> None:
-        """Ends the subscriptions of users who lost the right to them, before any later message is delivered."""
-        if self._subscribers:
-            self._rights_changed = True
+    def accounts_changed(self, users: Container[str]) -> None:
+        """Ends the subscriptions to which these users lost the right, before any later message is delivered."""
+        for subscriber in self._subscribers:
+            if subscriber.user in users:
+                self._unchecked[subscriber] = None
+        if self._unchecked:
             self._work()
 
     def enter(self, subscriber: Subscriber, name: bytes, *, pattern: bool, sharded: bool) -> None:
@@ -332,13 +342,12 @@ class ChannelHub:
 
     def _deliver(self) -> Iterator[int]:
         """Delivers all messages. Yields how many steps it has done."""
-        while self._inbox or self._unmatched or self._rights_changed:
+        while self._inbox or self._unmatched or self._unchecked:
             for source in list(self._unmatched):
                 yield self._match_some(source)
             # Taken first: a message that arrives during the checks may follow another change of rights.
             entries = self._next_round()
-            if self._rights_changed:
-                yield from self._check_rights()
+            yield from self._check_rights()
             if not entries:
                 continue
             now = self._loop.time()
@@ -362,7 +371,10 @@ class ChannelHub:
                 subscriber = self._notified.popleft()
                 subscriber.ready = False
                 if not subscriber.closed:
-                    self._notify(subscriber)
+                    try:
+                        subscriber.notify()
+                    except Exception:
+                        _end_defective(subscriber)
                     yield subscriber.cost
             for entry, receivers in zip(entries, counts, strict=True):
                 if isinstance(entry, Publication):
@@ -373,13 +385,12 @@ class ChannelHub:
             yield STEPS_PER_TURN
 
     def _check_rights(self) -> Iterator[int]:
-        self._rights_changed = False
-        for subscriber in list(self._subscribers):
+        unchecked, self._unchecked = self._unchecked, {}
+        for subscriber in unchecked:
             try:
                 yield from subscriber.check_rights()
             except Exception:
-                log.exception("a subscriber of channels failed", client=subscriber.peer)
-                subscriber.close()
+                _end_defective(subscriber)
             yield 1
 
     def _match_some(self, source: str | int) -> int:
@@ -401,14 +412,6 @@ class ChannelHub:
                     # For their delivery, so that a round has only a few messages that match very many.
                     yield len(run.patterns) // PATTERNS_PER_STEP
             self._inbox.append(entry)
-
-    def _notify(self, subscriber: Subscriber) -> None:
-        """Lets a subscriber take its messages. One with a defect must not end the work for all others."""
-        try:
-            subscriber.notify()
-        except Exception:
-            log.exception("a subscriber of channels failed", client=subscriber.peer)
-            subscriber.close()
 
     def _next_round(self) -> list[Publication | _Received]:
         entries: list[Publication | _Received] = []

@@ -161,7 +161,9 @@ class Subscriber:
         for names, pattern in ((self.channels, False), (self.shards, False), (self.patterns, True)):
             for name in list(names):
                 if name in names and (refusal := self._refuses(name, pattern)) is not None:
+                    ended = self.count
                     self.fail(refusal)
+                    yield ended
                     return
                 yield 1
 

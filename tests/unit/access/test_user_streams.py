@@ -140,6 +140,17 @@ async def test_a_user_with_a_certificate_needs_no_password(gated: Gated) -> None
         await serving
 
 
+async def test_a_stream_is_only_identified_again_for_the_credentials_of_its_user(
+    gated: Gated,
+) -> None:
+    identified = []
+    with UserStreams(gated.node).checked(cast(Call, None), lambda _: identified.append(1) or "ann"):
+        await gated.change(AddUser("zoe"), DeleteUser("bob"), RevokeRole("ann", "ann"))
+        assert len(identified) == 1
+        await gated.change(ChangePassword("ann", "new"))
+        assert len(identified) == 2
+
+
 async def test_a_stream_that_the_client_ends_is_cancelled(gated: Gated) -> None:
     streams = UserStreams(gated.node)
     begun = asyncio.Event()

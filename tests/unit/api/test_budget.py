@@ -38,9 +38,9 @@ class Wire:
 
     def __init__(self, clock: WorkClock, serve, request) -> None:
         self._clock = clock
-        self._requests = asyncio.Queue()
-        self._requests.put_nowait(request)
-        self.receive = self._requests.get
+        self.requests = asyncio.Queue()
+        self.requests.put_nowait(request)
+        self.receive = self.requests.get
         self.sent = []
         self.task = asyncio.create_task(serve(self))
 
@@ -186,3 +186,43 @@ async def test_many_subscriptions_are_made_in_short_turns_and_confirmed_before_m
     assert confirmation.HasField("header")
     assert message.messages[0].messages == [b"early"]
     wire.task.cancel()
+
+
+async def test_messages_go_on_between_requests_that_follow_without_a_pause(
+    node, work_clock: WorkClock, monkeypatch
+) -> None:
+    work_clock.charge(monkeypatch, Subscriber, "check", PIECE_S)
+    first = channel_pb2.SubscribeRequest(channels=[b"news"])
+    wire = Wire(work_clock, ChannelService(node).subscribe, first)
+    await until(lambda: wire.sent)
+    for request in range(20):
+        names = [b"%d.%d" % (request, number) for number in range(50)]
+        wire.requests.put_nowait(channel_pb2.SubscribeRequest(channels=names))
+    assert await node.publish(b"news", b"1") == 1
+    while not any(each.messages for each in wire.parsed(channel_pb2.SubscribeResponse)):
+        await asyncio.sleep(0)
+    assert not wire.requests.empty()
+    wire.task.cancel()
+
+
+async def test_earlier_messages_precede_the_error_of_a_refused_request(
+    node, work_clock: WorkClock
+) -> None:
+    first = channel_pb2.SubscribeRequest(channels=[b"news"])
+    wire = Wire(work_clock, ChannelService(node).subscribe, first)
+    reads_on, send = asyncio.Event(), wire.send
+
+    async def send_slowly(message) -> None:
+        await send(message)
+        await reads_on.wait()
+
+    wire.send = send_slowly
+    await until(lambda: wire.sent)
+    assert await node.publish(b"news", b"1") == 1
+    too_long = bytes(node.limits.channel_size_bytes_max + 1)
+    wire.requests.put_nowait(channel_pb2.SubscribeRequest(channels=[too_long]))
+    await until(wire.requests.empty)
+    reads_on.set()
+    with pytest.raises(RequestError, match="name of the channel"):
+        await wire.task
+    assert wire.parsed(channel_pb2.SubscribeResponse)[-1].messages[0].messages == [b"1"]

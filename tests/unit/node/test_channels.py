@@ -9,7 +9,7 @@ from collections.abc import Sequence
 import msgspec
 import pytest
 
-from coordinator.errors import RequestError, permission_denied
+from coordinator.errors import RequestError, Status, permission_denied
 from coordinator.node.channels import exchange, hub
 from coordinator.node.member import MemberNode
 from coordinator.node.messages import (
@@ -22,7 +22,7 @@ from coordinator.node.messages import (
     encode_message,
 )
 from coordinator.settings.core import Limits
-from coordinator.state.commands import AddRole, ChangeAccounts
+from coordinator.state.commands import AddRole, AddUser, ChangeAccounts, GrantRole
 from coordinator.state.model import SYSTEM
 from tests.bus import Bus
 from tests.waiting import soon
@@ -390,3 +390,53 @@ async def test_rights_are_checked_in_steps_and_before_later_messages(work_clock)
             assert await to_last == 0
         assert max(turns) <= hub.STEPS_PER_TURN
         assert [each.closed for each in (first, many, last)] == [True, False, True]
+
+
+async def test_a_change_of_one_user_has_only_its_subscriptions_checked() -> None:
+    async with Bus("a") as bus:
+        node, checked = bus.nodes[0], []
+        for user in ("ann", "bob"):
+            subscriber = node.open_subscriber(
+                lambda: None, refuses=lambda name, _: checked.append(name), user=user
+            )
+            subscriber.subscribe(user.encode())
+        for change, expected in (
+            (AddUser("ann", ""), []),
+            (GrantRole("ann", "root"), [b"ann"]),
+            (AddRole("one"), [b"ann", b"bob"]),
+        ):
+            checked.clear()
+            await node.propose(ChangeAccounts(change, SYSTEM), soon())
+            await publish(node, b"news", b"")
+            assert checked == expected
+
+
+async def test_many_subscriptions_that_lose_their_right_end_in_steps(
+    work_clock, monkeypatch
+) -> None:
+    work_clock.charge(monkeypatch, hub.ChannelHub, "leave", 1)
+    async with Bus("a") as bus:
+        node, refusal = bus.nodes[0], None
+        subscribers = [
+            node.open_subscriber(lambda: None, refuses=lambda *_: refusal) for _ in range(10)
+        ]
+        for subscriber in subscribers:
+            for number in range(hub.STEPS_PER_TURN):
+                subscriber.subscribe(b"%d" % number)
+        refusal = permission_denied("no")
+        with work_clock.turns() as turns:
+            await node.propose(ChangeAccounts(AddRole("one"), SYSTEM), soon())
+            assert await publish(node, b"0", b"") == [0]
+        assert max(turns) == hub.STEPS_PER_TURN
+
+
+async def test_a_subscriber_whose_check_has_a_defect_is_told_that_it_has_ended() -> None:
+    async with Bus("a") as bus:
+        node, answers, told = bus.nodes[0], [None], []
+        broken = node.open_subscriber(
+            lambda: told.append(broken.failure.status), refuses=lambda *_: answers.pop()
+        )
+        broken.subscribe(b"news")
+        await node.propose(ChangeAccounts(AddRole("one"), SYSTEM), soon())
+        assert await publish(node, b"news", b"") == [0]
+        assert told == [Status.INTERNAL]

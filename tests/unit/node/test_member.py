@@ -236,13 +236,13 @@ async def test_a_write_on_a_resting_member_ends_at_its_deadline(bus: Bus) -> Non
     assert asyncio.get_running_loop().time() < deadline + 0.1
 
 
-async def test_watches_are_checked_again_when_rights_change_but_not_for_a_token() -> None:
+async def test_watches_are_checked_again_when_rights_change_but_not_for_credentials() -> None:
     async with Bus("a") as bus:
         (node,), checked, heard = bus.nodes, [], []
-        node.on_accounts_change(lambda: heard.append(len(checked)))
+        node.on_accounts_change(lambda _: heard.append(len(checked)))
         stream = node.open_watch_stream(lambda selector: not checked.append(selector))
         stream.create(1, Filter(Selector(b"/a")), node.state.revision + 1)
         token = AddToken("ann", ApiToken("id", b"hash"))
         for change in (AddUser("ann", ""), token, DeleteToken("id"), DeleteUser("ann")):
             await node.propose(ChangeAccounts(change), soon())
-        assert heard == [2, 2, 2, 3]
+        assert heard == [1, 1, 1, 2]

@@ -479,3 +479,61 @@ def test_a_change_of_one_token_does_not_encode_the_others(monkeypatch) -> None:
     accounts.change(AddToken("ann", token_of(20)))
     accounts.change(DeleteToken("id3"))
     assert accounts.token("id20") == ("ann", token_of(20)) and accounts.token("id3") is None
+
+
+USERS, ROLES = ("root", "ann", "bob"), ("root", "dev", "ops")
+CHANGES = st.sampled_from(
+    [
+        EnableAuth(b"secret"),
+        DisableAuth(),
+        *(kind(user) for kind in (AddUser, DeleteUser) for user in USERS),
+        *(ChangePassword(user, "other") for user in USERS),
+        *(kind(role) for kind in (AddRole, DeleteRole) for role in ROLES),
+        *(kind(user, role) for kind in (GrantRole, RevokeRole) for user in USERS for role in ROLES),
+        *(GrantPermission(r, Permission(b"a", None, a)) for r in ROLES for a in (READ, BOTH)),
+        *(RevokePermission(role, b"a") for role in ROLES),
+        *(AddToken(user, token_of(number)) for number, user in enumerate(USERS)),
+        *(DeleteToken(token_of(number).id) for number in range(len(USERS))),
+    ]
+)
+
+
+@given(st.lists(st.lists(CHANGES, min_size=1, max_size=3), min_size=10, max_size=30))
+def test_changes_name_all_users_whom_they_concern(entries: list[list[AccountChange]]) -> None:
+    accounts = Cluster().machine.accounts
+    for change in (AddRole("dev"), GrantRole("ann", "dev")):
+        accounts.change(change)
+
+    def look(name: str) -> tuple:
+        rights, user = accounts.rights(name), accounts.user(name)
+        tokens = set(user.tokens if user else ())
+        identity = (accounts.enabled, user and user.epoch)
+        return (rights.root, rights.ranges(READ), rights.ranges(WRITE)), identity, tokens
+
+    for changes in entries:
+        accounts.take_concerned()
+        before = {name: look(name) for name in USERS}
+        for change in changes:
+            accounts.change(change)
+        concerned = accounts.take_concerned()
+        for name, (rights, identity, tokens) in before.items():
+            rights_now, identity_now, tokens_now = look(name)
+            if rights != rights_now:
+                assert concerned.rights and name in concerned.rights
+            if identity != identity_now or tokens - tokens_now:
+                assert concerned.credentials and name in concerned.credentials
+
+
+def test_a_user_who_comes_and_goes_concerns_no_other() -> None:
+    accounts = Cluster().machine.accounts
+    accounts.take_concerned()
+    for change in (
+        AddUser("eve"),
+        GrantRole("eve", "ann"),
+        AddToken("eve", token_of(1)),
+        AddToken("ann", token_of(2)),
+        DeleteUser("eve"),
+    ):
+        assert accounts.change(change) == Done()
+    concerned = accounts.take_concerned()
+    assert "ann" not in concerned.rights and "ann" not in concerned.credentials

@@ -14,9 +14,9 @@ from typing import Any, Protocol, cast
 
 import structlog
 
-from coordinator.errors import ENDED_BY_SERVER, RequestError, Status
+from coordinator.errors import ENDED_BY_SERVER, INTERNAL_MESSAGE, RequestError, Status
 from coordinator.limit_log import Excess, address_of, report_closed
-from coordinator.net.grpc.common import INTERNAL_MESSAGE, only_request_error
+from coordinator.net.grpc.common import only_request_error
 from coordinator.net.grpc.front.http1_bridge import Exchange
 from coordinator.net.grpc.front.liveness import LivenessMonitor, Verdict
 from coordinator.net.grpc.front.request_headers import RequestHeaders, Route
