@@ -274,8 +274,8 @@ class Timing(Section):
     )
     scrub_pause_ms: int = timing(
         1000,
-        "Pause between steps of the memory scrub. Each step verifies that about 1000 records in memory still match "
-        "what was applied. A pass over a million keys takes about 17 minutes. If new writes fill the whole history "
+        "Pause between steps of the memory scrub. Each step verifies that up to 1000 records in memory still match "
+        "what was applied. A pass over a million small keys takes 17 minutes. If new writes fill the whole history "
         "meanwhile, the pass is cancelled, and the next one is up to eight times as fast; under constant heavy "
         "writes, none may complete. 0: never.",
         least=0,
