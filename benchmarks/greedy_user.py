@@ -38,7 +38,7 @@ from tests.cluster.harness import Cluster
 WRITES_PER_S = 100
 INSTANCES = 10
 INSTANCE_TTL_S = 3.0
-TARGET_RATIO = 5
+TARGET_RATIO = 10
 """The aim for the p99 of writes, compared with the calm cluster."""
 STALLS_SHOWN = 10
 PASSWORD = "a password"

@@ -11,6 +11,7 @@ from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
 from typing import Any
 
+from coordinator.access.identity import invalid_token
 from coordinator.errors import ENDED_BY_SERVER, RequestError, permission_denied
 from coordinator.net.rpc import Call, DrainingStream
 from coordinator.node.interface import Node
@@ -91,33 +92,32 @@ class UserStreams:
             stream.timer.cancel()
 
     def _await_expiry(self, stream: _OpenStream) -> None:
+        if stream.timer is not None:
+            stream.timer.cancel()
         if (left_s := self._seconds_left(stream.call)) is not None:
             wait_s = min(max(left_s, CHECK_S_MIN), CHECK_S_MAX)
-            stream.timer = asyncio.get_running_loop().call_later(wait_s, self._expire, stream)
-
-    def _expire(self, stream: _OpenStream) -> None:
-        if self._check(stream):
-            self._await_expiry(stream)
+            stream.timer = asyncio.get_running_loop().call_later(wait_s, self._check, stream)
 
     def _accounts_changed(self, concerned: Concerned) -> None:
         if users := concerned.credentials:
             for stream in [each for each in self._streams if each.user in users]:
                 self._check(stream)
 
-    def _check(self, stream: _OpenStream) -> bool:
-        """Ends a stream if its credentials have ended; returns whether it goes on."""
+    def _check(self, stream: _OpenStream) -> None:
+        """Ends a stream if its credentials have ended, or belong to another user now."""
         accounts = self._node.state.accounts
         existed, stream.exists = stream.exists, accounts.user(stream.user) is not None
         try:
-            stream.identify(stream.call)
+            if stream.identify(stream.call) != stream.user and accounts.enabled:
+                raise invalid_token()
             if existed and not stream.exists and accounts.enabled:
                 # It has a certificate.
                 raise permission_denied(f"the user {stream.user!r} was deleted")
         except RequestError as error:
             self._forget(stream)
             stream.end(error)
-            return False
-        return True
+        else:
+            self._await_expiry(stream)
 
 
 class EndingStream:

@@ -194,7 +194,7 @@ class Scheduler:
         """Whether keep-alives may be late or refused that come over HTTP, or behind much else on their connection."""
         return any(
             kind is Kind.INPUT
-            or (kind is Kind.REQUESTS and queue.wait_s > LAG_S)
+            or (kind in (Kind.REQUESTS, Kind.WATCHES) and queue.wait_s > LAG_S)
             or (kind in _OF_READS and queue.wait_s > WAIT_S_MAX)
             for (_, kind), queue in self.queues.items()
         )

@@ -162,8 +162,8 @@ MUTATIONS = [
     Mutation(
         "a-stream-ends-with-its-token",
         "coordinator/access/user_streams.py",
-        "            stream.identify(stream.call)\n",
-        "",
+        "stream.identify(stream.call) != stream.user and",
+        "False and",
         STREAMS,
     ),
     Mutation(

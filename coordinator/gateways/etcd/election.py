@@ -59,7 +59,7 @@ class ElectionService:
                 ),
                 Unary("Proclaim", pb.ProclaimRequest, pb.ProclaimResponse, self.proclaim),
                 Unary("Leader", pb.LeaderRequest, pb.LeaderResponse, self.leader),
-                Bidi("Observe", pb.LeaderRequest, pb.LeaderResponse, self.observe),
+                Bidi("Observe", pb.LeaderRequest, pb.LeaderResponse, self.observe, watches=True),
                 Unary("Resign", pb.ResignRequest, pb.ResignResponse, self.resign),
             ),
         )

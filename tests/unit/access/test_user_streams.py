@@ -9,6 +9,7 @@ import grpc
 import pytest
 
 from coordinator.access import tokens
+from coordinator.access.identity import invalid_token
 from coordinator.access.user_streams import UserStreams
 from coordinator.errors import RequestError
 from coordinator.gateways.etcd.pb import concurrency_pb2, lease_pb2
@@ -21,6 +22,8 @@ from coordinator.state.commands import (
     AddUser,
     ChangePassword,
     DeleteUser,
+    DisableAuth,
+    EnableAuth,
     GrantPermission,
     RevokeRole,
     Selector,
@@ -149,6 +152,30 @@ async def test_a_stream_is_only_identified_again_for_the_credentials_of_its_user
         assert len(identified) == 1
         await gated.change(ChangePassword("ann", "new"))
         assert len(identified) == 2
+
+
+async def test_a_stream_ends_when_its_token_belongs_to_another_user(gated: Gated) -> None:
+    owner, ended = "ann", []
+    with UserStreams(gated.node).checked(cast(Call, None), lambda _: owner, ended.append):
+        owner = "bob"
+        await gated.change(ChangePassword("ann", "new"))
+    assert [error.reason for error in ended] == ["INVALID_TOKEN"]
+
+
+async def test_the_token_of_a_stream_expires_after_authentication_was_off(gated: Gated) -> None:
+    expired, ended = False, []
+
+    def identify(_: Call) -> str:
+        if expired:
+            raise invalid_token()
+        return "ann"
+
+    streams = UserStreams(gated.node, lambda _: 0 if gated.node.state.accounts.enabled else None)
+    await gated.change(DisableAuth())
+    with streams.checked(cast(Call, None), identify, ended.append):
+        await gated.change(EnableAuth(b"secret"))
+        expired = True
+        await until(lambda: ended)
 
 
 async def test_a_stream_that_the_client_ends_is_cancelled(gated: Gated) -> None:

@@ -107,6 +107,7 @@ async def test_many_new_watches_hold_up_no_put_and_only_watches_are_refused(
                 while not current_scheduler().retry_after_ms("", Kind.WATCHES):
                     assert node.watch_count < count
                     await asyncio.sleep(0)
+                assert current_scheduler().delays_requests
                 assert (await client.call(WATCH, request, fields=call_fields(WATCH))).status == "14"
                 reply = await client.call(PUT, framed(put(b"/b")), fields=call_fields(PUT))
                 assert reply.status == "0" and node.watch_count < count
