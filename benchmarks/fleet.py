@@ -1,9 +1,10 @@
 """The fleet study: `python benchmarks/fleet.py` runs 10,000 programs on three nodes, and then on three members of etcd.
 
 `comparison/programs.py` describes the programs. They run in two processes, on the same machine as the nodes. The study
-measures their cost at rest, and the time until all have seen a new instance. Then it counts the live instances that are
-removed, or marked by the guard, when the leader is killed, when it is paused, when all three nodes are killed and
-started, and when all connections break at once. It exits with 1 if Coordinator removes one.
+measures their cost at rest, and the time until all have seen a new instance, with the processor time that the nodes and
+the programs each need for that. Then it counts the live instances that are removed, or marked by the guard, when the
+leader is killed, when it is paused, when all three nodes are killed and started, and when all connections break at
+once. It exits with 1 if Coordinator removes one.
 
     --reconnects   instead: 100 programs with a disconnect grace of 0.25 s, whose connections are broken 10,000 times
 """
@@ -33,7 +34,7 @@ import uvloop
 
 from benchmarks.comparison.programs import SHARED, TTL_S, EtcdProgram, Fleet, serve
 from benchmarks.comparison.systems import MEMBERS, SYSTEMS, System
-from benchmarks.comparison.usage import cpu_s, resident_mib
+from benchmarks.comparison.usage import resident_mib, used_s
 from coordinator.gateways.etcd.pb import mvcc_pb2
 
 PROCESSES = 2
@@ -49,7 +50,7 @@ SPREAD_S = 45.0
 CHANGE_S_MAX = 30.0
 START_S_MAX, STEP_S_MAX = 600.0, 120.0
 """A system that needs longer to start the programs, or for a measurement, is too much for the machine."""
-CRASHES = 3
+CHANGES, CRASHES = 15, 3
 CRASH_S_MAX = {1.0: 1.2, 0.25: 0.5}
 """By disconnect grace: the time after which a crashed program must be gone."""
 RECONNECTS, RECONNECTING, RECONNECT_PAUSE_S = 10_000, 100, 0.012
@@ -121,17 +122,8 @@ class Study:
         self._report(f"{count} programs start (s)", round(time.monotonic() - began, 1))
         await asyncio.wait_for(self._observer.watch(["/services/"], self._note), STEP_S_MAX)
         await asyncio.sleep(SETTLE_S)
-        groups = {
-            "nodes": self._system.processes,
-            "programs": [each.pid for each in self._processes],
-        }
-        used_s = {name: cpu_s(pids) for name, pids in groups.items()}
-        await asyncio.sleep(REST_S)
-        for name, pids in groups.items():
-            self._report(
-                f"processor use of the {name} at rest (cores)",
-                round((cpu_s(pids) - used_s[name]) / REST_S, 2),
-            )
+        for name, cores in (await self._cores(asyncio.sleep(REST_S)))[0].items():
+            self._report(f"processor use of the {name} at rest (cores)", round(cores, 2))
         self._report("memory of a node (MiB)", round(self._memory_mib() / MEMBERS))
         self._report(
             "memory of all nodes for each program (KiB)",
@@ -139,14 +131,39 @@ class Study:
         )
         self._report_files("at rest")
 
-    async def change(self, when: str) -> None:
-        """Measures the time until all programs have seen a new instance."""
+    async def _cores(self, act: Awaitable[None]) -> tuple[dict[str, float], float]:
+        """Returns the processor use of the nodes and of the programs during `act`, and how long that took."""
+        nodes = self._system.processes
+        each_s, passed_s = await used_s([*nodes, *(each.pid for each in self._processes)], act)
+        groups = {"nodes": each_s[: len(nodes)], "programs": each_s[len(nodes) :]}
+        return {name: sum(times_s) / passed_s for name, times_s in groups.items()}, passed_s
+
+    async def _time_change(self) -> float:
+        """Returns the time until all programs have seen a new instance."""
         self._changes += 1
         began = time.monotonic()
         key = f"/services/{SHARED}/instances/c{self._changes}"
         await asyncio.wait_for(self._observer.put([key]), STEP_S_MAX)
-        last = max(await self._all("last_to_see", CHANGE_S_MAX))
-        self._report(f"all see a change {when} (s)", round(last - began, 2))
+        last: float = max(await self._all("last_to_see", CHANGE_S_MAX))
+        return last - began
+
+    async def changes(self) -> None:
+        """Measures the delay of a change, and the shares of the nodes and of the programs in the work behind it.
+
+        Real programs do their share in parallel, on their own machines.
+        """
+        delays_s = []
+
+        async def change_often() -> None:
+            for _ in range(CHANGES):
+                delays_s.append(await self._time_change())
+
+        resting, _ = await self._cores(asyncio.sleep(REST_S))
+        changing, passed_s = await self._cores(change_often())
+        self._report("all see a change at rest (s)", round(statistics.median(delays_s), 2))
+        for name, cores in changing.items():
+            each_s = (cores - resting[name]) * passed_s / CHANGES
+            self._report(f"  processor time of the {name} for it (s)", round(each_s, 2))
 
     async def crash(self) -> None:
         """Measures the time until a program that was killed is gone. etcd only notices that after the TTL."""
@@ -177,7 +194,7 @@ class Study:
         await asyncio.wait_for(fault, STEP_S_MAX)
         await asyncio.sleep(seconds)
         # This also shows that the observer has caught up.
-        await self.change(f"after {when}")
+        self._report(f"all see a change after {when} (s)", round(await self._time_change(), 2))
         self._report(f"live instances removed when {when}", len(self._removed_at))
         self.missed |= bool(self._removed_at)
         self._removed_at.clear()
@@ -250,7 +267,7 @@ async def main(options: argparse.Namespace) -> bool:
     for name in options.systems.split(","):
         try:
             async with study_of(name, options.programs, options.grace) as study:
-                await study.change("at rest")
+                await study.changes()
                 await study.crash()
                 await study.faults(options.spread)
                 missed |= study.missed and name != "etcd"

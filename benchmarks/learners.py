@@ -15,9 +15,7 @@ import json
 import logging
 import sys
 import tempfile
-import time
 from collections import Counter
-from collections.abc import Awaitable
 from contextlib import AsyncExitStack
 from pathlib import Path
 
@@ -25,7 +23,7 @@ sys.path.insert(0, str(Path(__file__).resolve().parent.parent))
 
 import uvloop
 
-from benchmarks.comparison.usage import cpu_s, resident_mib
+from benchmarks.comparison.usage import resident_mib, used_s
 from coordinator.tools.localcluster.layout import plan_next_node
 from coordinator_client import aio
 from coordinator_client._transport import crowd
@@ -108,13 +106,6 @@ class Study:
         print(json.dumps(figures), flush=True)
         if lost := sum(session.lost.is_set() for session in self._sessions):
             sys.exit(f"{lost} sessions were lost")
-
-
-async def used_s(pids: list[int], act: Awaitable[None]) -> tuple[list[float], float]:
-    """Returns the processor time of each process during `act`, and how long that took."""
-    before_s, began = {pid: cpu_s([pid]) for pid in pids}, time.monotonic()
-    await act
-    return [cpu_s([pid]) - before_s[pid] for pid in pids], time.monotonic() - began
 
 
 async def measure(cluster: Cluster, options: argparse.Namespace) -> None:

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import os
+import time
+from collections.abc import Awaitable
 from pathlib import Path
 
 PAGE_BYTES = os.sysconf("SC_PAGE_SIZE")
@@ -30,3 +32,10 @@ def peak_resident_mib(pid: int) -> float:
     """Returns the highest memory use of a process since its start, in MiB."""
     after = Path(f"/proc/{pid}/status").read_text().partition("VmHWM:")[2]
     return int(after.split()[0]) / 1024
+
+
+async def used_s(pids: list[int], act: Awaitable[None]) -> tuple[list[float], float]:
+    """Returns the processor time of each process during `act`, and how long that took."""
+    before_s, began = {pid: cpu_s([pid]) for pid in pids}, time.monotonic()
+    await act
+    return [cpu_s([pid]) - before_s[pid] for pid in pids], time.monotonic() - began
