@@ -222,8 +222,15 @@ SESSIONS = [
     of_node(
         "overload-does-not-count-towards-a-grace",
         "sessions/deadlines",
-        "grace_end + excuse.since(broke_at)",
-        "grace_end",
+        "grace_s += excuse.since(began_at)",
+        "pass",
+        "load",
+    ),
+    of_node(
+        "the-return-of-many-does-not-use-up-a-grace",
+        "sessions/deadlines",
+        "began_at = max(began_at, self._returned_at - grace_s)",
+        "began_at = max(began_at, self._returned_at - grace_s - excuse.since(began_at))",
         "load",
     ),
     of_node(

@@ -325,11 +325,12 @@ class SessionExpirer:
             end += excuse.since(end - session.ttl_ms / 1000)
         if session_id not in self._lost:
             return end
-        broke_at = self._broke_at(session_id)
-        grace_end = broke_at + (session.disconnect_grace_ms or 0) / 1000
+        began_at, grace_s = self._broke_at(session_id), (session.disconnect_grace_ms or 0) / 1000
         if excuse is not None:
-            grace_end = max(grace_end + excuse.since(broke_at), self._returned_at)
-        return min(end, grace_end)
+            # Many clients take a while to arrive. That must not use up the grace, as they may then have to wait.
+            began_at = max(began_at, self._returned_at - grace_s)
+            grace_s += excuse.since(began_at)
+        return min(end, began_at + grace_s)
 
     def _deadline_of(self, session: Session) -> float:
         return max(self._deadlines[session.id], self._restarted_at + session.ttl_ms / 1000)

@@ -151,6 +151,17 @@ async def test_clients_get_more_time_if_many_streams_break_at_once(
     assert await lifetime_s(bus, 1) == pytest.approx(seconds, abs=0.06)
 
 
+async def test_no_grace_ends_while_many_clients_wait_that_were_late_to_return(bus: Bus) -> None:
+    numbers = {session: await tied(bus, session) for session in range(1, 221)}
+    for session, number in numbers.items():
+        bus.nodes[1].connection_lost({session: number})
+    await asyncio.sleep(0.5)  # Twice the grace, and half of the time for their return.
+    bus.nodes[2].load.backlog = lambda: 1_000
+    await asyncio.sleep(2)
+    bus.nodes[2].load.backlog = lambda: 0
+    assert 0.1 < await lifetime_s(bus, 1) < 0.4
+
+
 @pytest.mark.parametrize("moved", [True, False])
 async def test_a_member_that_stalled_takes_no_session_back(bus: Bus, moved: bool) -> None:
     old = await tied(bus, 7)
