@@ -137,6 +137,20 @@ class Keyspace:
             *(keys.irange(low, high, (True, False)) for keys in (self._index, self._deleted))
         )
 
+    def is_unchanged(self, low: bytes, high: bytes | None, revision: int, limit: int) -> bool:
+        """Returns whether no key within the bounds has changed from a revision on.
+
+        False if that is not known: the revision is compacted, or more than `limit` keys are live or deleted.
+        """
+        if revision <= self.compacted_revision or self.count(low, high) > limit:
+            return False
+        for count, key in enumerate(self.live_or_deleted(low, high)):
+            # The last version of a deleted key is its tombstone.
+            last = self.get(key) or self._versions[key][-1]
+            if last.mod_revision >= revision or count == limit:
+                return False
+        return True
+
     def keys_of(self, session: int) -> tuple[bytes, ...]:
         """Returns the keys that a session owns, ascending."""
         return tuple(sorted(self._owned.get(session, ())))

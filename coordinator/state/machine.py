@@ -312,6 +312,10 @@ class StateMachine:
         """Returns history from a revision on, at most `limit` batches; a Failure if that revision was compacted."""
         return self._keyspace.batches(first_revision, limit)
 
+    def is_unchanged(self, selector: Selector, revision: int, limit: int) -> bool:
+        """See `Keyspace.is_unchanged`."""
+        return self._keyspace.is_unchanged(*bounds(selector), revision, limit)
+
     def versions_of(self, key: bytes) -> list[tuple[KeyValue, Cause]]:
         """Returns the versions of a key in history and in the archive, ascending by revision.
 

@@ -38,6 +38,8 @@ from coordinator.work.scheduler import Kind, Turn, current_scheduler
 
 REPLAY_BATCHES = 256
 """Batches that one watcher reads from history before it is the turn of others."""
+KEYS_PER_BATCH = 4
+"""Looking at the revisions of this many keys takes less time than reading a batch."""
 REVIEW_WORK = 2
 """Reviewing a watcher takes as long as looking at this many sessions."""
 _FIRST_KEY = attrgetter("key")
@@ -593,12 +595,11 @@ class WatchStream:
         return Snapshot(page, revision, not watcher.snapshot_revision)
 
     def _skip_unchanged(self, watcher: Watcher) -> None:
-        """Spares the watch of one key the reading of history if the key is older, as those of registrations are."""
-        state, selector = self._hub.state, watcher.filter.selector
-        if selector.end is None and watcher.next_revision > state.compacted_revision:
-            kv = state.get(selector.key)
-            if kv is not None and kv.mod_revision < watcher.next_revision <= state.revision:
-                watcher.next_revision = state.revision + 1
+        """Spares a watch of few keys the reading of history if all are older, as most are when a fleet returns."""
+        state, start = self._hub.state, watcher.next_revision
+        keys_max = KEYS_PER_BATCH * min(state.revision + 1 - start, REPLAY_BATCHES)
+        if keys_max > 0 and state.is_unchanged(watcher.filter.selector, start, keys_max):
+            watcher.next_revision = state.revision + 1
 
     def _replay(self, watcher: Watcher) -> Delivery:
         self._skip_unchanged(watcher)

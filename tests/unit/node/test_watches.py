@@ -338,6 +338,52 @@ async def test_a_watch_of_an_unchanged_key_reads_no_history(
     assert drain(stream) == {1: [(world.state.revision, (b"a",))]}
 
 
+async def test_a_watch_of_few_unchanged_keys_reads_no_history(monkeypatch) -> None:
+    world = World()
+    world.put("a1", "a2", "b1", "c1", "d1", *(f"e{number}" for number in range(100)))
+    world.apply(Write(DeleteRange(Selector(b"a2"))))
+    start = world.state.revision + 1
+    world.put("b2")
+    world.apply(Write(DeleteRange(Selector(b"c1"))))
+    world.put("d2")
+    world.apply(Write(DeleteRange(Selector(b"d2"))))
+    stream, matched, match = world.stream(), set(), Filter.match
+    monkeypatch.setattr(
+        Filter, "match", lambda self, batch: matched.add(self.selector.key) or match(self, batch)
+    )
+    for watch_id, key in enumerate((b"a", b"b", b"c", b"d", b"e", b"none"), start=1):
+        stream.create(watch_id, Filter(Selector(key, key + b"z")), start)
+    assert drain(stream) == {
+        2: [(start, (b"b2",))],
+        3: [(start + 1, (b"c1",))],
+        4: [(start + 2, (b"d2",)), (start + 3, (b"d2",))],
+    }
+    assert matched == {b"b", b"c", b"d", b"e"}
+    world.put("a2")
+    assert drain(stream) == {1: [(world.state.revision, (b"a2",))]}
+
+
+async def test_a_resumed_watch_misses_no_change_after_compaction_or_a_snapshot() -> None:
+    for seed in range(30):
+        rng, world, changed = random.Random(seed), World(), {}
+        for _ in range(40):
+            key = b"%d/%d" % (rng.randrange(8), rng.randrange(2))
+            before = world.state.revision
+            world.apply(Write(Put(key, b"") if rng.random() < 0.6 else DeleteRange(Selector(key))))
+            if world.state.revision > before:
+                changed[world.state.revision] = key
+        world.apply(Compact(rng.randrange(2, world.state.revision // 2)))
+        world.state.tidy(rng.randrange(20))
+        if seed % 2:
+            ahead, world = world, World()
+            install(ahead, world)
+        for start in range(world.state.compacted_revision + 1, world.state.revision + 1):
+            stream, prefix = world.stream(), b"%d/" % rng.randrange(8)
+            stream.create(1, Filter(Selector(prefix, prefix + b"z")), start)
+            expected = [(r, (k,)) for r, k in changed.items() if r >= start and k[:2] == prefix]
+            assert drain(stream).get(1, []) == expected, (seed, start)
+
+
 async def test_a_watch_of_an_unchanged_key_still_learns_of_compaction() -> None:
     world = World()
     world.put("a", "other", "other", "other")
@@ -397,9 +443,9 @@ async def test_watches_miss_nothing_while_snapshots_are_applied_to_them_in_steps
 
 async def test_replays_that_find_nothing_end_with_the_turn(work_clock, monkeypatch) -> None:
     world = World()
-    world.put("/other")
+    world.put("/a")
     stream = world.stream()
     for number in range(100):
-        stream.create(number, Filter(Selector(b"/a", b"/b")), 2)
+        stream.create(number, Filter(Selector(b"/a", b"/b"), no_put=True), 2)
     work_clock.charge(monkeypatch, Filter, "match", TURN_S / 4)
     assert stream.take()[1] == [] and stream.ready_count > 90
