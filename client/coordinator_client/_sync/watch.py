@@ -28,6 +28,7 @@ from coordinator_client._sync.deadline import Deadline
 from coordinator_client._sync.watch_stream import Lagged, Subscription
 from coordinator_client._transport import io_sync as io
 from coordinator_client._transport.failures import (
+    OVERLOADED,
     Backoff,
     CallFailed,
     Decision,
@@ -254,9 +255,7 @@ class Watch(Opening):
         except OtherCluster as other:
             return self._change_cluster(subscription, other, deadline)
         except NodeBusy as busy:
-            self._drop_subscription()
-            self._closed.wait(deadline.limit_s(busy.retry_after_s * random.uniform(0.5, 1.5)))
-            return not deadline.passed
+            return self._try_again(busy.retry_after_s, deadline)
         except NodeUnsuited:
             return self._try_next_node(subscription.endpoint, deadline)
         except CallFailed as failed:
@@ -314,7 +313,16 @@ class Watch(Opening):
         if decide(failure, safe=True) is Decision.RAISE:
             return self._handle_refusal(error_of(failure, safe=True), deadline)
         self._last_failure = endpoint, failure
+        if failure.reason == OVERLOADED and (spread_s := self._connection.crowd.spread_s):
+            # If the whole crowd moved on, its connections and keep-alives would overload the next node, too.
+            return self._try_again(max(spread_s, Backoff.LAST_S), deadline)
         return self._try_next_node(endpoint, deadline)
+
+    def _try_again(self, pause_s: float, deadline: Deadline) -> bool:
+        """Prepares to subscribe on the same node after about this time."""
+        self._drop_subscription()
+        self._closed.wait(deadline.limit_s(pause_s * random.uniform(0.5, 1.5)))
+        return not deadline.passed
 
     @property
     def _create_timeout_s(self) -> float:

@@ -76,7 +76,11 @@ _BY_REASON: dict[str, type[errors.RequestRefused]] = {
     "CLUSTER_MISMATCH": errors.ClusterMismatch,
 }
 # The node is busy; the request is not too large.
-_BUSY_REASONS = frozenset({"TOO_MANY_LOGINS", "TOO_MANY_MESSAGES", "TOO_MANY_PROPOSALS"})
+OVERLOADED = "OVERLOADED"
+"""The reason with which a node refuses calls while too much work waits."""
+_BUSY_REASONS = frozenset(
+    {OVERLOADED, "TOO_MANY_LOGINS", "TOO_MANY_MESSAGES", "TOO_MANY_PROPOSALS"}
+)
 _BY_CODE: dict[Code, type[errors.RequestRefused]] = {
     Code.INVALID_ARGUMENT: errors.InvalidArgument,
     Code.NOT_FOUND: errors.NotFound,

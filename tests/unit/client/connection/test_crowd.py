@@ -8,7 +8,8 @@ import random
 import pytest
 
 import coordinator_client
-from coordinator.work.scheduler import Scheduler
+from coordinator.net.grpc.front.connection import OVERLOADED, FrontConnection
+from coordinator.work.scheduler import Scheduler, overloaded
 from coordinator_client import aio
 from coordinator_client._async import connection as asyncio_connection
 from coordinator_client._async import registration
@@ -17,6 +18,8 @@ from coordinator_client._model.keepalive_schedule import KeepAliveSchedule, Life
 from coordinator_client._sync import connection as blocking_connection
 from coordinator_client._transport import crowd
 from coordinator_client._transport.crowd import Crowd
+from coordinator_client._transport.failures import Backoff
+from coordinator_client._transport.link import BaseLink
 from tests.unit.client.stage import Stage, StageThread
 from tests.waiting import until, wait_until
 
@@ -211,6 +214,42 @@ async def test_a_watch_that_is_told_to_retry_stays_on_its_node(stage: Stage, mon
     monkeypatch.setattr(Scheduler, "retry_after_ms", lambda *_, reads: reads and answers.pop())
     async with aio.connect(stage.addresses, shuffle=False) as client, client.watch("/a") as watch:
         assert watch.endpoint == stage.endpoints[0] and not answers
+
+
+@pytest.mark.parametrize("crowd_s", [0.0, 0.1])
+async def test_in_a_crowd_a_refused_stream_of_watches_stays_on_its_node(
+    stage: Stage, monkeypatch, crowd_s: float
+) -> None:
+    monkeypatch.setattr(Backoff, "LAST_S", 0.01)
+    start_call, refusals = FrontConnection._start_call, [OVERLOADED]
+
+    def refuse_once(self, event, now: float) -> None:
+        if refusals:
+            self.refuse(event.stream_id, refusals.pop())
+        else:
+            start_call(self, event, now)
+
+    monkeypatch.setattr(FrontConnection, "_start_call", refuse_once)
+    async with aio.connect(stage.addresses, shuffle=False) as client:
+        client._connection.crowd.spread_s = crowd_s
+        async with client.watch("/a") as watch:
+            assert watch.endpoint == stage.endpoints[0 if crowd_s else 1] and not refusals
+
+
+async def test_calls_that_overloaded_nodes_refuse_cause_no_new_connections(
+    stage: Stage, monkeypatch
+) -> None:
+    refusals, reconnects = [overloaded(1)] * 2 * len(stage.endpoints), []
+
+    def admit(*_, **__) -> None:
+        if refusals:
+            raise refusals.pop()
+
+    monkeypatch.setattr(Scheduler, "admit", admit)
+    monkeypatch.setattr(BaseLink, "reconnect", lambda *given: reconnects.append(given))
+    async with aio.connect(stage.addresses, timeout_s=WAIT_S) as client:
+        await client.range("/", prefix=True)
+    assert not refusals and not reconnects
 
 
 async def test_keep_alives_save_the_probes_of_watches(stage: Stage) -> None:
