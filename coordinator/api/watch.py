@@ -208,7 +208,9 @@ class _StreamHandler:
             await self._refuse(watch_id, options, overloaded(retry_ms), retry_ms)
             return
         if not scheduler.has_time():
-            await scheduler.turn(user, Kind.RESUMED if resumed else Kind.WATCHES)
+            kind = Kind.RESUMED if resumed else Kind.WATCHES
+            # Clients probe a silent stream with an invalid revision. If the answer is late, all its watches move.
+            await scheduler.turn(user, Kind.REQUESTS if create.start_revision < 0 else kind)
         self._creates[watch_id] = options
         if create.local and not create.min_revision and not self._starting:
             await self._start(watch_id, create, options)

@@ -7,6 +7,7 @@ that no garbage is kept. With a large state, the same is done whenever many othe
 caches of gateways. Frozen objects that become garbage in a reference cycle stay, so their number is limited.
 
 They can only be collected all at once. So when most watches have ended, that is only done if their objects have stayed.
+A connection has about as many objects as a watch, and counts as one.
 """
 
 from __future__ import annotations

@@ -356,8 +356,11 @@ class Server:
 
     async def _freeze_objects(self) -> None:
         while True:
-            self._gc_freezer.update(self.node.state.key_count, self.node.watch_count)
-            await asyncio.sleep(FREEZE_CHECK_RESTING_S if self.node.resting else FREEZE_CHECK_S)
+            node = self.node
+            self._gc_freezer.update(
+                node.state.key_count, node.watch_count + node.load.connections()
+            )
+            await asyncio.sleep(FREEZE_CHECK_RESTING_S if node.resting else FREEZE_CHECK_S)
 
     async def _follow(self) -> None:
         """Keeps the catalog current. If that fails, the node stops, as the catalog would become outdated."""

@@ -26,6 +26,8 @@ TURN_S = 0.004
 """The budget of a turn. A piece of work that has begun is not interrupted."""
 SLICE_S = 0.002
 """How long one queue is served before the next one."""
+OVERRUN_S = 0.016
+"""When a turn has exceeded its budget by this much, even small input waits, unless it may be a keep-alive."""
 
 READ_WAIT_S_MAX = 1.0
 """A user's new reads and watches are refused while they would have to wait for longer."""
@@ -64,6 +66,11 @@ class Kind(enum.IntEnum):
 
 
 _OF_READS = (Kind.READS, Kind.LONG)
+_AHEAD = {
+    Kind.REQUESTS: (Kind.REQUESTS, *_OF_READS),
+    Kind.WATCHES: (Kind.WATCHES, Kind.RESUMED, *_OF_READS),
+}
+"""The queues that a new call may have to pass, by its first one."""
 
 
 class Turn(asyncio.Future[ValueT]):
@@ -153,6 +160,10 @@ class Scheduler:
         self._schedule()
         return True
 
+    def is_overrun(self) -> bool:
+        """Returns whether this turn is far beyond its budget, as when thousands of clients arrive at once."""
+        return not self.has_time() and perf_counter() > self._ends_at + OVERRUN_S
+
     def turn(self, user: str, kind: Kind) -> Turn[None]:
         """Returns a future that is done when it is the caller's turn, in a later turn of the loop."""
         turn: Turn[None] = Turn(loop=self._loop)
@@ -182,7 +193,7 @@ class Scheduler:
         """Returns when a new request should be sent again; 0: it may wait here. `start`: its first queue."""
         if not self.queues:
             return 0
-        kinds, most_s = (_OF_READS, READ_WAIT_S_MAX) if reads else ((start, *_OF_READS), WAIT_S_MAX)
+        kinds, most_s = (_OF_READS, READ_WAIT_S_MAX) if reads else (_AHEAD[start], WAIT_S_MAX)
         for kind in kinds:
             queue = self.queues.get((user, kind))
             if queue is not None and (wait_s := queue.wait_s) > most_s:

@@ -132,6 +132,22 @@ async def test_reads_are_released_in_short_turns(node, work_clock: WorkClock, lo
     assert max(turns_s) <= LONGEST_S
 
 
+async def test_a_probe_does_not_wait_behind_other_watches(node, work_clock: WorkClock) -> None:
+    service, selector = watch.WatchService(node), common_pb2.Selector(key=b"/a")
+
+    def wire(start_revision: int) -> Wire:
+        create = watch_pb2.WatchCreate(selector=selector, start_revision=start_revision, local=True)
+        return Wire(work_clock, service.watch, watch_pb2.WatchRequest(create=create))
+
+    others, probe = [wire(start) for start in (0, 2) * 50], wire(-1)
+    while not probe.sent:
+        await asyncio.sleep(0)
+    assert probe.parsed()[0].HasField("canceled")
+    assert sum(bool(each.sent) for each in others) < len(others) / 2
+    for each in (*others, probe):
+        each.task.cancel()
+
+
 async def test_an_overloaded_member_refuses_ranges_but_not_puts(node, monkeypatch) -> None:
     def admit(_, user: str, *, reads: bool = False) -> None:
         if reads:

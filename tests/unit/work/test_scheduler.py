@@ -128,6 +128,17 @@ async def test_a_user_with_too_much_work_is_refused_reads_first_until_it_is_done
     scheduler.admit("a", reads=True)
 
 
+async def test_resumed_watches_that_wait_have_only_streams_of_watches_refused(
+    work_clock: WorkClock,
+) -> None:
+    count = 100 + round(2 * WAIT_S_MAX / PIECE_S)
+    turns = queue(work_clock, "a", Kind.RESUMED, count, PIECE_S, [])
+    await turns[100]
+    assert current_scheduler().retry_after_ms("a", Kind.WATCHES)
+    assert not current_scheduler().retry_after_ms("a")
+    await turns[-1]
+
+
 async def test_a_pause_of_the_process_has_no_request_refused(work_clock: WorkClock) -> None:
     turns = []
     for count, cost_s in ((1, 30.0), (2000, PIECE_S / 64), (1, 30.0), (2000, PIECE_S / 64)):

@@ -194,11 +194,8 @@ class FrontConnection(asyncio.Protocol):
     def data_received(self, data: bytes) -> None:
         if self._closing:
             return
-        size = len(data)
         if not self._unparsed:
-            if size <= SMALL_BYTES_MAX or (
-                size <= PARSED_BYTES and self.server.scheduler.has_time()
-            ):
+            if self._is_parsed_at_once(data):
                 self._parse(data)
                 return
             self._parse_later()
@@ -210,6 +207,12 @@ class FrontConnection(asyncio.Protocol):
                 self._input_pinged_at = self.server.loop.time()
                 self.http2.ping(INPUT_PING)
                 self.schedule_flush()
+
+    def _is_parsed_at_once(self, data: bytes) -> bool:
+        if len(data) > SMALL_BYTES_MAX:
+            return len(data) <= PARSED_BYTES and self.server.scheduler.has_time()
+        # A keep-alive on an open stream begins with a frame of the type DATA. New calls cost much more.
+        return data[3:4] == b"\0" or not self.server.scheduler.is_overrun()
 
     def _parse_later(self) -> None:
         self.server.scheduler.turn(self.user, Kind.INPUT).add_done_callback(

@@ -5,13 +5,14 @@ from __future__ import annotations
 import asyncio
 import gc
 import weakref
+from contextlib import AsyncExitStack
 from dataclasses import replace
 
 from coordinator.api import watch
 from coordinator.api.kv import KVService
 from coordinator.net.grpc.front import connection
 from coordinator.settings.core import Limits
-from coordinator.work.scheduler import TURN_S, Kind, Scheduler, current_scheduler
+from coordinator.work.scheduler import OVERRUN_S, TURN_S, Kind, Scheduler, current_scheduler
 from coordinator.work.steps import Pace
 from coordinator_client.pb import common_pb2, watch_pb2
 from tests.bus import Bus
@@ -42,6 +43,32 @@ async def test_a_burst_of_calls_is_served_in_short_turns_and_in_full(
                 assert all(r.messages[0].endswith(k) for r, k in zip(replies, keys, strict=True))
     # uvloop may run two rounds of callbacks between two of those that measure.
     assert max(turns_s) <= 3 * (TURN_S + PIECE_S)
+
+
+async def test_many_connections_begin_their_streams_in_short_turns(
+    work_clock: WorkClock, monkeypatch
+) -> None:
+    work_clock.charge(monkeypatch, connection.FrontConnection, "_start_call", PIECE_S)
+    async with serving() as (_, _, port), AsyncExitStack() as stack:
+        clients = [await stack.enter_async_context(connected(port)) for _ in range(100)]
+        await asyncio.gather(*(client.call(ECHO, framed(put(b"x"))) for client in clients))
+        with work_clock.turns() as turns_s:
+            calls = (
+                each.call(TALK, framed(put(b"x")), fields=call_fields(TALK)) for each in clients
+            )
+            assert {reply.status for reply in await asyncio.gather(*calls)} == {"0"}
+    assert max(turns_s) <= 2 * (OVERRUN_S + TURN_S + PIECE_S)
+
+
+async def test_messages_of_open_streams_are_parsed_at_once_in_any_turn(monkeypatch) -> None:
+    async with serving() as (_, _, port), connected(port) as client:
+        await client.call(ECHO, framed(put(b"x")))
+        stream_id = client.open(call_fields(TALK))
+        await client.call(ECHO, framed(put(b"x")))
+        monkeypatch.setattr(Scheduler, "is_overrun", lambda _: True)
+        monkeypatch.setattr(connection.FrontConnection, "_parse_later", lambda self: self.abort())
+        client.send(stream_id, framed(put(b"x")), ended=True)
+        assert (await client.ended(stream_id)).status == "0"
 
 
 async def test_calls_are_refused_while_input_waits_too_long(monkeypatch) -> None:
