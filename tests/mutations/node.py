@@ -229,8 +229,8 @@ SESSIONS = [
     of_node(
         "the-return-of-many-does-not-use-up-a-grace",
         "sessions/deadlines",
-        "began_at = max(began_at, self._returned_at - grace_s)",
-        "began_at = max(began_at, self._returned_at - grace_s - excuse.since(began_at))",
+        "began_at = max(began_at, self._scattered_until - grace_s)",
+        "began_at = max(began_at, self._scattered_until - grace_s - excuse.since(began_at))",
         "load",
     ),
     of_node(

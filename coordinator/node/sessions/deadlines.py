@@ -160,8 +160,8 @@ class SessionExpirer:
         self._lost: dict[int, float] = {}
         # Until when the clients of broken streams are expected to be reconnecting.
         self._returning_until = -math.inf
-        # When many streams last broke at once.
-        self._scattered_at = -math.inf
+        # When many streams last broke at once, and until when their clients were expected.
+        self._scattered_at = self._scattered_until = -math.inf
         self._routes: dict[int, Route] = {}
         # Sessions that an excuse has kept from ending, and those that wait for the roll call.
         self._excused: set[int] = set()
@@ -328,7 +328,7 @@ class SessionExpirer:
         began_at, grace_s = self._broke_at(session_id), (session.disconnect_grace_ms or 0) / 1000
         if excuse is not None:
             # Many clients take a while to arrive. That must not use up the grace, as they may then have to wait.
-            began_at = max(began_at, self._returned_at - grace_s)
+            began_at = max(began_at, self._scattered_until - grace_s)
             grace_s += excuse.since(began_at)
         return min(end, began_at + grace_s)
 
@@ -773,7 +773,7 @@ class SessionExpirer:
             returning_until = max(self._returning_until, now) + RETURN_S
             self._returning_until = min(returning_until, now + RETURNS_S_MAX)
             if self._returned_at > now:
-                self._scattered_at = now
+                self._scattered_at, self._scattered_until = now, self._returned_at
 
     def postponements(self) -> tuple[PostponedSessions, ...]:
         """Returns why sessions have not ended that would have without the cluster's own trouble."""

@@ -162,6 +162,16 @@ async def test_no_grace_ends_while_many_clients_wait_that_were_late_to_return(bu
     assert 0.1 < await lifetime_s(bus, 1) < 0.4
 
 
+async def test_single_streams_that_break_extend_no_other_grace(bus: Bus, monkeypatch) -> None:
+    monkeypatch.setattr(load, "WINDOW_S", 1.0)
+    numbers = {session: await tied(bus, session) for session in range(1, 7)}
+    bus.nodes[1].load.backlog = lambda: 1_000
+    for session, number in numbers.items():
+        bus.nodes[1].connection_lost({session: number})
+        await asyncio.sleep(0.4)
+    assert bus.nodes[0].state.session(1) is None
+
+
 @pytest.mark.parametrize("moved", [True, False])
 async def test_a_member_that_stalled_takes_no_session_back(bus: Bus, moved: bool) -> None:
     old = await tied(bus, 7)
