@@ -35,6 +35,7 @@ from coordinator_client._transport.failures import (
     Failure,
     decide,
     error_of,
+    is_busy,
 )
 
 CREATE_TIMEOUT_S_MIN = 1.0
@@ -43,6 +44,8 @@ REFUSALS_MAX = 2
 """Refusals after which the watch ends: the first may be due to an old token, the second to an old stream."""
 REFUSED_PAUSE_S_MAX = 5.0
 """The longest pause before a watch with `on_error` tries again after a refusal."""
+STAYS_MAX = 2
+"""How often a watch that returns in a crowd tries an overloaded node again, before it tries the next one."""
 SILENCE_S = 0.3
 """If a node has not started a watch after this time, the watch asks it which cluster it serves. Earlier releases of the
 server compare the cluster only after they have applied the revision that the watch has reached, and in another cluster
@@ -91,6 +94,8 @@ class Watch(Opening):
         self._was_served = False
         self._refusals = 0
         """How often the cluster has refused the client's user since it last started the watch."""
+        self._stays = 0
+        """How often it has tried the same overloaded node again."""
         forks.register(self)
 
     def restart_in_child(self) -> None:
@@ -232,7 +237,7 @@ class Watch(Opening):
             if starting and self._cursor.created:
                 self._backoff = Backoff(len(self._connection.endpoints))
                 self._refused_pauses = Backoff(1, REFUSED_PAUSE_S_MAX)
-                self._refusals = 0
+                self._refusals = self._stays = 0
                 self._search = None
                 self._note_served()
         except TimeoutError:
@@ -313,10 +318,13 @@ class Watch(Opening):
         if decide(failure, safe=True) is Decision.RAISE:
             return self._handle_refusal(error_of(failure, safe=True), deadline)
         self._last_failure = endpoint, failure
-        if failure.reason == OVERLOADED and (spread_s := self._connection.crowd.spread_s):
+        spread_s = self._connection.crowd.spread_s
+        returning = spread_s > 0 and self.lost_at_s is not None
+        if failure.reason == OVERLOADED and returning and self._stays < STAYS_MAX:
             # If the whole crowd moved on, its connections and keep-alives would overload the next node, too.
+            self._stays += 1
             return self._try_again(max(spread_s, Backoff.LAST_S), deadline)
-        return self._try_next_node(endpoint, deadline)
+        return self._try_next_node(endpoint, deadline, busy=is_busy(failure))
 
     def _try_again(self, pause_s: float, deadline: Deadline) -> bool:
         """Prepares to subscribe on the same node after about this time."""
@@ -362,18 +370,20 @@ class Watch(Opening):
             )
         return not deadline.passed
 
-    def _try_next_node(self, endpoint: str, deadline: Deadline) -> bool:
+    def _try_next_node(self, endpoint: str, deadline: Deadline, *, busy: bool = False) -> bool:
         subscription = self._subscription
         watches = subscription.ended_with if subscription is not None and self._background else 0
-        self._leave_node(endpoint)
+        self._leave_node(endpoint, busy=busy)
         pause_s = max(self._backoff.next_s(), self._connection.crowd.wait_s(io.now_s(), watches))
         self._closed.wait(deadline.limit_s(pause_s))
         return not deadline.passed
 
-    def _leave_node(self, endpoint: str) -> None:
+    def _leave_node(self, endpoint: str, *, busy: bool = False) -> None:
+        """`busy`: the node works, so a new connection would not help."""
         began_s = io.now_s() if self._subscription is None else self._subscription.opened_s
         self._drop_subscription()
-        self._connection.leave(endpoint, began_s)
+        self._connection.leave(endpoint, None if busy else began_s)
+        self._stays = 0
         if self._search is None:
             self._search = Deadline(self._connection.timeout_s)
         elif self._search.passed and self.on_error is not None:

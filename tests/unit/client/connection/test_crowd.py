@@ -216,24 +216,30 @@ async def test_a_watch_that_is_told_to_retry_stays_on_its_node(stage: Stage, mon
         assert watch.endpoint == stage.endpoints[0] and not answers
 
 
-@pytest.mark.parametrize("crowd_s", [0.0, 0.1])
-async def test_in_a_crowd_a_refused_stream_of_watches_stays_on_its_node(
-    stage: Stage, monkeypatch, crowd_s: float
+@pytest.mark.parametrize(
+    ("crowd_s", "resumes", "count", "node"),
+    [(0.01, True, 2, 0), (0.01, True, 3, 1), (0.01, False, 1, 1), (0.0, True, 4, 1)],
+)
+async def test_a_watch_that_resumes_in_a_crowd_stays_on_an_overloaded_node_for_a_while(
+    stage: Stage, monkeypatch, crowd_s: float, resumes: bool, count: int, node: int
 ) -> None:
-    monkeypatch.setattr(Backoff, "LAST_S", 0.01)
-    start_call, refusals = FrontConnection._start_call, [OVERLOADED]
+    start_call, refusals, reconnects = FrontConnection._start_call, [OVERLOADED] * count, []
 
-    def refuse_once(self, event, now: float) -> None:
+    def refuse_some(self, event, now: float) -> None:
         if refusals:
             self.refuse(event.stream_id, refusals.pop())
         else:
             start_call(self, event, now)
 
-    monkeypatch.setattr(FrontConnection, "_start_call", refuse_once)
-    async with aio.connect(stage.addresses, shuffle=False) as client:
+    monkeypatch.setattr(Backoff, "LAST_S", 0.01)
+    monkeypatch.setattr(FrontConnection, "_start_call", refuse_some)
+    monkeypatch.setattr(BaseLink, "reconnect", lambda *given: reconnects.append(given))
+    async with aio.connect(stage.addresses, shuffle=False, timeout_s=WAIT_S) as client:
         client._connection.crowd.spread_s = crowd_s
-        async with client.watch("/a") as watch:
-            assert watch.endpoint == stage.endpoints[0 if crowd_s else 1] and not refusals
+        watch = client.watch("/a")
+        watch.lost_at_s = 0.0 if resumes else None
+        async with watch:
+            assert watch.endpoint == stage.endpoints[node] and not refusals and not reconnects
 
 
 async def test_calls_that_overloaded_nodes_refuse_cause_no_new_connections(
