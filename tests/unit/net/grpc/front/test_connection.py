@@ -13,8 +13,8 @@ from unittest.mock import Mock
 import h2.settings
 import pytest
 
+from coordinator.errors import INTERNAL_MESSAGE
 from coordinator.net.encryption import Encryption
-from coordinator.net.grpc import common
 from coordinator.net.grpc.front import connection, server
 from coordinator.net.grpc.front.connection import peer_of
 from coordinator.net.rpc import CLIENT
@@ -380,7 +380,7 @@ async def test_misbehaving_methods_end_with_an_error() -> None:
         cancelled = await client.call("/test.Service/Odd", framed(put(b"cancel")))
         assert cancelled.status == "1"
         nothing = await client.call("/test.Service/Odd", framed(put(b"")))
-        assert (nothing.status, nothing.message) == ("13", common.INTERNAL_MESSAGE)
+        assert (nothing.status, nothing.message) == ("13", INTERNAL_MESSAGE)
 
 
 async def test_a_client_that_leaves_ends_all_its_calls() -> None:
