@@ -45,6 +45,7 @@ from coordinator_client._shared.http2.events import (
     Reset,
     Trailers,
 )
+from coordinator_client._shared.http2.frames import DATA
 from coordinator_client._shared.http2.messages import (
     PREFIX_BYTES,
     InvalidMessages,
@@ -211,8 +212,8 @@ class FrontConnection(asyncio.Protocol):
     def _is_parsed_at_once(self, data: bytes) -> bool:
         if len(data) > SMALL_BYTES_MAX:
             return len(data) <= PARSED_BYTES and self.server.scheduler.has_time()
-        # A keep-alive on an open stream begins with a frame of the type DATA. New calls cost much more.
-        return data[3:4] == b"\0" or not self.server.scheduler.is_overrun()
+        # A keep-alive on an open stream begins with a DATA frame. New calls cost much more.
+        return (len(data) > 3 and data[3] == DATA) or not self.server.scheduler.is_overrun()
 
     def _parse_later(self) -> None:
         self.server.scheduler.turn(self.user, Kind.INPUT).add_done_callback(
