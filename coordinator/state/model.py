@@ -7,12 +7,13 @@ from typing import Annotated
 
 import msgspec
 
-VERSION = 3
+VERSION = 4
 """The newest version of the state that this program knows. It decides what commands and snapshots may contain:
 
 1. keys, sessions, results and counters;
 2. users and roles, who changed a key and when, alarms that operators raise, and schemas of documents;
-3. the archive of earlier versions of documents and flags, details of keys, and znodes.
+3. the archive of earlier versions of documents and flags, details of keys, and znodes;
+4. nonces of numbered writes.
 
 A cluster uses a version when all its members know it. From then on, older programs can't take part: they stop when they
 receive an entry that requires the version (`Consensus.propose`), and refuse files with such entries.

@@ -9,7 +9,15 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from coordinator.consensus import segments
-from coordinator.consensus.journal import _RECORD, REGULAR, REGULAR_2, REGULAR_3, Entry, Journal
+from coordinator.consensus.journal import (
+    _RECORD,
+    REGULAR,
+    REGULAR_2,
+    REGULAR_3,
+    REGULAR_4,
+    Entry,
+    Journal,
+)
 from coordinator.errors import DamageError, FatalError
 from tests.unit.consensus.faults import Crash, FaultDisk
 
@@ -360,7 +368,9 @@ def test_files_are_removed_once_their_entries_are_dropped() -> None:
     assert reopen(disk).first_index == 95
 
 
-@pytest.mark.parametrize(("kind", "known"), [(REGULAR_2, (2,)), (REGULAR_3, (2, 3))])
+@pytest.mark.parametrize(
+    ("kind", "known"), [(REGULAR_2, (2,)), (REGULAR_3, (2, 3)), (REGULAR_4, (2, 3, 4))]
+)
 def test_programs_that_do_not_know_an_entry_refuse_its_file(
     monkeypatch: pytest.MonkeyPatch, kind: bytes, known: tuple[int, ...]
 ) -> None:
