@@ -55,7 +55,7 @@ from coordinator.server.regain_root import answer_requests
 from coordinator.server.revocations import RevocationKeeper
 from coordinator.server.tasks import Supervisor
 from coordinator.settings.core import Settings
-from coordinator.state.model import RESTORED, SYSTEM
+from coordinator.state.model import SYSTEM
 from coordinator.work.freed_memory import return_freed_memory
 from coordinator.work.stalls import StallMonitor
 from coordinator.work.workers import Workers
@@ -336,7 +336,7 @@ class Server:
         not wait, as it soon elects itself, unless it was restored: its election then raises the revision.
         """
         others = any(peer.voter and peer.id != self.node.member.id for peer in self._engine.members)
-        if not others and self.node.state.head.cluster_id != RESTORED:
+        if not others and self.node.state.head.cluster_id >= 0:
             return
         timeout_s = ELECTIONS_AWAITED * self.settings.timing.election_timeout_ms_max / 1000
         deadline = asyncio.get_running_loop().time() + timeout_s

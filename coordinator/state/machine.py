@@ -54,7 +54,7 @@ from coordinator.state.model import (
     ARCHIVE_VERSION,
     DETAILS_VERSION,
     IDENTITY_VERSION,
-    RESTORED,
+    RESTORED_LONG,
     SYSTEM,
     VERSION,
     Batch,
@@ -149,7 +149,7 @@ class StateMachine:
         A client that knows only an earlier one may have seen changes that this cluster does not have.
         """
         ends = [gap.end_revision for gap in self.archive.gaps_within(Scope.RESTORE)]
-        if not ends and self.compacted_revision >= revision_jump.CLOCK_MIN_US:
+        if not ends and self.compacted_revision >= revision_jump.RESTORED_REVISION_MIN:
             return self.compacted_revision  # It began without an archive.
         return max(ends, default=0)
 
@@ -780,9 +780,9 @@ class StateMachine:
 
     def _elect(self, command: LeaderElected) -> Result:
         self._leader_term = max(self._leader_term, command.term)
-        if self._cluster_id == RESTORED:
-            before = self.revision
-            revision = revision_jump.first_revision(before, command.clock_us)
+        if self._cluster_id < 0:
+            before, long = self.revision, self._cluster_id == RESTORED_LONG
+            revision = revision_jump.first_revision(before, command.clock_us, long=long)
             if self._keyspace.skip_to(revision) and self._version >= ARCHIVE_VERSION:
                 self.archive.add_gap(Gap(Scope.RESTORE, b"", before, revision))
         if self._cluster_id <= 0:

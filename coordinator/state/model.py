@@ -35,11 +35,13 @@ SYSTEM_NAME = "system"
 """The author of what members write by themselves, as clients see it."""
 SYSTEM_PREFIX = "coordinator."
 """Metadata keys with this prefix mark the sessions that belong to the cluster."""
-RESTORED = -1
+RESTORED = -2
 """In place of the id of a cluster that was restored, until it has a leader.
 
-Releases that would not raise its revision then (`revision_jump.py`) refuse such a state.
+Releases that would not raise its revision then, or would raise it otherwise (`revision_jump.py`), refuse such a state.
 """
+RESTORED_LONG = -1
+"""The same from an earlier release, whose logs mean that the revision is raised to the microseconds since 1970."""
 
 
 class Cause(enum.IntEnum):
@@ -296,7 +298,7 @@ class Head(msgspec.Struct, frozen=True, gc=False, array_like=True):
     revision: int
     compacted_revision: int
     cluster_id: int
-    """0 or RESTORED before the first leader."""
+    """0, RESTORED or RESTORED_LONG before the first leader."""
     leader_term: int
     version: int = 1
     """See `VERSION`."""

@@ -47,19 +47,25 @@ def with_secret(secret: bytes, slices: Iterable[bytes]) -> Iterator[bytes]:
     return _change_head(slices, change)
 
 
-def _change_head(slices: Iterable[bytes], change: Callable[[Head], Head]) -> Iterator[bytes]:
-    """Yields a snapshot with another head."""
-    start = len(MAGIC) + 1
+def split_head(slices: Iterator[bytes]) -> tuple[Head, bytes]:
+    """Returns the head of a snapshot, and what else the slices had that were read for it. Raises ValueError."""
+    start = stop = len(MAGIC) + 1
     buffer = bytearray()
-    slices = iter(slices)
     for piece in slices:
         buffer += piece
         stop = start + 4 + int.from_bytes(buffer[start : start + 4], "big")
         if len(buffer) >= start + 4 and len(buffer) >= stop:
             break
     _, (head,) = msgspec.msgpack.decode(buffer[start + 4 : stop], type=tuple[Section, tuple[Head]])
+    return head, bytes(buffer[stop:])
+
+
+def _change_head(slices: Iterable[bytes], change: Callable[[Head], Head]) -> Iterator[bytes]:
+    """Yields a snapshot with another head."""
+    slices = iter(slices)
+    head, rest = split_head(slices)
     head = change(head)
     body = msgspec.msgpack.encode((Section.HEAD, (head,)))
     yield MAGIC + bytes((head.version,)) + len(body).to_bytes(4, "big") + body
-    yield bytes(buffer[stop:])
+    yield rest
     yield from slices

@@ -217,4 +217,4 @@ def test_fences_grow_across_restores_and_keys_end_with_their_ttl(
         wait_until(lambda: client.get("/owned") is None, WAIT_S)
     from_survivor(cluster, second)
     lock()
-    assert fences == sorted(set(fences)) and fences[-1] < 2**53
+    assert fences == sorted(set(fences)) and fences[-1] < 10**14

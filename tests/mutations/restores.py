@@ -44,8 +44,22 @@ MUTATIONS = [
     Mutation(
         "only-a-restored-state-jumps",
         MACHINE,
-        "if self._cluster_id == RESTORED:",
+        "if self._cluster_id < 0:",
         "if self._cluster_id <= 0:",
+        REVISIONS,
+    ),
+    Mutation(
+        "old-logs-jump-to-microseconds",
+        MACHINE,
+        "self._cluster_id == RESTORED_LONG",
+        "False",
+        REVISIONS,
+    ),
+    Mutation(
+        "long-revisions-stay-in-order",
+        "coordinator/state/revision_jump.py",
+        "if long or revision >= LONG_REVISION_MIN:",
+        "if long:",
         REVISIONS,
     ),
     Mutation(

@@ -29,8 +29,8 @@ REVISION_BUMP = click.option(
     type=click.IntRange(1, 8 * 10**15),
     default=REVISION_BUMP_DEFAULT,
     show_default=True,
-    help="Number to add to the revision, before the first leader raises it to its clock. If the revision "
-    "comes from the clock already, only a number above 10^11 is added.",
+    help="Number to add to the revision, before the first leader raises it by the time of day. If the revision "
+    "comes from a restore already, only a number above 10^11 is added. With 10^14 or more, revisions have 16 digits.",
 )
 
 

@@ -30,9 +30,14 @@ from coordinator.errors import ConfigError, DamageError
 from coordinator.settings.core import Member, Settings
 from coordinator.state.machine import StateMachine
 from coordinator.state.new_cluster import as_new_cluster
-from coordinator.state.revision_jump import REVISION_BUMP_DEFAULT, bumped
+from coordinator.state.revision_jump import LONG_REVISION_MIN, REVISION_BUMP_DEFAULT, bumped
 from coordinator.tools.recovery.owner import open_for_owner
-from coordinator.tools.recovery.stored_state import MemberData, SnapshotFile, open_snapshot
+from coordinator.tools.recovery.stored_state import (
+    MemberData,
+    SnapshotFile,
+    open_snapshot,
+    snapshot_revision_in,
+)
 
 _USED = ("identity.json", "folders.json", "journal-", "snapshot-")
 _BITS_63 = (1 << 63) - 1
@@ -49,7 +54,7 @@ class NewClusterMember:
     """The last log entry of the old cluster that the state contains."""
     revision_before: int
     revision: int
-    """Until the first leader raises it to its clock."""
+    """Until the first leader raises it by the time of day."""
     key_count: int
     session_count: int
     """Both counts are those of the old cluster."""
@@ -90,7 +95,7 @@ def restore(
         )
         # Earlier releases made another state from the same file. Their key differs, so that members restored by them
         # and by this release don't form one cluster.
-        key = _derived("key of a cluster with heirs", str(seed))
+        key = _derived("key of a cluster with short revisions", str(seed))
         identity = _identity(key, name, peers, "restored")
         description = Description(source.snapshot.index, source.snapshot.term, identity.member_set)
         term = source.snapshot.term
@@ -121,6 +126,15 @@ def restore_as(
         revision_bump=revision_bump,
         revoked=read_remembered(Path(settings.data_dir)),
     )
+
+
+def check_revisions_grow(member: NewClusterMember, replaced_dir: Path) -> None:
+    """Raises ConfigError if a restored member gets short revisions, while the folder that it replaces has long ones."""
+    if member.revision < LONG_REVISION_MIN <= snapshot_revision_in(replaced_dir):
+        raise ConfigError(
+            "this node's revisions have more than 14 digits, and this snapshot is from before that, so fencing tokens "
+            f"would go down: give --bump-revision {LONG_REVISION_MIN} on every machine"
+        )
 
 
 def cluster_key_in(data_dir: Path) -> int | None:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import time
 from collections.abc import Iterator
 
-from coordinator.state.revision_jump import first_revision
+from coordinator.state.revision_jump import revision_by_clock
 from coordinator.tools.recovery.inspection import (
     JournalReport,
     MemberReport,
@@ -53,8 +53,8 @@ def new_cluster_lines(member: NewClusterMember, data_dir: str) -> Iterator[str]:
         f"{member.key_count} keys; {member.session_count} sessions have ended, and their keys stay for one TTL"
     )
     yield (
-        f"the revision rose from {member.revision_before} to {member.revision}; the first leader raises it to "
-        "its clock, and history is compacted up to there"
+        f"the revision rose from {member.revision_before} to {member.revision}; the first leader raises it by "
+        "the time of day, and history is compacted up to there"
     )
     yield from clock_warnings(member)
     for peer in member.members:
@@ -63,8 +63,7 @@ def new_cluster_lines(member: NewClusterMember, data_dir: str) -> Iterator[str]:
 
 def clock_warnings(member: NewClusterMember) -> Iterator[str]:
     """Yields a warning if this machine's clock can't give the first revision of the new cluster."""
-    clock_us = time.time_ns() // 1000
-    if first_revision(member.revision, clock_us) != clock_us:
+    if revision_by_clock(member.revision, time.time_ns() // 1000) is None:
         yield (
             f"warning: this machine's clock is wrong, or behind revision {member.revision}; fencing tokens may go "
             "down from one restore to the next"

@@ -15,6 +15,7 @@ from coordinator.consensus.snapshots import Snapshot, SnapshotStore
 from coordinator.errors import ConfigError, DamageError
 from coordinator.settings.core import MIB
 from coordinator.state.machine import StateMachine
+from coordinator.state.new_cluster import split_head
 from coordinator.tools.recovery.read_only_disk import ReadOnlyDisk
 
 
@@ -107,6 +108,16 @@ def format_in(data_dir: Path) -> int:
         return MemberData(disk, identity).load().version
     except OSError as error:
         raise unusable(data_dir, error) from error
+
+
+def snapshot_revision_in(data_dir: Path) -> int:
+    """Returns the revision of the newest snapshot in a data folder; 0: there is none that can be read."""
+    try:
+        store = SnapshotStore(ReadOnlyDisk(LocalDisk(data_dir)))
+        newest = store.newest()
+        return 0 if newest is None else split_head(iter(store.slices(newest)))[0].revision
+    except (OSError, ValueError, DamageError):
+        return 0
 
 
 def members_of(journal: Journal, newest: Snapshot | None, identity: Identity) -> MemberSet:

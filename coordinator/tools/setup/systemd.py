@@ -23,7 +23,7 @@ from typing import BinaryIO
 from coordinator.errors import ConfigError, FatalError
 from coordinator.features.backups.settings import BackupSettings
 from coordinator.settings.core import Settings
-from coordinator.tools.recovery.new_cluster import cluster_key_in, restore_as
+from coordinator.tools.recovery.new_cluster import check_revisions_grow, cluster_key_in, restore_as
 from coordinator.tools.recovery.render import clock_warnings
 from coordinator.tools.recovery.stored_state import format_in
 from coordinator.tools.setup import checks, programs
@@ -236,6 +236,7 @@ class Service:
                     "this node was already restored from this snapshot: to go back to it once more, give "
                     f"--bump-revision {2 * revision_bump} on every machine"
                 )
+            check_revisions_grow(member, data_dir)
             self._apply(change, restart=True, in_cluster=False)
         lines.append(f"{settings.name} is restored from revision {member.revision_before} and runs")
         lines += clock_warnings(member)

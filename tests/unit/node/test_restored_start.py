@@ -4,6 +4,7 @@ import time
 
 from coordinator.node.reads.watches import Filter
 from coordinator.state.commands import Put, Selector, Write
+from coordinator.state.revision_jump import first_revision
 from tests.bus import Bus
 from tests.waiting import soon
 
@@ -14,11 +15,11 @@ async def test_the_first_leader_raises_the_revision_and_ends_earlier_watches():
         await bus.restore(elect=False)
         stream, began_us = bus.nodes[1].open_watch_stream(), time.time_ns() // 1000
         # Its client saw this revision in the cluster of an earlier restore.
-        stream.create(1, Filter(Selector(b"a")), began_us - 10**6)
+        stream.create(1, Filter(Selector(b"a")), first_revision(0, began_us - 10**6))
         assert stream.take() is None
         bus.elect(1)
         await bus.settle()
         (revision,) = {node.state.revision for node in bus.nodes}
-        assert began_us <= revision <= time.time_ns() // 1000
+        assert first_revision(0, began_us) <= revision <= first_revision(0, time.time_ns() // 1000)
         assert stream.take()[1].revision == revision
         assert all(member.snapshots[-1].closed for member in bus.members)

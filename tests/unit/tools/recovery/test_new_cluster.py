@@ -18,6 +18,7 @@ from coordinator.state.results import Failure
 from coordinator.tools.recovery.inspection import inspect
 from coordinator.tools.recovery.new_cluster import (
     NewClusterMember,
+    check_revisions_grow,
     force_new_cluster,
     restore,
     was_forced,
@@ -29,6 +30,8 @@ from tests.unit.tools.recovery.stage import IDENTITY, PEERS, TERM, write_member,
 CLUSTER = tuple(Member(f"m{i}", f"127.0.0.1:{8000 + i}") for i in (1, 2, 3))
 BUMP = 1_000
 CLOCK_US = 1_800_000_000_000_000
+FIRST = 6 * 10**12
+"""The revision of a cluster that begins at that time."""
 
 
 @pytest.fixture
@@ -90,9 +93,22 @@ def test_keys_are_kept_and_old_revisions_compacted(file: Path, tmp_path: Path) -
     assert machine.cluster_id == 0
     machine.apply(encode_bundle([encode_proposal(1, 1, LeaderElected(TERM + 1, 9, CLOCK_US))]))
     assert machine.cluster_id == 9
-    for seen in (2, 21, 22, 21 + BUMP, CLOCK_US):
+    for seen in (2, 21, 22, 21 + BUMP, FIRST):
         assert isinstance(machine.batches(seen, 1), Failure)
-    assert machine.batches(CLOCK_US + 1, 1) == []
+    assert machine.batches(FIRST + 1, 1) == []
+
+
+def test_a_folder_with_long_revisions_is_not_replaced_by_one_with_short_ones(
+    file: Path, tmp_path: Path
+) -> None:
+    short, long = make(file, tmp_path / "short"), make(file, tmp_path / "long", bump=10**14)
+    with pytest.raises(ConfigError, match="--bump-revision 100000000000000 on every machine"):
+        check_revisions_grow(short, tmp_path / "long")
+    check_revisions_grow(long, tmp_path / "long")
+    check_revisions_grow(short, tmp_path / "short")
+    check_revisions_grow(short, tmp_path / "missing")
+    next((tmp_path / "long").glob("snapshot*")).write_bytes(b"damaged")
+    check_revisions_grow(short, tmp_path / "long")
 
 
 def test_another_token_or_bump_gives_another_cluster(file: Path, tmp_path: Path) -> None:
