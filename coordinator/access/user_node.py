@@ -72,7 +72,7 @@ from coordinator.state.describing import describe
 from coordinator.state.description import Description, Proposer
 from coordinator.state.model import SYSTEM, SYSTEM_NAME, Access, Batch, Cause, KeyValue, Session
 from coordinator.state.past import Change
-from coordinator.state.results import Failure, Outcome, RangeResult, TxnResult
+from coordinator.state.results import Failure, KeySize, Outcome, RangeResult, TxnResult
 from coordinator.state.view import bounds
 from coordinator.state.znodes.reads import Znodes
 from coordinator_client._shared.diagnosis.facts import Examination
@@ -670,6 +670,10 @@ class UserState:
     def deletions(self, selector: Selector, limit: int) -> list[tuple[KeyValue, Cause]]:
         self._user.require(Range(selector))
         return self._node.state.deletions(selector, limit)
+
+    def sizes(self, selector: Selector, after_revision: int, changes_max: int) -> Iterator[KeySize]:
+        self._user.require(Range(selector))
+        return self._node.state.sizes(selector, after_revision, changes_max)
 
     def session_keys(self, id: int) -> tuple[bytes, ...]:
         self._user.require_session(id, Access.READ)

@@ -12,6 +12,7 @@ import msgspec
 from coordinator.api import render
 from coordinator.api.convert import Converter
 from coordinator.api.encoded_keys import EncodedKeyCache
+from coordinator.api.sizes import measure
 from coordinator.errors import invalid
 from coordinator.net.protobuf import PartlyEncoded
 from coordinator.net.rpc import (
@@ -112,6 +113,7 @@ class KVService:
                 ),
                 Unary("Compact", pb.CompactRequest, pb.CompactResponse, self.compact),
                 Unary("History", pb.HistoryRequest, pb.HistoryResponse, self.history),
+                Unary("Sizes", pb.SizesRequest, pb.SizesResponse, self.sizes),
             ),
         )
 
@@ -236,6 +238,16 @@ class KVService:
             versions=[render.key_version(kv, cause) for kv, cause in versions],
             more=more,
         )
+
+    async def sizes(self, call: Call, request: kv_pb2.SizesRequest) -> kv_pb2.SizesResponse:
+        """Returns a page of the sizes of prefixes."""
+        self._convert.check_size(request)
+        self._convert.selector("prefix", Selector(key=request.prefix, prefix=True))
+        self._scheduler.admit(self._node.user, reads=True)
+        await self._node.read(local=request.local, min_revision=0, deadline=self._deadline(call))
+        page = await measure(self._node, request)
+        page.header.CopyFrom(render.header(self._node, local=request.local))
+        return page
 
     def _offer(self, call: Call, command: Write | Compact) -> asyncio.Future[Outcome]:
         check_window(self._node, command.request)

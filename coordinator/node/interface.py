@@ -31,7 +31,7 @@ from coordinator.state.accounts import Accounts, Concerned
 from coordinator.state.commands import ClientCommand, Range, RequestId, Selector, Txn
 from coordinator.state.model import SYSTEM, Batch, Cause, KeyValue, Session
 from coordinator.state.past import Change
-from coordinator.state.results import Failure, Outcome, RangeResult, TxnResult
+from coordinator.state.results import Failure, KeySize, Outcome, RangeResult, TxnResult
 from coordinator.state.znodes.reads import Znodes
 from coordinator_client._shared.diagnosis.facts import Examination
 
@@ -142,6 +142,10 @@ class State(Protocol):
     def changes(self, selector: Selector, before: int = 0) -> Iterator[Change] | Failure: ...
 
     def deletions(self, selector: Selector, limit: int) -> list[tuple[KeyValue, Cause]]: ...
+
+    def sizes(
+        self, selector: Selector, after_revision: int, changes_max: int
+    ) -> Iterator[KeySize]: ...
 
     def batches(self, first_revision: int, limit: int) -> Sequence[Batch] | Failure: ...
 

@@ -137,6 +137,16 @@ class Keyspace:
             *(keys.irange(low, high, (True, False)) for keys in (self._index, self._deleted))
         )
 
+    def known_keys(self, low: bytes, high: bytes | None) -> Iterator[bytes]:
+        """Like `live_or_deleted`, in one ascending order."""
+        return merge(
+            *(keys.irange(low, high, (True, False)) for keys in (self._index, self._deleted))
+        )
+
+    def old_versions(self, key: bytes) -> Sequence[KeyValue]:
+        """Returns the old versions of a key that are not freed yet, ascending, without copying them."""
+        return self._versions.get(key, ())
+
     def is_unchanged(self, low: bytes, high: bytes | None, revision: int, limit: int) -> bool:
         """Returns whether no key within the bounds has changed from a revision on.
 
@@ -533,10 +543,7 @@ class PastView:
         return versions[index] if index >= 0 and versions[index].version else None
 
     def scan(self, low: bytes, high: bytes | None) -> Iterator[KeyValue]:
-        keyspace = self._keyspace
-        present = keyspace._index.irange(low, high, (True, False))
-        deleted = keyspace._deleted.irange(low, high, (True, False))
-        for key in merge(present, deleted):
+        for key in self._keyspace.known_keys(low, high):
             kv = self.get(key)
             if kv is not None:
                 yield kv

@@ -72,6 +72,7 @@ from coordinator.state.results import (
     Code,
     Done,
     Failure,
+    KeySize,
     Outcome,
     RangeResult,
     Result,
@@ -81,6 +82,7 @@ from coordinator.state.results import (
 from coordinator.state.scrub import Scrub
 from coordinator.state.session_end import Transfers, plan_session_end, transfers_by_session
 from coordinator.state.sessions import USER_RESULTS_VERSION, Sessions
+from coordinator.state.sizes import sizes_of
 from coordinator.state.snapshot import Capture, Prepared
 from coordinator.state.transaction import (
     UNDECODABLE,
@@ -338,6 +340,10 @@ class StateMachine:
         found = self._keyspace.deletions(*bounds(selector), limit)
         past = self._past()
         return [(kv, past.cause_of(kv)) for kv in found]
+
+    def sizes(self, selector: Selector, after_revision: int, changes_max: int) -> Iterator[KeySize]:
+        """See `sizes_of`."""
+        return sizes_of(self._keyspace, self.archive, selector, after_revision, changes_max)
 
     def _past(self) -> Past:
         return Past(self._keyspace, self.archive)

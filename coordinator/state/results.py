@@ -65,6 +65,18 @@ class Failure(msgspec.Struct, frozen=True, gc=False, array_like=True, tag="f"):
     """COMPACTED: the compacted revision; FUTURE_REVISION: the current one; SESSION_*: the session."""
 
 
+class KeySize(msgspec.Struct, frozen=True, gc=False):
+    """The size of a key, or of a part of its history."""
+
+    key: bytes
+    size_bytes: int
+    """Of its live version; 0: it has none, or this is not the last part."""
+    history_size_bytes: int
+    """Of its changes and earlier versions, in history and in the archive."""
+    until_revision: int = 0
+    """The last change that was counted, if there are more."""
+
+
 class RangeResult(msgspec.Struct, frozen=True, gc=False, array_like=True, tag="r"):
     """Keys in the order of the range, child prefixes in ascending order, and the number of matches without a limit."""
 

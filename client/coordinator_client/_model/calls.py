@@ -75,6 +75,7 @@ DELETE_RANGE = method_of(kv_pb2.DeleteRangeRequest, kv_pb2.DeleteRangeResponse, 
 TXN = method_of(kv_pb2.TxnRequest, kv_pb2.TxnResponse, "txn")
 COMPACT = method_of(kv_pb2.CompactRequest, kv_pb2.CompactResponse, "compact")
 HISTORY = method_of(kv_pb2.HistoryRequest, kv_pb2.HistoryResponse)
+SIZES = method_of(kv_pb2.SizesRequest, kv_pb2.SizesResponse)
 WATCH = method_of(watch_pb2.WatchRequest, watch_pb2.WatchResponse)
 SESSION_OPEN = method_of(
     session_pb2.SessionOpenRequest, session_pb2.SessionOpenResponse, "session_open"

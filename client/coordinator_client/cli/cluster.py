@@ -11,7 +11,7 @@ import click
 from coordinator_client import Member, errors
 from coordinator_client._model.calls import parse_endpoints
 from coordinator_client._shared.sizes import size_text
-from coordinator_client.cli import arguments, output
+from coordinator_client.cli import arguments, completion, output
 from coordinator_client.cli.options import (
     EXIT_FAILED,
     options,
@@ -73,7 +73,7 @@ def add(name: str, peer_address: str) -> None:
 
 
 @member.command("replace")
-@click.argument("member", type=arguments.text)
+@click.argument("member", type=arguments.text, shell_complete=completion.members)
 @click.argument("peer_address", type=arguments.text, required=False)
 @shared_options
 def replace(member: str, peer_address: str | None) -> None:
@@ -119,7 +119,7 @@ def show_added(what: str, added: Member, before_secret: str) -> None:
 
 
 @member.command("promote")
-@click.argument("member", type=arguments.text)
+@click.argument("member", type=arguments.text, shell_complete=completion.members)
 @click.option("--wait", is_flag=True, help="Wait until it has caught up, for at most --timeout.")
 @shared_options
 def promote(member: str, wait: bool) -> None:
@@ -129,7 +129,7 @@ def promote(member: str, wait: bool) -> None:
 
 
 @member.command("remove")
-@click.argument("member", type=arguments.text)
+@click.argument("member", type=arguments.text, shell_complete=completion.members)
 @click.option(
     "--force", is_flag=True, help="Remove it even if the remaining voters have no quorum now."
 )
@@ -142,7 +142,7 @@ def remove(member: str, force: bool) -> None:
 
 
 @member.command("update-address")
-@click.argument("member", type=arguments.text)
+@click.argument("member", type=arguments.text, shell_complete=completion.members)
 @click.argument("peer_address", type=arguments.text)
 @shared_options
 def update_address(member: str, peer_address: str) -> None:
@@ -159,7 +159,7 @@ def show_change(what: str, one: Member) -> None:
 
 
 @click.command("move-leader")
-@click.argument("target", required=False, type=arguments.text)
+@click.argument("target", required=False, type=arguments.text, shell_complete=completion.members)
 @shared_options
 def move_leader(target: str | None) -> None:
     """Transfers the leadership to another member. The default is the voter with the most complete log.

@@ -7,8 +7,10 @@ from collections import UserDict
 from typing import Any
 
 import click
+from click.shell_completion import add_completion_class
 
 from coordinator_client._version import __version__
+from coordinator_client.cli.completion import Bash
 from coordinator_client.cli.options import ErrorExits, prefer_own, shared_options
 
 COMMANDS = {
@@ -16,6 +18,8 @@ COMMANDS = {
     "get": "keys:get",
     "ls": "keys:ls",
     "del": "keys:delete",
+    "edit": "editor:edit",
+    "du": "sizes:du",
     "watch": "keys:watch",
     "history": "keys:history",
     "txn": "keys:txn",
@@ -82,6 +86,9 @@ class _Commands(UserDict[str, Any]):
             prefer_own(command)
             self.data[name] = command
         return self.data[name]
+
+
+add_completion_class(Bash)
 
 
 @click.group(

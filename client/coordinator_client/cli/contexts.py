@@ -9,7 +9,7 @@ import click
 from coordinator_client._model.calls import parse_endpoints
 from coordinator_client._shared.contexts import FIELDS, FILES, NAME, ContextFile, find_context
 from coordinator_client.cli import arguments
-from coordinator_client.cli.options import given_options, printer, shared_options
+from coordinator_client.cli.options import complete_context, given_options, printer, shared_options
 from coordinator_client.errors import InvalidArgument
 
 
@@ -19,7 +19,7 @@ def context() -> None:
 
 
 @context.command("set")
-@click.argument("name", type=arguments.text)
+@click.argument("name", type=arguments.text, shell_complete=complete_context)
 @shared_options
 def set_context(name: str) -> None:
     """Creates the context NAME, or changes it, from the options of this command.
@@ -47,7 +47,7 @@ def set_context(name: str) -> None:
 
 
 @context.command("use")
-@click.argument("name", type=arguments.text, required=False)
+@click.argument("name", type=arguments.text, required=False, shell_complete=complete_context)
 @shared_options
 def use(name: str | None) -> None:
     """Makes NAME the context of commands that are given no endpoints; without NAME, none."""
@@ -77,7 +77,7 @@ def list_contexts() -> None:
 
 
 @context.command("delete")
-@click.argument("name", type=arguments.text)
+@click.argument("name", type=arguments.text, shell_complete=complete_context)
 @shared_options
 def delete(name: str) -> None:
     """Deletes the context NAME, but not its certificates."""

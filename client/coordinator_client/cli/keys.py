@@ -14,11 +14,13 @@ from coordinator_client import (
     EventBatch,
     KeyValue,
     KeyVersion,
+    PermissionDenied,
     PutResult,
     RangeResult,
+    RequestRefused,
 )
 from coordinator_client._shared.printing import visible
-from coordinator_client.cli import arguments, output
+from coordinator_client.cli import arguments, completion, output
 from coordinator_client.cli.edits import commit_with_warnings, put_keeping_session
 from coordinator_client.cli.options import (
     EXIT_NOT_FOUND,
@@ -34,6 +36,8 @@ PAGE_KEYS_MIN = 256
 """Size of the first page. Pages grow to PAGE_KEYS_MAX while their values take less than PAGE_SIZE_BYTES."""
 PAGE_KEYS_MAX = 16_384
 PAGE_SIZE_BYTES = 256 * 1024
+EVERYTHING = (b"", b"/")
+"""The prefixes of all keys."""
 KV_COLUMNS = ("key", "value", "revision", "version", "session")
 
 
@@ -56,7 +60,7 @@ def show_kvs(kvs: Iterable[KeyValue], keys_only: bool = False) -> None:
 
 
 @click.command()
-@click.argument("key", type=arguments.key)
+@click.argument("key", type=arguments.key, shell_complete=completion.keys)
 @click.argument("value", required=False, type=arguments.raw)
 @click.option(
     "--session",
@@ -98,7 +102,7 @@ def show_put(result: PutResult) -> None:
 
 
 @click.command()
-@click.argument("key", type=arguments.key)
+@click.argument("key", type=arguments.key, shell_complete=completion.keys)
 @click.option("--prefix", is_flag=True, help="Print all keys that start with KEY, as a table.")
 @click.option(
     "--revision", type=arguments.number, default=0, help="Read the state at this revision."
@@ -245,7 +249,7 @@ def fail_not_found(message: str) -> None:
 
 
 @click.command()
-@click.argument("path", type=arguments.key, default=b"/")
+@click.argument("path", type=arguments.key, default=b"/", shell_complete=completion.keys)
 @click.option(
     "--revision", type=arguments.number, default=0, help="Read the state at this revision."
 )
@@ -264,8 +268,24 @@ def ls(path: bytes, revision: int, local: bool) -> None:
         printer.line(output.key(name))
 
 
+def on_terminal() -> bool:
+    """Returns whether somebody would see a question, and could answer it."""
+    return sys.stdin.isatty() and sys.stderr.isatty()
+
+
+def confirm_deleting_everything(client: Client, prefix: bytes) -> None:
+    """Raises RequestRefused unless the user agrees."""
+    try:
+        count = f" {client.range(prefix, prefix=True, count_only=True).count:,}"
+    except PermissionDenied:
+        count = ""
+    where = f"{' below /' if prefix else ''} of the cluster at {options().endpoints}"
+    if not click.confirm(visible(f"Delete ALL{count} keys{where}?"), err=True):
+        raise RequestRefused("nothing was deleted")
+
+
 @click.command("del")
-@click.argument("key", type=arguments.key)
+@click.argument("key", type=arguments.key, shell_complete=completion.keys)
 @click.option(
     "--prefix", is_flag=True, help="Delete all keys that start with KEY, in one revision."
 )
@@ -275,9 +295,13 @@ def ls(path: bytes, revision: int, local: bool) -> None:
     is_flag=True,
     help="Delete a few thousand keys at a time, if there are too many for one revision.",
 )
+@click.option("-y", "--yes", is_flag=True, help="Don't ask before deleting everything.")
 @shared_options
-def delete(key: bytes, prefix: bool, prev: bool, in_parts: bool) -> None:
-    """Deletes a key. Exits with 3 if there was nothing to delete."""
+def delete(key: bytes, prefix: bool, prev: bool, in_parts: bool, yes: bool) -> None:
+    """Deletes a key. Exits with 3 if there was nothing to delete.
+
+    On a terminal, it asks before it deletes the prefix '' or /.
+    """
     request: dict[str, Any] = {"prefix": prefix, "prev": prev}
     deleted_count = 0
 
@@ -288,6 +312,8 @@ def delete(key: bytes, prefix: bool, prev: bool, in_parts: bool) -> None:
     if in_parts:
         request |= {"in_parts": True, "progress": progress}
     with options().connect() as client:
+        if prefix and key in EVERYTHING and not yes and on_terminal():
+            confirm_deleting_everything(client, key)
         try:
             result = client.delete(key, **request)
         except KeyboardInterrupt:
@@ -306,7 +332,7 @@ def delete(key: bytes, prefix: bool, prev: bool, in_parts: bool) -> None:
 
 
 @click.command()
-@click.argument("key", type=arguments.key)
+@click.argument("key", type=arguments.key, shell_complete=completion.keys)
 @click.option("--prefix", is_flag=True, help="Watch all keys that start with KEY.")
 @click.option(
     "--revision",
@@ -367,7 +393,7 @@ def show_batch(batch: EventBatch, author: bool = False) -> None:
 
 
 @click.command()
-@click.argument("key", type=arguments.key)
+@click.argument("key", type=arguments.key, shell_complete=completion.keys)
 @click.option("--limit", type=arguments.number, default=0, help="Print at most this many changes.")
 @click.option("--local", is_flag=True, help=LOCAL_HELP)
 @click.option("--json", "as_json", is_flag=True, help="The same as -o json.")

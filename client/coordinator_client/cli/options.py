@@ -18,6 +18,7 @@ from coordinator_client._shared.contexts import (
     CONTEXT_VARIABLE,
     ENDPOINTS_DEFAULT,
     ENDPOINTS_VARIABLE,
+    ContextFile,
     chosen_context,
     tls_of,
 )
@@ -144,16 +145,19 @@ class Options:
         """The TLS settings from options and environment; None for connections without TLS."""
         return tls_of(vars(self))
 
-    def connect(self, user: str | None = None, password: str | None = None) -> Client:
+    def connect(
+        self, user: str | None = None, password: str | None = None, *, may_ask: bool = True
+    ) -> Client:
         """Returns a client that tries the endpoints in their order; `user`: another one than in the options.
 
+        `may_ask`: for a missing password, on a terminal.
         It does not number writes: that takes a session, which costs too much for the single write of a command.
         """
         endpoints = parse_endpoints(self.endpoints)
         if user is None:
             user, password = self.credentials
         # Standard input that is no terminal may be meant for the command.
-        asks = password is None and sys.stdin is not None and sys.stdin.isatty()
+        asks = may_ask and password is None and sys.stdin is not None and sys.stdin.isatty()
         if user and asks and not has_password(endpoints, user):
             password = read_password(None, f"Password of {user}")
         return connect(
@@ -190,6 +194,14 @@ def options() -> Options:
         stored = chosen_context(given.pop("context", ""), has_endpoints="endpoints" in given)
         root.obj = Options(**{**stored, **given})
     return root.obj
+
+
+def complete_context(context: click.Context, parameter: click.Parameter, typed: str) -> list[str]:
+    """Returns the names of the contexts that begin with what was typed, for shell completion."""
+    try:
+        return sorted(name for name in ContextFile().contexts if name.startswith(typed))
+    except (errors.CoordinatorError, OSError):
+        return []
 
 
 def _remember(context: click.Context, parameter: click.Parameter, value: Any) -> None:
@@ -253,6 +265,7 @@ def shared_options(command: CommandT) -> CommandT:
             "--context",
             type=arguments.text,
             metavar="NAME|DIR/",
+            shell_complete=complete_context,
             expose_value=False,
             callback=_remember,
             help="Endpoints, certificates and user from `coordctl context`, or from the administrator's folder of "

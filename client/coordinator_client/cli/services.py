@@ -26,7 +26,7 @@ from coordinator_client._services.service_table import ServiceTable
 from coordinator_client._shared import validation
 from coordinator_client._shared.service_reader import parse_object
 from coordinator_client._shared.service_rules import DEFINITIONS, SERVICE_PATTERN, portable_id
-from coordinator_client.cli import arguments, output
+from coordinator_client.cli import arguments, completion, output
 from coordinator_client.cli.child import Child
 from coordinator_client.cli.keys import fail_not_found
 from coordinator_client.cli.options import (
@@ -44,7 +44,7 @@ STYLES = {ChangeType.ADDED: "green", ChangeType.CHANGED: "yellow", ChangeType.RE
 
 
 @click.command()
-@click.argument("name", type=arguments.text)
+@click.argument("name", type=arguments.text, shell_complete=completion.services)
 @click.option(
     "--address", required=True, type=arguments.text, help="IP address or host name of the instance."
 )
@@ -226,7 +226,7 @@ def show_registered(instance: Instance) -> None:
 
 
 @click.command()
-@click.argument("name", required=False, type=arguments.text)
+@click.argument("name", required=False, type=arguments.text, shell_complete=completion.services)
 @click.option("--watch", is_flag=True, help="Print the instances, then changes as they happen.")
 @click.option(
     "--count", type=click.IntRange(min=1), help="With --watch: exit after this many changes."
@@ -355,8 +355,8 @@ def show_change(change: Change) -> None:
 
 
 @click.command()
-@click.argument("service", type=arguments.text)
-@click.argument("instance", type=arguments.text)
+@click.argument("service", type=arguments.text, shell_complete=completion.services)
+@click.argument("instance", type=arguments.text, shell_complete=completion.instances)
 @click.option("--note", default="", type=arguments.text, help="Reason, shown to others.")
 @click.option("--off", is_flag=True, help="Set the state back to passing.")
 @shared_options
@@ -369,8 +369,8 @@ def drain(service: str, instance: str, note: str, off: bool) -> None:
 
 
 @click.command()
-@click.argument("service", type=arguments.text)
-@click.argument("instance", type=arguments.text)
+@click.argument("service", type=arguments.text, shell_complete=completion.services)
+@click.argument("instance", type=arguments.text, shell_complete=completion.instances)
 @click.option("--note", default="", type=arguments.text, help="Reason, shown to others.")
 @click.option("--off", is_flag=True, help="Set the state back to passing.")
 @shared_options
@@ -383,8 +383,8 @@ def maintenance(service: str, instance: str, note: str, off: bool) -> None:
 
 
 @click.command()
-@click.argument("service", type=arguments.text)
-@click.argument("instance", type=arguments.text)
+@click.argument("service", type=arguments.text, shell_complete=completion.services)
+@click.argument("instance", type=arguments.text, shell_complete=completion.instances)
 @shared_options
 def deregister(service: str, instance: str) -> None:
     """Removes INSTANCE of SERVICE from the list.
@@ -412,7 +412,7 @@ def set_state(service: str, instance: str, status: str, note: str) -> None:
 
 
 @click.command()
-@click.argument("service", type=arguments.text)
+@click.argument("service", type=arguments.text, shell_complete=completion.services)
 @click.argument("addresses", nargs=-1, type=arguments.text, metavar="[ADDRESS:PORT…]")
 @click.option("--off", is_flag=True, help="Remove all proxies; callers find the instances again.")
 @shared_options

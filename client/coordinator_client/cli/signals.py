@@ -54,6 +54,18 @@ def wait_for_signal(
             signal.signal(number, action)
 
 
+@contextlib.contextmanager
+def left_to_child() -> Iterator[None]:
+    """Lets a program that has the terminal decide what SIGINT and SIGQUIT mean, while this one waits for it."""
+    # Unlike an ignored signal, a handler is not inherited.
+    before = {each: signal.signal(each, _do_nothing) for each in (signal.SIGINT, signal.SIGQUIT)}
+    try:
+        yield
+    finally:
+        for number, action in before.items():
+            signal.signal(number, action)
+
+
 EXIT_AT_ONCE = 130
 _OVER = b"\0"
 
@@ -107,4 +119,4 @@ def closing_on_interrupt(close: Callable[[], object]) -> Iterator[None]:
 
 
 def _do_nothing(number: int, frame: FrameType | None) -> None:
-    """The listening thread receives the signal through the wakeup descriptor."""
+    """Somebody else acts on the signal: a child, or the thread that listens on the wakeup descriptor."""

@@ -9,7 +9,7 @@ import click
 from google.protobuf.message import Message
 
 from coordinator_client._model.calls import method_of
-from coordinator_client.cli import arguments
+from coordinator_client.cli import arguments, completion
 from coordinator_client.cli.calls import ask
 from coordinator_client.cli.options import EXIT_FAILED, options, print_error, shared_options, warn
 from coordinator_client.pb import subscribers_pb2 as pb
@@ -19,7 +19,7 @@ DEPENDENCIES = method_of(pb.DependenciesRequest, pb.DependenciesResponse)
 
 
 @click.command()
-@click.argument("service", required=False, type=arguments.text)
+@click.argument("service", required=False, type=arguments.text, shell_complete=completion.services)
 @shared_options
 def subscribers(service: str | None) -> None:
     """Shows who uses SERVICE: the programs that watch it or looked it up lately, on all nodes.

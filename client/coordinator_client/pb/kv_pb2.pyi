@@ -8,6 +8,54 @@ from typing import ClassVar as _ClassVar, Optional as _Optional, Union as _Union
 
 DESCRIPTOR: _descriptor.FileDescriptor
 
+class SizesRequest(_message.Message):
+    __slots__ = ("prefix", "depth", "start", "local")
+    PREFIX_FIELD_NUMBER: _ClassVar[int]
+    DEPTH_FIELD_NUMBER: _ClassVar[int]
+    START_FIELD_NUMBER: _ClassVar[int]
+    LOCAL_FIELD_NUMBER: _ClassVar[int]
+    prefix: bytes
+    depth: int
+    start: SizesPosition
+    local: bool
+    def __init__(self, prefix: _Optional[bytes] = ..., depth: _Optional[int] = ..., start: _Optional[_Union[SizesPosition, _Mapping]] = ..., local: bool = ...) -> None: ...
+
+class SizesPosition(_message.Message):
+    __slots__ = ("key", "after_revision")
+    KEY_FIELD_NUMBER: _ClassVar[int]
+    AFTER_REVISION_FIELD_NUMBER: _ClassVar[int]
+    key: bytes
+    after_revision: int
+    def __init__(self, key: _Optional[bytes] = ..., after_revision: _Optional[int] = ...) -> None: ...
+
+class SizesResponse(_message.Message):
+    __slots__ = ("header", "prefixes", "next", "partial", "state_size_bytes", "state_size_bytes_max")
+    HEADER_FIELD_NUMBER: _ClassVar[int]
+    PREFIXES_FIELD_NUMBER: _ClassVar[int]
+    NEXT_FIELD_NUMBER: _ClassVar[int]
+    PARTIAL_FIELD_NUMBER: _ClassVar[int]
+    STATE_SIZE_BYTES_FIELD_NUMBER: _ClassVar[int]
+    STATE_SIZE_BYTES_MAX_FIELD_NUMBER: _ClassVar[int]
+    header: _common_pb2.ResponseHeader
+    prefixes: _containers.RepeatedCompositeFieldContainer[PrefixSize]
+    next: SizesPosition
+    partial: bool
+    state_size_bytes: int
+    state_size_bytes_max: int
+    def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., prefixes: _Optional[_Iterable[_Union[PrefixSize, _Mapping]]] = ..., next: _Optional[_Union[SizesPosition, _Mapping]] = ..., partial: bool = ..., state_size_bytes: _Optional[int] = ..., state_size_bytes_max: _Optional[int] = ...) -> None: ...
+
+class PrefixSize(_message.Message):
+    __slots__ = ("prefix", "keys", "size_bytes", "history_size_bytes")
+    PREFIX_FIELD_NUMBER: _ClassVar[int]
+    KEYS_FIELD_NUMBER: _ClassVar[int]
+    SIZE_BYTES_FIELD_NUMBER: _ClassVar[int]
+    HISTORY_SIZE_BYTES_FIELD_NUMBER: _ClassVar[int]
+    prefix: bytes
+    keys: int
+    size_bytes: int
+    history_size_bytes: int
+    def __init__(self, prefix: _Optional[bytes] = ..., keys: _Optional[int] = ..., size_bytes: _Optional[int] = ..., history_size_bytes: _Optional[int] = ...) -> None: ...
+
 class HistoryRequest(_message.Message):
     __slots__ = ("key", "limit", "before_revision", "local", "prefix")
     KEY_FIELD_NUMBER: _ClassVar[int]

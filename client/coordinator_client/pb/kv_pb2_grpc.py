@@ -66,6 +66,11 @@ class KVStub(object):
                 request_serializer=coordinator__client_dot_pb_dot_kv__pb2.HistoryRequest.SerializeToString,
                 response_deserializer=coordinator__client_dot_pb_dot_kv__pb2.HistoryResponse.FromString,
                 _registered_method=True)
+        self.Sizes = channel.unary_unary(
+                '/coordinator.v1.KV/Sizes',
+                request_serializer=coordinator__client_dot_pb_dot_kv__pb2.SizesRequest.SerializeToString,
+                response_deserializer=coordinator__client_dot_pb_dot_kv__pb2.SizesResponse.FromString,
+                _registered_method=True)
 
 
 class KVServicer(object):
@@ -116,6 +121,14 @@ class KVServicer(object):
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def Sizes(self, request, context):
+        """Returns how much of the state the keys below each prefix take, a page at a time. Keys that the user may not read are
+        left out. Each key is measured when its turn comes, so the result is not that of one revision.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
 
 def add_KVServicer_to_server(servicer, server):
     rpc_method_handlers = {
@@ -148,6 +161,11 @@ def add_KVServicer_to_server(servicer, server):
                     servicer.History,
                     request_deserializer=coordinator__client_dot_pb_dot_kv__pb2.HistoryRequest.FromString,
                     response_serializer=coordinator__client_dot_pb_dot_kv__pb2.HistoryResponse.SerializeToString,
+            ),
+            'Sizes': grpc.unary_unary_rpc_method_handler(
+                    servicer.Sizes,
+                    request_deserializer=coordinator__client_dot_pb_dot_kv__pb2.SizesRequest.FromString,
+                    response_serializer=coordinator__client_dot_pb_dot_kv__pb2.SizesResponse.SerializeToString,
             ),
     }
     generic_handler = grpc.method_handlers_generic_handler(
@@ -314,6 +332,33 @@ class KV(object):
             '/coordinator.v1.KV/History',
             coordinator__client_dot_pb_dot_kv__pb2.HistoryRequest.SerializeToString,
             coordinator__client_dot_pb_dot_kv__pb2.HistoryResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def Sizes(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/coordinator.v1.KV/Sizes',
+            coordinator__client_dot_pb_dot_kv__pb2.SizesRequest.SerializeToString,
+            coordinator__client_dot_pb_dot_kv__pb2.SizesResponse.FromString,
             options,
             channel_credentials,
             insecure,

@@ -190,7 +190,7 @@ class Space:
         if self.over_quota:
             message = (
                 f"the state takes {size_text(self._state.size_bytes)}, and the quota is {size_text(self._quota)}: "
-                "delete keys, or raise limits.state_size_bytes_max"
+                "delete keys, or raise limits.state_size_bytes_max; `coordctl du` shows what takes the space"
             )
             found.append(Alarm(AlarmKind.SPACE_QUOTA, 0, message))
         short = self._short_members()

@@ -57,6 +57,7 @@ NATIVE = {
     "history of a prefix": ("KV/History", kv_pb2.HistoryRequest(prefix=b"/config/b/")),
     "archive": ("KV/Range", kv_pb2.RangeRequest(selector={"key": b"/config/b/1"}, revision=1)),
     "history": ("KV/History", kv_pb2.HistoryRequest(key=b"/b/1")),
+    "sizes": ("KV/Sizes", kv_pb2.SizesRequest(prefix=b"/b/")),
     "compact": ("KV/Compact", kv_pb2.CompactRequest(revision=1)),
     "txn, success": ("KV/Txn", kv_pb2.TxnRequest(success=[GET])),
     "txn, failure": ("KV/Txn", kv_pb2.TxnRequest(failure=[GET])),

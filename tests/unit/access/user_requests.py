@@ -191,6 +191,7 @@ class UserRequests:
             ("KV/Txn", self.numbered(self.txn())),
             ("KV/Txn", self.numbered(self.txn())),
             ("KV/History", kv_pb2.HistoryRequest(key=self.key(), limit=of(0, 1))),
+            ("KV/Sizes", kv_pb2.SizesRequest(prefix=self.key()[: of(0, 3, 20)], depth=of(1, 9))),
             ("Pipeline/Run", pipeline),
             ("Session/Open", session_pb2.SessionOpenRequest(id=session, ttl_ms=60_000)),
             ("Session/KeepAlive", session_pb2.SessionKeepAliveRequest(ids=[session])),

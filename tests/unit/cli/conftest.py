@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from typing import Any, Self
 
 import pytest
@@ -12,6 +12,7 @@ from click.testing import CliRunner, Result
 from coordinator_client import RangeResult
 from coordinator_client.cli.commands import root
 from coordinator_client.cli.options import Options
+from tests.unit.cli.live import Live, running
 
 
 class CannedClient:
@@ -65,3 +66,9 @@ def coordctl(monkeypatch: pytest.MonkeyPatch) -> Coordctl:
 
     monkeypatch.setattr(Options, "connect", connect)
     return Coordctl(client)
+
+
+@pytest.fixture
+def live() -> Iterator[Live]:
+    with running() as cluster:
+        yield cluster

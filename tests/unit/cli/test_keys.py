@@ -19,6 +19,7 @@ from coordinator_client import (
     PutResult,
     RangeResult,
 )
+from coordinator_client.cli import keys
 from tests.unit.cli.conftest import Coordctl
 
 KV = KeyValue(b"/a", b"1", 5, 6, 2)
@@ -238,3 +239,26 @@ def test_an_interrupted_delete_in_parts_prints_its_progress(coordctl):
     coordctl.client.answers["delete"] = LimitExceeded("too many; in_parts=True deletes them")
     stderr = coordctl.run("del", "/", "--prefix", code=1).stderr
     assert stderr == "coordctl: too many; --in-parts deletes them\n"
+
+
+@pytest.mark.parametrize(
+    ("terminal", "arguments", "answer", "asks", "deletes"),
+    [
+        (True, [""], "y\n", True, True),
+        (True, [""], "\n", True, False),
+        (True, ["/", "--in-parts"], "n\n", True, False),
+        (True, ["/"], "", True, False),
+        (True, ["", "--yes"], "", False, True),
+        (True, ["/a"], "", False, True),
+        (False, [""], "n\n", False, True),
+    ],
+)
+def test_only_a_terminal_is_asked_before_everything_is_deleted(
+    live, monkeypatch, terminal, arguments, answer, asks, deletes
+) -> None:
+    live.client.put("/a")
+    if terminal:
+        monkeypatch.setattr(keys, "on_terminal", lambda: True)
+    done = live.run("del", "--prefix", *arguments, input=answer, code=0 if deletes else 1)
+    assert ("Delete ALL 1 keys" in done.stderr) == asks
+    assert bool(live.values()) != deletes

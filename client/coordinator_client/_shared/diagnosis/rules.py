@@ -288,7 +288,10 @@ def _disk_space(case: _Case) -> _Found:
 
 def _quotas(case: _Case) -> _Found:
     size, size_max = case.cluster.state_size_bytes, case.cluster.state_size_bytes_max
-    advice = "Delete keys, or raise `state_size_bytes_max` on all nodes if they have the memory."
+    advice = (
+        "`coordctl du` shows what takes the space. "
+        "Delete keys, or raise `state_size_bytes_max` on all nodes if they have the memory."
+    )
     if case.alarms("space-quota"):
         problem = f"The state has reached its quota of {size_text(size_max)}, so writes that add data are refused."
         yield "critical", "", problem, advice

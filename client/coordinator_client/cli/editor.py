@@ -1,0 +1,108 @@
+"""The command `coordctl edit`."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import re
+import shutil
+import subprocess
+import tempfile
+from pathlib import Path
+
+import click
+
+from coordinator_client import Client, Get, Key, KeyValue, Put, PutResult, errors
+from coordinator_client.cli import arguments, completion, output
+from coordinator_client.cli.keys import show_put
+from coordinator_client.cli.options import EXIT_INTERRUPTED, options, print_error, shared_options
+from coordinator_client.cli.signals import left_to_child
+
+NAME_LENGTH_MAX = 64
+
+
+@click.command()
+@click.argument("key", type=arguments.key, shell_complete=completion.keys)
+@shared_options
+def edit(key: bytes) -> None:
+    """Opens the value of a key in $VISUAL, $EDITOR or vi, and writes it back unless others have changed the key.
+
+    The key keeps its session, its ACL and its flags. If the value did not end with a line break, the one that editors
+    add is removed. If your text can't be written, it stays in a file, which the error names.
+    """
+    with options().connect() as client:
+        found = client.range(key)
+        if not found.kvs:
+            raise errors.NotFound(f"no key {output.key(key)}; `coordctl put` creates one")
+        (old,) = found.kvs
+        file = Path(tempfile.mkdtemp(prefix="coordctl-"), _file_name(key))
+        result = None
+        try:
+            file.write_bytes(old.value)
+            _run_editor(file)
+            if (value := _edited(file, old.value)) != old.value:
+                result = _write_back(client, old, value, found.cluster_id)
+        except BaseException:
+            _keep_if_changed(file, old.value)
+            raise
+        shutil.rmtree(file.parent, ignore_errors=True)
+    printer = options().printer
+    if printer.as_json:
+        revision = old.mod_revision if result is None else result.revision
+        printer.json({**output.field("key", key), "revision": revision, "changed": bool(result)})
+    elif result is None:
+        printer.line(f"{output.key(key)}  not changed")
+    else:
+        show_put(result)
+
+
+def _file_name(key: bytes) -> str:
+    """Returns a name that ends like the key, by which editors choose the syntax."""
+    name = re.sub(rb"[^\w.-]", b"_", key.rpartition(b"/")[2]).decode()
+    return name[-NAME_LENGTH_MAX:].lstrip(".-") or "value"
+
+
+def _run_editor(file: Path) -> None:
+    editor = os.environ.get("VISUAL") or os.environ.get("EDITOR") or "vi"
+    with left_to_child():
+        # As in git, the variable is a command of the shell, such as `code --wait`.
+        code = subprocess.call(
+            ["/bin/sh", "-c", f'trap : INT QUIT; {editor} "$@"', "coordctl", file]
+        )
+    if code == EXIT_INTERRUPTED:
+        raise KeyboardInterrupt
+    if code:
+        raise errors.CoordinatorError(f"the editor ({editor}) failed, so nothing was written")
+
+
+def _edited(file: Path, before: bytes) -> bytes:
+    text = file.read_bytes()
+    return text if before.endswith(b"\n") else text.removesuffix(b"\n")
+
+
+def _write_back(client: Client, old: KeyValue, value: bytes, cluster_id: int) -> PutResult:
+    """Writes a value if the key is still at the version that was read. Raises CoordinatorError."""
+    # Revisions mean nothing in another cluster, and the editor may have been open for days.
+    if client.range(old.key, keys_only=True).cluster_id != cluster_id:
+        raise errors.ClusterMismatch(
+            "the cluster was recreated or restored, so nothing was written"
+        )
+    txn = client.txn().when(Key(old.key).mod_revision == old.mod_revision)
+    done = txn.then(Put(old.key, value, old.session)).otherwise(Get(old.key)).commit()
+    (response,) = done.responses
+    if isinstance(response, PutResult):
+        return response
+    change = "deleted" if response is None else "changed"
+    raise errors.RequestRefused(
+        f"{output.key(old.key)} was {change} while you edited it, so nothing was written"
+    )
+
+
+def _keep_if_changed(file: Path, before: bytes) -> None:
+    """Names the file if it has text of the user. Otherwise removes it, but not what an editor has saved beside it."""
+    with contextlib.suppress(OSError):
+        if file.read_bytes() == before:
+            file.unlink()
+            file.parent.rmdir()
+    if file.parent.exists():
+        print_error(f"your text is in {file if file.exists() else file.parent}")

@@ -1,0 +1,70 @@
+"""Adds up the sizes of keys by prefix, for `KV.Sizes`."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from coordinator.node.interface import Node
+from coordinator.state.commands import Selector
+from coordinator.state.model import Access
+from coordinator.state.results import KeySize
+from coordinator.state.view import with_prefix
+from coordinator.work.steps import Pace
+from coordinator_client.pb import kv_pb2
+
+PAGE_KEYS_MAX = 10_000
+PAGE_SIZE_BYTES = 256 * 1024
+"""A page ends after so many keys, or when its prefixes take this size."""
+CHANGES_MAX = 500
+"""The changes of one key that are measured in one step, which counts as a key of the page."""
+
+
+def prefix_of(key: bytes, start: int, depth: int) -> bytes:
+    """Returns a key up to its `depth`th slash after the byte at `start`; the whole key if it has fewer."""
+    parts = key[start + 1 :].split(b"/", depth)
+    return key if len(parts) <= depth else key[: len(key) - len(parts[-1])]
+
+
+def _readable(node: Node, selector: Selector) -> tuple[Selector, ...]:
+    return node.state.accounts.rights(node.user).within(Access.READ, selector)
+
+
+def _sizes(node: Node, whole: Selector, position: kv_pb2.SizesPosition) -> Iterator[KeySize]:
+    """Yields the sizes of the keys from a position on that the user may read."""
+    start, after = position.key, position.after_revision
+    # If the user may read nothing, the state refuses.
+    for part in _readable(node, whole) or (whole,):
+        if not part.end or start < part.end:
+            rest = Selector(max(part.key, start), part.end)
+            yield from node.state.sizes(rest, after if rest.key == start else 0, CHANGES_MAX)
+
+
+async def measure(node: Node, request: kv_pb2.SizesRequest) -> kv_pb2.SizesResponse:
+    """Returns a page without its header. Gives way to other tasks meanwhile. Raises RequestError."""
+    whole, page = with_prefix(request.prefix), kv_pb2.SizesResponse()
+    page.next.CopyFrom(request.start)
+    keys_left, size_left, pace = PAGE_KEYS_MAX, PAGE_SIZE_BYTES, Pace(node.user)
+    total = None
+    while keys_left and size_left > 0:
+        await pace.step()
+        for size in _sizes(node, whole, page.next):
+            if size.size_bytes or size.history_size_bytes:
+                prefix = prefix_of(size.key, len(request.prefix), request.depth or 1)
+                if total is None or total.prefix != prefix:
+                    total = page.prefixes.add(prefix=prefix)
+                    size_left -= len(prefix)
+                total.keys += bool(size.size_bytes)
+                total.size_bytes += size.size_bytes
+                total.history_size_bytes += size.history_size_bytes
+            keys_left -= 1
+            if size.until_revision or not keys_left or size_left <= 0 or pace.due:
+                page.next.key = size.key if size.until_revision else size.key + b"\0"
+                page.next.after_revision = size.until_revision
+                break
+        else:
+            page.ClearField("next")
+            break
+    page.partial = _readable(node, whole) != (whole,)
+    page.state_size_bytes = node.state.size_bytes
+    page.state_size_bytes_max = node.limits.state_size_bytes_max
+    return page

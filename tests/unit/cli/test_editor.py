@@ -1,0 +1,86 @@
+from __future__ import annotations
+
+import tempfile
+
+import pytest
+
+from coordinator.state.commands import DetailedPut, Write
+from coordinator_client.cli import editor
+
+
+@pytest.fixture(autouse=True)
+def folder(tmp_path, monkeypatch):
+    monkeypatch.setattr(tempfile, "tempdir", str(tmp_path))
+    monkeypatch.delenv("VISUAL", raising=False)
+    return tmp_path
+
+
+def edit(live, script, *arguments, code=0):
+    """Runs `edit /a/app.json` with an editor that is a script, whose $1 is the file."""
+    env = {"EDITOR": f"f() {{ {script}; }}; f"}
+    return live.run("edit", "/a/app.json", *arguments, env=env, code=code)
+
+
+def kept(done, folder):
+    (file,) = folder.glob("*/*")
+    assert f"your text is in {file}" in done.stderr
+    assert file.name == "app.json" and file.parent.stat().st_mode & 0o077 == 0
+    return file.read_bytes()
+
+
+@pytest.mark.parametrize(
+    ("before", "after"), [(b"old", b"new"), (b"old\n", b"new\n"), (b"\xffold\r\n", b"\xffnew\r\n")]
+)
+def test_the_value_is_written_back_with_session_and_flags(live, folder, before, after):
+    with live.client.session(ttl=60) as session:
+        live.propose(Write(DetailedPut(b"/a/app.json", before, session.id, flags=42)))
+        done = edit(live, 'text=$(LC_ALL=C sed s/old/new/ "$1"); printf "%s\\n" "$text" >"$1"')
+        kv = live.node.state.get(b"/a/app.json")
+        assert (kv.value, kv.session, kv.flags) == (after, session.id, 42)
+    assert done.stdout == f"/a/app.json  revision {kv.mod_revision}\n"
+    assert list(folder.iterdir()) == []
+
+
+def test_nothing_is_written_without_a_change_or_a_key(live, folder):
+    edit(live, "exit 9", code=3)
+    revision = live.client.put("/a/app.json", "old").revision
+    assert "not changed" in edit(live, 'echo >>"$1"').stdout
+    assert '"changed": false' in edit(live, "true", "-o", "json").stdout
+    assert "failed" in edit(live, "false", code=1).stderr
+    assert live.node.state.revision == revision and list(folder.iterdir()) == []
+
+
+@pytest.mark.parametrize(
+    ("meanwhile", "message", "left"),
+    [
+        (lambda live: live.client.put("/a/app.json", "old"), "was changed", [b"old"]),
+        (lambda live: live.client.delete("/a/app.json"), "was deleted", []),
+        (
+            lambda live: live.stage.make_anew() or live.client.put("/a/app.json", "other"),
+            "recreated",
+            [b"other"],
+        ),
+    ],
+)
+def test_a_change_by_others_wins_and_the_text_is_kept(
+    live, folder, monkeypatch, meanwhile, message, left
+):
+    live.client.put("/a/app.json", "old")
+    monkeypatch.setattr(editor, "_run_editor", lambda f: (f.write_text("mine"), meanwhile(live)))
+    done = edit(live, "true", code=1)
+    assert message in done.stderr and kept(done, folder) == b"mine"
+    assert list(live.values().values()) == left
+
+
+@pytest.mark.parametrize("ending", ["false", "true"])
+def test_the_text_is_kept_if_the_editor_or_the_write_fails(live, folder, ending):
+    live.client.put("/a/app.json", "old")
+    ann = live.add_ann(a="read" if ending == "true" else "read-write")
+    assert kept(edit(live, f'echo mine >"$1"; {ending}', *ann, code=1), folder) == b"mine\n"
+    assert live.values() == {"/a/app.json": b"old"}
+
+
+def test_ctrl_c_belongs_to_the_editor(live):
+    live.client.put("/a/app.json", "old")
+    edit(live, 'kill -INT $PPID $$; echo new >"$1"')
+    assert live.values() == {"/a/app.json": b"new"}
