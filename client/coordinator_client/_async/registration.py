@@ -612,7 +612,8 @@ class Registration(Opening):
             self._status = _Status.MISSING
 
     def _note_loss(self, session: Session) -> None:
-        _log.warning("%s; registering %s again", session.lost_reason, self._name)
+        if not self._connection.closed:
+            _log.warning("%s; registering %s again", session.lost_reason, self._name)
         with self._mutex:
             if session is not self._session:
                 return  # the instance is registered under another session by now

@@ -282,6 +282,17 @@ async def test_opening_and_closing(stage: Stage, client: aio.Client) -> None:
             await lonely.register("pay", "127.0.0.1", 80).open()
 
 
+async def test_closing_the_client_logs_nothing(
+    stage: Stage, caplog: pytest.LogCaptureFixture
+) -> None:
+    async with aio.connect(stage.addresses) as client:
+        mine = await client.register("pay", "127.0.0.1", 80).open()
+    await until(lambda: not mine.registered)
+    assert mine._worker is not None
+    await mine._worker.join(10)
+    assert [each.message for each in caplog.records if each.name == "coordinator_client"] == []
+
+
 async def test_a_state_set_without_a_session_is_written_later(
     stage: Stage, client: aio.Client
 ) -> None:
