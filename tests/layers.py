@@ -287,6 +287,9 @@ BUDGET = "coordinator_client._shared.budget"
 SIZES = "coordinator_client._shared.sizes"
 """Every package of server and client may word its sizes with this module."""
 
+GRPC_CHANNEL = "coordinator_client._shared.grpc_channel"
+"""Every package that may import `grpc` opens its channels with this module."""
+
 CATALOG_FORMAT = {
     f"coordinator_client._shared.{name}"
     for name in ("check_definitions", "purposes", "service_reader", "service_rules")
@@ -349,6 +352,7 @@ def complain_about_import(module: str, imported: str) -> str | None:
     if top != "coordinator":
         reads_catalog = includes(rules.own | {home}, "catalog")
         shared = {BUDGET, SIZES} | (CATALOG_FORMAT if reads_catalog else set())
+        shared |= {GRPC_CHANNEL} if "grpc" in rules.third_party else set()
         fine = includes(rules.third_party | shared, imported)
         return None if fine else f"{home}/ may not import {top}: see PACKAGES in tests/layers.py"
     name = imported.removeprefix("coordinator").lstrip(".")

@@ -157,6 +157,19 @@ def test_every_server_module_belongs_to_a_package() -> None:
     )
 
 
+def test_one_function_opens_grpc_channels() -> None:
+    # grpc_start.py never connects its channel.
+    allowed = ("grpc_channel.py", "grpc_start.py")
+    report(
+        [
+            f"{source.name}: use open_channel, which ignores the proxy of the environment"
+            for source in sources()
+            if source.path.is_relative_to(SERVER) or source.path.is_relative_to(CLIENT)
+            if source.path.name not in allowed and "secure_channel(" in source.path.read_text()
+        ]
+    )
+
+
 def test_the_client_only_imports_what_is_allowed() -> None:
     report(
         [

@@ -10,6 +10,7 @@ from grpc_health.v1 import health_pb2
 
 from coordinator.net.outbound.resolver import EXHAUSTED, Address
 from coordinator_client._shared.check_definitions import GrpcTarget
+from coordinator_client._shared.grpc_channel import open_channel
 
 METHOD = "/grpc.health.v1.Health/Check"
 RESPONSE_BYTES_MAX = 64 * 1024
@@ -22,7 +23,6 @@ NO_HEALTH_STATUS = {
 def _options(authority: str, timeout_s: float) -> list[tuple[str, str | int]]:
     return [
         ("grpc.default_authority", authority),
-        ("grpc.enable_http_proxy", 0),
         ("grpc.enable_retries", 0),
         # Each run has a connection of its own, to check whether a new client would be served.
         ("grpc.use_local_subchannel_pool", 1),
@@ -40,10 +40,8 @@ async def probe_grpc(target: GrpcTarget, address: Address, timeout_s: float) -> 
     server = f"{'ipv6' if address.family == socket.AF_INET6 else 'ipv4'}:{address}"
     host = f"[{target.host}]" if ":" in target.host else target.host
     options = _options(f"{host}:{target.port}", timeout_s)
-    if target.tls:
-        channel = grpc.aio.secure_channel(server, grpc.ssl_channel_credentials(), options)
-    else:
-        channel = grpc.aio.insecure_channel(server, options)
+    credentials = grpc.ssl_channel_credentials() if target.tls else None
+    channel = open_channel(server, credentials, options, aio=True)
     try:
         check = channel.unary_unary(
             METHOD,

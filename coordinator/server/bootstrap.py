@@ -21,13 +21,12 @@ from coordinator.consensus.interface import Peer
 from coordinator.errors import ConfigError, NotYet
 from coordinator.settings.core import Member, Settings
 from coordinator.settings.fields import addresses, parse_address
+from coordinator_client._shared.grpc_channel import open_channel
 from coordinator_client.errors import InvalidArgument
 from coordinator_client.pb import cluster_pb2
 
 # Only a node that joins needs grpcio, which takes 9 MiB. So the functions for that import it.
 if TYPE_CHECKING:
-    import grpc.aio
-
     from coordinator_client._shared.tls import Secured
 
 ASK_TIMEOUT_S = 5.0
@@ -192,14 +191,6 @@ def _secured(settings: Settings) -> Secured | None:
         raise ConfigError(str(error)) from None
 
 
-def _channel(address: str, encrypted: Secured | None) -> grpc.aio.Channel:
-    import grpc.aio
-
-    if encrypted is None:
-        return grpc.aio.insecure_channel(address)
-    return grpc.aio.secure_channel(address, encrypted.credentials)
-
-
 async def _ask(
     address: str, settings: Settings, encrypted: Secured | None
 ) -> cluster_pb2.JoinResponse | str:
@@ -211,7 +202,9 @@ async def _ask(
 
     from coordinator_client._shared.tls import explain
 
-    async with _channel(address, encrypted) as channel:
+    async with open_channel(
+        address, encrypted.credentials if encrypted else None, aio=True
+    ) as channel:
         call: Any = channel.unary_unary(
             "/coordinator.v1.Cluster/Join",
             request_serializer=cluster_pb2.JoinRequest.SerializeToString,

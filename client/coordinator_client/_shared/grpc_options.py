@@ -21,7 +21,6 @@ CHANNEL_OPTIONS: tuple[tuple[str, int], ...] = (
     # In spite of its name, this is the timeout of one attempt to connect.
     ("grpc.min_reconnect_backoff_ms", 1_000),
     ("grpc.use_local_subchannel_pool", 1),
-    ("grpc.enable_http_proxy", 0),
 )
 
 LEFT_CHANNELS_MAX = 4

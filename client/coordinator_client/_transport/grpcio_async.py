@@ -10,6 +10,7 @@ import grpc
 import grpc.aio
 
 from coordinator_client._process import grpc_start
+from coordinator_client._shared.grpc_channel import open_channel
 from coordinator_client._shared.grpc_options import (
     CHANNEL_OPTIONS,
     LEFT_CHANNELS_MAX,
@@ -47,9 +48,8 @@ class GrpcioTransport:
         self._closed = False
 
     def _open_channel(self, options: tuple[tuple[str, int | str], ...]) -> grpc.aio.Channel:
-        if self._secured is None:
-            return grpc.aio.insecure_channel(self._endpoint, options)
-        return grpc.aio.secure_channel(self._endpoint, self._secured.credentials, options)
+        credentials = self._secured.credentials if self._secured else None
+        return open_channel(self._endpoint, credentials, options, aio=True)
 
     def allow(self, connect_s: float) -> None:
         """Has no effect: a channel keeps its options."""

@@ -12,6 +12,7 @@ from typing import Any
 import grpc
 
 from coordinator_client._process import grpc_start
+from coordinator_client._shared.grpc_channel import open_channel
 from coordinator_client._shared.grpc_options import (
     CHANNEL_OPTIONS,
     LEFT_CHANNELS_MAX,
@@ -48,9 +49,8 @@ class GrpcioTransport:
         self._closed = False
 
     def _open_channel(self, options: tuple[tuple[str, int | str], ...]) -> grpc.Channel:
-        if self._secured is None:
-            return grpc.insecure_channel(self._endpoint, options)
-        return grpc.secure_channel(self._endpoint, self._secured.credentials, options)
+        credentials = self._secured.credentials if self._secured else None
+        return open_channel(self._endpoint, credentials, options)
 
     def allow(self, connect_s: float) -> None:
         """Has no effect: a channel keeps its options."""

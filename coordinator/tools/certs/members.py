@@ -9,6 +9,7 @@ from coordinator_client._shared.contexts import Target, find_target
 from coordinator_client._shared.diagnosis.authorities import reports_trust
 from coordinator_client._shared.diagnosis.facts import Examination, Vitals
 from coordinator_client._shared.diagnosis.replies import examination_in
+from coordinator_client._shared.grpc_channel import open_channel
 from coordinator_client._shared.tls import explain, secured
 from coordinator_client.errors import InvalidArgument
 from coordinator_client.pb import cluster_pb2, cluster_pb2_grpc
@@ -37,13 +38,9 @@ def vitals_of_members(context: str) -> dict[str, Vitals]:
 def _examine(target: Target) -> Examination:
     """Needs no log-in. Raises InvalidArgument or ConfigError."""
     tls, failure = None if target.tls is None else secured(target.tls), ""
-    options = [*(() if tls is None else tls.options), ("grpc.enable_http_proxy", 0)]
+    credentials, options = (tls.credentials, tls.options) if tls else (None, ())
     for address in map(str.strip, target.endpoints.split(",")):
-        with (
-            grpc.insecure_channel(address, options)
-            if tls is None
-            else grpc.secure_channel(address, tls.credentials, options)
-        ) as channel:
+        with open_channel(address, credentials, options) as channel:
             try:
                 reply = cluster_pb2_grpc.ClusterStub(channel).Examine(
                     cluster_pb2.ExamineRequest(), ASK_S

@@ -12,6 +12,7 @@ os.environ.setdefault("GRPC_VERBOSITY", "NONE")
 
 import grpc
 
+from coordinator_client._shared.grpc_channel import open_channel
 from coordinator_client._shared.tls import Tls, secured
 from coordinator_client.pb import cluster_pb2, cluster_pb2_grpc
 
@@ -19,7 +20,6 @@ PROBE_TIMEOUT_S = 0.5
 BUSY_TIMEOUT_S = 5.0
 """For a question that is not repeated: a busy node must not look like one without a role."""
 CHANNEL_OPTIONS = (
-    ("grpc.enable_http_proxy", 0),
     ("grpc.use_local_subchannel_pool", 1),
     ("grpc.initial_reconnect_backoff_ms", 50),
     ("grpc.min_reconnect_backoff_ms", 50),
@@ -47,8 +47,8 @@ class Probe:
 
     def _open(self, address: str) -> grpc.Channel:
         if self._secured is None:
-            return grpc.insecure_channel(address, CHANNEL_OPTIONS)
-        return grpc.secure_channel(address, self._secured.credentials, self._secured.options)
+            return open_channel(address, None, CHANNEL_OPTIONS)
+        return open_channel(address, self._secured.credentials, self._secured.options)
 
     def __enter__(self) -> Self:
         return self

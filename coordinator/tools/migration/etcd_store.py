@@ -19,6 +19,7 @@ from coordinator.gateways.etcd.pb import (
     watch_pb2,
 )
 from coordinator.tools.migration.systems import Interrupted, Refused, Space, StoreError
+from coordinator_client._shared.grpc_channel import open_channel
 from coordinator_client._shared.tls import Secured, explain
 
 CALL_S = 10.0
@@ -60,11 +61,8 @@ class Store:
         """`name`: that of the store in messages. `encryption`: None: none. `login`: a user and its password."""
         self.name = name
         options = (("grpc.max_receive_message_length", PAGE_SIZE_BYTES_MAX),)
-        if encryption is None:
-            self._channels = [grpc.insecure_channel(each, options) for each in endpoints]
-        else:
-            by = encryption.credentials
-            self._channels = [grpc.secure_channel(each, by, options) for each in endpoints]
+        credentials = encryption.credentials if encryption else None
+        self._channels = [open_channel(each, credentials, options) for each in endpoints]
         self._login = login
         self._token: tuple[tuple[str, str], ...] | None = None if login else ()
         """The metadata of calls; None: a log-in is due."""

@@ -14,6 +14,7 @@ from coordinator.errors import ConfigError
 from coordinator.net.naming import is_wildcard, split_address
 from coordinator.settings.core import Settings
 from coordinator_client._shared.diagnosis.troubles import ABSENT
+from coordinator_client._shared.grpc_channel import open_channel
 from coordinator_client._shared.tls import Tls, secured
 from coordinator_client.errors import InvalidArgument
 from coordinator_client.pb import cluster_pb2, cluster_pb2_grpc
@@ -130,15 +131,14 @@ class Members:
             if is_wildcard(host):
                 address = f"[::1]:{port}" if ":" in host else f"127.0.0.1:{port}"
         if not settings.tls_cert_file:
-            return grpc.insecure_channel(address, [("grpc.enable_http_proxy", 0)])
+            return open_channel(address, None)
         authorities = (
             settings.tls_join_ca_file or settings.tls_client_ca_file or settings.peer_tls_ca_file
         )
         name = _host_in(Path(settings.tls_cert_file)) if own else None
         shown = self._client.tls_cert_file, self._client.tls_key_file
         tls = secured(Tls(authorities or None, *shown, name))
-        options = [*tls.options, ("grpc.enable_http_proxy", 0)]
-        return grpc.secure_channel(address, tls.credentials, options)
+        return open_channel(address, tls.credentials, tls.options)
 
 
 def takes_part(status: cluster_pb2.StatusResponse | None) -> bool:

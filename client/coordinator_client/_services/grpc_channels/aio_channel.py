@@ -28,6 +28,7 @@ from coordinator_client._services.grpc_channels.outcomes import never_left, verd
 from coordinator_client._services.grpc_channels.subchannels import Pick, Subchannel, SubchannelTable
 from coordinator_client._services.grpc_channels.view import View
 from coordinator_client._shared import validation
+from coordinator_client._shared.grpc_channel import open_channel
 
 __all__ = ["BalancedChannel", "grpc_channel"]
 
@@ -65,11 +66,7 @@ def grpc_channel(
     )
 
     def connect(target: str) -> Channel:
-        if credentials is None:
-            return grpc.aio.insecure_channel(target, options=options, compression=compression)
-        return grpc.aio.secure_channel(
-            target, credentials, options=options, compression=compression
-        )
+        return open_channel(target, credentials, options, aio=True, compression=compression)
 
     if drain_s is not None:
         validation.wait(drain_s, "drain_s")
@@ -88,7 +85,7 @@ class BalancedChannel(Channel):
         drain_s: float | None,
     ) -> None:
         self.hash_key = hash_key
-        self.facade = grpc.aio.insecure_channel(NOWHERE, interceptors=interceptors())
+        self.facade = open_channel(NOWHERE, None, aio=True, interceptors=interceptors())
         """Creates the objects of calls that may have to wait; see the description of this module."""
         self._view = view
         self._table = table

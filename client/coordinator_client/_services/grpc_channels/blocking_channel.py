@@ -25,6 +25,7 @@ from coordinator_client._services.grpc_channels.outcomes import never_left, verd
 from coordinator_client._services.grpc_channels.subchannels import Pick, Subchannel, SubchannelTable
 from coordinator_client._services.grpc_channels.view import View
 from coordinator_client._shared import validation
+from coordinator_client._shared.grpc_channel import open_channel
 from coordinator_client._transport import io_sync as io
 
 __all__ = ["BalancedChannel", "grpc_channel"]
@@ -70,9 +71,7 @@ def grpc_channel(
 
     def connect(target: str) -> Channel:
         grpc_start.prepare()
-        if credentials is None:
-            return grpc.insecure_channel(target, options=options, compression=compression)
-        return grpc.secure_channel(target, credentials, options=options, compression=compression)
+        return open_channel(target, credentials, options, compression=compression)
 
     if drain_s is not None:
         validation.wait(drain_s, "drain_s")

@@ -1,0 +1,52 @@
+"""Opens the channels of grpcio, for the client and the server."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import TYPE_CHECKING, Any, Literal, overload
+
+if TYPE_CHECKING:
+    import grpc
+    import grpc.aio
+
+Options = Iterable[tuple[str, Any]]
+
+
+@overload
+def open_channel(
+    target: str,
+    credentials: grpc.ChannelCredentials | None,
+    options: Options = (),
+    *,
+    aio: Literal[True],
+    **named: Any,
+) -> grpc.aio.Channel: ...
+@overload
+def open_channel(
+    target: str,
+    credentials: grpc.ChannelCredentials | None,
+    options: Options = (),
+    *,
+    aio: Literal[False] = False,
+    **named: Any,
+) -> grpc.Channel: ...
+def open_channel(
+    target: str,
+    credentials: grpc.ChannelCredentials | None,
+    options: Options = (),
+    *,
+    aio: bool = False,
+    **named: Any,
+) -> Any:
+    """Returns a channel that connects directly, whatever proxy the environment names.
+
+    `credentials`: None for no encryption. `aio`: a channel for asyncio. `named`: further arguments for grpcio.
+    """
+    import grpc.aio  # It takes 9 MiB, and most programs open no channel.
+
+    api = grpc.aio if aio else grpc
+    # Of two options with the same name, gRPC takes the first. So a caller can still ask for the proxy.
+    direct = [*options, ("grpc.enable_http_proxy", 0)]
+    if credentials is None:
+        return api.insecure_channel(target, direct, **named)
+    return api.secure_channel(target, credentials, direct, **named)
