@@ -20,7 +20,7 @@ import subprocess
 import sys
 
 import coordinator_client
-from coordinator_client import Client, FenceStale, Leaders
+from coordinator_client import Client, Election, FenceStale, Leaders
 
 ENDPOINTS = os.environ.get("COORDINATOR_ENDPOINTS", "127.0.0.1:2379")
 ELECTION = "orders-primary"
@@ -28,14 +28,13 @@ ORDERS = "/orders/"
 
 
 def serve(name: str) -> None:
-    """Runs one node of the database. It waits until it is the primary, and then writes the orders from standard input.
+    """Runs one node of the database. Whenever it is the primary, it writes the orders from standard input.
 
     The orders are stored in Coordinator, which checks the fence of each write. Any other storage would have to remember
     the highest fence that it has seen, and refuse writes with a lower one.
     """
-    with coordinator_client.connect(ENDPOINTS) as client:
-        election = client.election(ELECTION, ttl=2)
-        election.campaign(name)
+
+    def lead(election: Election) -> None:
         for line in sys.stdin:
             order = line.strip()
             try:
@@ -43,7 +42,10 @@ def serve(name: str) -> None:
                 print(f"{order}: written by {name}", flush=True)
             except FenceStale:
                 print(f"{order}: refused by {name}", flush=True)
-        election.resign()
+                raise  # it waits to become the primary again
+
+    with coordinator_client.connect(ENDPOINTS) as client:
+        client.election(ELECTION, ttl=2).run(lead, name)
 
 
 class Database:

@@ -35,6 +35,8 @@ REPLACEMENTS: tuple[tuple[re.Pattern[str], str], ...] = tuple(
         (r"\b__a(enter|exit|iter|next)__\b", r"__\1__"),
         (r"\bStopAsyncIteration\b", "StopIteration"),
         (r"\bAsync(Iterator|Iterable|Generator)\b", r"\1"),
+        (r"\bAwaitable, ", ""),
+        (r"\bAwaitable\[(\w+)\]", r"\1"),
         (r"\bio_async\b", "io_sync"),
         (r"\b_async\b", "_sync"),
         (r"\bcoordinator_client\.aio\b", "coordinator_client"),

@@ -98,7 +98,7 @@ class Coordination(KeySpace):
         disconnect_grace: float | None = None,
         on_lost: Callable[[api.Election], None] | None = None,
     ) -> api.Election:
-        """Returns an election: `campaign` makes this program a candidate, `leader` and `observe` show who leads."""
+        """Returns an election: `run` makes this program a candidate, `leader` and `observe` show who leads."""
         rule = lock_rules.Exclusive("candidate")
         queue = self._queue(lock_rules.ELECTION, name, rule, ttl, None, disconnect_grace)
         return api.Election(queue, on_lost)

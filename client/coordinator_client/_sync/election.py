@@ -3,17 +3,35 @@
 
 from __future__ import annotations
 
+import logging
+from collections.abc import Callable
 from types import TracebackType
-from typing import Self
+from typing import Self, TypeVar
 
 from coordinator_client import errors
 from coordinator_client._model import values as model
 from coordinator_client._model.operations import Put
 from coordinator_client._recipes.leaders import Leader, LeaderTable, leader_of
+from coordinator_client._shared import validation
 from coordinator_client._sync.blocks import Closing, Iterating
 from coordinator_client._sync.deadline import Deadline
 from coordinator_client._sync.lock import BaseLock, put_guarded
 from coordinator_client._sync.watch import Watch
+from coordinator_client._transport.failures import Backoff
+
+_log = logging.getLogger("coordinator_client")
+
+Result = TypeVar("Result")
+
+OUTAGE = (
+    errors.SessionLost,
+    errors.SessionNotFound,
+    errors.FenceStale,
+    errors.Unavailable,
+    errors.DeadlineExceeded,
+    errors.OutcomeUnknown,
+)
+"""What calls raise during an outage, or after a leadership was lost."""
 
 
 class Leaders(Closing, Iterating[Leader | None]):
@@ -51,8 +69,58 @@ class Election(BaseLock):
 
     As a context manager, it resigns at the end of the block. While this program leads, `held` is true and `fence` is
     the number of its leadership. If the cluster does not hear from it for the TTL, `lost` is set and the next candidate
-    leads.
+    leads. Most programs only need `run`, which then campaigns again.
     """
+
+    def run(self, lead: Callable[[Self], Result], value: str | bytes = b"") -> Result:
+        """Calls `lead` with this election whenever this program becomes the leader, and campaigns again after a loss.
+
+        `lead` does the leader's work. It is not interrupted, so it must return once `lost` is set. `value`: as for
+        `campaign`. If `lead` returns while it still leads, `run` resigns and returns its result.
+
+        It waits out outages of any length, and a lack of space or quota. It also resigns and campaigns again if `lead`
+        raises what an outage causes: FenceStale, SessionLost, SessionNotFound, Unavailable, DeadlineExceeded or
+        OutcomeUnknown. After any other exception it resigns and raises that, such as Closed once the client is closed.
+        """
+        if not callable(lead):
+            raise errors.InvalidArgument(f"lead is {validation.shown(lead)}, not a function")
+        # Also between leaderships, so that a `lead` that fails at once does not flood the cluster.
+        pauses = Backoff(1)
+        while True:
+            self._campaign_until_elected(value)
+            try:
+                result = lead(self)
+                if self.held:
+                    return result
+                reason = self.lost_reason or "it does not lead any more"
+            except OUTAGE as error:
+                reason = str(error)
+            finally:
+                self.resign()
+            self._pause(pauses)
+            _log.warning("campaigning for %s again: %s", self._queue.name, reason)
+
+    def _campaign_until_elected(self, value: str | bytes) -> None:
+        pauses, level = Backoff(1), logging.WARNING
+        while True:
+            try:
+                self.campaign(value)
+                return
+            except errors.TlsMismatch:
+                raise
+            except (*OUTAGE, errors.LimitExceeded) as error:
+                self._pause(pauses)
+                _log.log(
+                    level,
+                    "can't campaign for %s now, trying again until it works: %s",
+                    self._queue.name,
+                    error,
+                )
+                level = logging.DEBUG
+
+    def _pause(self, pauses: Backoff) -> None:
+        """Raises Closed if the client is closed."""
+        self._queue.keys._connection.pause(pauses.next_s())
 
     def campaign(self, value: str | bytes = b"", timeout_s: float | None = None) -> int:
         """Becomes a candidate and waits until it leads, at most `timeout_s` seconds; returns the fence.

@@ -1,6 +1,7 @@
 from __future__ import annotations
 
 import asyncio
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
@@ -14,8 +15,9 @@ from coordinator_client import (
     SessionLost,
     aio,
 )
-from tests.unit.client.stage import Stage
+from tests.unit.client.stage import Stage, StageThread
 from tests.unit.client.turnstile import WAIT_S, wait_count
+from tests.waiting import forever, idle, until, wait_until
 
 
 async def test_the_first_candidate_leads_until_it_resigns(client: aio.Client) -> None:
@@ -125,3 +127,70 @@ def test_the_blocking_client_has_elections(blocking: coordinator_client.Client) 
                 assert election.resign()
         assert seen == [None, "one", "two", None]
         assert election.leader() is None
+
+
+@pytest.mark.parametrize("writes", [False, True])
+async def test_a_leader_and_its_standby_go_on_after_an_outage(stage: Stage, writes: bool) -> None:
+    led: list[tuple[str, int]] = []
+    done = asyncio.Event()
+
+    async def run(name: str) -> str:
+        async def lead(election: aio.Election) -> str:
+            led.append((name, election.fence))
+            while not done.is_set() and not await election.lost.wait(0.02):
+                if writes:
+                    await election.guarded_put("/state", name)
+            return name
+
+        return await client.election("a", ttl=0.5).run(lead, name)
+
+    async with aio.connect(stage.addresses, timeout_s=0.2) as client:
+        both = asyncio.gather(run("one"), run("two"))
+        await wait_count(client, "/elections/a/", 2)
+        await until(lambda: led)
+        for node in range(3):
+            await stage.stop_front(node)
+        await idle(0.9)
+        assert not both.done() and len(led) == 1
+        done.set()
+        for node in range(3):
+            await stage.start_front(node)
+        assert await asyncio.wait_for(both, WAIT_S) == ["one", "two"]
+    assert {name for name, _ in led[1:]} == {"one", "two"}
+    assert led[0][1] < led[1][1] < led[2][1]
+
+
+async def test_run_resigns_however_it_ends(client: aio.Client) -> None:
+    election = client.election("a")
+
+    async def fail(_: aio.Election) -> None:
+        raise KeyError("a mistake")
+
+    with pytest.raises(KeyError):
+        await election.run(fail)
+    assert await election.leader() is None
+    running = asyncio.create_task(election.run(lambda _: forever()))
+    await until(lambda: election.held)
+    running.cancel()
+    await asyncio.wait([running])
+    assert await election.leader() is None
+    with pytest.raises(coordinator_client.InvalidArgument, match="not a function"):
+        await election.run("10.0.0.7:8080")
+
+
+def test_the_blocking_loop_campaigns_again_until_its_client_is_closed(
+    stage_thread: StageThread, blocking: coordinator_client.Client
+) -> None:
+    sessions: list[int] = []
+
+    def lead(election: coordinator_client.Election) -> None:
+        sessions.append(election.session.id)
+        election.lost.wait()
+
+    with ThreadPoolExecutor() as pool:
+        with coordinator_client.connect(stage_thread.addresses) as client:
+            running = pool.submit(client.election("a", ttl=2).run, lead)
+            wait_until(lambda: sessions)
+            blocking.close_session(sessions[0])
+            wait_until(lambda: len(sessions) > 1)
+        assert isinstance(running.exception(WAIT_S), Closed)
