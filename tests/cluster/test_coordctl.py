@@ -7,7 +7,6 @@ import json
 import os
 import signal
 import subprocess
-import sys
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
@@ -369,11 +368,10 @@ def test_register_forwards_signals(shell: Shell, client: Client) -> None:
     assert client.instances("signalled") == ()
 
 
-@pytest.mark.skipif(sys.platform != "linux", reason="other systems can't promise this")
 def test_the_command_and_the_instance_die_with_register(shell: Shell, client: Client) -> None:
     place = ("--address", "10.0.0.1", "--port", "80", "--register-first")
     register = ("register", "killed", *place, "--ttl", "5", "--")
-    with shell.running(*register, "sh", "-c", "echo $$; exec sleep 1000") as running:
+    with shell.running(*register, "sh", "-c", "sleep 1000 & echo $!; wait") as running:
         pid = int(next(lines_of(running)))
         assert len(client.instances("killed")) == 1
         running.kill()

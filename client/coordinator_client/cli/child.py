@@ -1,75 +1,120 @@
-"""Runs a command as a child process, and passes signals on to it."""
+"""Runs a command until it and all that it has started have ended, and passes signals on to them."""
 
 from __future__ import annotations
 
+import contextlib
+import math
+import queue
 import signal
-import subprocess
-import sys
 import threading
-from collections.abc import Callable, Sequence
-from pathlib import Path
-from types import FrameType
+import time
+from collections.abc import Callable, Mapping, Sequence
 
-from coordinator_client.cli import die_with_parent
+from coordinator_client.cli import job_control, process_group
+from coordinator_client.cli.job_control import FROM_KEYBOARD, JobControl
+from coordinator_client.cli.process_group import ProcessGroup
+from coordinator_client.cli.signals import handling
 
-FORWARDED = (
-    signal.SIGTERM,
-    signal.SIGHUP,
-    signal.SIGUSR1,
-    signal.SIGUSR2,
-    signal.SIGINT,
-    signal.SIGQUIT,
-)
-FROM_TERMINAL = (signal.SIGINT, signal.SIGQUIT)
-"""A terminal sends these to all foreground processes, so the command has received them already."""
+FOR_COMMAND = (signal.SIGHUP, signal.SIGUSR1, signal.SIGUSR2)
+"""These make a server reload, and would kill its workers. So only the command itself gets them."""
+HANDLED = (signal.SIGTERM, *FROM_KEYBOARD, *FOR_COMMAND, signal.SIGTSTP, signal.SIGWINCH)
+
+POLL_S = 0.1
+LINGER_S = 0.5
+"""How long processes may outlive the command before they get SIGTERM: a `tee` still has to write its last lines."""
+KILL_AFTER_S = 5.0
 
 
 class Child:
-    """One run of a command. It receives the signals sent to this process, and on Linux it dies with this process."""
+    """One run of a command. It receives the signals sent to this process, and dies with this process."""
 
     def __init__(
-        self, command: Sequence[str], before_end: Callable[[], object] | None = None
+        self,
+        command: Sequence[str],
+        before_end: Callable[[], object] | None = None,
+        *,
+        variables: Mapping[str, str] = {},
+        may_run: Callable[[], bool] = lambda: True,
+        kill_after_s: float = KILL_AFTER_S,
     ) -> None:
-        """`before_end` is called before the first SIGTERM is passed on. A second SIGTERM is passed on at once."""
+        """`before_end` is called before the first SIGTERM is passed on. A second SIGTERM is passed on at once.
+
+        `variables`: added to the environment. All processes get SIGTERM when `may_run` returns False or the command has
+        ended, and SIGKILL `kill_after_s` seconds later. After a SIGTERM from outside, its sender decides how long the
+        processes may take.
+        """
         self._command = list(command)
         self._before_end = before_end
-        self._running: subprocess.Popen[bytes] | None = None
-        self._early: list[int] = []
+        self._variables = variables
+        self._may_run = may_run
+        self._kill_after_s = kill_after_s
+        self._signals = queue.SimpleQueue[int]()
+        self._terminated = False
+        self._terminate_at_s = math.inf
+        self._kill_at_s = math.inf
 
     def run(self) -> int:
         """Runs the command; returns its exit code, or 128 + n if signal n ended it."""
-        # Signals that are ignored stay ignored, here and in the command, which inherits this: SIGHUP under nohup, and
-        # SIGINT in background processes of a shell without job control.
-        handled = [number for number in FORWARDED if signal.getsignal(number) != signal.SIG_IGN]
-        before = {number: signal.signal(number, self._forward) for number in handled}
+        # Even if it was ignored, as the exit code would be lost then.
+        before = signal.signal(signal.SIGCHLD, lambda number, _: self._signals.put(number))
         try:
-            # A separate program rather than a preexec_fn, which is not safe in a process with threads.
-            with subprocess.Popen(
-                [sys.executable, "-I", "-S", str(Path(die_with_parent.__file__)), *self._command]
-            ) as self._running:
-                for number in self._early:
-                    self._running.send_signal(number)
-                code = self._running.wait()
+            with (
+                handling(HANDLED, self._signals.put),
+                process_group.started(self._command, self._variables) as group,
+                job_control.controlling(group) as job,
+            ):
+                while not group.has_ended():
+                    self._step(group, job)
         finally:
-            for number, action in before.items():
-                signal.signal(number, action)
-        return code if code >= 0 else 128 - code
+            signal.signal(signal.SIGCHLD, before)
+        assert group.code is not None
+        return group.code if group.code >= 0 else 128 - group.code
 
-    def _forward(self, number: int, frame: FrameType | None) -> None:
-        if number in FROM_TERMINAL and sys.stdin is not None and sys.stdin.isatty():
-            return
-        if self._running is None:
-            self._early.append(number)
-        elif number == signal.SIGTERM and self._before_end is not None:
+    def _step(self, group: ProcessGroup, job: JobControl) -> None:
+        with contextlib.suppress(queue.Empty):
+            self._forward(self._signals.get(timeout=POLL_S), group, job)
+        stopped_by = group.poll()
+        resume = stopped_by is not None and job.follow_stop(stopped_by)
+        # Before it continues, as a lock may have been lost while the job was stopped.
+        self._end_if_due(group)
+        if resume:
+            if stopped_by in job_control.NEEDS_TERMINAL:
+                # Without a shell, this process is not stopped, and the command would stop again at once, without end.
+                time.sleep(POLL_S)
+            job.resume()
+
+    def _forward(self, number: int, group: ProcessGroup, job: JobControl) -> None:
+        if number == signal.SIGTERM and self._before_end is not None:
             before_end, self._before_end = self._before_end, None
-            threading.Thread(
-                target=self._end, args=[self._running, before_end], daemon=True
-            ).start()
-        else:
-            self._running.send_signal(number)
+            threading.Thread(target=self._end_after, args=[before_end], daemon=True).start()
+        elif number == signal.SIGTERM:
+            self._terminate(group)
+        elif number in FROM_KEYBOARD:
+            group.signal_all(number)
+        elif number in FOR_COMMAND:
+            group.signal_command(number)
+        elif number == signal.SIGTSTP:
+            job.suspend()
+        elif number == signal.SIGWINCH:
+            job.resize()
 
-    def _end(self, running: subprocess.Popen[bytes], before_end: Callable[[], object]) -> None:
+    def _end_after(self, before_end: Callable[[], object]) -> None:
         try:
             before_end()
         finally:
-            running.terminate()
+            self._signals.put(signal.SIGTERM)
+
+    def _terminate(self, group: ProcessGroup) -> None:
+        self._terminated = True
+        group.signal_all(signal.SIGTERM, signal.SIGCONT)
+
+    def _end_if_due(self, group: ProcessGroup) -> None:
+        now_s = time.monotonic()
+        if group.code is not None:
+            self._terminate_at_s = min(self._terminate_at_s, now_s + LINGER_S)
+        if not self._may_run() or (now_s >= self._terminate_at_s and not self._terminated):
+            self._kill_at_s = min(self._kill_at_s, now_s + self._kill_after_s)
+            if not self._terminated:
+                self._terminate(group)
+        if now_s >= self._kill_at_s:
+            group.signal_all(signal.SIGKILL)

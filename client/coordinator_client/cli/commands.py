@@ -30,6 +30,7 @@ COMMANDS = {
     "flag": "flags:flag",
     "webhook": "webhooks:webhook",
     "session": "sessions:session",
+    "lock": "locks:lock",
     "register": "services:register",
     "services": "services:services",
     "subscribers": "subscribers:subscribers",
@@ -99,7 +100,7 @@ add_completion_class(Bash)
 @click.version_option(__version__, prog_name="coordctl")
 @shared_options
 def root() -> None:
-    """Works with a Coordinator cluster: keys, configuration, channels, flags, sessions, services, users, members.
+    """Works with a Coordinator cluster: keys, configuration, channels, flags, locks, services, users, members.
 
     Exit codes: 0 success, 1 failed, 2 invalid command line or request, 3 not found, 4 unavailable (nothing was
     changed), 5 outcome unknown (the write may or may not have been applied).

@@ -145,8 +145,11 @@ def register(
     """Registers an instance of service NAME while COMMAND runs. Exits with the exit code of COMMAND.
 
     If the cluster can't be reached, or lacks space or quota, COMMAND starts anyway, and the instance is registered as
-    soon as possible. Signals are passed on to COMMAND; with --drain, SIGTERM is passed on after draining. If coordctl
-    is killed, COMMAND is killed too (on Linux).
+    soon as possible.
+
+    SIGTERM, SIGINT and SIGQUIT are passed on to COMMAND and its children (its process group), and coordctl waits for
+    all of them; with --drain, SIGTERM is passed on after draining. SIGHUP, SIGUSR1 and SIGUSR2 only go to COMMAND.
+    Children that COMMAND leaves behind get SIGTERM, and SIGKILL 5 s later. If coordctl is killed, all are killed.
 
     Without COMMAND, the instance stays registered until coordctl is interrupted.
     """

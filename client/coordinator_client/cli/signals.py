@@ -8,7 +8,7 @@ import signal
 import socket
 import threading
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from types import FrameType
 
 from coordinator_client import errors
@@ -17,8 +17,36 @@ POLL_S = 0.2
 """How long it may take to notice a signal, because a signal does not interrupt a wait for another thread."""
 
 
-class Ended(Exception):
+class Ended(BaseException):
     """A signal arrived that ends this program."""
+
+    def __init__(self, number: int) -> None:
+        self.number = number
+
+
+@contextlib.contextmanager
+def handling(numbers: Iterable[int], handle: Callable[[int], object]) -> Iterator[None]:
+    """Calls `handle` with these signals until the end of the block.
+
+    Signals that are ignored stay ignored, also in commands, which inherit this: SIGHUP under nohup, and SIGINT in
+    background processes of a shell without job control.
+    """
+    handled = [number for number in numbers if signal.getsignal(number) is not signal.SIG_IGN]
+    before = {number: signal.signal(number, lambda got, _: handle(got)) for number in handled}
+    try:
+        yield
+    finally:
+        for number, action in before.items():
+            signal.signal(number, action)
+
+
+def raising_on_signal() -> contextlib.AbstractContextManager[None]:
+    """Raises Ended in the block when SIGINT, SIGTERM or SIGHUP arrives."""
+
+    def end(number: int) -> None:
+        raise Ended(number)
+
+    return handling((signal.SIGINT, signal.SIGTERM, signal.SIGHUP), end)
 
 
 def never(seconds: float) -> bool:
@@ -34,24 +62,11 @@ def wait_for_signal(
 
     `ready` is called once the signals are handled. It may print what makes another program send one.
     """
-
-    def end(number: int, frame: FrameType | None) -> None:
-        raise Ended
-
-    numbers = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
-    # A signal that was ignored at the start stays ignored, such as SIGHUP under nohup.
-    handled = [number for number in numbers if signal.getsignal(number) is not signal.SIG_IGN]
-    before = {number: signal.signal(number, end) for number in handled}
-    try:
+    with contextlib.suppress(Ended), raising_on_signal():
         if ready is not None:
             ready()
         while not condition(POLL_S):
             pass
-    except Ended:
-        pass
-    finally:
-        for number, action in before.items():
-            signal.signal(number, action)
 
 
 @contextlib.contextmanager

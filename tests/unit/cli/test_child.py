@@ -1,9 +1,12 @@
 from __future__ import annotations
 
+import contextlib
 import os
 import signal
 import subprocess
 import sys
+from collections.abc import Iterator
+from pathlib import Path
 
 import pytest
 
@@ -75,3 +78,60 @@ def test_before_end_runs_before_sigterm_is_passed_on() -> None:
                 running.send_signal(signal.SIGTERM)
             assert running.stdout.readline() == "got\n"
         assert running.returncode == 5
+
+
+SERVER = (
+    "trap 'sleep 0.2; echo ended > \"$0\"; exit' TERM; echo ready; while :; do sleep 0.02; done"
+)
+"""Takes a moment to shut down, and then writes a file."""
+
+
+@contextlib.contextmanager
+def wrapping(script: str, *arguments: object, run: str = RUN) -> Iterator[subprocess.Popen[str]]:
+    """Yields once the script has printed a line. Its output only ends when all its processes have."""
+    with subprocess.Popen(
+        [sys.executable, "-c", run, "sh", "-c", script, *map(str, arguments)],
+        stdin=subprocess.DEVNULL,
+        stdout=subprocess.PIPE,
+        text=True,
+        start_new_session=True,
+    ) as running:
+        try:
+            assert running.stdout.readline() == "ready\n"
+            yield running
+        finally:
+            running.kill()
+
+
+def test_a_server_behind_a_script_is_signalled_and_awaited(tmp_path: Path) -> None:
+    """However long it takes: the limit is only for processes that nobody asked to end."""
+    run = RUN.replace("[1:]", "[1:], kill_after_s=0")
+    slow = SERVER.replace("0.2", "0.8")
+    with wrapping('sh -c "$0" "$1"; echo script', slow, tmp_path / "end", run=run) as running:
+        running.terminate()
+        assert running.wait(20) == 143
+        assert (tmp_path / "end").read_text() == "ended\n"
+
+
+def test_what_a_script_leaves_behind_is_ended_and_awaited(tmp_path: Path) -> None:
+    script = 'trap \'exit 3\' USR1; sh -c "$0" "$1" & wait'
+    with wrapping(script, SERVER, tmp_path / "end") as running:
+        # The server would die of this signal if it got it.
+        running.send_signal(signal.SIGUSR1)
+        assert running.wait(20) == 3
+        assert (tmp_path / "end").read_text() == "ended\n"
+
+
+def test_what_ignores_sigterm_is_killed() -> None:
+    run = RUN.replace("[1:]", "[1:], kill_after_s=0.1")
+    with wrapping("trap '' TERM; sleep 60 & echo ready", run=run) as running:
+        running.communicate(timeout=20)
+        assert running.returncode == 0
+
+
+@pytest.mark.parametrize("kill", [os.kill, os.killpg])
+def test_all_processes_die_with_the_parent(kill) -> None:
+    with wrapping("trap '' TERM; sleep 60 & echo ready; wait") as running:
+        kill(running.pid, signal.SIGKILL)
+        running.communicate(timeout=20)
+        assert running.returncode == -signal.SIGKILL

@@ -14,7 +14,7 @@ from tests.unit.cli.conftest import Coordctl
 
 def test_all_commands_exist_and_have_help(coordctl: Coordctl) -> None:
     promised = (
-        "put get ls del watch txn session register services status members member move-leader"
+        "put get ls del watch txn session lock register services status members member move-leader"
         " snapshot drain maintenance deregister proxies history config flag login logout user role auth audit"
         " du edit"
         " publish subscribe channels webhook quota top token cert context upgrade doctor machine subscribers"

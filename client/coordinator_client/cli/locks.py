@@ -1,0 +1,97 @@
+"""The command `lock`."""
+
+from __future__ import annotations
+
+import time
+
+import click
+
+from coordinator_client import Lock, errors
+from coordinator_client._shared import validation
+from coordinator_client._transport.failures import Backoff
+from coordinator_client.cli import arguments
+from coordinator_client.cli.child import KILL_AFTER_S, Child
+from coordinator_client.cli.options import EXIT_FAILED, options, print_error, shared_options, warn
+from coordinator_client.cli.signals import Ended, raising_on_signal
+
+FENCE_VARIABLE = "COORDINATOR_LOCK_FENCE"
+KEY_VARIABLE = "COORDINATOR_LOCK_KEY"
+
+
+@click.command()
+@click.argument("name", type=arguments.text)
+@click.option(
+    "--timeout",
+    "wait_s",
+    type=float,
+    metavar="SECONDS",
+    help="Give up with exit code 4 if the lock is not free in time; 0: don't wait.  [default: no limit]",
+)
+@click.option(
+    "--ttl",
+    type=float,
+    default=10.0,
+    show_default=True,
+    help="Seconds until the lock is lost if coordctl is not heard from.",
+)
+@click.option(
+    "--kill-after",
+    type=float,
+    default=KILL_AFTER_S,
+    show_default=True,
+    help="Seconds from SIGTERM to SIGKILL when the lock is lost, or COMMAND leaves processes behind.",
+)
+@click.argument("command", nargs=-1, required=True, metavar="-- COMMAND…")
+@shared_options
+def lock(
+    name: str, wait_s: float | None, ttl: float, kill_after: float, command: tuple[str, ...]
+) -> None:
+    """Waits for lock NAME, and holds it while COMMAND runs. Exits with the exit code of COMMAND.
+
+    COMMAND gets the fencing token in $COORDINATOR_LOCK_FENCE, and the holder's key in $COORDINATOR_LOCK_KEY. If the
+    lock is lost, COMMAND and its children are ended, and the exit code is 1. Signals are passed on as by `register`.
+
+    If the cluster can't be reached at the start, the exit code is 4. A later outage does not end the wait.
+    """
+    validation.wait(kill_after, "--kill-after")
+    if wait_s is not None:
+        validation.wait(wait_s, "--timeout")
+    context = click.get_current_context()
+    with options().connect() as client:
+        wanted = client.lock(name, ttl=ttl)
+        try:
+            with raising_on_signal():
+                _acquire(wanted, name, wait_s)
+            variables = {FENCE_VARIABLE: str(wanted.fence), KEY_VARIABLE: wanted.key.decode()}
+            code = Child(
+                command, variables=variables, may_run=lambda: wanted.held, kill_after_s=kill_after
+            ).run()
+            held = wanted.held
+        except Ended as ended:
+            context.exit(128 + ended.number)
+        finally:
+            released = wanted.release()
+    if not (held and released):
+        reason = wanted.lost_reason or "it was not renewed within --ttl"
+        print_error(f"lock {name} was lost while the command ran: {reason}")
+        code = EXIT_FAILED
+    context.exit(code)
+
+
+def _acquire(wanted: Lock, name: str, wait_s: float | None) -> None:
+    """Like `Lock.acquire`, but joins the queue again if its place is lost, as in an outage."""
+    began_s, left_s, pauses, queued = time.monotonic(), wait_s, Backoff(1), False
+    while left_s != 0 or not queued:
+        try:
+            wanted.acquire(left_s)
+            return
+        except errors.SessionLost as error:
+            warn(f"{error}; waiting for lock {name} again")
+            queued = True
+        except (errors.Unavailable, errors.DeadlineExceeded):
+            if not queued:
+                raise
+        time.sleep(pauses.next_s())
+        if wait_s is not None:
+            left_s = max(0.0, began_s + wait_s - time.monotonic())
+    raise errors.DeadlineExceeded(f"/locks/{name}: not acquired within {wait_s} s")

@@ -1,0 +1,120 @@
+"""A command under an interactive shell, on a pseudo-terminal."""
+
+from __future__ import annotations
+
+import os
+import select
+import shlex
+import shutil
+import subprocess
+import sys
+from collections.abc import Iterator
+
+import pytest
+
+from tests.unit.cli.test_child import RUN
+
+pytestmark = [pytest.mark.ci, pytest.mark.skipif(not shutil.which("bash"), reason="needs bash")]
+
+LOGIN = (
+    "import os, signal; os.login_tty(0)\n"
+    "for name in 'INT', 'TSTP', 'TTIN', 'TTOU': signal.signal(signal.Signals['SIG' + name], signal.SIG_DFL)\n"
+    "os.execvp('bash', ['bash', '--norc', '--noediting', '-i'])"
+)
+ECHO = 'echo "ready"; while read line; do echo "got $line"; done'
+IDLE = "import signal, time; signal.signal(signal.SIGCONT, lambda *_: print('woken')); print('ready'); time.sleep(60)"
+CTRL_C, CTRL_Z = "\x03", "\x1a"
+PLACES = {
+    "alone": "{}",
+    "pipeline": "{} | cat",
+    "script": "sh -c '\"$@\"; echo script goes on' sh {}",
+}
+
+
+class Terminal:
+    def __init__(self, descriptor: int) -> None:
+        self._descriptor = descriptor
+        self._unread = ""
+
+    def type(self, text: str) -> None:
+        os.write(self._descriptor, text.encode())
+
+    def expect(self, text: str) -> str:
+        """Returns what was printed before the text."""
+        while text not in self._unread:
+            assert select.select([self._descriptor], [], [], 30)[0], (text, self._unread)
+            self._unread += os.read(self._descriptor, 4096).decode()
+        before, _, self._unread = self._unread.partition(text)
+        return before
+
+
+@pytest.fixture
+def terminal() -> Iterator[Terminal]:
+    ours, theirs = os.openpty()
+    environment = os.environ | {
+        "PS1": "prompt>",
+        "HISTFILE": os.devnull,
+        "LC_ALL": "C",
+        "PYTHONUNBUFFERED": "1",
+    }
+    with subprocess.Popen([sys.executable, "-c", LOGIN], stdin=theirs, env=environment) as shell:
+        os.close(theirs)
+        try:
+            terminal = Terminal(ours)
+            terminal.type("stty -echo tostop; echo $((6 * 7))\n")
+            terminal.expect("42\r\nprompt>")
+            yield terminal
+        finally:
+            os.close(ours)
+            shell.kill()
+
+
+def wrapped(*command: str) -> str:
+    return shlex.join([sys.executable, "-c", RUN, *command])
+
+
+@pytest.mark.parametrize("place", PLACES)
+def test_a_command_that_reads_is_suspended_and_interrupted(terminal: Terminal, place: str) -> None:
+    terminal.type("stty -tostop; " + PLACES[place].format(wrapped("sh", "-c", ECHO)) + "\n")
+    terminal.expect("ready")
+    terminal.type("one\n")
+    terminal.expect("got one")
+    terminal.type(CTRL_Z)
+    assert "Stopped" in terminal.expect("prompt>")
+    terminal.type("fg\ntwo\n")
+    terminal.expect("got two")
+    terminal.type(CTRL_C)
+    assert "script goes on" not in terminal.expect("prompt>")
+    terminal.type("echo code $?\n")
+    terminal.expect("code 130")
+
+
+def test_a_command_that_does_not_read_leaves_the_terminal_to_its_script(terminal: Terminal) -> None:
+    command = wrapped(sys.executable, "-c", IDLE)
+    terminal.type(
+        f'stty -tostop; sh -c \'"$@" & read line; echo "script got $line"; kill $!; wait\' sh {command}\n'
+    )
+    terminal.expect("ready")
+    terminal.type(CTRL_Z)
+    assert "Stopped" in terminal.expect("prompt>")
+    terminal.type("fg\n")
+    terminal.expect("woken")
+    terminal.type("one\n")
+    terminal.expect("script got one")
+    terminal.expect("prompt>")
+
+
+def test_a_script_gets_the_terminal_back(terminal: Terminal) -> None:
+    command = wrapped("sh", "-c", 'read line; echo "got $line"')
+    terminal.type(f'sh -c \'"$@"; read line; echo "script got $line"\' sh {command}\none\ntwo\n')
+    terminal.expect("got one")
+    terminal.expect("script got two")
+
+
+def test_a_background_job_stops_until_it_may_use_the_terminal(terminal: Terminal) -> None:
+    terminal.type(f"set -b; {wrapped('sh', '-c', ECHO)} &\n")
+    terminal.expect("Stopped")
+    terminal.type("fg\none\n")
+    terminal.expect("got one")
+    terminal.type(CTRL_C)
+    terminal.expect("prompt>")

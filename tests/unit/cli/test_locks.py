@@ -1,0 +1,93 @@
+"""`coordctl lock` as a program, against nodes in this process."""
+
+from __future__ import annotations
+
+import contextlib
+import subprocess
+import sys
+from collections.abc import Iterator
+
+import pytest
+
+from coordinator_client import Client, connect
+from tests.unit.client.stage import StageThread
+from tests.waiting import wait_until
+
+pytestmark = pytest.mark.ci
+
+SHOW = ("--", "sh", "-c", 'echo "$COORDINATOR_LOCK_FENCE $COORDINATOR_LOCK_KEY"; read line; exit 7')
+
+
+@pytest.fixture
+def stage() -> Iterator[StageThread]:
+    with StageThread() as stage:
+        yield stage
+
+
+@pytest.fixture
+def client(stage: StageThread) -> Iterator[Client]:
+    with connect(stage.addresses, timeout_s=30) as client:
+        yield client
+
+
+@contextlib.contextmanager
+def locking(stage: StageThread, *arguments: str) -> Iterator[subprocess.Popen[str]]:
+    program = (sys.executable, "-m", "coordinator_client.cli", "--endpoints", stage.addresses)
+    pipe = subprocess.PIPE
+    with subprocess.Popen(
+        [*program, "lock", "job", *arguments], stdin=pipe, stdout=pipe, stderr=pipe, text=True
+    ) as running:
+        try:
+            yield running
+        finally:
+            running.kill()
+
+
+def contenders(client: Client):
+    return client.range("/locks/job/", prefix=True).kvs
+
+
+def test_the_command_runs_while_the_lock_is_held(stage: StageThread, client: Client) -> None:
+    first = client.lock("job")
+    earlier = first.acquire()
+    with locking(stage, *SHOW) as running:
+        wait_until(lambda: len(contenders(client)) == 2, 30)
+        first.release()
+        fence, key = running.stdout.readline().split()
+        assert int(fence) > earlier
+        client.guarded_put("/x", holder=key, fence=int(fence))
+        assert running.communicate("\n", 30) == ("", "")
+        assert running.returncode == 7
+    assert not contenders(client)
+
+
+@pytest.mark.parametrize(("timeout", "code"), [("0", 4), ("0.5", 4), ("nan", 2)])
+def test_it_gives_up(stage: StageThread, client: Client, timeout: str, code: int) -> None:
+    with client.lock("job"), locking(stage, "--timeout", timeout, *SHOW) as running:
+        output, error = running.communicate(timeout=30)
+        assert (running.returncode, output, error.count("\n")) == (code, "", 1)
+
+
+def test_a_signal_ends_the_wait_and_frees_its_place(stage: StageThread, client: Client) -> None:
+    with client.lock("job"), locking(stage, "--ttl", "60", *SHOW) as running:
+        wait_until(lambda: len(contenders(client)) == 2, 30)
+        running.terminate()
+        assert running.communicate(timeout=30) == ("", "")
+        assert running.returncode == 143 and len(contenders(client)) == 1
+
+
+def test_an_outage_ends_the_holder_but_not_the_waiter(stage: StageThread, client: Client) -> None:
+    stubborn = "trap '' TERM; sleep 60 & trap 'echo asked; exit 0' TERM; echo ready; wait"
+    with locking(stage, "--ttl", "2", "--kill-after", "1", "--", "sh", "-c", stubborn) as holder:
+        assert holder.stdout.readline() == "ready\n"
+        with locking(stage, "--ttl", "2", *SHOW) as waiter:
+            wait_until(lambda: len(contenders(client)) == 2, 30)
+            for node in range(3):
+                stage.stop_front(node)
+            output, error = holder.communicate(timeout=30)
+            assert (holder.returncode, output) == (1, "asked\n") and "lock job was lost" in error
+            assert "waiting for lock job again" in waiter.stderr.readline()
+            for node in range(3):
+                stage.start_front(node)
+            assert "/locks/job/" in waiter.communicate("\n", 30)[0]
+            assert waiter.returncode == 7
