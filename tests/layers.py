@@ -31,7 +31,7 @@ NODE = (
 """The interface of a node, and the modules whose types it uses."""
 
 GATEWAY = (
-    "errors settings.core net.naming net.rpc gateways.interface gateways.kit net.http.statuses "
+    "errors thresholds settings.core net.naming net.rpc gateways.interface gateways.kit net.http.statuses "
     "access.opened access.user_node access.user_catalog work "
     f"catalog node.messages state.accounts state.past state.view {NODE}"
 )
@@ -47,7 +47,7 @@ PACKAGES = {
         "errors", "msgspec sortedcontainers xxhash", "time random os logging asyncio uuid secrets"
     ),
     "consensus.engine": allow(
-        "errors settings.core consensus metrics.measures work.freed_memory",
+        "errors thresholds settings.core consensus metrics.measures work.freed_memory",
         "msgspec zstandard structlog pysyncobj",
     ),
     "consensus": allow(
@@ -56,7 +56,7 @@ PACKAGES = {
         "msgspec zstandard structlog xxhash",
     ),
     "node": allow(
-        "errors settings.core metrics.measures net.naming shares state consensus.interface work",
+        "errors thresholds settings.core metrics.measures net.naming shares state consensus.interface work",
         "intervaltree msgspec structlog coordinator_client._shared.diagnosis.facts "
         "coordinator_client._shared.diagnosis.troubles",
     ),
@@ -64,7 +64,7 @@ PACKAGES = {
     # An edit of the client library, or of any other module, must not change what members send to each other.
     "node.messages": allow("", "msgspec"),
     "shares": allow("errors settings.core state", "msgspec structlog"),
-    "work": allow("errors metrics.measures", "msgspec structlog"),
+    "work": allow("errors thresholds metrics.measures", "msgspec structlog"),
     "schemas": allow(
         "errors state.accounts state.commands state.schemas work",
         "msgspec coordinator_client._shared.configuration",
@@ -210,7 +210,8 @@ PACKAGES = {
     "errors": allow("", "coordinator_client._shared.statuses"),
     "limit_log": allow("", "structlog"),
     "metrics": allow("", "prometheus_client"),
-    "metrics.measures": allow("", ""),
+    "metrics.measures": allow("thresholds", ""),
+    "thresholds": allow("", "coordinator_client._shared.diagnosis.troubles"),
     "settings.core": allow("errors net.naming settings.fields", ""),
     "settings": allow(
         "settings.core errors net.naming", "coordinator_client._shared.configuration.text"

@@ -11,6 +11,8 @@ from collections import Counter, deque
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 
+from coordinator.thresholds import DISK_SLOW_S, DISK_SLOW_SYNCS
+
 SHORT_S = tuple(0.000125 * 2**step for step in range(17))
 """Bounds from an eighth of a millisecond to 8 seconds: those of etcd's histograms, and three below."""
 LONG_S = tuple(0.01 * 2**step for step in range(15))
@@ -87,22 +89,31 @@ class PostponedSessions:
     """The longest one so far; 0: not known."""
 
 
-class RecentHistogram(Histogram):
-    """Also remembers the latest durations."""
+class DiskLatency(Histogram):
+    """The one measure of the disk: how long the syncs of the journal take, and probes while there are none."""
 
-    __slots__ = ("_latest",)
+    __slots__ = ("_latest", "_slow_in_a_row", "last_s")
 
-    def __init__(self, bounds: Sequence[float]) -> None:
-        super().__init__(bounds)
+    def __init__(self) -> None:
+        super().__init__(SHORT_S)
         self._latest: deque[float] = deque(maxlen=100)
+        self._slow_in_a_row = 0
+        self.last_s = 0.0
+        """The duration of the last sync or probe."""
 
     def observe(self, duration_s: float, times: int = 1) -> None:
         super().observe(duration_s, times)
         self._latest.append(duration_s)
+        self.probed(duration_s)
 
-    def latest_s(self, count: int) -> list[float]:
-        """Returns up to so many of the latest durations, the oldest first."""
-        return list(self._latest.copy())[-count:] if count else []
+    def probed(self, duration_s: float) -> None:
+        """Takes a duration that counts for `slow`, but not for the metrics."""
+        self.last_s = duration_s
+        self._slow_in_a_row = self._slow_in_a_row + 1 if duration_s > DISK_SLOW_S else 0
+
+    @property
+    def slow(self) -> bool:
+        return self._slow_in_a_row >= DISK_SLOW_SYNCS
 
     @property
     def recent_p90_s(self) -> float:
@@ -120,7 +131,7 @@ class Measures:
     """The figures of one node, since it started."""
 
     def __init__(self) -> None:
-        self.journal_sync = RecentHistogram(SHORT_S)
+        self.journal_sync = DiskLatency()
         """Writing changes of the journal to disk, with their fsync."""
         self.snapshot_write = Histogram(LONG_S)
         self.snapshots_received = 0

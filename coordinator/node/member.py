@@ -99,6 +99,7 @@ from coordinator.state.results import Outcome
 from coordinator.state.snapshot import Prepared
 from coordinator.work.freed_memory import return_freed_memory
 from coordinator.work.jobs import Jobs
+from coordinator.work.lateness import Lateness
 from coordinator.work.scheduler import Kind, Turn, current_scheduler
 from coordinator_client._shared.diagnosis.facts import Examination
 
@@ -110,6 +111,8 @@ TURNS_PER_RETURN = 4
 
 CHECKS_BEFORE_REST = 20
 """After this many regular checks without anything to do, all but one in this many are left out."""
+RESTING_SHARE = 0.05
+"""A member that uses more than this share of a core does not rest, as it would miss the stalls that reads cause."""
 
 OWN_TIMEOUT_S = 10.0
 """The time limit of proposals that no client asked for."""
@@ -174,10 +177,11 @@ class MemberNode:
         self._failed = False
         self.leader_changes = 0
         self._leadership_changed = asyncio.Event()
-        self.freshness = Freshness(timing)
+        self.lateness = Lateness()
+        self.freshness = Freshness(timing, self.lateness)
         self._starvation = Starvation(processor_s)
         self._disk_watch = DiskWatch(self.measures.journal_sync, probe_disk)
-        self.load = Load()
+        self.load = Load(self.lateness)
         self._silences = SilenceLedger(self.state)
         self._session_jobs = Jobs()
         self._accounts_callbacks: list[Callable[[Concerned], None]] = []
@@ -190,7 +194,6 @@ class MemberNode:
         )
         self._scrubbing = Scrubbing(self.state, limits, timing, self._fail)
         self._timer: asyncio.TimerHandle | None = None
-        self._check_due = 0.0
         self._recovered_index = sys.maxsize
         """Entries up to this one were on disk at the start, so what they change is no news."""
         self._idle_checks = 0
@@ -269,6 +272,7 @@ class MemberNode:
             self._progress,
             self._disk_watch,
             self._space,
+            timing,
         )
         self.freshness.on_change(self._freshness_changed)
         self._state_version = StateVersion(
@@ -406,17 +410,17 @@ class MemberNode:
         """Checks deadlines, the limits of history, digests, and whether memory can be freed."""
         period_s = self.timing.session_check_ms / 1000
         now = self._loop.time()
-        delay_s = max(0.0, now - self._check_due)
-        if self._check_due:
-            self.measures.loop_delay.observe(delay_s)
-            self._starvation.tick(now, delay_s)
+        delay_s = self.lateness.measure(now)
+        self.measures.loop_delay.observe(delay_s)
+        self._starvation.tick(now, delay_s)
         busy = delay_s > 2 * period_s or self._has_work()
         self._idle_checks = 0 if busy else self._idle_checks + 1
         self._checked_revision = self.state.revision
-        self.resting = self._idle_checks >= CHECKS_BEFORE_REST
-        self._check_due = now + period_s * (CHECKS_BEFORE_REST if self.resting else 1)
-        self._timer = self._loop.call_at(self._check_due, self._check_regularly)
-        self.load.tick(now, self._check_due)
+        self.resting = (
+            self._idle_checks >= CHECKS_BEFORE_REST
+            and self._starvation.running_share < RESTING_SHARE
+        )
+        self._set_timer(now)
         if self._draining or self.freshness.stale.is_set():
             self.load.refusing(now)
         self._proposals.expire(now)
@@ -452,9 +456,14 @@ class MemberNode:
             assert self._timer is not None
             self._timer.cancel()
             self.resting, self._idle_checks = False, 0
-            self._check_due = self._loop.time() + self.timing.session_check_ms / 1000
-            self._timer = self._loop.call_at(self._check_due, self._check_regularly)
-            self.load.tick(self._loop.time(), self._check_due)
+            self._set_timer(self._loop.time())
+
+    def _set_timer(self, now: float) -> None:
+        due_at = now + self.timing.session_check_ms / 1000 * (
+            CHECKS_BEFORE_REST if self.resting else 1
+        )
+        self._timer = self._loop.call_at(due_at, self._check_regularly)
+        self.lateness.tick(now, due_at)
 
     # --- Node ---------------------------------------------------------------------------------------
 

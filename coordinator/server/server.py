@@ -169,7 +169,6 @@ class Server:
         limits, timing = settings.limits, settings.timing
         self._measures = Measures()
         self._workers = Workers()
-        self._stalls = StallMonitor(self._measures, lambda: self.node.resting)
         advertised = settings.address_for_clients(initial.this.address)
         self.node = MemberNode(
             initial.this,
@@ -187,6 +186,7 @@ class Server:
             processor_s=time.process_time,
             probe_disk=partial(flush_disk, settings.data_dir),
         )
+        self._stalls = StallMonitor(self._measures, self.node.lateness)
         revoked = RevokedByCluster()
         peer_tls = peer_tls_of(settings, revoked)
         self._engine = Engine(

@@ -21,6 +21,7 @@ from time import perf_counter
 from typing import Any, Self, TypeVar
 
 from coordinator.errors import RequestError, Status
+from coordinator.thresholds import LAG_S
 
 TURN_S = 0.004
 """The budget of a turn. A piece of work that has begun is not interrupted."""
@@ -33,8 +34,6 @@ READ_WAIT_S_MAX = 1.0
 """A user's new reads and watches are refused while they would have to wait for longer."""
 WAIT_S_MAX = 2.5
 """The same for all of its requests."""
-LAG_S = 0.025
-"""If requests wait for longer before they begin, keep-alives among them may be late."""
 
 DELAY_S_MAX = 0.05
 """Other work and pauses of the process count as delaying a slice by no more than this."""

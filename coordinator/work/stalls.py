@@ -1,28 +1,24 @@
-"""Notices when the event loop stalls, and logs what it was doing.
+"""Counts the stalls of the event loop, and logs what it was doing.
 
-A timer on the loop measures how late it runs. While the timer is overdue, a thread looks at the loop's stack.
+While the timer of `lateness.py` is overdue, a thread looks at the loop's stack.
 """
 
 from __future__ import annotations
 
-import asyncio
 import sys
 import threading
 import time
 from collections import Counter
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from types import FrameType
 
 import structlog
 
 from coordinator.metrics.measures import Measures
+from coordinator.thresholds import STALL_S
+from coordinator.work.lateness import Lateness
 
-STALL_S = 0.1
-"""A longer delay is a stall."""
-PERIOD_S = 0.05
-RESTING_PERIOD_S = 0.5
-RESTING_SHARE = 0.05
-"""The period while the node rests and uses less than this share of a core. Stalls shorter than it may be missed."""
+SAMPLE_PAUSE_S = 0.05
 LOG_PAUSE_S = 10.0
 """After a line in the log, only a stall of twice the length gets another one for this time."""
 FRAMES_MAX = 6
@@ -35,47 +31,39 @@ log = structlog.get_logger()
 class StallMonitor:
     """Watches the event loop on which it is started."""
 
-    def __init__(self, measures: Measures, resting: Callable[[], bool] = lambda: False) -> None:
+    def __init__(self, measures: Measures, lateness: Lateness) -> None:
         self._measures = measures
-        self._resting = resting
+        self._lateness = lateness
         self._stopped = threading.Event()
-        self._timer: asyncio.TimerHandle | None = None
         self._ticks = 0
-        self._period_s = PERIOD_S
         self._due_at = 0.0
         """When the timer is due, by the clock of the thread."""
+        self._used_s = 0.0
+        """The processor time of the loop at the last tick."""
         self._samples: tuple[int, tuple[str, ...]] = (-1, ())
         """The tick before a stall, and where the loop was seen during it."""
         self._logged_at = self._logged_s = 0.0
 
     def start(self) -> None:
         """Begins to watch."""
-        self._wait(asyncio.get_running_loop())
+        self._due_at, self._used_s = time.monotonic(), time.thread_time()
+        self._lateness.on_tick(self._tick)
         watched = threading.get_ident()
         threading.Thread(target=self._watch, args=(watched,), name="stalls", daemon=True).start()
 
     def stop(self) -> None:
-        """Ends watching. Idempotent."""
+        """Ends the thread. Idempotent."""
         self._stopped.set()
-        if self._timer is not None:
-            self._timer.cancel()
 
-    def _wait(self, loop: asyncio.AbstractEventLoop) -> None:
-        due_at = loop.time() + self._period_s
-        self._due_at = time.monotonic() + self._period_s
-        self._timer = loop.call_at(due_at, self._tick, loop, due_at, time.thread_time())
-
-    def _tick(self, loop: asyncio.AbstractEventLoop, due_at: float, used_before_s: float) -> None:
-        now, used_s = loop.time(), time.thread_time() - used_before_s
-        if (delay_s := now - due_at) > STALL_S:
+    def _tick(self, now: float, delay_s: float, next_at: float) -> None:
+        used_before_s, self._used_s = self._used_s, time.thread_time()
+        if delay_s > STALL_S:
             self._measures.loop_stalls += 1
             if now > self._logged_at + LOG_PAUSE_S or delay_s > 2 * self._logged_s:
                 self._logged_at, self._logged_s = now, delay_s
-                self._report(delay_s, used_s)
-        idle = delay_s <= STALL_S and used_s < RESTING_SHARE * self._period_s and self._resting()
-        self._period_s = RESTING_PERIOD_S if idle else PERIOD_S
+                self._report(delay_s, self._used_s - used_before_s)
         self._ticks += 1
-        self._wait(loop)
+        self._due_at = time.monotonic() + next_at - now
 
     def _report(self, delay_s: float, used_s: float) -> None:
         tick, places = self._samples
@@ -88,9 +76,9 @@ class StallMonitor:
             log.info("the event loop stalled", cause=NOT_RUNNING, place=place, **figures)
 
     def _watch(self, watched: int) -> None:
-        while not self._stopped.wait(max(self._due_at - time.monotonic(), 0.0) + PERIOD_S):
+        while not self._stopped.wait(max(self._due_at - time.monotonic(), 0.0) + SAMPLE_PAUSE_S):
             ticks = self._ticks
-            if time.monotonic() > self._due_at + PERIOD_S / 2:
+            if time.monotonic() > self._due_at + SAMPLE_PAUSE_S / 2:
                 places = list(_places(sys._current_frames().get(watched)))
                 tick, earlier = self._samples
                 earlier = earlier[1 - SAMPLES_MAX :] if tick == ticks else ()

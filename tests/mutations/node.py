@@ -383,7 +383,7 @@ SESSIONS = [
     of_node(
         "refusing-for-lag-is-an-overload",
         "health/load",
-        "_add(self._overloads, now - STALL_S, now)",
+        "_add(self._overloads, now - PAUSE_S, now)",
         "pass",
         "load",
     ),

@@ -27,22 +27,22 @@ MUTATIONS = [
     simulated(
         "a-leader-whose-disk-hangs-gives-way",
         GIVING_WAY,
-        "self._is_slow(self._election_s)",
+        "self._sync_is_overdue and entry.followers_beat(self._durability.running_s)",
         "False",
         "one_write_is_enough_to_find_a_disk_that_hangs",
     ),
     simulated(
         "slow-followers-excuse-a-disk-only-for-a-while",
         GIVING_WAY,
-        "overtaken_s > OVERTAKEN_ELECTIONS * self._election_s",
+        "overtaken_s > DISK_HANGS_ELECTIONS * self._election_s",
         "False",
         "a_leader_whose_disk_hangs_hands_over_when_a_majority_without_it_is_back",
     ),
     simulated(
         "a-disk-is-only-slow-beside-faster-ones",
         GIVING_WAY,
-        "max(least_s, SLOW_FACTOR * self._followers_s)",
-        "least_s",
+        " and sync_s > FITTER_FACTOR * self.followers_s",
+        "",
         "nobody_steps_down_if_all_disks_are_slow",
     ),
     simulated(
@@ -132,7 +132,7 @@ MUTATIONS = [
     of_node(
         "an-overtaken-disk-makes-a-member-stale",
         "health/freshness",
-        "condition.overtaken and condition.sync_running_s > self._limit_s",
+        "condition.overtaken and condition.sync_running_s > self._hang_s",
         "False",
         "freshness",
     ),

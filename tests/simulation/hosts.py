@@ -15,6 +15,7 @@ from coordinator.consensus.engine.engine import Engine
 from coordinator.consensus.interface import Peer, Role
 from coordinator.consensus.settings import EngineSettings
 from coordinator.errors import ConfigError, DamageError, FatalError, FolderReplaced, MemberRemoved
+from coordinator.metrics.measures import DiskLatency, Measures
 from tests.simulation.chance import chance_of
 from tests.simulation.disk import SimDisk
 from tests.simulation.loop import Cut, Life, SimLoop
@@ -68,6 +69,17 @@ class SimPace(DiskPace):
 
     def suits_loop(self, frame_size_bytes: int) -> bool:
         return self._chance.random() < self._share and not self._sick()
+
+
+class SimLatency(DiskLatency):
+    """A sync takes no real time that counts, so this takes the delay of the simulated disk instead."""
+
+    def __init__(self, disk: SimDisk) -> None:
+        super().__init__()
+        self._disk = disk
+
+    def observe(self, duration_s: float, times: int = 1) -> None:
+        super().observe(self._disk.delay_s, times)
 
 
 class Hosts:
@@ -140,6 +152,8 @@ class Hosts:
         life.spawn(self._start(host, life))
 
     async def _start(self, host: Host, life: Life) -> None:
+        measures = Measures()
+        measures.journal_sync = SimLatency(host.disk)
         try:
             host.node = ObservedNode(
                 self.oracle,
@@ -150,12 +164,14 @@ class Hosts:
                 Guard(self.profile.limits, self.profile.timing, self._heirs.__next__),
                 host.disk.free_bytes if "disk_low" in self.profile.faults else None,
                 lambda: life.processor_s,
+                measures,
             )
             host.engine = Engine(
                 self._config(host),
                 host.node,
                 on_fatal=lambda error: self._failed(host, life, error),
                 disk=host.disk,
+                measures=measures,
                 pace=SimPace(
                     self.profile, host.peer.id, lambda: host.disk.wait_s(self.loop.now) > 0
                 ),

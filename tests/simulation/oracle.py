@@ -11,6 +11,7 @@ from collections import Counter
 from collections.abc import Callable
 
 from coordinator.consensus.interface import ConsensusStatus, Peer, Role
+from coordinator.metrics.measures import Measures
 from coordinator.node.member import MemberNode
 from coordinator.node.sessions.expiry import ExpiryPolicy
 from coordinator.settings.core import Limits, Timing
@@ -187,6 +188,7 @@ class ObservedNode(MemberNode):
         expiry_policy: ExpiryPolicy,
         disk_free: Callable[[], int] | None = None,
         processor_s: Callable[[], float] | None = None,
+        measures: Measures | None = None,
     ) -> None:
         super().__init__(
             member,
@@ -196,6 +198,7 @@ class ObservedNode(MemberNode):
             disk_free=disk_free,
             expiry_policy=expiry_policy,
             processor_s=processor_s,
+            measures=measures,
         )
         self.previous = 0
         """Index of the last applied entry."""

@@ -13,6 +13,7 @@ from coordinator.consensus.interface import AddLearner, Peer
 from coordinator.errors import RequestError
 from coordinator.settings.core import KIB
 from coordinator.state.commands import DeleteRange, Put, Write
+from coordinator.thresholds import DISK_SLOW_S
 from tests.simulation.hosts import Host, make_peer
 from tests.simulation.world import World, run
 from tests.simulation.writers import below, propose
@@ -165,6 +166,18 @@ def test_a_leader_with_a_slow_disk_hands_over_and_no_write_waits(
         assert len(ward.leaders) == 1 and not is_stale(ward.leader)
 
 
+@pytest.mark.parametrize("delay_s", [0.03, 0.045, 0.07, SLOW_S, 1.5])
+def test_a_leader_hands_over_for_its_disk_exactly_if_that_is_its_trouble(delay_s: float) -> None:
+    @in_ward(pause_s=0.01)
+    async def _(ward: Ward) -> None:
+        ward.leader.disk.delay_s = delay_s
+        began = now()
+        while not ward.leaders and now() < began + 5:
+            await asyncio.sleep(0.05)
+        expected = (1, "disk-slow") if delay_s > DISK_SLOW_S else (0, "")
+        assert (len(ward.leaders), trouble(ward.leader)) == expected
+
+
 def test_a_leader_stays_if_its_disk_is_slow_now_and_then() -> None:
     @in_ward()
     async def _(ward: Ward) -> None:
@@ -174,7 +187,7 @@ def test_a_leader_stays_if_its_disk_is_slow_now_and_then() -> None:
         assert not ward.leaders
 
 
-@pytest.mark.parametrize("others_s", [0.1, SLOW_S])
+@pytest.mark.parametrize("others_s", [0.07, 0.1, SLOW_S])
 def test_nobody_steps_down_if_all_disks_are_slow(others_s: float) -> None:
     @in_ward()
     async def _(ward: Ward) -> None:

@@ -18,10 +18,11 @@ from time import perf_counter
 from typing import Any, NamedTuple
 
 from coordinator.consensus.codec import AppendAck, Message, Send
-from coordinator.consensus.engine.disk_pace import STALL_S, DiskPace
+from coordinator.consensus.engine.disk_pace import DiskPace
 from coordinator.consensus.journal import Journal, JournalSync
 from coordinator.errors import FatalError
 from coordinator.metrics.measures import Histogram
+from coordinator.thresholds import DISK_SLOW_S
 
 
 class Durability:
@@ -117,7 +118,7 @@ class Durability:
         if sync is None or self._abandoned:
             return
         try:
-            unfinished = self._thread.run_within(STALL_S, lambda: self._run(sync))
+            unfinished = self._thread.run_within(DISK_SLOW_S, lambda: self._run(sync))
         except Exception as error:
             self._complete(sync, error)
             return

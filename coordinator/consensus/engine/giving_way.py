@@ -1,8 +1,8 @@
 """When a leader hands its leadership to a fitter member, and when a member does not stand for election.
 
-A leader follows one entry at a time. It compares how long its own disk takes for it with how long the followers take to
-commit it alone. So it only gives way if a quorum without it is much faster: not if all disks are slow, and not if the
-cluster needs its disk anyway.
+`DiskLatency` says whether its disk is slow, as it does for the member's trouble. To know whether others are faster, a
+leader follows one entry at a time, and compares its own sync with the time that the followers take to commit it
+alone. So it does not give way if all disks are slow, or if the cluster needs its disk anyway.
 """
 
 from __future__ import annotations
@@ -12,6 +12,7 @@ import contextlib
 import logging
 import math
 from collections.abc import Collection
+from dataclasses import dataclass
 
 from coordinator.consensus.engine.core import Core
 from coordinator.consensus.engine.durability import Durability
@@ -19,21 +20,34 @@ from coordinator.consensus.engine.leadership_transfer import GAVE_WAY_S, Leaders
 from coordinator.consensus.journal import Journal
 from coordinator.consensus.settings import EngineSettings
 from coordinator.errors import RequestError
+from coordinator.metrics.measures import DiskLatency
+from coordinator.thresholds import (
+    DISK_HANGS_ELECTIONS,
+    DISK_SLOW_S,
+    DISK_SLOW_SYNCS,
+    FITTER_FACTOR,
+    GIVE_WAY_ELECTIONS,
+)
 
-SLOW_S = 0.05
-SLOW_FACTOR = 5
-"""A disk is slow for an entry if it takes longer than this, and this many times as long as the followers."""
-SLOW_ENTRIES = 3
-SLOW_ELECTIONS = 2
-"""A leader gives way when its disk was slow for so many entries in a row, and for so many election timeouts."""
-OVERTAKEN_ELECTIONS = 3
-"""Its disk hangs if it lacks a committed entry for so many election timeouts, however long the followers took."""
 RETRY_ELECTIONS = 5
 """Election timeouts between two attempts. Writes wait during each."""
 RELUCTANT_ELECTIONS = 1.5
 """Election timeouts without a leader after which a member that gave way campaigns: it may have the longest log."""
 
 _log = logging.getLogger(__name__)
+
+
+@dataclass(slots=True)
+class _Entry:
+    """An entry that is not on the leader's disk yet."""
+
+    index: int
+    appended_at: float
+    followers_s: float | None = None
+    """How long the followers took to commit it; None: they have not."""
+
+    def followers_beat(self, sync_s: float) -> bool:
+        return self.followers_s is not None and sync_s > FITTER_FACTOR * self.followers_s
 
 
 class GivingWay:
@@ -46,7 +60,9 @@ class GivingWay:
         journal: Journal,
         durability: Durability,
         transfer: LeadershipTransfer,
+        latency: DiskLatency,
     ) -> None:
+        self._latency = latency
         self._core = core
         self._journal = journal
         self._durability = durability
@@ -54,11 +70,9 @@ class GivingWay:
         self._election_s = settings.election_timeout_ms_max / 1_000
         self.drop_out_wanted = False
         """See `interface.Consensus.drop_out`."""
-        self._index = 0
-        """The entry that is followed; 0: none."""
-        self._appended_at = 0.0
-        self._followers_s: float | None = None
-        """How long the followers took to commit it; None: they have not."""
+        self._followed: _Entry | None = None
+        self._newest = _Entry(0, 0.0)
+        """The next one to follow. It is timed from the start, or the followers would seem faster than they are."""
         self._slow_entries = 0
         self._slow_since = 0.0
         self._gave_way_at = -math.inf
@@ -71,13 +85,13 @@ class GivingWay:
         return self.drop_out_wanted and not self._core.leading
 
     @property
-    def disk_hangs(self) -> bool:
+    def _sync_is_overdue(self) -> bool:
         """Whether a sync has been running for longer than an election timeout."""
         return self._durability.running_s > self._election_s
 
     def may_lead(self) -> bool:
-        """Whether this member could lead now. With a disk that hangs, it would raise the term and ask for no votes."""
-        return not (self.drop_out_wanted or self.disk_hangs)
+        """Whether this member could lead now. Without its disk, it would raise the term and ask for no votes."""
+        return not (self.drop_out_wanted or self._sync_is_overdue)
 
     def leaves_election_to_others(self, leaderless_s: float) -> bool:
         """Whether this member has given way recently, and another one may still be elected."""
@@ -87,48 +101,51 @@ class GivingWay:
         )
 
     def term_begins(self) -> None:
-        self._index = self._slow_entries = 0
+        self._followed, self._newest, self._slow_entries = None, _Entry(0, 0.0), 0
 
     def tick(self) -> None:
         """Called on the leader after commits and syncs, and regularly."""
-        synced = self._journal.synced_index
-        if self._index:
-            if synced >= self._index:
-                self._judge_entry()
-            elif self._followers_s is not None:
-                overtaken_s = self._core.now() - self._appended_at - self._followers_s
-                if (
-                    self._is_slow(self._election_s)
-                    or overtaken_s > OVERTAKEN_ELECTIONS * self._election_s
-                ):
-                    self._give_way("its disk hangs", self._having_entry(), urgent=True)
-            elif self._core.commit_index >= self._index:
-                self._followers_s = self._core.now() - self._appended_at
-        if not self._index and (last := self._journal.last_index) > synced:
-            self._index, self._appended_at, self._followers_s = last, self._core.now(), None
+        synced, now = self._journal.synced_index, self._core.now()
+        if (last := self._journal.last_index) > max(synced, self._newest.index):
+            self._newest = _Entry(last, now)
+        for entry in (self._followed, self._newest):
+            if (
+                entry
+                and entry.followers_s is None
+                and synced < entry.index <= self._core.commit_index
+            ):
+                entry.followers_s = now - entry.appended_at
+        if (entry := self._followed) is not None:
+            (self._judge_entry if synced >= entry.index else self._judge_wait)(entry, now)
+        if self._followed is None and self._newest.index > synced:
+            self._followed = self._newest
         if self.drop_out_wanted:
             self._give_way("its disk is nearly full", self._core.others, urgent=True)
 
-    def _is_slow(self, least_s: float) -> bool:
-        if self._followers_s is None:
-            return False
-        return self._core.now() - self._appended_at > max(least_s, SLOW_FACTOR * self._followers_s)
+    def _judge_wait(self, entry: _Entry, now: float) -> None:
+        if entry.followers_s is None:
+            return
+        overtaken_s = now - entry.appended_at - entry.followers_s
+        if overtaken_s > DISK_HANGS_ELECTIONS * self._election_s:
+            self._give_way("its disk hangs", self._having(entry), urgent=True)
+        elif self._sync_is_overdue and entry.followers_beat(self._durability.running_s):
+            self._give_way("its disk is slow", self._having(entry), urgent=True)
 
-    def _judge_entry(self) -> None:
-        if self._is_slow(SLOW_S):
+    def _judge_entry(self, entry: _Entry, now: float) -> None:
+        sync_s, self._followed = self._latency.last_s, None
+        if sync_s > DISK_SLOW_S and entry.followers_beat(sync_s):
             if not self._slow_entries:
-                self._slow_since = self._appended_at
+                self._slow_since = entry.appended_at
             self._slow_entries += 1
-            slow_s = self._core.now() - self._slow_since
-            if self._slow_entries >= SLOW_ENTRIES and slow_s > SLOW_ELECTIONS * self._election_s:
-                self.give_way("its disk is slow", self._having_entry())
+            lasts = now - self._slow_since > GIVE_WAY_ELECTIONS * self._election_s
+            if lasts and self._slow_entries >= DISK_SLOW_SYNCS and self._latency.slow:
+                self.give_way("its disk is slow", self._having(entry))
         else:
             self._slow_entries = 0
-        self._index = 0
 
-    def _having_entry(self) -> list[int]:
+    def _having(self, entry: _Entry) -> list[int]:
         core = self._core
-        return [member for member in core.others if core.match_index(member) >= self._index]
+        return [member for member in core.others if core.match_index(member) >= entry.index]
 
     def give_way(self, cause: str, fitter: Collection[int]) -> None:
         """See `interface.Consensus.give_way`."""

@@ -193,7 +193,12 @@ class Replica:
             self._allow_proposals,
         )
         self.giving_way = GivingWay(
-            settings, core, self.journal, self.durability, self.leadership_transfer
+            settings,
+            core,
+            self.journal,
+            self.durability,
+            self.leadership_transfer,
+            self.measures.journal_sync,
         )
         self.membership = Membership(
             core,

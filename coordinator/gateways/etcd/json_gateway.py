@@ -23,9 +23,9 @@ from coordinator.gateways.etcd.versions import CLUSTER_VERSION, ETCD_VERSION
 from coordinator.gateways.interface import STRANGER_SIZE_BYTES_MAX, Site
 from coordinator.net.http.listener import Route, Stopping
 from coordinator.net.rpc import Bidi, Call, Service, Unary
-from coordinator.node.health.freshness import ELECTIONS
 from coordinator.node.interface import Node
 from coordinator.settings.core import KIB
+from coordinator.thresholds import STALE_ELECTIONS
 from coordinator.work.steps import before_parsing
 
 UNENCRYPTED = RequestError(
@@ -232,7 +232,7 @@ class JsonGateway:
         if not local and node.consensus_status.leader is None:
             return "RAFT NO LEADER"
         # A member that was just cut off still believes that there is a leader.
-        timeout_s = ELECTIONS * node.timing.election_timeout_ms_max / 1000
+        timeout_s = STALE_ELECTIONS * node.timing.election_timeout_ms_max / 1000
         deadline = asyncio.get_running_loop().time() + timeout_s
         try:
             await node.read(local=local, min_revision=0, deadline=deadline)

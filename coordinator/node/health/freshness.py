@@ -3,15 +3,15 @@
 from __future__ import annotations
 
 import asyncio
+import math
 from collections.abc import Callable
 from types import TracebackType
 
 from coordinator.consensus.interface import Consensus, Role
 from coordinator.errors import ENDED_BY_SERVER, RequestError, Status
 from coordinator.settings.core import Timing
-
-ELECTIONS = 3
-"""A member is stale once it has not been current for so many of the longest election timeouts."""
+from coordinator.thresholds import DISK_HANGS_ELECTIONS, STALE_ELECTIONS
+from coordinator.work.lateness import Lateness
 
 
 class NotCurrent(RequestError):
@@ -30,19 +30,23 @@ class NotCurrent(RequestError):
 class Freshness:
     """Whether the state of this member may be taken for that of the cluster."""
 
-    def __init__(self, timing: Timing) -> None:
+    def __init__(self, timing: Timing, lateness: Lateness) -> None:
         self.stale = asyncio.Event()
         """Set while this member has not been current for longer than elections take, or has dropped out."""
         self.behind = False
         """Whether it is stale although the others go on. Then its last state is not the best that clients can get."""
         self._election_s = timing.election_timeout_ms_max / 1000
         self._heartbeat_s = timing.heartbeat_ms / 1000
-        self._limit_s = ELECTIONS * self._election_s
+        self._limit_s = STALE_ELECTIONS * self._election_s
+        self._hang_s = DISK_HANGS_ELECTIONS * self._election_s
         self._loop = asyncio.get_running_loop()
         self._consensus: Consensus | None = None
         self._started_at = 0.0
         self._timer: asyncio.TimerHandle | None = None
-        self._due_at = 0.0
+        self._lateness = lateness
+        lateness.on_lag(self._lagged)
+        self._paused_at = -math.inf
+        """When the last pause ended that was longer than an election timeout."""
         self._spared_until: float | None = None
         """After a pause of this process, it has until then to become current again; None: there was no pause."""
         self._others_index = 0
@@ -54,7 +58,6 @@ class Freshness:
     def start(self, consensus: Consensus) -> None:
         """Begins to follow a consensus that has started."""
         self._consensus, self._started_at = consensus, self._loop.time()
-        self._due_at = self._started_at
         self.update()
 
     def stop(self) -> None:
@@ -125,7 +128,7 @@ class Freshness:
         was_stale = self.stale.is_set()
         # Its memory may be current for a while longer, but soon the leader sends it nothing more.
         out = condition.dropped_out or (
-            condition.overtaken and condition.sync_running_s > self._limit_s
+            condition.overtaken and condition.sync_running_s > self._hang_s
         )
         # A member that lags by about the limit must not take clients in and send them away in turn. If it has applied
         # all that it knows of, most of its age is the time that measuring takes on a slow cluster.
@@ -145,20 +148,24 @@ class Freshness:
             (self.stale.set if stale else self.stale.clear)()
             self._announce(became_stale=stale and not was_stale)
 
+    def _lagged(self, start: float, end: float) -> None:
+        if end - start > self._election_s:
+            self._paused_at = end
+
     def _too_old(self, age_s: float) -> bool:
         """Allows for a pause: if all members were paused, they are current again before a client could move."""
         now = self._loop.time()
+        self._lateness.measure(now)
         if age_s <= self._election_s:
             self._spared_until = None
-        elif self._spared_until is None and now - self._due_at > self._election_s:
-            self._spared_until = now + self._election_s
+        elif self._spared_until is None and now - self._paused_at < self._election_s:
+            self._spared_until = self._paused_at + self._election_s
         return age_s >= self._limit_s and now >= (self._spared_until or now)
 
     def _schedule(self, delay_s: float) -> None:
         if self._timer is not None:
             self._timer.cancel()
-        self._due_at = self._loop.time() + max(delay_s, self._heartbeat_s)
-        self._timer = self._loop.call_at(self._due_at, self.update)
+        self._timer = self._loop.call_later(max(delay_s, self._heartbeat_s), self.update)
 
     def _announce(self, *, became_stale: bool) -> None:
         if became_stale:

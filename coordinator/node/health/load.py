@@ -7,20 +7,16 @@ from bisect import bisect_right
 from collections import deque
 from collections.abc import Callable, Iterable
 
+from coordinator.thresholds import LAG_S, OUTAGE_S, PAUSE_S
+from coordinator.work.lateness import Lateness
 from coordinator.work.scheduler import current_scheduler
 
-LAG_S = 0.025
-"""A timer that is later than this shows an overload."""
 BACKLOG_MIN = 16
-"""So do this many connections that wait to be accepted."""
+"""So many connections that wait to be accepted count as a lag."""
 WINDOW_S = 60.0
 """How long an overload is remembered, which is also the most by which overloads delay the end of a session."""
 PERIODS_MAX = 512
 """Overloads that are remembered."""
-STALL_S = 1.0
-"""Clients may have left a member whose event loop stood still for this long. What they sent is read within as long."""
-OUTAGE_S = 5.0
-"""After a stall of the leader, or a time without one, of this length, clients need their whole TTL to come back."""
 
 CROWD_MIN = 100
 """Fewer clients than this may all return at once."""
@@ -37,7 +33,10 @@ Period = tuple[float, float]
 class Load:
     """The load of this member. All times are in seconds of the event loop's clock."""
 
-    def __init__(self) -> None:
+    def __init__(self, lateness: Lateness) -> None:
+        self._lateness = lateness
+        lateness.on_lag(self._lagged)
+        lateness.on_tick(self._tick)
         self._scheduler = current_scheduler()
         self.connections: Callable[[], int] = lambda: 0
         """Returns the number of clients; set by the server."""
@@ -46,7 +45,7 @@ class Load:
         self._overloads: deque[Period] = deque(maxlen=PERIODS_MAX)
         self._lags: deque[Period] = deque(maxlen=PERIODS_MAX)
         self._left_at = self._outage_ended_at = -math.inf
-        self._ticked_at = self._due_at = math.inf
+        self._ticked_at = math.inf
         self._stall_ended_at = self._arriving_until = self._counted_at = -math.inf
         self._counted = 0
         """The number of clients at `_counted_at`."""
@@ -57,9 +56,7 @@ class Load:
         count = self.connections()
         return 0 if count < CROWD_MIN else min(count * SPREAD_MS_PER_CLIENT, SPREAD_MS_MAX)
 
-    def tick(self, now: float, next_at: float) -> None:
-        """Called by a timer, which is due again at `next_at`."""
-        self._note_lag(now)
+    def _tick(self, now: float, delay_s: float, next_at: float) -> None:
         clients = self.connections()
         if self._counted - clients >= CROWD_MIN:
             self._left_at = now
@@ -72,17 +69,16 @@ class Load:
                 self._add_lag(self._ticked_at, now)
             elif now < self._arriving_until or self._scheduler.delays_requests:
                 _add(self._overloads, self._ticked_at, now)
-        self._ticked_at, self._due_at = now, next_at
+        self._ticked_at = now
 
-    def _note_lag(self, now: float) -> None:
-        # Not only in `tick`: after a stall, other callbacks may run before the timer.
-        if now - self._due_at > LAG_S:
-            self._add_lag(self._due_at, now)
-            if now - self._due_at >= STALL_S:
-                self._stall_ended_at = self._left_at = now
-            if now - self._due_at >= OUTAGE_S:
-                # Once: what this member does from now on, before its timer runs, comes after the outage.
-                self._outage_ended_at = self._due_at = now
+    def _lagged(self, start: float, end: float) -> None:
+        self._add_lag(start, end)
+        # What this member does after it has noticed an outage, before its timer runs, comes after that outage.
+        late_s = end - max(start, self._outage_ended_at)
+        if late_s >= PAUSE_S:
+            self._stall_ended_at = self._left_at = end
+        if late_s >= OUTAGE_S:
+            self._outage_ended_at = end
 
     def kept_waiting(self, since: float, now: float) -> None:
         """Called when the leader begins with keep-alives, which may have waited for earlier ones."""
@@ -96,36 +92,36 @@ class Load:
     def refusing(self, now: float) -> None:
         """Called after each tick while this member sends its clients to others.
 
-        If lag is the reason, all of the last `STALL_S` is an overload: no keep-alive gets through then.
+        If lag is the reason, all of the last `PAUSE_S` is an overload: no keep-alive gets through then.
         """
         self._left_at = now
-        if self._lags and now - self._lags[-1][1] < STALL_S:
-            _add(self._overloads, now - STALL_S, now)
+        if self._lags and now - self._lags[-1][1] < PAUSE_S:
+            _add(self._overloads, now - PAUSE_S, now)
 
     def lags(self, now: float) -> list[Period]:
         """Returns the recent periods in which this member was behind with its work, the oldest first."""
-        self._note_lag(now)
+        self._lateness.measure(now)
         return [period for period in self._lags if period[1] > now - WINDOW_S]
 
     def overloads(self, now: float) -> list[Period]:
         """Returns the same, together with the periods in which a crowd was arriving, or requests had to wait."""
-        self._note_lag(now)
+        self._lateness.measure(now)
         return [period for period in self._overloads if period[1] > now - WINDOW_S]
 
     def left_at(self, now: float) -> float:
         """Returns when clients may last have left for other members."""
-        self._note_lag(now)
+        self._lateness.measure(now)
         return self._left_at
 
     def outage_ended_at(self, now: float) -> float:
         """Returns when the last stall of at least `OUTAGE_S` ended."""
-        self._note_lag(now)
+        self._lateness.measure(now)
         return self._outage_ended_at
 
     def just_stalled(self, now: float) -> bool:
         """Returns whether the requests that this member reads now may be from clients that have left it."""
-        self._note_lag(now)
-        return now - self._stall_ended_at < STALL_S
+        self._lateness.measure(now)
+        return now - self._stall_ended_at < PAUSE_S
 
 
 def _add(periods: deque[Period], start: float, end: float) -> None:

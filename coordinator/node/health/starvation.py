@@ -5,12 +5,10 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Callable
 
-WINDOW_S = 3.0
+from coordinator.thresholds import STARVED_RUNNING_SHARE, STARVED_WAITING_SHARE, STARVED_WINDOW_S
+
 WAITS_MIN = 3
-WAITING_SHARE = 0.4
-RUNNING_SHARE = 0.2
-"""A process is starved if it waited for a processor several times within the window, for more than the first share of
-it, and ran for less than the second one. A process that is merely busy runs more, and would be as busy elsewhere."""
+"""The window includes at least so many waits."""
 
 
 class Starvation:
@@ -23,26 +21,34 @@ class Starvation:
         """Time, processor time, and the wait before."""
 
     def tick(self, now: float, delay_s: float) -> None:
-        """Called by a regular timer, with its delay."""
+        """Takes the lateness of the event loop, regularly."""
         if self._processor_s is None:
             return
         ticks, used_s = self._ticks, self._processor_s()
         ticks.append((now, used_s, max(delay_s - (used_s - ticks[-1][1]), 0.0) if ticks else 0.0))
-        while len(ticks) > WAITS_MIN + 1 and ticks[1][0] < now - WINDOW_S:
+        while len(ticks) > WAITS_MIN + 1 and ticks[1][0] < now - STARVED_WINDOW_S:
             ticks.popleft()
 
     @property
     def waiting_share(self) -> float:
         """The share of the last seconds in which it waited. One pause is no starvation, so the longest is left out."""
         ticks = self._ticks
-        if len(ticks) <= WAITS_MIN or (span_s := ticks[-1][0] - ticks[0][0]) < WINDOW_S:
+        if len(ticks) <= WAITS_MIN or (span_s := ticks[-1][0] - ticks[0][0]) < STARVED_WINDOW_S:
             return 0.0
         waits = [wait_s for _, _, wait_s in ticks][1:]
         return (sum(waits) - max(waits)) / (span_s - max(waits))
 
     @property
-    def starved(self) -> bool:
-        if self.waiting_share <= WAITING_SHARE:
-            return False
+    def running_share(self) -> float:
+        """The share of the last seconds in which it ran."""
+        if len(self._ticks) < 2:
+            return 0.0
         (began, used_before_s, _), (now, used_s, _) = self._ticks[0], self._ticks[-1]
-        return used_s - used_before_s < RUNNING_SHARE * (now - began)
+        return (used_s - used_before_s) / (now - began) if now > began else 0.0
+
+    @property
+    def starved(self) -> bool:
+        return (
+            self.waiting_share > STARVED_WAITING_SHARE
+            and self.running_share < STARVED_RUNNING_SHARE
+        )

@@ -10,17 +10,14 @@ from coordinator.consensus.interface import Consensus, Role
 from coordinator.node.health.disk_watch import DiskWatch
 from coordinator.node.health.freshness import Freshness
 from coordinator.node.health.progress import ProgressReports
-from coordinator.node.health.starvation import WINDOW_S, Starvation
+from coordinator.node.health.starvation import Starvation
 from coordinator.node.messages import ProgressQuestion, Vitals, encode_message
 from coordinator.node.writes.space import Space
+from coordinator.settings.core import Timing
+from coordinator.thresholds import DISK_HANGS_ELECTIONS, FITTER_FACTOR, STARVED_WINDOW_S
 from coordinator_client._shared.diagnosis.troubles import TROUBLES, UNFIT, Trouble
 
 PERIOD_S = 1.0
-HANG_S = 2.0
-"""A disk hangs if a sync has lasted for so long."""
-
-FITTER_FACTOR = 5
-"""A starved leader gives way to members that wait less by this factor."""
 
 log = structlog.get_logger()
 
@@ -37,7 +34,9 @@ class Troubles:
         progress: ProgressReports,
         disk: DiskWatch,
         space: Space,
+        timing: Timing,
     ) -> None:
+        self._election_s = timing.election_timeout_ms_max / 1000
         self._space = space
         self._consensus = consensus
         self._member_id = member_id
@@ -54,7 +53,8 @@ class Troubles:
     def current(self) -> Trouble | None:
         """A cause takes precedence over its effects."""
         condition, stale = self._consensus.condition, self._freshness.is_stale()
-        if max(condition.sync_running_s, self._disk.probing_s) > HANG_S:
+        running_s, latency = max(condition.sync_running_s, self._disk.probing_s), self._disk.latency
+        if running_s > DISK_HANGS_ELECTIONS * self._election_s:
             return "disk-hangs"
         if condition.dropped_out:
             return "disk-low"
@@ -62,7 +62,7 @@ class Troubles:
             return "starved"
         if stale and self._consensus.status.leader is None:
             return "cut-off"
-        if self._disk.slow:
+        if latency.slow or max(running_s, latency.last_s) > self._election_s:
             return "disk-slow"
         return "behind" if stale else None
 
@@ -121,7 +121,7 @@ class Troubles:
 
     async def _give_way(self) -> None:
         others = [p.id for p in self._consensus.members if p.voter and p.id != self._member_id]
-        found = await self._vitals_of(others, WINDOW_S)
+        found = await self._vitals_of(others, STARVED_WINDOW_S)
         share_max = self._starvation.waiting_share / FITTER_FACTOR
         fitter = [
             member

@@ -16,10 +16,10 @@ from collections import deque
 from collections.abc import Iterable, Mapping, Sequence
 
 from coordinator.consensus.interface import Consensus, Role
-from coordinator.node.health.load import OUTAGE_S
 from coordinator.node.messages import ConnectionLost, encode_message
 from coordinator.node.sessions.deadlines import SessionExpirer
 from coordinator.state.machine import StateMachine
+from coordinator.thresholds import OUTAGE_S
 from coordinator.work.jobs import Job, Jobs, parts
 
 REPORT_LENGTH_MAX = 10_000

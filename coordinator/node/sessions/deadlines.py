@@ -30,7 +30,7 @@ import structlog
 from coordinator.consensus.interface import Consensus, ConsensusStatus, Role
 from coordinator.errors import OutcomeUnknown, RequestError
 from coordinator.metrics.measures import Measures, PostponedSessions
-from coordinator.node.health.load import OUTAGE_S, Load
+from coordinator.node.health.load import Load
 from coordinator.node.messages import ONLY_LOOK, Renewal
 from coordinator.node.sessions.excuses import NO_ROUTE, ROAMING_TTLS, Excuses, Route
 from coordinator.node.sessions.expiry import ExpiryPolicy, Inheritance
@@ -41,6 +41,7 @@ from coordinator.state.commands import SessionExpire
 from coordinator.state.machine import StateMachine
 from coordinator.state.model import Cause, Session, is_system
 from coordinator.state.results import Applied, Outcome, SessionResult
+from coordinator.thresholds import OUTAGE_S
 from coordinator.work.jobs import PART_SESSIONS, Job, Jobs, parts
 
 EXPIRE_IDS_MAX = 100

@@ -2,7 +2,8 @@ from __future__ import annotations
 
 import math
 
-from coordinator.consensus.engine.disk_pace import FAST_S, FRAME_SIZE_BYTES_MAX, STALL_S, DiskPace
+from coordinator.consensus.engine.disk_pace import FRAME_SIZE_BYTES_MAX, DiskPace
+from coordinator.thresholds import DISK_FAST_S, DISK_SLOW_S
 
 SMALL = 300
 
@@ -16,34 +17,34 @@ def proven(pace: DiskPace, *durations_s: float, times: int = 1) -> bool:
 
 def test_a_disk_must_prove_its_speed() -> None:
     pace = DiskPace()
-    assert not proven(pace, FAST_S, times=5)
-    assert proven(pace, FAST_S, times=20)
+    assert not proven(pace, DISK_FAST_S, times=5)
+    assert proven(pace, DISK_FAST_S, times=20)
 
 
 def test_after_a_stall_syncs_run_on_the_thread_for_a_while() -> None:
     pace = DiskPace()
-    assert proven(pace, FAST_S, times=100)
-    assert not proven(pace, 2 * STALL_S)
-    assert not proven(pace, FAST_S, times=200)
-    assert proven(pace, FAST_S, times=200)
+    assert proven(pace, DISK_FAST_S, times=100)
+    assert not proven(pace, 2 * DISK_SLOW_S)
+    assert not proven(pace, DISK_FAST_S, times=200)
+    assert proven(pace, DISK_FAST_S, times=200)
 
 
 def test_a_fast_disk_counts_as_fast_while_the_processors_are_busy() -> None:
-    assert proven(DiskPace(), FAST_S, *(8 * FAST_S,) * 7, times=200)
+    assert proven(DiskPace(), DISK_FAST_S, *(8 * DISK_FAST_S,) * 7, times=200)
 
 
 def test_a_slow_disk_never_blocks_the_loop() -> None:
     pace = DiskPace()
-    assert proven(pace, FAST_S, times=100)
-    assert not proven(pace, 2 * FAST_S, times=100)
-    assert not proven(pace, FAST_S, *(2 * FAST_S,) * 15, times=200)
+    assert proven(pace, DISK_FAST_S, times=100)
+    assert not proven(pace, 2 * DISK_FAST_S, times=100)
+    assert not proven(pace, DISK_FAST_S, *(2 * DISK_FAST_S,) * 15, times=200)
 
 
 def test_large_frames_are_synced_on_the_thread() -> None:
     pace = DiskPace()
-    assert proven(pace, FAST_S, times=100)
+    assert proven(pace, DISK_FAST_S, times=100)
     assert pace.suits_loop(FRAME_SIZE_BYTES_MAX) and not pace.suits_loop(FRAME_SIZE_BYTES_MAX + 1)
 
 
 def test_no_proof_is_enough_for_a_disk_of_tests() -> None:
-    assert not proven(DiskPace(math.inf), FAST_S, times=1_000)
+    assert not proven(DiskPace(math.inf), DISK_FAST_S, times=1_000)

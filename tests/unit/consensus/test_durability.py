@@ -86,7 +86,7 @@ async def open_bench(proof: float = math.inf) -> AsyncIterator[Bench]:
 @pytest.fixture
 def patient(monkeypatch: pytest.MonkeyPatch) -> None:
     """Makes the loop wait for the end of a sync, however busy the machine is."""
-    monkeypatch.setattr(durability, "STALL_S", 60)
+    monkeypatch.setattr(durability, "DISK_SLOW_S", 60)
 
 
 async def test_syncs_are_timed() -> None:

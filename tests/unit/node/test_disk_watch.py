@@ -7,15 +7,14 @@ import threading
 
 import pytest
 
-from coordinator.metrics.measures import SHORT_S, RecentHistogram
-from coordinator.node.health import disk_watch
+from coordinator.metrics import measures
+from coordinator.metrics.measures import DiskLatency
 from coordinator.node.health.disk_watch import PROBE_PAUSE_S, DiskWatch
 from tests.waiting import until
 
 
-async def test_only_several_slow_syncs_in_a_row_count() -> None:
-    syncs = RecentHistogram(SHORT_S)
-    watch = DiskWatch(syncs, None)
+def test_only_several_slow_syncs_in_a_row_count() -> None:
+    syncs = DiskLatency()
     for durations_s, slow in (
         ((0.3, 0.3), False),
         ((0.3,), True),
@@ -24,20 +23,19 @@ async def test_only_several_slow_syncs_in_a_row_count() -> None:
     ):
         for duration_s in durations_s:
             syncs.observe(duration_s)
-        watch.check(0.0)
-        assert watch.slow == slow
+        assert syncs.slow == slow
 
 
 async def test_an_idle_disk_is_probed_once_at_a_time(monkeypatch: pytest.MonkeyPatch) -> None:
-    syncs, working, probes = RecentHistogram(SHORT_S), threading.Event(), []
+    syncs, working, probes = DiskLatency(), threading.Event(), []
     watch = DiskWatch(syncs, lambda: probes.append(working.wait()))
-    monkeypatch.setattr(disk_watch, "SYNC_S_MAX", 100)
+    monkeypatch.setattr(measures, "DISK_SLOW_S", 100)
     for _ in range(3):
         syncs.observe(300)
     began = asyncio.get_running_loop().time() - 2 * PROBE_PAUSE_S
     watch.check(began)
     watch.check(began + PROBE_PAUSE_S / 2)
-    assert watch.slow and not watch.probing_s
+    assert syncs.slow and not watch.probing_s
     watch.check(began + 1.1 * PROBE_PAUSE_S)
     watch.check(began + 5 * PROBE_PAUSE_S)
     try:
@@ -45,4 +43,4 @@ async def test_an_idle_disk_is_probed_once_at_a_time(monkeypatch: pytest.MonkeyP
     finally:
         working.set()
     await until(lambda: not watch.probing_s)
-    assert not watch.slow and probes == [True]
+    assert not syncs.slow and probes == [True]

@@ -116,7 +116,7 @@ async def test_a_member_returns_only_when_it_has_nearly_caught_up(bus: Bus) -> N
 @pytest.mark.parametrize("recovers", [True, False])
 async def test_after_a_pause_a_member_has_time_to_catch_up(bus: Bus, recovers: bool) -> None:
     freshness = bus.nodes[1].freshness
-    freshness._due_at -= 60
+    bus.nodes[1].lateness._due_at -= 60
     bus.make_stale(2)
     await asyncio.sleep(0.8)
     assert not freshness.stale.is_set()

@@ -14,6 +14,7 @@ from coordinator.node.health.load import Load, Overloads
 from coordinator.node.messages import Progress, ProgressQuestion, decode_message, encode_message
 from coordinator.node.sessions import roll_call
 from coordinator.state.commands import SessionOpen
+from coordinator.work.lateness import Lateness
 from coordinator.work.scheduler import Kind, current_scheduler
 from tests.bus import Bus
 from tests.clocks import freeze, now
@@ -56,22 +57,22 @@ def test_overloads_are_the_seconds_that_any_period_covers(lengths: list, moment:
 
 
 async def test_late_timers_and_waiting_connections_are_overloads() -> None:
-    measured = Load()
-    measured.tick(1.0, 1.25)
-    measured.tick(1.26, 1.5)
+    measured = Load(timer := Lateness())
+    timer.tick(1.0, 1.25)
+    timer.tick(1.26, 1.5)
     assert measured.overloads(1.5) == []
     assert measured.overloads(1.75) == [(1.5, 1.75)], "the timer has not run yet"
-    measured.tick(2.0, 2.25)
-    measured.tick(2.25, 2.5)
+    timer.tick(2.0, 2.25)
+    timer.tick(2.25, 2.5)
     measured.backlog = lambda: load.BACKLOG_MIN
-    measured.tick(2.5, 2.75)
+    timer.tick(2.5, 2.75)
     assert measured.overloads(2.5) == [(1.5, 2.0), (2.25, 2.5)]
 
 
 async def test_a_member_that_refuses_clients_because_it_lags_is_overloaded_throughout() -> None:
-    measured = Load()
+    measured = Load(timer := Lateness())
     for now_s in (1.0, 1.25, 4.0, 4.5, 4.75, 5.0, 5.25, 5.5, 5.75, 6.0):
-        measured.tick(now_s, 4.0 if now_s == 1.25 else now_s + 0.25)
+        timer.tick(now_s, 4.0 if now_s == 1.25 else now_s + 0.25)
         measured.refusing(now_s)
     assert measured.lags(6.0) == [(4.25, 4.5)]
     assert measured.overloads(6.0) == [(3.5, 5.25)]
@@ -79,16 +80,16 @@ async def test_a_member_that_refuses_clients_because_it_lags_is_overloaded_throu
 
 @pytest.mark.parametrize(("each_tick", "overloads"), [(10, []), (100, [(0.0, 6.5)])])
 async def test_the_arrival_of_a_crowd_is_an_overload(each_tick: int, overloads: list) -> None:
-    measured = Load()
+    measured = Load(timer := Lateness())
     for tick in range(40):
         measured.connections = lambda tick=tick: each_tick * min(tick, 5)
-        measured.tick(tick / 4, (tick + 1) / 4)
+        timer.tick(tick / 4, (tick + 1) / 4)
     assert measured.overloads(10.0) == overloads
 
 
 @pytest.mark.parametrize(("clients", "spread_ms"), [(99, 0), (3_000, 3_000), (10**6, 5_000)])
 async def test_the_spread_grows_with_the_clients(clients: int, spread_ms: int) -> None:
-    measured = Load()
+    measured = Load(Lateness())
     measured.connections = lambda: clients
     assert measured.spread_ms == spread_ms
 
@@ -183,12 +184,12 @@ async def test_a_member_that_stalled_takes_no_session_back(bus: Bus, moved: bool
 
 
 async def test_input_that_waits_for_its_turn_is_an_overload() -> None:
-    measured = Load()
-    measured.tick(1.0, 1.25)
+    measured = Load(timer := Lateness())
+    timer.tick(1.0, 1.25)
     turn = current_scheduler().turn("", Kind.INPUT)
-    measured.tick(1.25, 1.5)
+    timer.tick(1.25, 1.5)
     await asyncio.wait([turn])
-    measured.tick(1.5, 1.75)
+    timer.tick(1.5, 1.75)
     assert measured.overloads(1.5) == [(1.0, 1.25)] and not measured.lags(1.5)
 
 

@@ -9,7 +9,7 @@ from collections.abc import AsyncIterator
 import pytest
 
 from coordinator.errors import RequestError
-from coordinator.node.health.load import OUTAGE_S, WINDOW_S
+from coordinator.node.health.load import WINDOW_S
 from coordinator.node.messages import ONLY_LOOK
 from coordinator.node.sessions import silences
 from coordinator.node.sessions.roll_call import REPLY_S
@@ -20,6 +20,7 @@ from coordinator.state.commands import (
     Silences,
 )
 from coordinator.state.machine import StateMachine
+from coordinator.thresholds import OUTAGE_S
 from tests.bus import Bus
 from tests.clocks import freeze, now
 from tests.waiting import soon, until

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Literal
 
-SYNC_S_MAX = 0.1
+SYNC_S_MAX = 0.05
 """A sync of the journal that takes longer is slow."""
 
 Trouble = Literal["disk-hangs", "disk-low", "disk-slow", "starved", "cut-off", "behind"]
