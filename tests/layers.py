@@ -153,10 +153,15 @@ PACKAGES = {
         f"access.logins metrics.families metrics.measures state.znodes {GATEWAY}",
         "msgspec prometheus_client structlog",
     ),
+    "gateways.subtrees": allow(
+        f"api.convert api.render gateways.consul.settings gateways.zookeeper.settings {GATEWAY}",
+        "msgspec coordinator_client._shared.printing coordinator_client._shared.subtrees coordinator_client.pb",
+    ),
     "gateways.rest": allow(
-        "metrics.measures net.http net.naming access audit gateways.consul.services.records "
+        "gateways.subtrees metrics.measures net.http net.naming access audit gateways.consul.services.records "
         f"state.consul.sessions {GATEWAY}",
         "aiohttp msgspec coordinator_client._shared.held_purposes coordinator_client.errors "
+        "coordinator_client._shared.subtrees "
         "coordinator_client._shared.configuration.text coordinator_client._shared.files.json_text",
     ),
     "features.configuration": allow(
@@ -301,7 +306,7 @@ LIMIT_LOG = "limit_log"
 """Every package but the state may log with this module that it disconnects a client."""
 
 CLIENT_PACKAGES = {
-    "cli": allow("coordinator_client", "click google.protobuf msgspec rich"),
+    "cli": allow("coordinator_client", "click google.protobuf msgspec rich zstandard"),
     "_shared": allow(SHARED, "grpc msgspec"),
     "_shared.configuration": allow(SHARED, "dotenv javaproperties jsonschema_rs msgspec yaml"),
     "_shared.diagnosis": allow("coordinator_client._shared.diagnosis", "msgspec"),

@@ -655,6 +655,10 @@ class UserState:
     def znodes(self) -> Znodes:
         return self._node.state.znodes.limited_by(self._user.require)
 
+    def sequence_counters(self, selector: Selector, limit: int) -> list[tuple[bytes, int]]:
+        self._user.require(Range(selector))
+        return self._node.state.sequence_counters(selector, limit)
+
     def evaluate(self, txn: Txn) -> TxnResult | Failure:
         self._user.require(txn)
         return self._node.state.evaluate(txn)

@@ -15,6 +15,7 @@ from coordinator.gateways.zookeeper.settings import ZooKeeperSettings
 GATEWAYS = (
     Gateway("etcd", "coordinator.gateways.etcd.gateway"),
     Gateway("HTTP API", "coordinator.gateways.rest.gateway"),
+    Gateway("subtrees", "coordinator.gateways.subtrees.gateway"),
     Gateway("dashboard", "coordinator.gateways.dashboard.pages"),
     Gateway("metrics", "coordinator.gateways.metrics.gateway"),
     Gateway("Redis clients", "coordinator.gateways.redis.gateway", RedisSettings, "redis_address"),

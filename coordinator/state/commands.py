@@ -230,13 +230,53 @@ class EntryTxn(Txn, frozen=True, array_like=True, tag="et"):
     success: tuple[EntryPut | EntryDelete | EntryRead, ...] = ()
 
 
+# --- keys that are copied or restored; see `restoring.py` ---------------------------------------
+
+_Int32 = Annotated[int, msgspec.Meta(ge=0, lt=1 << 31)]
+_Time = Annotated[int, msgspec.Meta(ge=0, lt=1 << 62)]
+
+
+class SavedZnode(msgspec.Struct, frozen=True, gc=False, array_like=True):
+    """What a key had as a znode (`model.Znode`), and the next sequence number of its children."""
+
+    key: bytes
+    acl: tuple[Acl, ...] | None = None
+    """As it is stored; None: that of a put."""
+    sequence: _Int32 = 0
+    null: bool = False
+    ttl_ms: Annotated[int, msgspec.Meta(ge=-1)] = 0
+    version: _Int32 = 0
+    aversion: _Int32 = 0
+    ctime: _Time = 0
+    mtime: _Time = 0
+
+
+class SavedFolder(msgspec.Struct, frozen=True, gc=False, array_like=True):
+    """The least next sequence numbers below a prefix that ends with a slash, and the ACL for an implied znode there."""
+
+    key: bytes
+    sequence: Annotated[int, msgspec.Meta(ge=0, le=10**SEQUENCE_DIGITS)] = 0
+    znode_sequence: _Int32 = 0
+    acl: tuple[Acl, ...] | None = None
+
+
+class RestoringTxn(Txn, frozen=True, array_like=True, tag="rt"):
+    """If it succeeds, the keys that it puts get these details as znodes, and the folders change.
+
+    The member that proposes it decides which ACLs its author may set.
+    """
+
+    znodes: tuple[SavedZnode, ...] = ()
+    folders: tuple[SavedFolder, ...] = ()
+
+
 # --- commands, which proposals contain ----------------------------------------------------------
 
 
 class Write(msgspec.Struct, frozen=True, array_like=True, tag="w"):
     """A client's put, delete or transaction."""
 
-    op: Put | DetailedPut | DeleteRange | Txn | EntryTxn
+    op: Put | DetailedPut | DeleteRange | Txn | EntryTxn | RestoringTxn
     request: RequestId | None = None
     author: str = ""
     """Who asks for it, see `Stamp.author`. The right to do so is checked when the command is applied."""
@@ -530,10 +570,6 @@ class CheckZnode(msgspec.Struct, frozen=True, gc=False, array_like=True, tag="zk
 
     path: bytes
     version: int = -1
-
-
-_Int32 = Annotated[int, msgspec.Meta(ge=0, lt=1 << 31)]
-_Time = Annotated[int, msgspec.Meta(ge=0, lt=1 << 62)]
 
 
 class RestoreZnode(msgspec.Struct, frozen=True, gc=False, array_like=True, tag="zr"):

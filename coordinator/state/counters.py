@@ -26,6 +26,16 @@ def count_parents(keyspace: Keyspace, low: bytes = b"", high: bytes | None = Non
     return keyspace.counters.count(low, high) - floor
 
 
+def within(
+    keyspace: Keyspace, low: bytes, high: bytes | None, limit: int
+) -> list[tuple[bytes, int]]:
+    """Returns the first parents within [low, high) that have a counter, each with its next number."""
+    parents = [low] if low in keyspace.counters else []
+    parents += keyspace.counters.keys_after(low, limit + 1)
+    found = (each for each in parents if each != FLOOR and (high is None or each < high))
+    return [(parent, next_number(keyspace, parent)) for parent in found][:limit]
+
+
 def is_unused(keyspace: Keyspace, parent: bytes) -> bool:
     """Returns whether a parent has a counter, but no keys below it."""
     if parent == FLOOR or parent not in keyspace.counters:

@@ -12,6 +12,7 @@ from coordinator.state import model
 from coordinator.state.consul.sessions import record_key
 from coordinator.state.description import NEEDS_ACCOUNTS, Description, Proposer
 from coordinator.state.transaction import UNDECODABLE, nests_too_deep
+from coordinator.state.view import with_prefix
 from coordinator.state.znodes import describing as znodes
 
 _USER = Proposer.USER
@@ -34,7 +35,7 @@ def _write(command: c.Write, _: bytes) -> Description:
     detailed = isinstance(op, c.EntryTxn) or any(isinstance(put, c.DetailedPut) for put in puts)
     if isinstance(op, c.Txn) and nests_too_deep(op):
         op, puts = _NO_OP, []  # It fails, and no check may recurse into it.
-    return Description(
+    described = Description(
         _USER,
         author,
         access=op,
@@ -45,6 +46,21 @@ def _write(command: c.Write, _: bytes) -> Description:
         sessions=[put.session for put in puts if put.session],
         counted_keys=[put.key for put in puts if put.sequence],
         version=model.DETAILS_VERSION if detailed else 1,
+    )
+    return (
+        _restoring(command.op, described) if isinstance(command.op, c.RestoringTxn) else described
+    )
+
+
+def _restoring(op: c.RestoringTxn, plain: Description) -> Description:
+    """A folder concerns all keys in it, so it needs the right to write them."""
+    folders = [c.DeleteRange(with_prefix(folder.key)) for folder in op.folders]
+    return replace(
+        plain,
+        access=c.Txn((), (plain.access or _NO_OP, *folders)),
+        counted_keys=[*plain.counted_keys, *(each.key for each in op.folders if each.sequence)],
+        adds_details=True,
+        version=model.RESTORING_VERSION,
     )
 
 

@@ -147,6 +147,11 @@ class Keyspace:
         """Returns the old versions of a key that are not freed yet, ascending, without copying them."""
         return self._versions.get(key, ())
 
+    def last_keys(self, low: bytes, high: bytes, limit: int) -> Iterator[bytes]:
+        """Like `live_or_deleted`, but only the last `limit` keys of each kind."""
+        for keys in (self._index, self._deleted):
+            yield from islice(keys.irange(low, high, (True, False), reverse=True), limit)
+
     def is_unchanged(self, low: bytes, high: bytes | None, revision: int, limit: int) -> bool:
         """Returns whether no key within the bounds has changed from a revision on.
 

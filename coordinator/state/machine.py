@@ -29,6 +29,7 @@ from coordinator.state.commands import (
     Range,
     RemoveZnodes,
     RequestId,
+    RestoringTxn,
     ResumeZnodes,
     Selector,
     SessionClose,
@@ -67,6 +68,7 @@ from coordinator.state.model import (
 )
 from coordinator.state.past import Change, Past, is_archived
 from coordinator.state.replaced_states import ReplacedStates
+from coordinator.state.restoring import RestoringTransaction
 from coordinator.state.results import (
     Applied,
     Code,
@@ -194,6 +196,10 @@ class StateMachine:
         page = self._keyspace.counters.keys_after(after, limit)
         unused = tuple(parent for parent in page if counters.is_unused(self._keyspace, parent))
         return unused, page[-1] if len(page) == limit else None
+
+    def sequence_counters(self, selector: Selector, limit: int) -> list[tuple[bytes, int]]:
+        """Returns the first parents within a range that have a counter, each with its next number."""
+        return counters.within(self._keyspace, *bounds(selector), limit)
 
     def has_sequence_parent(self, key: bytes) -> bool:
         """Returns whether the parent of a key has a sequence counter."""
@@ -655,7 +661,7 @@ class StateMachine:
                 self._applied.batches.append(batch)
             return result
         checks = self._version >= schemas.VERSION
-        put = put_with_compare(op) if isinstance(op, Txn) else op
+        put = put_with_compare(op) if type(op) is Txn else op
         ordinary = isinstance(put, Put) and not put.key.startswith(_SPECIAL)
         if (
             isinstance(put, Put)
@@ -718,6 +724,8 @@ class StateMachine:
     def _transaction(self, op: Op, stamp: Stamp | None) -> Transaction:
         if isinstance(op, EntryTxn):
             return EntryTransaction(self._keyspace, self._sessions, stamp)
+        if isinstance(op, RestoringTxn):
+            return RestoringTransaction(self._keyspace, self._sessions, stamp, op)
         return Transaction(self._keyspace, self._sessions, stamp)
 
     def _record(self, batch: Batch) -> None:

@@ -13,7 +13,7 @@ VERSION = 4
 1. keys, sessions, results and counters;
 2. users and roles, who changed a key and when, alarms that operators raise, and schemas of documents;
 3. the archive of earlier versions of documents and flags, details of keys, and znodes;
-4. nonces of numbered writes.
+4. nonces of numbered writes, and writes that restore keys with their ACLs and counters.
 
 A cluster uses a version when all its members know it. From then on, older programs can't take part: they stop when they
 receive an entry that requires the version (`Consensus.propose`), and refuse files with such entries.
@@ -26,6 +26,8 @@ IDENTITY_VERSION = 3
 """The version of the state from which on a user is told from earlier ones with the same name."""
 DETAILS_VERSION = 3
 """The version of the state from which on keys can have details; see `DetailedKeyValue`."""
+RESTORING_VERSION = 4
+"""The version of the state from which on there is `commands.RestoringTxn`."""
 
 SYSTEM = "\0system"
 """The author of what members write by themselves, such as results of health checks. No user can have this name."""

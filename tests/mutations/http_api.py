@@ -53,8 +53,8 @@ MUTATIONS = [
     Mutation(
         "a-part-of-an-export-deletes-nothing",
         f"{REST}/subtrees.py",
-        "    if total != len(puts) and (complete or total is not None):",
-        "    if total is not None and total != len(puts):",
+        "reader.check_total(required=complete)",
+        "reader.check_total(required=False)",
         f"{TESTS}/test_subtrees.py",
     ),
 ]

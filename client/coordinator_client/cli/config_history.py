@@ -165,15 +165,17 @@ class _Rollback(click.Command):
 def rollback(application: str, revision: int, document: bytes | None) -> None:
     """Restores an application as it was at a revision, in one transaction.
 
-    Changes nothing, and exits with 1, if a version of that revision is no longer kept.
+    Changes nothing, and exits with 1, if a version of that revision is no longer kept. Deleted documents of sessions
+    don't return.
     """
     _check_document(application, document)
     with options().connect() as client:
         now = _read(client, application, document)
-        changes = differences(
-            _entries(now), _entries(_read(client, application, document, revision))
-        )
         sessions = {kv.key: kv.session for kv in now}
+        then = _read(client, application, document, revision)
+        # A document of a session would return without it, and never end.
+        lasting = [kv for kv in then if not kv.session or kv.key in sessions]
+        changes = differences(_entries(now), _entries(lasting))
         operations = [
             Delete(name) if value is None else Put(name, value, sessions.get(name))
             for name, (_, value) in changes.items()

@@ -184,13 +184,22 @@ class RolledBack(Struct, kw_only=True):
 
 
 async def roll_back(call: HttpCall, query: ApplicationPath, body: Rollback) -> RolledBack:
-    """Restores an application, or one document, as it was at a revision, in one transaction."""
+    """Restores an application, or one document, as it was at a revision, in one transaction.
+
+    Deleted documents of sessions don't return.
+    """
     selector = _selector(query.application, body.key)
     for _ in range(ATTEMPTS_MAX):
         await call.read()
         revision = call.node.state.revision
         now = read_all(call.node, selector)
-        then = read_all(call.node, selector, body.revision)
+        # A document of a session would return without it, and never end.
+        present = {kv.key for kv in now}
+        then = [
+            kv
+            for kv in read_all(call.node, selector, body.revision)
+            if not kv.session or kv.key in present
+        ]
         puts, deletes = [], []
         for key, (_, value) in differences(_values(now), _values(then)).items():
             if value is None:

@@ -11,6 +11,7 @@ from coordinator.errors import RequestError, Status, too_large, too_many_bytes
 from coordinator.gateways.kit.calls import HttpCall
 from coordinator.node.interface import Node
 from coordinator.node.serving.failures import error_of
+from coordinator.settings.core import Limits
 from coordinator.state.commands import (
     Compare,
     DeleteRange,
@@ -61,26 +62,41 @@ async def run_all(
 
     People use these writes to change values, so keys keep their sessions.
     """
-    limits = call.node.limits
+    check_size(call.node.limits, compares, ops)
+    await call.read()
+    kept = tuple(keeping_session(call.node, op) for op in ops)
+    return await run(call.node, Txn(tuple(compares), kept))
+
+
+def check_size(
+    limits: Limits,
+    compares: Sequence[Compare],
+    ops: Sequence[Put | DeleteRange],
+    more_bytes: int = 0,
+) -> None:
+    """Raises RequestError if a transaction is too large."""
     puts = [op for op in ops if isinstance(op, Put)]
     if len(ops) > limits.import_keys_max:
         raise too_large("the number of keys", len(ops), limits.import_keys_max)
-    size = sum(len(put.key) + len(put.value) for put in puts)
+    size = more_bytes + sum(len(put.key) + len(put.value) for put in puts)
     size += OPERATION_OVERHEAD_BYTES * (len(ops) + len(compares))
     # Members send it to each other in one piece.
     size_max = limits.peer_frame_size_bytes_max // 2
     if size > size_max:
         raise too_many_bytes("the size of all keys and values", size, size_max)
-    await call.read()
-    write = Write(Txn(tuple(compares), tuple(_keeping_session(call.node, op) for op in ops)))
-    outcome = await call.node.propose(write, call.deadline_s())
+
+
+async def run(node: UserNode, txn: Txn) -> int | None:
+    """Returns the revision of a transaction; None if a condition does not hold. Raises RequestError."""
+    outcome = await node.propose(Write(txn), node.timing.deadline())
     if isinstance(outcome.result, Failure):
         raise error_of(outcome.result)
     assert isinstance(outcome.result, TxnResult)
     return outcome.revision if outcome.result.succeeded else None
 
 
-def _keeping_session(node: UserNode, op: Put | DeleteRange) -> Put | DeleteRange:
+def keeping_session(node: UserNode, op: Put | DeleteRange) -> Put | DeleteRange:
+    """Returns an operation with which an existing key stays in its session."""
     if isinstance(op, Put) and not op.session:
         readable = node.rights.missing(Range(Selector(op.key))) is None
         if readable and (kv := node.state.get(op.key)) is not None and kv.session:

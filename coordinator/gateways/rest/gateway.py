@@ -30,6 +30,7 @@ from coordinator.gateways.rest.locks import LockReader
 from coordinator.gateways.rest.machines import MachineApi
 from coordinator.gateways.rest.overview import Tables
 from coordinator.gateways.rest.search import Search
+from coordinator.gateways.subtrees.store import Store
 from coordinator.state.model import SYSTEM
 
 ENDPOINTS = (
@@ -41,7 +42,6 @@ ENDPOINTS = (
     *watch.ENDPOINTS,
     *history.ENDPOINTS,
     *transactions.ENDPOINTS,
-    *subtrees.ENDPOINTS,
     *services.ENDPOINTS,
     *instances.ENDPOINTS,
     *subscribers.ENDPOINTS,
@@ -64,4 +64,5 @@ def setup(host: Host) -> None:
     api.add(MachineApi(system).endpoints)
     for kind in (Tables, sessions.SessionReader):
         api.add(kind(host.acting_as(SYSTEM)).endpoints)
+    api.add(subtrees.SubtreeApi(host.shared(Store)).endpoints)
     api.add(AddressList(host).endpoints)

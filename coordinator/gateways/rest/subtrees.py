@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncGenerator, Callable, Iterable
+import io
+from collections.abc import AsyncGenerator, Sequence
+from operator import attrgetter
 from typing import Annotated, Literal
 
 import msgspec
@@ -10,59 +12,39 @@ from aiohttp import web
 from msgspec import UNSET, Meta, Struct, UnsetType
 
 from coordinator.access.user_node import UserNode
-from coordinator.errors import RequestError, Status, invalid
+from coordinator.errors import RequestError, Status, invalid, too_large
 from coordinator.gateways.kit.calls import HttpCall
 from coordinator.gateways.kit.endpoints import Endpoint
-from coordinator.gateways.kit.failures import key_not_found
+from coordinator.gateways.kit.failures import key_not_found, revision_mismatch
 from coordinator.gateways.kit.many_keys import (
     ATTEMPTS_MAX,
     keys_changed,
     nothing_new,
     read_all,
-    run_all,
     unchanged,
 )
 from coordinator.gateways.kit.parts import send_parts
 from coordinator.gateways.kit.selection import Prefix, one_key
-from coordinator.gateways.kit.values import (
-    Revision,
-    bytes_of,
-    text_of,
-)
-from coordinator.gateways.rest.export_formats import (
-    CSV_HEADER,
-    Line,
-    encode_csv,
-    encode_json,
-    in_line,
-    read_lines,
-)
+from coordinator.gateways.kit.values import Base64Key, Revision, TextKey, bytes_of
+from coordinator.gateways.subtrees.reading import Reader
+from coordinator.gateways.subtrees.store import Store
+from coordinator.gateways.subtrees.writing import Change, Mode, Plan
 from coordinator.node.interface import Node
-from coordinator.node.serving.failures import error_of
-from coordinator.state.commands import (
-    Compare,
-    DeleteRange,
-    Operator,
-    Put,
-    Range,
-    Selector,
-    Target,
-)
-from coordinator.state.model import Access, KeyValue
-from coordinator.state.results import Failure
+from coordinator.state.commands import Compare, DeleteRange, Operator, Range, Selector, Target
+from coordinator.state.model import Access, signed_id
 from coordinator.state.view import with_prefix
 from coordinator.work.steps import Pace
+from coordinator_client._shared.configuration.text import InvalidDocument, decode
+from coordinator_client._shared.subtrees.formats import ExportReader, ExportWriter
+from coordinator_client._shared.subtrees.items import Item
 
 JSON_LINES, CSV = "application/jsonl", "text/csv"
-PAGE_SIZE_BYTES = 256 * 1024
-"""How much of an export is read at a time."""
+
+_BLIND = Mode(overwrite=True, blind=True)
 
 
 def _refused(reason: str, message: str) -> RequestError:
     return RequestError(Status.FAILED_PRECONDITION, reason, message, {"applied": "no"})
-
-
-# --- copy and rename --------------------------------------------------------------------------------
 
 
 class Copy(Struct, kw_only=True, forbid_unknown_fields=True):
@@ -88,48 +70,27 @@ class Copied(Struct, kw_only=True):
 
     revision: int
     keys: int
+    left_out: (
+        Annotated[int, Meta(description="Keys of sessions, which are not copied.")] | UnsetType
+    ) = UNSET
 
 
-async def copy(call: HttpCall, body: Copy) -> Copied:
-    """Copies or renames a key, or all keys below a path, in one revision."""
-    limits = call.node.limits
-    source = one_key(limits, bytes_of("from", body.source, body.from_base64))
-    target = one_key(limits, bytes_of("to", body.target, body.to_base64))
-    below = source.endswith(b"/")
-    if below != target.endswith(b"/"):
-        raise invalid("to", "must end with a slash if `from` does, and only then")
-    old = with_prefix(source) if below else Selector(source)
-    new = with_prefix(target) if below else Selector(target)
-    for _ in range(ATTEMPTS_MAX):
-        await call.read()
-        revision = call.node.state.revision
-        found = read_all(call.node, old)
-        if not found:
-            raise key_not_found()
-        if body.revision is not None and read_all(call.node, old, body.revision) != found:
-            raise _refused("SOURCE_CHANGED", f"the keys have changed since {body.revision}")
-        if read_all(call.node, new):
-            raise _refused("TARGET_EXISTS", "there are keys at the target already")
-        puts = [
-            Put(
-                one_key(limits, target + kv.key[len(source) :]),
-                kv.value,
-                kv.session if body.move else 0,
-            )
-            for kv in found
-        ]
-        compares = [
-            Compare(new, Operator.EQUAL, Target.EXISTS, 0),
-            nothing_new(old, revision),
-            *map(unchanged, found),
-        ]
-        written = await run_all(call, compares, [*([DeleteRange(old)] if body.move else []), *puts])
-        if written is not None:
-            return Copied(revision=written, keys=len(found))
-    raise keys_changed()
+class Restore(Struct, kw_only=True, forbid_unknown_fields=True):
+    """Which version of a key to write again."""
+
+    key: TextKey | UnsetType = UNSET
+    key_base64: Base64Key | UnsetType = UNSET
+    revision: Annotated[Revision, Meta(description="One at which the key had that version.")]
+    replaces: Annotated[
+        Revision,
+        Meta(description="The revision of the present version; 0: the key does not exist."),
+    ]
 
 
-# --- export -----------------------------------------------------------------------------------------
+class Restored(Struct, kw_only=True):
+    """The result of a restore."""
+
+    revision: int
 
 
 class ExportQuery(Struct, kw_only=True):
@@ -140,65 +101,6 @@ class ExportQuery(Struct, kw_only=True):
         Literal["json", "csv"],
         Meta(description="`json`: a line of JSON for each key; `csv`: for spreadsheets."),
     ] = "json"
-
-
-async def export(call: HttpCall, query: ExportQuery) -> web.StreamResponse:
-    """Returns all keys with a prefix, as they are at one revision.
-
-    Keys that belong to sessions are left out, as they stand for what is running now. In CSV, text like `=1+1` stays
-    text, and values with a carriage return are in base64.
-    """
-    selector = with_prefix(query.prefix or b"")
-    await call.read()
-    call.node.require(Range(selector))
-    kind, encode = (
-        (CSV + "; charset=utf-8", encode_csv)
-        if query.format == "csv"
-        else (JSON_LINES, encode_json)
-    )
-    response = web.StreamResponse(
-        headers={
-            "Content-Type": kind,
-            "Content-Disposition": f"attachment; filename=export.{query.format}",
-        }
-    )
-    await send_parts(call, response, _export(call, selector, encode))
-    await response.write_eof()
-    return response
-
-
-async def _export(
-    call: HttpCall, selector: Selector, encode: Callable[[Iterable[Line]], bytes]
-) -> AsyncGenerator[bytes]:
-    node = call.node
-    revision, after, total = node.state.revision, b"", 0
-    if encode is encode_csv:
-        yield CSV_HEADER
-    while True:
-        call.caller.check()
-        query = Range(selector, revision, start_after=after)
-        found = node.state.range(query, PAGE_SIZE_BYTES, counted=False)
-        if isinstance(found, Failure):
-            raise error_of(found)
-        lines = [_line(kv) for kv in found.kvs if not kv.session]
-        total += len(lines)
-        yield encode(lines)
-        if not found.more:
-            break
-        after = found.kvs[-1].key
-        await Pace(node.user).pause()
-    if encode is encode_json:
-        yield encode_json([Line(total=total)])
-
-
-def _line(kv: KeyValue) -> Line:
-    line = Line()
-    line.key, line.key_base64 = text_of(kv.key)
-    line.value, line.value_base64 = text_of(kv.value)
-    return line
-
-
-# --- import -----------------------------------------------------------------------------------------
 
 
 class ImportQuery(Struct, kw_only=True):
@@ -227,61 +129,189 @@ def _may_import(node: UserNode, query: ImportQuery) -> None:
     node.require_some(Access.WRITE, with_prefix(query.prefix or b""))
 
 
-async def import_keys(call: HttpCall, query: ImportQuery, body: bytes) -> Imported:
-    """Writes the keys of an export, JSON lines or CSV, in one revision. Any byte-order mark and line ends work."""
-    prefix = query.prefix or b""
-    puts = await _parse(call.node, body, prefix, complete=query.replace)
-    selector = with_prefix(prefix)
-    if not query.replace:
-        revision = await run_all(call, (), puts)
-        assert revision is not None
-        return Imported(revision=revision, written=len(puts), deleted=0)
-    imported = {put.key for put in puts}
-    for _ in range(ATTEMPTS_MAX):
-        await call.read()
-        revision = call.node.state.revision
-        missing = [
-            DeleteRange(Selector(kv.key))
-            for kv in read_all(call.node, selector)
-            if not kv.session and kv.key not in imported
-        ]
-        written = await run_all(call, [nothing_new(selector, revision)], [*missing, *puts])
-        if written is not None:
-            return Imported(revision=written, written=len(puts), deleted=len(missing))
-    raise keys_changed()
+class SubtreeApi:
+    """The endpoints. They carry all that belongs to a key, or refuse."""
 
-
-async def _parse(node: Node, content: bytes, prefix: bytes, *, complete: bool) -> list[Put]:
-    """Returns the keys of an export. Raises RequestError. `complete`: it must have its last line."""
-    puts, total, pace = list[Put](), None, Pace(node.user)
-    for number, line in read_lines(content):
-        if pace.due:
-            await pace.pause()
-        if line is None:
-            continue
-        try:
-            if total is not None:
-                raise invalid("total", "must be in the last line")
-            if isinstance(line.total, int):
-                total = line.total
-                continue
-            key = one_key(node.limits, bytes_of("key", line.key, line.key_base64))
-            value = bytes_of("value", line.value, line.value_base64)
-            if not key.startswith(prefix):
-                raise invalid("key", "does not begin with the prefix")
-        except RequestError as error:
-            raise in_line(number, error) from None
-        puts.append(Put(key, value))
-    if total != len(puts) and (complete or total is not None):
-        raise invalid(
-            "the last line",
-            f'should be {{"total": {len(puts)}}}: is this a part of an export, or CSV?',
+    def __init__(self, store: Store) -> None:
+        self._store = store
+        formats = JSON_LINES, CSV
+        self.endpoints = (
+            Endpoint("POST", "/copy", self.copy),
+            Endpoint("POST", "/restore", self.restore),
+            Endpoint("GET", "/export", self.export, media_types=formats),
+            Endpoint(
+                "POST", "/import", self.import_keys, authorise=_may_import, media_types=formats
+            ),
         )
-    return puts
+
+    async def _plan(self, node: UserNode, changes: Sequence[Change], mode: Mode = _BLIND) -> Plan:
+        plan = Plan(self._store, node, mode)
+        await plan.add(changes)
+        plan.require_all()
+        return plan
+
+    async def _pages(
+        self, call: HttpCall, selector: Selector, revision: int, *, reveal: bool = False
+    ) -> AsyncGenerator[list[Item]]:
+        start = b""
+        while True:
+            call.caller.check()
+            items, start = Reader(self._store, call.node, revision, reveal=reveal).page(
+                selector, start
+            )
+            yield items
+            if not start:
+                return
+            await Pace(call.node.user).pause()
+
+    async def copy(self, call: HttpCall, body: Copy) -> Copied:
+        """Copies or renames a key, or all keys below a path, in one revision.
+
+        They keep their ACLs, flags and sequence counters. Keys of sessions are renamed, but not copied.
+        """
+        node, limits = call.node, call.node.limits
+        source = one_key(limits, bytes_of("from", body.source, body.from_base64))
+        target = one_key(limits, bytes_of("to", body.target, body.to_base64))
+        below = source.endswith(b"/")
+        if below != target.endswith(b"/"):
+            raise invalid("to", "must end with a slash if `from` does, and only then")
+        old = with_prefix(source) if below else Selector(source)
+        new = with_prefix(target) if below else Selector(target)
+        for _ in range(ATTEMPTS_MAX):
+            await call.read()
+            revision = node.state.revision
+            found = read_all(node, old)
+            if not found:
+                raise key_not_found()
+            if body.revision is not None and read_all(node, old, body.revision) != found:
+                raise _refused("SOURCE_CHANGED", f"the keys have changed since {body.revision}")
+            if read_all(node, new):
+                raise _refused("TARGET_EXISTS", "there are keys at the target already")
+            left_out = 0 if body.move else sum(bool(kv.session) for kv in found)
+            if left_out == len(found):
+                raise _refused(
+                    "SESSION_KEYS", "keys of sessions are not copied, as they end with them"
+                )
+            changes = []
+            async for items in self._pages(call, old, revision, reveal=True):
+                for item in items:
+                    if body.move or not item.session:
+                        changes.append(Change(item.renamed(source, target)))
+                        one_key(limits, changes[-1].item.key)
+            plan = await self._plan(node, changes)
+            plan.compares = [
+                Compare(new, Operator.EQUAL, Target.EXISTS, 0),
+                nothing_new(old, revision),
+                *map(unchanged, found),
+            ]
+            if body.move:
+                plan.ops.insert(0, DeleteRange(old))
+            if (written := await plan.run()) is not None:
+                return Copied(
+                    revision=written, keys=len(found) - left_out, left_out=left_out or UNSET
+                )
+        raise keys_changed()
+
+    async def restore(self, call: HttpCall, body: Restore) -> Restored:
+        """Writes an earlier version of a key again, with its flags, and its ACL unless the present one allows less.
+
+        An existing key stays in its session. A deleted one returns to its own, so not after that has ended.
+        """
+        node = call.node
+        key = one_key(node.limits, bytes_of("key", body.key, body.key_base64))
+        node.require(DeleteRange(Selector(key)))
+        await call.read()
+        items = Reader(self._store, node, body.revision, reveal=True).keys([key]).items
+        if not items:
+            raise key_not_found()
+        now = node.state.get(key)
+        if now is not None:
+            items = [
+                msgspec.structs.replace(each, session=signed_id(now.session))
+                for each in items
+                if not each.is_folder
+            ]
+        if body.replaces == (0 if now is None else now.mod_revision):
+            plan = await self._plan(node, [Change(item) for item in items])
+            plan.compares = [
+                Compare(Selector(key), Operator.EQUAL, Target.MOD_REVISION, body.replaces)
+            ]
+            if (written := await plan.run()) is not None:
+                return Restored(revision=written)
+        raise revision_mismatch(0 if (now := node.state.get(key)) is None else now.mod_revision)
+
+    async def export(self, call: HttpCall, query: ExportQuery) -> web.StreamResponse:
+        """Returns all keys with a prefix, as they are at one revision, with their ACLs, flags and sequence counters.
+
+        Keys that belong to sessions are left out, as they stand for what is running now. In CSV, text like `=1+1` stays
+        text, and values with a carriage return are in base64.
+        """
+        selector = with_prefix(query.prefix or b"")
+        await call.read()
+        call.node.require(Range(selector))
+        as_csv = query.format == "csv"
+        response = web.StreamResponse(
+            headers={
+                "Content-Type": CSV + "; charset=utf-8" if as_csv else JSON_LINES,
+                "Content-Disposition": f"attachment; filename=export.{query.format}",
+            }
+        )
+        await send_parts(call, response, self._export(call, selector, ExportWriter(as_csv=as_csv)))
+        await response.write_eof()
+        return response
+
+    async def _export(
+        self, call: HttpCall, selector: Selector, writer: ExportWriter
+    ) -> AsyncGenerator[bytes]:
+        begin = writer.begin()
+        async for items in self._pages(call, selector, call.node.state.revision):
+            yield begin + writer.add(item for item in items if not item.session)
+            begin = b""
+        yield writer.end()
+
+    async def import_keys(self, call: HttpCall, query: ImportQuery, body: bytes) -> Imported:
+        """Writes the keys of an export, JSON lines or CSV, in one revision. Any byte-order mark and line ends work."""
+        node, selector = call.node, with_prefix(query.prefix or b"")
+        items = await _parse(node, body, query.prefix or b"", complete=query.replace)
+        keys = [item.key for item in items if not item.is_folder]
+        for _ in range(ATTEMPTS_MAX):
+            await call.read()
+            revision, imported = node.state.revision, set(keys)
+            present = read_all(node, selector) if query.replace else ()
+            missing = [kv.key for kv in present if not kv.session and kv.key not in imported]
+            plan = await self._plan(node, [Change(item) for item in items])
+            if query.replace:
+                plan.compares.append(nothing_new(selector, revision))
+                plan.ops[:0] = [DeleteRange(Selector(key)) for key in missing]
+            if (written := await plan.run()) is not None:
+                return Imported(revision=written, written=len(keys), deleted=len(missing))
+        raise keys_changed()
 
 
-ENDPOINTS = (
-    Endpoint("POST", "/copy", copy),
-    Endpoint("GET", "/export", export, media_types=(JSON_LINES, CSV)),
-    Endpoint("POST", "/import", import_keys, authorise=_may_import, media_types=(JSON_LINES, CSV)),
-)
+async def _parse(node: Node, content: bytes, prefix: bytes, *, complete: bool) -> list[Item]:
+    """Returns the items of an export, in order. Raises RequestError. `complete`: it must have its last line."""
+    items, pace, limit = list[Item](), Pace(node.user), node.limits.import_keys_max
+    try:
+        if not (text := decode(content)).strip():
+            raise invalid("the body", "is empty")
+        reader = ExportReader(io.StringIO(text))
+        for item in reader.items():
+            if pace.due:
+                await pace.pause()
+            if item is None:
+                continue
+            try:
+                one_key(node.limits, item.key or b"/")
+                if not item.key.startswith(prefix):
+                    raise invalid("key", "does not begin with the prefix")
+            except RequestError as error:
+                message = f"line {reader.number}: {error.message}"
+                raise RequestError(error.status, error.reason, message, error.details) from None
+            items.append(item)
+        reader.check_total(required=complete)
+    except InvalidDocument as error:
+        field, _, reason = str(error).partition(": ")
+        raise invalid(field, reason) from None
+    if (count := max(reader.keys, len(items) - reader.keys)) > limit:
+        raise too_large("the number of keys", count, limit)
+    return sorted(items, key=attrgetter("place"))

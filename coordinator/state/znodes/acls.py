@@ -5,6 +5,7 @@ from __future__ import annotations
 import enum
 import ipaddress
 import re
+from collections import Counter
 from collections.abc import Sequence
 from functools import lru_cache
 
@@ -58,6 +59,17 @@ def allows(acl: Sequence[Acl], permit: int, identities: Sequence[Identity]) -> b
                 ):
                     return True
     return any(identity.scheme == SUPER for identity in identities)
+
+
+def is_within(acl: Sequence[Acl], other: Sequence[Acl]) -> bool:
+    """Returns whether a stored ACL certainly allows nobody more than another one does."""
+    granted: Counter[tuple[str, str]] = Counter()
+    for entry in other or OPEN:
+        granted[entry.scheme, entry.id] |= entry.perms
+    anyone = granted["world", "anyone"]
+    return not any(
+        entry.perms & ~(anyone | granted[entry.scheme, entry.id]) for entry in acl or OPEN
+    )
 
 
 def to_store(acl: tuple[Acl, ...], identities: Sequence[Identity]) -> tuple[Acl, ...] | None:

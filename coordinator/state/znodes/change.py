@@ -131,10 +131,11 @@ def _put(change: TreeChange, key: bytes, value: bytes, session: int) -> ZnodeWit
     for above in reversed(missing[1:]):
         entry = ZnodeWithData(b"", 0, replace(znode, null=True), implied=True)
         change.create(above, entry, parent)
-        parent = entry
-    entry = ZnodeWithData(value, session, znode)
-    change.create(key, entry, parent)
-    return entry
+        parent = change.entry(above) or entry
+    change.create(key, ZnodeWithData(value, session, znode), parent)
+    created = change.entry(key)
+    assert created is not None
+    return created
 
 
 def _delete(change: TreeChange, key: bytes) -> None:

@@ -13,6 +13,7 @@ from coordinator.state.view import with_prefix
 from coordinator.state.znodes import acls
 from coordinator.state.znodes.acls import Permit
 from coordinator.state.znodes.events import Changes, EventType, ZnodeEvent, usual_steps
+from coordinator.state.znodes.past import PastZnodes
 from coordinator.state.znodes.paths import is_path
 from coordinator.state.znodes.tree import INT_MAX, ZnodeWithData
 
@@ -46,6 +47,20 @@ class Znodes:
     def ephemeral_count(self) -> int:
         """The number of those that belong to a session."""
         return self._tree.ephemeral_count
+
+    def entry(self, path: bytes) -> ZnodeWithData | None:
+        """Returns a znode as it is stored, whatever its ACL; None if it does not exist."""
+        return self._entry(path)
+
+    def next_sequence(self, path: bytes) -> int:
+        """Returns the number that the next sequential child of a znode gets."""
+        folder = None if self._entry(path) is None else self._tree.folders.get(self.prefix + path)
+        return 0 if folder is None else folder.created
+
+    def at(self, revision: int) -> PastZnodes:
+        """Returns the parents of znodes at a revision, to a caller who may read all znodes."""
+        self._below(b"/")
+        return PastZnodes(self._keyspace, revision)
 
     def stat(self, path: bytes) -> Stat | None:
         """Returns the stat of a znode, whatever its ACL; None if it does not exist."""

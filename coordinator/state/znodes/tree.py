@@ -114,6 +114,10 @@ class Tree:
         """Returns the key of the parent; that of the root is the root."""
         return key[: max(key.rfind(b"/"), len(self.root))]
 
+    def znode_of_folder(self, folder: bytes) -> bytes:
+        """Returns the key of the znode whose children begin with a prefix."""
+        return folder if folder == self.root else folder.removesuffix(b"/")
+
     def entry(self, keys: View, key: bytes) -> ZnodeWithData | None:
         """Returns the znode of a key; None if there is none."""
         kv = keys.get(key)

@@ -83,7 +83,7 @@ def test_the_descriptions_know_all_operations():
     assert data == {
         **dict.fromkeys(["Put", "DetailedPut", "EntryPut"], "key value"),
         **dict.fromkeys(["Range", "EntryRead"], "delimiter start_after"),
-        **dict.fromkeys(["DeleteRange", "EntryDelete", "Txn", "EntryTxn"], ""),
+        **dict.fromkeys(["DeleteRange", "EntryDelete", "Txn", "EntryTxn", "RestoringTxn"], ""),
         **dict.fromkeys(["CreateZnode", "SetZnodeData", "RestoreZnode"], "path data"),
         **dict.fromkeys(["DeleteZnode", "SetZnodeAcl", "CheckZnode"], "path"),
     }

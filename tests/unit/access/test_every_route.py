@@ -23,7 +23,7 @@ from coordinator.gateways.etcd.pb import concurrency_pb2, lease_pb2
 from coordinator.gateways.etcd.pb import kv_pb2 as etcd
 from coordinator.gateways.zookeeper.protocol import Op
 from coordinator.state.model import signed_id
-from coordinator_client.pb import kv_pb2, pipeline_pb2, registry_pb2, session_pb2
+from coordinator_client.pb import kv_pb2, pipeline_pb2, registry_pb2, session_pb2, subtree_pb2
 from tests.thoroughness import share
 from tests.unit.access.teams import (
     HERE,
@@ -46,7 +46,7 @@ ROUNDS = 4
 READING = {
     *("PUT coordinator/rights/*", "PUT coordinator/dns", "PUT coordinator/try-register", "LIMITS"),
     *("Range", "RangeStream", "History", "Watch", "List", "Get", "Subscribe", "Leader", "Observe"),
-    *("LeaseTimeToLive", "LeaseLeases", "ListMachines", "Sizes"),
+    *("LeaseTimeToLive", "LeaseLeases", "ListMachines", "Sizes", "ReadSubtree"),
     *("EXISTS", "GET_DATA", "GET_ACL", "GET_CHILDREN", "GET_CHILDREN2", "SYNC", "PING", "CHECK"),
     *("CHECK_WATCHES", "REMOVE_WATCHES", "MULTI_READ", "AUTH", "SET_WATCHES", "SET_WATCHES2"),
     *("SASL", "GET_EPHEMERALS", "GET_ALL_CHILDREN_NUMBER", "ADD_WATCH", "WHO_AM_I"),
@@ -109,6 +109,9 @@ class Cases:
             "coordinator.v1.KV/DeleteRange": kv_pb2.DeleteRangeRequest(selector={"key": key}),
             "coordinator.v1.KV/Txn": kv_pb2.TxnRequest(success=[{"put": put}]),
             "coordinator.v1.KV/Compact": kv_pb2.CompactRequest(revision=2),
+            "coordinator.v1.Subtrees/WriteSubtree": subtree_pb2.WriteSubtreeRequest(
+                changes=[{"item": put, "delete": self.name == "b"}], overwrite=True
+            ),
             "coordinator.v1.Pipeline/Run": pipeline_pb2.PipelineRequest(
                 calls=[{"id": 1, "put": put}]
             ),
@@ -160,6 +163,7 @@ class Cases:
                 "to": f"/services/shop/instances/{self.name}",
                 "move": True,
             },
+            "POST /restore": {"key": self.key, "revision": 1 + self.number % 60, "replaces": 0},
             "POST /import": item,
             "PUT /services/{service}/{instance}": {"address": THERE, "port": 80, "ttl_s": 600},
             "POST /services/{service}/{instance}/keepalive": None,

@@ -21,7 +21,7 @@ from coordinator.state.model import Access
 from tests.unit.access.conftest import Gated
 from tests.waiting import soon
 
-KEYS_IN_THE_BODY = {"/txn", "/copy", "/sessions", "/webhooks", "/webhooks/{id}"}
+KEYS_IN_THE_BODY = {"/txn", "/copy", "/restore", "/sessions", "/webhooks", "/webhooks/{id}"}
 """For these, only the body says which rights are needed."""
 LARGE = b"{" + b" " * STRANGER_SIZE_BYTES_MAX + b"}"
 

@@ -361,6 +361,7 @@ class UserRequests:
             ("DELETE", f"/keys{path}", None),
             ("POST", "/txn", txn),
             ("POST", "/copy", copy),
+            ("POST", "/restore", {"key": target, "revision": self.revision(), "replaces": 0}),
             ("POST", f"/import?prefix={folder}&replace={of(0, 1)}", line),
             ("POST", f"/services/{service}/{id}/state", {"state": "up"}),
             ("DELETE", f"/services/{service}/{id}", None),

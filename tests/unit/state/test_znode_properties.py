@@ -7,13 +7,19 @@ from hypothesis import given
 from coordinator.state.commands import (
     CheckZnode,
     CreateZnode,
+    DeleteRange,
     DeleteZnode,
     DetailedPut,
     MountZnodes,
+    Put,
     Range,
     RemoveZnodes,
     RestoreZnode,
+    RestoringTxn,
     ResumeZnodes,
+    SavedFolder,
+    SavedZnode,
+    Selector,
     SetZnodeAcl,
     SetZnodeData,
     UseVersion,
@@ -46,6 +52,8 @@ class ZnodeWorkload(Workload):
         dice, session = self.chance(), self.choice(SESSIONS)
         if dice < 0.3:
             return super().command(revision)
+        if dice < 0.36:
+            return Write(self._restoring())
         if dice < 0.42:
             key = self.choice([PREFIX + self._path(), self.choice(NAMES)])
             return Write(DetailedPut(key, b"v", flags=self.choice([None, 0, 7])))
@@ -59,6 +67,14 @@ class ZnodeWorkload(Workload):
             return WriteZnodes(ops, identities)
         self._next[session] += 1
         return WriteZnodes(ops, identities, session, self._next[session] - 1)
+
+    def _restoring(self):
+        key, other = PREFIX + self._path(), PREFIX + self._path()
+        acl, number = self.choice([None, (), ACLS[6]]), self.choice([0, 5])
+        ops = Put(key, b"r"), self.choice([Put(other, b""), DeleteRange(Selector(other))])
+        saved = SavedZnode(key, acl, number, ttl_ms=self.choice([0, -1, 3]), version=number)
+        folder = SavedFolder(other + b"/", number, number, acl)
+        return RestoringTxn((), ops, znodes=(saved,), folders=(folder,))
 
     def _path(self):
         return self.choice(ODD_PATHS if self.chance() < 0.1 else PATHS)
@@ -131,7 +147,7 @@ def assert_announced(before, after, events):
 @given(seeds)
 def test_the_tree_its_events_and_its_snapshots_agree(seed):
     workload, machine = ZnodeWorkload(seed), StateMachine()
-    machine.apply(bundle([*PROLOGUE, UseVersion(3)]))
+    machine.apply(bundle([*PROLOGUE, UseVersion(4)]))
     for _ in range(workload.choice([0, 10])):
         machine.apply(bundle([Workload.command(workload, machine.revision)]))
     machine.apply(bundle([MountZnodes(PREFIX)]))

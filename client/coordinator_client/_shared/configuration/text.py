@@ -39,7 +39,7 @@ def decode(content: bytes, *, latin_1: bool = False, keep_line_ends: bool = Fals
 
     `latin_1`: read what is not UTF-8 in this older encoding, which is that of `.properties` files.
     """
-    mark, encoding = _encoding_of(content)
+    mark, encoding = encoding_of(content)
     content = content[len(mark) :]
     try:
         text = content.decode(encoding)
@@ -63,7 +63,7 @@ def decode(content: bytes, *, latin_1: bool = False, keep_line_ends: bool = Fals
     return text if keep_line_ends else LINE_BREAK.sub("\n", text)
 
 
-def _encoding_of(content: bytes) -> tuple[bytes, str]:
+def encoding_of(content: bytes) -> tuple[bytes, str]:
     """Returns the byte-order mark of a file, and its encoding. The first character of a document is ASCII."""
     for mark, encoding in _MARKS:
         if content.startswith(mark):

@@ -9,6 +9,7 @@ import contextlib
 import errno
 import os
 import tempfile
+from collections.abc import Iterator
 from pathlib import Path
 from typing import BinaryIO
 
@@ -30,10 +31,17 @@ def create(path: Path) -> BinaryIO:
 
 def replace(path: Path, content: bytes, *, durable: bool = True) -> None:
     """Writes a file atomically; if `durable`, it is on disk afterwards. Raises OSError."""
+    with replacing(path, durable=durable) as file:
+        file.write(content)
+
+
+@contextlib.contextmanager
+def replacing(path: Path, *, durable: bool = True) -> Iterator[BinaryIO]:
+    """Like `replace`, for content that the block writes."""
     number, name = tempfile.mkstemp(prefix=f".{path.name}.", suffix=SUFFIX, dir=path.parent)
     try:
         with open(number, "wb") as file:
-            file.write(content)
+            yield file
             if durable:
                 file.flush()
                 os.fsync(number)

@@ -4,10 +4,12 @@ import { changeButton } from "../controls.js";
 import { notify } from "../lib/dialog.js";
 import { h } from "../lib/dom.js";
 import { icon } from "../lib/icons.js";
+import { keyFields } from "../lib/keys.js";
 import { hasSecret, shownOnce } from "../lib/secrets.js";
 import { inLine, number, size, when } from "../lib/text.js";
+import { change } from "../server/api.js";
 import { showChanges } from "./comparison.js";
-import { checkEntry, readEntry, readVersions, writeEntry } from "./entry.js";
+import { checkEntry, readEntry, readVersions } from "./entry.js";
 
 /** @typedef {import("./entry.js").Version} Version */
 
@@ -88,12 +90,16 @@ export class History {
       const { bytes } = await readEntry(this.key, version.revision);
       const { fault } = await checkEntry(this.key, bytes);
       if (fault) throw new Error(`That version can't be used: ${fault}`);
-      await writeEntry(this.key, bytes, entry);
+      await change("POST", "/restore", {
+        ...keyFields(this.key, "key"),
+        revision: version.revision,
+        replaces: entry?.revision ?? 0,
+      });
       notify(`The value of revision ${number(version.revision)} is restored.`);
     } catch (error) {
-      const { message, status } = /** @type {import("../server/api.js").Failure} */ (error);
-      const text =
-        status === 412 ? "Somebody has just changed this key. Look at that first." : message;
+      const { message, reason } = /** @type {import("../server/api.js").Failure} */ (error);
+      const changed = reason === "REVISION_MISMATCH";
+      const text = changed ? "Somebody has just changed this key. Look at that first." : message;
       notify(text, { failed: true });
     }
     this.load();

@@ -31,12 +31,14 @@ export async function copyKeys(from, { move }) {
   const typed = keyFromText(answer.to);
   const to = below && !typed.endsWith("/") ? `${typed}/` : typed;
   let keys = 0;
+  let leftOut = 0;
   const done = await attempt(async () => {
     const document = { ...keyFields(from, "from"), ...keyFields(to, "to"), move };
-    ({ keys } = await change("POST", "/copy", document));
+    ({ keys, left_out: leftOut } = await change("POST", "/copy", document));
   });
   if (!done) return null;
-  notify(`${counted(keys, "key")} ${move ? "renamed" : "copied"}.`);
+  const rest = leftOut ? `; ${number(leftOut)} of sessions left out` : "";
+  notify(`${counted(keys, "key")} ${move ? "renamed" : "copied"}${rest}.`);
   return to;
 }
 

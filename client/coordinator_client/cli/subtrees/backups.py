@@ -1,0 +1,269 @@
+"""Reads the keys of a backup, without the server and with little memory.
+
+The server's `consensus/snapshots.py` describes the file, and `state/snapshot.py` the stream in it: the keys as of the
+last compaction, and the changes since.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import struct
+from collections.abc import Callable, Iterable, Iterator
+from typing import Any, BinaryIO, Protocol
+
+import msgspec
+from msgspec import Raw, Struct
+from msgspec.structs import replace
+
+from coordinator_client._shared.configuration.text import InvalidDocument
+from coordinator_client._shared.subtrees.items import (
+    NO_ZNODE,
+    UNKNOWN_AUTHOR,
+    AclEntry,
+    Details,
+    Item,
+    ZnodeDetails,
+    acts_for_author,
+)
+
+MAGIC = b"CRDSNAP\n"
+FORMAT_VERSION = 2
+STATE_VERSION_MAX = 4
+"""A later state may have details of keys that this module would drop."""
+
+_HEADER = struct.Struct("<HI")
+_TRAILER_SIZE = 20
+_STATE_MAGIC = b"CSTATE"
+_COUNTERS, _KEYS, _CHANGES, _END, _DETAILED_KEYS, _FOLDERS = 3, 4, 5, 6, 11, 12
+_FLOOR = b"floor"
+_CONSUL = b"/consul/"
+"""Where Consul's keys usually are. A backup does not have the setting."""
+_PIECE_BYTES = 64 * 1024
+
+
+class _Znode(Struct, array_like=True, gc=False):
+    czxid: int
+    ctime: int
+    mzxid: int
+    mtime: int
+    version: int = 0
+    aversion: int = 0
+    acl: tuple[tuple[int, str, str], ...] = ()
+    null: bool = False
+    ttl_ms: int = 0
+
+
+class _Key(Struct, array_like=True, gc=False):
+    key: bytes
+    value: bytes
+    create_revision: int
+    mod_revision: int
+    version: int
+    session: int
+    stamp: tuple[str, int] | None = None
+    flags: int = 0
+    lock_index: int = 0
+    znode: _Znode | None = None
+
+
+class _Change(Struct, array_like=True, gc=False):
+    key: bytes
+    value: bytes | None
+    session: int
+    stamp: tuple[str, int] | None = None
+    flags: int = 0
+    lock_index: int = 0
+    znode: _Znode | None = None
+
+
+class _Folder(Struct, array_like=True, gc=False):
+    key: bytes
+    created: int
+    count: int
+    pzxid: int
+    implied: _Znode | None = None
+
+
+class Spool(Protocol):
+    """Holds the items."""
+
+    def get(self, key: bytes) -> Item | None: ...
+
+    def put(self, item: Item) -> None: ...
+
+    def remove(self, key: bytes) -> None: ...
+
+
+def load(file: BinaryIO, start: bytes, includes: Callable[[Item], bool], spool: Spool) -> None:
+    """Puts the included items, which begin with `start`, into a spool. Raises InvalidDocument, and OSError.
+
+    `file`: after MAGIC.
+    """
+    try:
+        import zstandard
+    except ImportError:
+        raise InvalidDocument(
+            "backups need zstandard: install it with `pip install zstandard`"
+        ) from None
+    checked = _Checked(file)
+    try:
+        version, about_size = _HEADER.unpack(checked.read(_HEADER.size))
+        if version != FORMAT_VERSION:
+            raise _unknown()
+        checked.read(about_size)
+        stream = zstandard.ZstdDecompressor().stream_reader(checked)  # type: ignore[arg-type]  # it only reads
+        _Loader(start, includes, spool).run(_frames(_slices(stream.read)))
+    except (zstandard.ZstdError, msgspec.MsgspecError, struct.error, RecursionError):
+        raise _damaged() from None
+    checked.finish()
+
+
+def _damaged() -> InvalidDocument:
+    return InvalidDocument("the backup is damaged, or not complete")
+
+
+def _unknown() -> InvalidDocument:
+    return InvalidDocument(
+        "the backup has a format that this coordctl does not know: use that of its release"
+    )
+
+
+class _Checked:
+    """Reads a file up to its trailer, which has the checksum."""
+
+    def __init__(self, file: BinaryIO) -> None:
+        self._file = file
+        self._digest = hashlib.blake2b(MAGIC, digest_size=16)
+        self._tail = file.read(_TRAILER_SIZE)
+
+    def read(self, size: int) -> bytes:
+        pending = self._tail + self._file.read(min(size, 16 * _PIECE_BYTES))
+        piece, self._tail = pending[:-_TRAILER_SIZE], pending[-_TRAILER_SIZE:]
+        self._digest.update(piece)
+        return piece
+
+    def finish(self) -> None:
+        while self.read(_PIECE_BYTES):
+            pass
+        if self._tail != b"\xc0End" + self._digest.digest():
+            raise _damaged()
+
+
+def _slices(read: Callable[[int], bytes]) -> Iterator[bytes]:
+    while header := read(4):
+        (left,) = struct.unpack("<I", header)
+        while left:
+            if not (piece := read(min(left, _PIECE_BYTES))):
+                raise _damaged()
+            left -= len(piece)
+            yield piece
+
+
+def _frames(pieces: Iterable[bytes]) -> Iterator[tuple[int, Raw]]:
+    buffer, opened = bytearray(), False
+    for piece in pieces:
+        buffer += piece
+        if not opened and len(buffer) > len(_STATE_MAGIC):
+            if not buffer.startswith(_STATE_MAGIC) or buffer[len(_STATE_MAGIC)] > STATE_VERSION_MAX:
+                raise _unknown()
+            del buffer[: len(_STATE_MAGIC) + 1]
+            opened = True
+        while opened and len(buffer) >= (stop := 4 + int.from_bytes(buffer[:4])):
+            frame = bytes(buffer[4:stop])
+            del buffer[:stop]
+            yield msgspec.msgpack.decode(frame, type=tuple[int, Raw])
+
+
+def _records(body: Raw, kind: Any) -> Any:
+    return msgspec.msgpack.decode(body, type=list[kind])
+
+
+class _Loader:
+    def __init__(self, start: bytes, includes: Callable[[Item], bool], spool: Spool) -> None:
+        self._start = start
+        self._includes = includes
+        self._spool = spool
+        self._sequences: dict[bytes, int] = {}
+        self._root = b""
+        self._parent_acl: tuple[AclEntry, ...] = ()
+        """Of the key just above the selection, whose folder is in it."""
+
+    def run(self, frames: Iterable[tuple[int, Raw]]) -> None:
+        section = None
+        for section, body in frames:
+            if section == _COUNTERS:
+                for parent, number in _records(body, tuple[bytes, int]):
+                    item = Item(parent, None, Details(sequence=number))
+                    if parent != _FLOOR and self._includes(item):
+                        self._sequences[parent] = number
+                        self._spool.put(item)
+            elif section in (_KEYS, _DETAILED_KEYS):
+                for kv in _records(body, _Key):
+                    self._key(kv, kv.stamp)
+            elif section == _CHANGES:
+                for changes in _records(body, list[Raw]):
+                    self._revision(changes)
+            elif section == _FOLDERS:
+                for folder in _records(body, _Folder):
+                    self._folder(folder)
+        if section != _END:
+            raise _damaged()
+
+    def _revision(self, changes: list[Raw]) -> None:
+        stamp = None
+        for encoded in changes:
+            change = _change_decoder.decode(encoded)
+            stamp = stamp or change.stamp
+            self._key(change, stamp)
+
+    def _key(self, kv: _Key | _Change, stamp: tuple[str, int] | None) -> None:
+        if kv.key + b"/" == self._start:
+            self._parent_acl = (_details_of(kv.znode) or NO_ZNODE).acl
+        if not self._includes(Item(kv.key, b"")):
+            return
+        if kv.value is None:
+            self._spool.remove(kv.key)
+            return
+        author = stamp[0] if stamp and acts_for_author(kv.key, kv.value) else ""
+        flags = kv.flags or (0 if kv.key.startswith(_CONSUL) else None)
+        author = UNKNOWN_AUTHOR if author.startswith("\0") else author
+        details = Details(flags, kv.lock_index, 0, _details_of(kv.znode), author)
+        # Only whether it has a session matters, as that is none of any running cluster.
+        self._spool.put(Item(kv.key, kv.value, details, int(bool(kv.session))))
+
+    def _folder(self, folder: _Folder) -> None:
+        self._root = self._root or folder.key
+        sequence, own = min(folder.created, (1 << 31) - 1), self._spool.get(folder.key)
+        znode = _details_of(folder.implied) or NO_ZNODE
+        if own is not None:
+            znode = own.details.znode or NO_ZNODE
+            if not (znode.container and folder.count):
+                details = replace(own.details, znode=replace(znode, sequence=sequence))
+                self._spool.put(replace(own, details=details))
+        key = folder.key if folder.key == self._root else folder.key + b"/"
+        acl = self._parent_acl if own is None and folder.implied is None else znode.acl
+        item = Item(
+            key,
+            None,
+            Details(sequence=self._sequences.get(key, 0), znode=ZnodeDetails(acl, sequence)),
+        )
+        if folder.count and (acl or sequence) and self._includes(item):
+            self._spool.put(item)
+
+
+_change_decoder = msgspec.msgpack.Decoder(_Change)
+
+
+def _details_of(znode: _Znode | None) -> ZnodeDetails | None:
+    if znode is None:
+        return None
+    return ZnodeDetails(
+        acl=tuple(AclEntry(*entry) for entry in znode.acl),
+        null=znode.null,
+        container=znode.ttl_ms < 0,
+        ttl_ms=max(znode.ttl_ms, 0),
+        version=znode.version,
+        aversion=znode.aversion,
+        ctime=znode.ctime,
+        mtime=znode.mtime,
+    )

@@ -1,0 +1,112 @@
+"""Tells how far a command is, what it did, and what it left undone."""
+
+from __future__ import annotations
+
+import sys
+import time
+from collections import Counter
+from collections.abc import Iterable
+
+import click
+
+from coordinator_client._shared.subtrees.items import Item
+from coordinator_client.cli import output
+from coordinator_client.cli.options import EXIT_FAILED, print_error, printer
+from coordinator_client.cli.subtrees import mover
+from coordinator_client.cli.subtrees.sources import Source
+
+TERMINAL_PERIOD_S = 0.5
+LOG_PERIOD_S = 5.0
+
+_DONE = {
+    mover.CREATED: "created",
+    mover.CHANGED: "changed",
+    mover.DELETED: "deleted",
+    mover.SAME: "unchanged",
+}
+_PLANNED = {mover.CREATED: "create", mover.CHANGED: "change", mover.DELETED: "delete"}
+_WHY = {
+    mover.EXISTS: "it exists and differs; --overwrite replaces it",
+    mover.STALE: "it was changed meanwhile",
+}
+
+
+class Report:
+    """Of one command. Progress and problems go to standard error."""
+
+    def __init__(self, *, dry_run: bool = False) -> None:
+        self._dry_run = dry_run
+        self.printer = printer()
+        self.counts = Counter[str]()
+        self.failed = 0
+        self._terminal = sys.stderr.isatty()
+        self._shown_at_s = time.monotonic()
+        self._shown = False
+
+    def advance(self, done: int, source: Source, verb: str = "") -> None:
+        """Shows from time to time how many keys of a source are done."""
+        now_s = time.monotonic()
+        if now_s - self._shown_at_s >= (TERMINAL_PERIOD_S if self._terminal else LOG_PERIOD_S):
+            self._shown_at_s, self._shown = now_s, self._terminal
+            text = f"{verb}{done:,}{f' of {source.count:,}' if source.count >= done else ''} keys"
+            click.echo(
+                f"\r{text}\x1b[K" if self._terminal else text, err=True, nl=not self._terminal
+            )
+
+    def clear(self) -> None:
+        """Removes the progress from a terminal."""
+        if self._shown:
+            self._shown = False
+            click.echo("\r\x1b[K", err=True, nl=False)
+
+    def name(self, action: str, item: Item, what: Iterable[str] = ()) -> None:
+        """Prints what happens to an item."""
+        self.clear()
+        names = [*what]
+        document = {
+            "action": action,
+            **output.field("folder" if item.is_folder else "key", item.key),
+        }
+        notes = ["folder"] * item.is_folder + names
+        text = f"{action} {output.key(item.key)}" + (f"  ({', '.join(notes)})" if notes else "")
+        self.printer.result(document | ({"differs": names} if names else {}), text)
+
+    def tell(self, message: str) -> None:
+        """Prints a message to standard error."""
+        self.clear()
+        print_error(message)
+
+    def fail(self, key: bytes, why: str) -> None:
+        """Names a key for which the command is not done."""
+        self.failed += 1
+        self.tell(f"{output.key(key)}: {why}")
+
+    def add(self, results: Iterable[mover.Result]) -> None:
+        """Counts keys. Names those that are deleted or left undone, and in a dry run all that would change."""
+        for change, outcome, note in results:
+            item = change.item
+            if outcome not in mover.DONE:
+                stale = outcome == mover.STALE and change.origin is not None
+                self.fail(change.origin or b"" if stale else item.key, _WHY.get(outcome, note))
+                continue
+            if note:
+                self.tell(f"warning: {output.key(item.key)}: {note}")
+            self.counts[_DONE[outcome]] += not item.is_folder
+            if outcome == mover.DELETED or (self._dry_run and outcome != mover.SAME):
+                self.name((_PLANNED if self._dry_run else _DONE)[outcome], item)
+
+    def finish(self, **more: int) -> None:
+        """Prints the numbers of keys. Exits with 1 if something is left undone."""
+        counts = {name: self.counts[name] for name in _DONE.values()} | dict(self.counts)
+        shown = [f"{count} {name.replace('_', ' ')}" for name, count in counts.items() if count]
+        text = ("dry run: " if self._dry_run else "") + (", ".join(shown) or "nothing changed")
+        self.clear()
+        self.printer.result(
+            {**counts, "failed": self.failed, "dry_run": self._dry_run, **more}, text
+        )
+        self.exit_if_failed()
+
+    def exit_if_failed(self) -> None:
+        if self.failed:
+            self.tell(f"not done: {self.failed} named above")
+            click.get_current_context().exit(EXIT_FAILED)

@@ -1,0 +1,108 @@
+from coordinator_client.pb import common_pb2 as _common_pb2
+from google.protobuf.internal import containers as _containers
+from google.protobuf.internal import enum_type_wrapper as _enum_type_wrapper
+from google.protobuf import descriptor as _descriptor
+from google.protobuf import message as _message
+from collections.abc import Iterable as _Iterable, Mapping as _Mapping
+from typing import ClassVar as _ClassVar, Optional as _Optional, Union as _Union
+
+DESCRIPTOR: _descriptor.FileDescriptor
+
+class SubtreeItem(_message.Message):
+    __slots__ = ("key", "value", "folder", "details", "session", "mod_revision")
+    KEY_FIELD_NUMBER: _ClassVar[int]
+    VALUE_FIELD_NUMBER: _ClassVar[int]
+    FOLDER_FIELD_NUMBER: _ClassVar[int]
+    DETAILS_FIELD_NUMBER: _ClassVar[int]
+    SESSION_FIELD_NUMBER: _ClassVar[int]
+    MOD_REVISION_FIELD_NUMBER: _ClassVar[int]
+    key: bytes
+    value: bytes
+    folder: bool
+    details: bytes
+    session: int
+    mod_revision: int
+    def __init__(self, key: _Optional[bytes] = ..., value: _Optional[bytes] = ..., folder: bool = ..., details: _Optional[bytes] = ..., session: _Optional[int] = ..., mod_revision: _Optional[int] = ...) -> None: ...
+
+class ReadSubtreeRequest(_message.Message):
+    __slots__ = ("selector", "revision", "start", "keys")
+    SELECTOR_FIELD_NUMBER: _ClassVar[int]
+    REVISION_FIELD_NUMBER: _ClassVar[int]
+    START_FIELD_NUMBER: _ClassVar[int]
+    KEYS_FIELD_NUMBER: _ClassVar[int]
+    selector: _common_pb2.Selector
+    revision: int
+    start: bytes
+    keys: _containers.RepeatedScalarFieldContainer[bytes]
+    def __init__(self, selector: _Optional[_Union[_common_pb2.Selector, _Mapping]] = ..., revision: _Optional[int] = ..., start: _Optional[bytes] = ..., keys: _Optional[_Iterable[bytes]] = ...) -> None: ...
+
+class ReadSubtreeResponse(_message.Message):
+    __slots__ = ("header", "items", "next", "count")
+    HEADER_FIELD_NUMBER: _ClassVar[int]
+    ITEMS_FIELD_NUMBER: _ClassVar[int]
+    NEXT_FIELD_NUMBER: _ClassVar[int]
+    COUNT_FIELD_NUMBER: _ClassVar[int]
+    header: _common_pb2.ResponseHeader
+    items: _containers.RepeatedCompositeFieldContainer[SubtreeItem]
+    next: bytes
+    count: int
+    def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., items: _Optional[_Iterable[_Union[SubtreeItem, _Mapping]]] = ..., next: _Optional[bytes] = ..., count: _Optional[int] = ...) -> None: ...
+
+class SubtreeChange(_message.Message):
+    __slots__ = ("item", "delete", "expected_revision", "origin")
+    ITEM_FIELD_NUMBER: _ClassVar[int]
+    DELETE_FIELD_NUMBER: _ClassVar[int]
+    EXPECTED_REVISION_FIELD_NUMBER: _ClassVar[int]
+    ORIGIN_FIELD_NUMBER: _ClassVar[int]
+    item: SubtreeItem
+    delete: bool
+    expected_revision: int
+    origin: bytes
+    def __init__(self, item: _Optional[_Union[SubtreeItem, _Mapping]] = ..., delete: bool = ..., expected_revision: _Optional[int] = ..., origin: _Optional[bytes] = ...) -> None: ...
+
+class WriteSubtreeRequest(_message.Message):
+    __slots__ = ("changes", "overwrite", "move", "origin_revision", "dry_run")
+    CHANGES_FIELD_NUMBER: _ClassVar[int]
+    OVERWRITE_FIELD_NUMBER: _ClassVar[int]
+    MOVE_FIELD_NUMBER: _ClassVar[int]
+    ORIGIN_REVISION_FIELD_NUMBER: _ClassVar[int]
+    DRY_RUN_FIELD_NUMBER: _ClassVar[int]
+    changes: _containers.RepeatedCompositeFieldContainer[SubtreeChange]
+    overwrite: bool
+    move: bool
+    origin_revision: int
+    dry_run: bool
+    def __init__(self, changes: _Optional[_Iterable[_Union[SubtreeChange, _Mapping]]] = ..., overwrite: bool = ..., move: bool = ..., origin_revision: _Optional[int] = ..., dry_run: bool = ...) -> None: ...
+
+class WriteSubtreeResponse(_message.Message):
+    __slots__ = ("header", "outcomes", "notes")
+    class Outcome(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
+        __slots__ = ()
+        SAME: _ClassVar[WriteSubtreeResponse.Outcome]
+        CREATED: _ClassVar[WriteSubtreeResponse.Outcome]
+        CHANGED: _ClassVar[WriteSubtreeResponse.Outcome]
+        DELETED: _ClassVar[WriteSubtreeResponse.Outcome]
+        EXISTS: _ClassVar[WriteSubtreeResponse.Outcome]
+        STALE: _ClassVar[WriteSubtreeResponse.Outcome]
+        REFUSED: _ClassVar[WriteSubtreeResponse.Outcome]
+    SAME: WriteSubtreeResponse.Outcome
+    CREATED: WriteSubtreeResponse.Outcome
+    CHANGED: WriteSubtreeResponse.Outcome
+    DELETED: WriteSubtreeResponse.Outcome
+    EXISTS: WriteSubtreeResponse.Outcome
+    STALE: WriteSubtreeResponse.Outcome
+    REFUSED: WriteSubtreeResponse.Outcome
+    class NotesEntry(_message.Message):
+        __slots__ = ("key", "value")
+        KEY_FIELD_NUMBER: _ClassVar[int]
+        VALUE_FIELD_NUMBER: _ClassVar[int]
+        key: int
+        value: str
+        def __init__(self, key: _Optional[int] = ..., value: _Optional[str] = ...) -> None: ...
+    HEADER_FIELD_NUMBER: _ClassVar[int]
+    OUTCOMES_FIELD_NUMBER: _ClassVar[int]
+    NOTES_FIELD_NUMBER: _ClassVar[int]
+    header: _common_pb2.ResponseHeader
+    outcomes: _containers.RepeatedScalarFieldContainer[WriteSubtreeResponse.Outcome]
+    notes: _containers.ScalarMap[int, str]
+    def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., outcomes: _Optional[_Iterable[_Union[WriteSubtreeResponse.Outcome, str]]] = ..., notes: _Optional[_Mapping[int, str]] = ...) -> None: ...

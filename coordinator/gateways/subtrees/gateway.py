@@ -1,0 +1,121 @@
+"""The service `coordinator.v1.Subtrees`."""
+
+from __future__ import annotations
+
+from itertools import pairwise
+
+from coordinator.access.user_node import UserNode
+from coordinator.api import render
+from coordinator.api.convert import Converter
+from coordinator.errors import invalid, too_large
+from coordinator.gateways.interface import Host
+from coordinator.gateways.kit.many_keys import ATTEMPTS_MAX, keys_changed
+from coordinator.gateways.subtrees.reading import Reader
+from coordinator.gateways.subtrees.store import Store
+from coordinator.gateways.subtrees.writing import Change, Mode, Plan
+from coordinator.net.rpc import Call, Service, Unary, deadline_of
+from coordinator.node.serving.requests import check_key, check_key_size
+from coordinator.state.commands import Range
+from coordinator.state.results import RangeResult
+from coordinator.work.steps import Pace
+from coordinator_client._shared.subtrees.messages import item_of, message_of
+from coordinator_client.pb import subtree_pb2 as pb
+
+
+def setup(host: Host) -> None:
+    """Serves `coordctl export`, `import`, `cp`, `mv` and `diff`."""
+    store = host.shared(Store)
+    host.grpc(lambda user: [SubtreeService(store, user.node).service()], lambda error, call: error)
+
+
+class SubtreeService:
+    """The methods for one user."""
+
+    def __init__(self, store: Store, node: UserNode) -> None:
+        self._store = store
+        self._node = node
+
+    def service(self) -> Service:
+        """Returns the service for a gRPC server."""
+        return Service(
+            "coordinator.v1.Subtrees",
+            (
+                Unary("ReadSubtree", pb.ReadSubtreeRequest, pb.ReadSubtreeResponse, self.read),
+                Unary("WriteSubtree", pb.WriteSubtreeRequest, pb.WriteSubtreeResponse, self.write),
+            ),
+        )
+
+    async def _confirm(self, call: Call) -> None:
+        await self._node.read(
+            local=False, min_revision=0, deadline=deadline_of(call, self._node.timing)
+        )
+
+    def _check_count(self, count: int) -> None:
+        if count > (limit := self._node.limits.import_keys_max):
+            raise too_large("the number of keys", count, limit)
+
+    async def read(self, call: Call, request: pb.ReadSubtreeRequest) -> pb.ReadSubtreeResponse:
+        """Returns a page."""
+        node, convert, count = self._node, Converter(self._node.limits), 0
+        node.require_user()
+        convert.check_size(request)
+        self._check_count(len(request.keys))
+        if request.revision < 0:
+            raise invalid("revision", "is negative")
+        keys = [key for key in request.keys if key >= request.start]
+        if request.keys and (
+            request.HasField("selector") or any(a >= b for a, b in pairwise(keys))
+        ):
+            raise invalid("keys", "must be in ascending order, and exclude selector")
+        selector = None if request.keys else convert.selector("selector", request.selector)
+        await self._confirm(call)
+        await Pace(node.user).pause()
+        reader = Reader(self._store, node, request.revision)
+        page = reader.keys(keys) if selector is None else reader.page(selector, request.start)
+        if selector is not None and not request.start:
+            counted = node.state.range(Range(selector, count_only=True))
+            count = counted.count if isinstance(counted, RangeResult) else 0
+        items = map(message_of, page.items)
+        return pb.ReadSubtreeResponse(
+            header=render.header(node), items=items, next=page.next, count=count
+        )
+
+    async def write(self, call: Call, request: pb.WriteSubtreeRequest) -> pb.WriteSubtreeResponse:
+        """Writes a page."""
+        node = self._node
+        node.require_user()
+        self._check_count(len(request.changes))
+        if request.origin_revision < 0:
+            raise invalid("origin_revision", "is negative")
+        changes, pace = list[Change](), Pace(node.user)
+        for message in request.changes:
+            if pace.due:
+                await pace.pause()
+            changes.append(self._change(message))
+        if any(a.item.place >= b.item.place for a, b in pairwise(changes)):
+            raise invalid("changes", "must be in ascending order")
+        mode = Mode(request.overwrite, request.move, request.origin_revision)
+        for _ in range(ATTEMPTS_MAX):
+            await self._confirm(call)
+            plan = Plan(self._store, node, mode)
+            await plan.add(changes)
+            revision = node.state.revision if request.dry_run else await plan.run()
+            if revision is not None:
+                outcomes = [outcome.name for outcome in plan.outcomes]
+                header = render.header(node, revision)
+                return pb.WriteSubtreeResponse(header=header, outcomes=outcomes, notes=plan.notes)
+        raise keys_changed()
+
+    def _change(self, message: pb.SubtreeChange) -> Change:
+        try:
+            item = item_of(message.item)
+        except ValueError as error:
+            raise invalid("details", str(error)) from None
+        (check_key_size if item.is_folder else check_key)(self._node.limits, "key", item.key)
+        check_key_size(self._node.limits, "origin", message.origin)
+        return Change(
+            item,
+            message.delete,
+            message.expected_revision if message.HasField("expected_revision") else None,
+            message.origin if message.HasField("origin") else None,
+        )

@@ -1,0 +1,174 @@
+"""Reads keys with all that belongs to them."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from itertools import accumulate
+from operator import attrgetter
+from typing import NamedTuple
+
+from coordinator.access.user_node import UserNode
+from coordinator.catalog.ownership import author_at
+from coordinator.gateways.subtrees.store import Store
+from coordinator.node.serving.failures import error_of
+from coordinator.state.commands import Range, Selector
+from coordinator.state.model import CONTAINER, DELETED, SYSTEM, Acl, KeyValue, signed_id
+from coordinator.state.results import Failure, RangeResult
+from coordinator.state.view import bounds, with_prefix
+from coordinator.state.znodes import acls
+from coordinator.state.znodes.paths import DEPTH_MAX
+from coordinator.state.znodes.tree import znode_of
+from coordinator_client._shared.subtrees.items import (
+    HIDDEN,
+    NO_DETAILS,
+    UNKNOWN_AUTHOR,
+    AclEntry,
+    Details,
+    Item,
+    ZnodeDetails,
+    acts_for_author,
+)
+
+PAGE_ITEMS = 500
+PAGE_SIZE_BYTES = 512 * 1024
+
+
+class Page(NamedTuple):
+    """Items in their order."""
+
+    items: list[Item]
+    next: bytes
+    """Where the next page starts; empty: this is the last one."""
+
+
+class Reader:
+    """Reads one page for a user. Must not be kept across an await. Methods raise RequestError."""
+
+    def __init__(
+        self, store: Store, user: UserNode, revision: int, *, reveal: bool = False
+    ) -> None:
+        """`revision` 0: now. `reveal`: the items stay in this process, so ACLs keep their hashes."""
+        self._store = store
+        self._user = user
+        self._revision = revision or user.state.revision
+        self._reveal = reveal or user.rights.root
+        self._znodes = store.state.znodes.at(self._revision)
+        self._size = 0
+
+    def page(self, selector: Selector, start: bytes = b"", limit: int = 0) -> Page:
+        """Returns the keys of a range from `start` on, and the folders in the range that begin among them."""
+        self._user.require(Range(selector))
+        if selector.end is None:
+            return Page([self._key(kv) for kv in self._range(selector, 1).kvs], b"")
+        low, high = bounds(selector)
+        low, limit = max(low, start), limit or PAGE_ITEMS
+        rest = Selector(low, high or b"")
+        found = self._range(rest, limit)
+        counters = self._user.state.sequence_counters(rest, limit)
+        ends = [found.kvs[-1].key] if found.more else []
+        ends += [counters[-1][0]] if len(counters) == limit else []
+        items: list[Item] = []
+        znodes: dict[bytes, ZnodeDetails | None] = {}
+        for kv in found.kvs:
+            items.append(self._key(kv))
+            for folder in self._folders_of(kv.key):
+                if folder < low or folder in znodes:
+                    break
+                znodes[folder] = self._parent(folder, kv.key)
+            if self._size >= PAGE_SIZE_BYTES:
+                ends.append(kv.key)
+                break
+        # A folder up to here that has any keys has one among those that were read.
+        last = min(ends, default=None)
+        sequences = dict(counters)
+        for folder in {*sequences, *znodes}:
+            details = Details(sequence=sequences.get(folder, 0), znode=znodes.get(folder))
+            if details != NO_DETAILS:
+                items.append(Item(folder, None, details))
+        items = sorted((each for each in items if last is None or each.key <= last), key=_place)
+        return Page(items, b"" if last is None else last + b"\0")
+
+    def keys(self, keys: Sequence[bytes]) -> Page:
+        """Returns some of these keys, which are in ascending order, and those of their parents that have no key now."""
+        items: list[Item] = []
+        seen: set[bytes] = set()
+        for count, key in enumerate(keys):
+            if self._size >= PAGE_SIZE_BYTES or count == PAGE_ITEMS:
+                return Page(sorted(items, key=_place), key)
+            found = self.page(Selector(key)).items
+            items += found
+            for folder in self._folders_of(key) if found else ():
+                if folder in seen or self._user.rights.missing(Range(with_prefix(folder))):
+                    break
+                seen.add(folder)
+                is_key = self._store.state.get(self._store.znode_of_folder(folder)) is not None
+                if not is_key and (znode := self._parent(folder, key)) is not None:
+                    items.append(Item(folder, None, Details(znode=znode)))
+        return Page(sorted(items, key=_place), b"")
+
+    def _range(self, selector: Selector, limit: int) -> RangeResult:
+        query = Range(selector, self._revision, limit)
+        found = self._user.state.range(query, PAGE_SIZE_BYTES, counted=False, archived=True)
+        if isinstance(found, Failure):
+            raise error_of(found)
+        return found
+
+    def _key(self, kv: KeyValue) -> Item:
+        key, state = kv.key, self._store.state
+        self._size += len(key) + len(kv.value)
+        flags = kv.flags or (0 if key.startswith(self._store.consul_prefix) else None)
+        is_znode = state.znodes.prefix and self._store.path_of(key) is not None
+        znode = self._znode(kv) if is_znode else None
+        author = ""
+        if acts_for_author(key, kv.value):
+            author = author_at(state, key, kv.mod_revision)
+            author = {SYSTEM: "", DELETED: UNKNOWN_AUTHOR}.get(author, author)
+        details = NO_DETAILS
+        if flags is not None or kv.lock_index or znode is not None or author:
+            details = Details(flags, kv.lock_index, 0, znode, author)
+        return Item(key, kv.value, details, signed_id(kv.session), kv.mod_revision)
+
+    def _znode(self, kv: KeyValue) -> ZnodeDetails:
+        znode = znode_of(kv)
+        container = znode.ttl_ms == CONTAINER
+        # A container with a counter is removed while it has no children. Its counter comes with them, in its folder.
+        waits = container and self._store.has_children(kv.key, self._revision)
+        return ZnodeDetails(
+            acl=self._shown(znode.acl),
+            sequence=0 if waits else self._znodes.sequence(kv.key),
+            null=znode.null,
+            container=container,
+            ttl_ms=max(znode.ttl_ms, 0),
+            version=znode.version,
+            aversion=znode.aversion,
+            ctime=znode.ctime,
+            mtime=znode.mtime,
+        )
+
+    def _folders_of(self, key: bytes) -> Iterator[bytes]:
+        """Yields the folders of a key that may be znodes, the innermost first."""
+        prefix = self._store.state.znodes.prefix
+        if prefix and key.startswith(prefix + b"/"):
+            end = len(prefix)
+            names = key[end:].split(b"/", DEPTH_MAX + 1)[:-1]
+            ends = list(accumulate((len(name) + 1 for name in names), initial=end))
+            yield from (key[:end] for end in reversed(ends[1:]))
+
+    def _parent(self, folder: bytes, descendant: bytes) -> ZnodeDetails | None:
+        key = self._store.znode_of_folder(folder)
+        if self._store.path_of(key) is None:
+            return None
+        acl, sequence = self._znodes.acl(key, descendant), self._znodes.sequence(key)
+        self._size += len(folder)
+        if acl and not self._reveal and self._user.rights.missing(Range(Selector(key))):
+            return ZnodeDetails((AclEntry(0, "digest", HIDDEN),), sequence)
+        return ZnodeDetails(self._shown(acl), sequence) if acl or sequence else None
+
+    def _shown(self, acl: tuple[Acl, ...]) -> tuple[AclEntry, ...]:
+        if acl and not self._reveal:
+            acl = acls.to_show(acl, ())
+        self._size += acls.size_of(acl)
+        return tuple(AclEntry(each.perms, each.scheme, each.id) for each in acl)
+
+
+_place = attrgetter("place")

@@ -1,0 +1,64 @@
+"""Breakages of copying, moving, exporting and importing keys."""
+
+from __future__ import annotations
+
+from tests.mutations.mutation import Mutation
+
+CLI = "client/coordinator_client/cli/subtrees"
+READING = "coordinator/gateways/subtrees/reading.py"
+WRITING = "coordinator/gateways/subtrees/writing.py"
+COMMANDS = "tests/unit/subtrees/test_commands.py"
+DETAILS = "tests/unit/subtrees/test_details.py"
+
+MUTATIONS = [
+    Mutation("only-root-exports-hashes", READING, "acl = acls.to_show(acl, ())", "pass", DETAILS),
+    Mutation(
+        "an-import-widens-no-acl",
+        WRITING,
+        "if not acls.is_within(wanted, present):",
+        "if False:",
+        DETAILS,
+    ),
+    Mutation(
+        "keys-keep-the-protection-of-their-parent",
+        WRITING,
+        "self._closed = item.key",
+        "pass",
+        DETAILS,
+    ),
+    Mutation(
+        "a-copy-has-no-rights-of-another-author",
+        WRITING,
+        "self._require_author(item)",
+        "pass",
+        DETAILS,
+    ),
+    Mutation(
+        "mv-deletes-no-changed-key",
+        WRITING,
+        "origin.mod_revision != item.revision or ",
+        "",
+        COMMANDS,
+    ),
+    Mutation(
+        "mv-deletes-no-changed-key-in-another-cluster",
+        WRITING,
+        "if change.expected not in (None, now.mod_revision):",
+        "if False:",
+        COMMANDS,
+    ),
+    Mutation(
+        "a-folder-travels-with-its-keys",
+        f"{CLI}/mover.py",
+        "folders.append(change)",
+        "pass",
+        DETAILS,
+    ),
+    Mutation(
+        "a-damaged-backup-is-not-imported",
+        f"{CLI}/backups.py",
+        "    checked.finish()\n",
+        "",
+        COMMANDS,
+    ),
+]
