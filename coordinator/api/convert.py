@@ -2,6 +2,10 @@
 
 from __future__ import annotations
 
+from typing import Any
+
+import xxhash
+
 from coordinator.errors import RequestError, invalid, too_large
 from coordinator.net.rpc import Message
 from coordinator.node.serving.requests import (
@@ -111,7 +115,7 @@ class Converter:
             raise invalid("request.sequence", "must be between 1 and 2^63 - 1")
         if below > sequence:
             raise invalid("request.acknowledged_below", "is beyond request.sequence")
-        return RequestId(session, sequence, below)
+        return RequestId(session, sequence, below, request.nonce or _hash_of(message, request))
 
     # --- transactions -------------------------------------------------------------------------------
 
@@ -179,6 +183,14 @@ class Converter:
         return Compare(
             selector, operator, _TARGETS[kind], operand if kind == "value" else int(operand)
         )
+
+
+def _hash_of(message: Any, request: common_pb2.RequestId) -> int:
+    """Returns what stands for the nonce of a write that has none. Its attempts only differ in what they acknowledge."""
+    below, request.acknowledged_below = request.acknowledged_below, 0
+    encoded = message.SerializeToString(deterministic=True)
+    request.acknowledged_below = below
+    return xxhash.xxh3_64_intdigest(message.DESCRIPTOR.name.encode() + encoded)
 
 
 def _refuse_request_id(field: str, present: bool) -> None:

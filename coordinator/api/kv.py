@@ -166,7 +166,7 @@ class KVService:
     def _finish_put(self, outcome: Outcome) -> Message:
         result = _result_of(outcome)
         assert isinstance(result, PutResult)
-        header = render.encoded_header(self._node, outcome.revision)
+        header = render.encoded_header(self._node, outcome.revision, nonce=outcome.nonce)
         return render.encoded_put_response(result, header)
 
     def _begin_delete(self, call: Call, request: kv_pb2.DeleteRangeRequest) -> Awaitable[Outcome]:
@@ -179,7 +179,8 @@ class KVService:
         result = _result_of(outcome)
         assert isinstance(result, DeleteResult)
         check_reply(self._node.limits, result)
-        return render.delete_response(result, render.header(self._node, outcome.revision))
+        header = render.header(self._node, outcome.revision, nonce=outcome.nonce)
+        return render.delete_response(result, header)
 
     def _begin_txn(
         self, call: Call, request: kv_pb2.TxnRequest | TooDeeplyNested
@@ -203,7 +204,7 @@ class KVService:
             assert isinstance(result, TxnResult)
             check_reply(self._node.limits, result)
             return render.encoded_txn_response(
-                result, render.encoded_header(node, finished.revision)
+                result, render.encoded_header(node, finished.revision, nonce=finished.nonce)
             )
         result = node.state.evaluate(finished.query)
         if isinstance(result, Failure):

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import struct
 from collections.abc import Iterable, Iterator, Sequence
 from functools import lru_cache
 
@@ -24,6 +25,10 @@ from coordinator.state.results import (
 )
 from coordinator_client.pb import common_pb2, kv_pb2, session_pb2
 
+_NONCE = struct.Struct("<BQ")
+_NONCE_TAG = 6 << 3 | 1
+"""Field 6 of a header, with 64 bits."""
+
 
 def learners(node: Node) -> common_pb2.Learners:
     """Returns where clients should take their streams."""
@@ -31,7 +36,7 @@ def learners(node: Node) -> common_pb2.Learners:
 
 
 def header(
-    node: Node, revision: int | None = None, *, local: bool = False
+    node: Node, revision: int | None = None, *, local: bool = False, nonce: int = 0
 ) -> common_pb2.ResponseHeader:
     """Returns the header of a reply. `revision`: by default that of the store."""
     return common_pb2.ResponseHeader(
@@ -40,6 +45,7 @@ def header(
         revision=node.state.revision if revision is None else revision,
         term=node.term,
         local=local,
+        nonce=nonce,
     )
 
 
@@ -52,9 +58,11 @@ def _encoded_constants(cluster_id: int, member_id: int, term: int, local: bool) 
     return message.SerializeToString()
 
 
-def encoded_header(node: Node, revision: int, *, local: bool = False) -> bytes:
+def encoded_header(node: Node, revision: int, *, local: bool = False, nonce: int = 0) -> bytes:
     """Returns a header, encoded as field 1 of a reply."""
     constant = _encoded_constants(node.state.cluster_id, node.member.id, node.term, local)
+    if nonce:
+        constant += _NONCE.pack(_NONCE_TAG, nonce)
     return field(1, constant + varint_field(3, revision))
 
 

@@ -45,6 +45,8 @@ class RequestId(msgspec.Struct, frozen=True, gc=False, array_like=True):
     session: int
     sequence: int
     acknowledged_below: int = 0
+    nonce: Annotated[int, msgspec.Meta(ge=0)] = 0
+    """Tells this write from another one with the same number, as a copy of a process sends it. 0: not known."""
 
 
 class Operator(enum.IntEnum):

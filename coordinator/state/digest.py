@@ -142,9 +142,9 @@ def contribution_of_created(
     return sum(map(_number, digests)), keys_size, hashes, sizes
 
 
-def hash_of_result(session: int, sequence: int, revision: int, result: bytes) -> int:
-    """Returns the hash of the encoded result of a numbered write."""
-    return _hash(encode((session, sequence, revision)) + result)
+def hash_of_result(session: int, sequence: int, revision: int, result: bytes, nonce: int) -> int:
+    """Returns the hash of the encoded result of a numbered write. The nonce is its seed, which is 0 by default."""
+    return _hash(encode((session, sequence, revision)) + result, nonce)
 
 
 def size_of_key(kv: KeyValue) -> int:

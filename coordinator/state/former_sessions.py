@@ -37,7 +37,7 @@ def replace_by_heirs(keyspace: Keyspace, sessions: Sessions) -> None:
                 heir = _heir_id(heir)
             sessions.open(_heir_of(session, heir))
             for sequence, each in sorted(stored.items()):
-                sessions.keep(heir, sequence, each.revision, each.result)
+                sessions.keep(heir, sequence, each.revision, each.result, each.nonce)
         events += _moves(keyspace, session.id, heir)
     for session in former:
         sessions.end(session.id)
@@ -51,7 +51,7 @@ def as_request_of_heir(sessions: Sessions, request: RequestId) -> RequestId | No
     heir = sessions.get(_heir_id(request.session))
     if heir is None or _mark(request.session) not in heir.metadata:
         return None
-    return RequestId(heir.id, request.sequence)
+    return RequestId(heir.id, request.sequence, nonce=request.nonce)
 
 
 def _heir_id(session: int) -> int:

@@ -55,6 +55,7 @@ from coordinator.state.model import (
     ARCHIVE_VERSION,
     DETAILS_VERSION,
     IDENTITY_VERSION,
+    NONCES_VERSION,
     RESTORED_LONG,
     SYSTEM,
     VERSION,
@@ -499,8 +500,11 @@ class StateMachine:
         for proposal in proposals:
             command = proposal.command
             result: Result
+            nonce = 0
             if type(command) is Write:
                 revision, result = self._execute(command)
+                if command.request is not None:
+                    nonce = command.request.nonce
             elif command is None:
                 revision, result = self.revision, UNDECODABLE
             else:
@@ -511,7 +515,9 @@ class StateMachine:
                     check = command.digest_version
                 elif isinstance(command, SessionExpire) and command.term == self._leader_term:
                     silences += (command.silences,) if command.silences is not None else ()
-            applied.outcomes.append(Outcome(proposal.origin, proposal.number, revision, result))
+            applied.outcomes.append(
+                Outcome(proposal.origin, proposal.number, revision, result, nonce)
+            )
         self.change_count += 1
         if elected is not None or check is not None or silences:
             applied = msgspec.structs.replace(
@@ -555,8 +561,10 @@ class StateMachine:
         if result is schemas.UNPROVEN:
             # The member that proposed it will do so again, with a proof.
             return self._keyspace.revision, result
-        self._sessions.keep(request.session, request.sequence, self._keyspace.revision, result)
-        return self._keyspace.revision, result
+        revision = self._keyspace.revision
+        nonce = request.nonce if self._version >= NONCES_VERSION else 0
+        self._sessions.keep(request.session, request.sequence, revision, result, nonce)
+        return revision, result
 
     def _result_without_session(self, author: str | None, request: RequestId) -> tuple[int, Result]:
         """Returns the result of a request that the cluster before a restore has applied, or else a Failure."""
@@ -564,7 +572,8 @@ class StateMachine:
         if moved is not None and self._authorisation.may_number(author, moved.session):
             results = self._sessions.results_of(moved.session)
             if results is not None and (stored := results.by_number.get(moved.sequence)):
-                return stored.revision, stored.result
+                answer = stored.answer(moved)
+                return (self._keyspace.revision, answer) if isinstance(answer, Failure) else answer
         return self._keyspace.revision, Failure(
             Code.REQUEST_FORGOTTEN,
             "the session that numbered the request does not exist",

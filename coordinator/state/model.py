@@ -24,6 +24,8 @@ FREE_COUNTERS_VERSION = 3
 """The version from which on sequence counters can be freed."""
 IDENTITY_VERSION = 3
 """The version of the state from which on a user is told from earlier ones with the same name."""
+NONCES_VERSION = 4
+"""The version of the state from which on the result of a numbered write is stored with the write's nonce."""
 DETAILS_VERSION = 3
 """The version of the state from which on keys can have details; see `DetailedKeyValue`."""
 RESTORING_VERSION = 4

@@ -23,7 +23,7 @@ class Code(enum.IntEnum):
     SEQUENCE_EXHAUSTED = 7
     """The counter of the parent has passed its ten digits."""
     REQUEST_FORGOTTEN = 8
-    """The client acknowledged the result already, or the session of the request ended: the outcome is unknown."""
+    """The session of the request ended: the outcome is unknown."""
     REQUEST_WINDOW = 9
     """Too many results of the session, or too large ones, are not acknowledged."""
     TOO_MUCH_WORK = 10
@@ -54,6 +54,10 @@ class Code(enum.IntEnum):
     """A write of znodes has overtaken another one of its session."""
     TOKEN_EXISTS = 27
     TOKEN_NOT_FOUND = 28
+    REQUEST_REUSED = 29
+    """Another write has the number of the request."""
+    REQUEST_ACKNOWLEDGED = 30
+    """The client acknowledged the result already: the outcome is unknown."""
 
 
 class Failure(msgspec.Struct, frozen=True, gc=False, array_like=True, tag="f"):
@@ -62,7 +66,9 @@ class Failure(msgspec.Struct, frozen=True, gc=False, array_like=True, tag="f"):
     code: Code
     message: str
     value: int = 0
-    """COMPACTED: the compacted revision; FUTURE_REVISION: the current one; SESSION_*: the session."""
+    """COMPACTED: the compacted revision; FUTURE_REVISION: the current one; SESSION_*: the session;
+    REQUEST_REUSED: the nonce of the refused request.
+    """
 
 
 class KeySize(msgspec.Struct, frozen=True, gc=False):
@@ -214,6 +220,8 @@ class Outcome(msgspec.Struct, frozen=True, gc=False, array_like=True):
     revision: int
     """The store's revision after the proposal."""
     result: Result
+    nonce: int = 0
+    """That of a numbered `Write`."""
 
 
 class Applied(msgspec.Struct, frozen=True):

@@ -152,7 +152,7 @@ class Scrub:
         sum = hash_of_floor(id, results.floor)
         for sequence, stored in results.by_number.items():
             encoded = encode(stored.result)
-            sum += hash_of_result(id, sequence, stored.revision, encoded)
+            sum += hash_of_result(id, sequence, stored.revision, encoded, stored.nonce)
             self._size += size_of_result(stored.result, encoded) + RECORD_OVERHEAD_BYTES
             yield 1
         return sum

@@ -64,6 +64,18 @@ class StoredResult(msgspec.Struct, frozen=True, gc=False):
     size_bytes: int
     """Of the result, encoded."""
     hash: int
+    nonce: int
+    """Of the write; 0: not known."""
+
+    def answer(self, request: RequestId) -> tuple[int, Result] | Failure:
+        """Returns the revision and the result to a retry of the write, and a Failure to any other write."""
+        if self.nonce and request.nonce not in (0, self.nonce):
+            return Failure(
+                Code.REQUEST_REUSED,
+                "another write has this number in the session: was the process copied, as by a fork?",
+                value=request.nonce,
+            )
+        return self.revision, self.result
 
 
 class RequestResults(msgspec.Struct, gc=False):
@@ -87,13 +99,13 @@ class RequestResults(msgspec.Struct, gc=False):
         """Returns the stored result of a request, the Failure that refuses it, or None if it is to be applied."""
         if request.sequence < self.floor:
             return Failure(
-                Code.REQUEST_FORGOTTEN,
+                Code.REQUEST_ACKNOWLEDGED,
                 "the request is below what its client acknowledged",
                 value=request.session,
             )
         stored = self.by_number.get(request.sequence)
         if stored is not None:
-            return stored.revision, stored.result
+            return stored.answer(request)
         return self._refuse_if_full(request.session)
 
     def foresee(self, request: RequestId) -> Failure | None:
@@ -123,7 +135,9 @@ class RequestResults(msgspec.Struct, gc=False):
             )
         return None
 
-    def keep(self, session: int, sequence: int, revision: int, result: Result) -> StoredResult:
+    def keep(
+        self, session: int, sequence: int, revision: int, result: Result, nonce: int
+    ) -> StoredResult:
         """Stores and returns the result of a request that was admitted and then applied."""
         if _is_plain_put(result):
             encoded = encode(result)
@@ -132,8 +146,8 @@ class RequestResults(msgspec.Struct, gc=False):
             result = _plain(result)
             encoded = encode(result)
             size = size_of_result(result, encoded)
-        hash = hash_of_result(session, sequence, revision, encoded)
-        stored = self.by_number[sequence] = StoredResult(revision, result, size, hash)
+        hash = hash_of_result(session, sequence, revision, encoded, nonce)
+        stored = self.by_number[sequence] = StoredResult(revision, result, size, hash, nonce)
         self.size_bytes += size
         return stored
 
@@ -344,10 +358,10 @@ class Sessions:
             if holding is not None:
                 holding.results_size_bytes -= size
 
-    def keep(self, id: int, sequence: int, revision: int, result: Result) -> None:
+    def keep(self, id: int, sequence: int, revision: int, result: Result, nonce: int = 0) -> None:
         """Stores the result of a request of an open session that was admitted and then applied."""
         results = self._changeable(id)
-        stored = results.keep(id, sequence, revision, result)
+        stored = results.keep(id, sequence, revision, result, nonce)
         self.hash_of_results += stored.hash
         size = stored.size_bytes + RECORD_OVERHEAD_BYTES
         self.size_bytes += size

@@ -35,6 +35,7 @@ from coordinator.state.keyspace import FIRST_REVISION, Keyspace
 from coordinator.state.model import (
     ARCHIVE_VERSION,
     DETAILS_VERSION,
+    NONCES_VERSION,
     RESTORED,
     VERSION,
     Batch,
@@ -96,6 +97,12 @@ class ResultRecord(msgspec.Struct, frozen=True, array_like=True):
     sequence: int
     revision: int
     result: Result
+
+
+class ResultWithNonce(ResultRecord, frozen=True, array_like=True):
+    """Every result is decoded as this."""
+
+    nonce: Annotated[int, msgspec.Meta(ge=0)] = 0
 
 
 class CounterRecord(msgspec.Struct, frozen=True, array_like=True):
@@ -253,7 +260,8 @@ def _split_by_size(
 def _result_records(by_session: Iterable[tuple[int, RequestResults]]) -> Iterator[ResultRecord]:
     for id, results in by_session:
         for sequence, stored in sorted(results.by_number.items(), key=itemgetter(0)):
-            yield ResultRecord(id, sequence, stored.revision, stored.result)
+            fields = id, sequence, stored.revision, stored.result
+            yield ResultWithNonce(*fields, stored.nonce) if stored.nonce else ResultRecord(*fields)
 
 
 def _history_parts(writer: _Writer, batches: Iterator[Batch]) -> Iterator[Part]:
@@ -370,7 +378,7 @@ _frame_decoder = msgspec.msgpack.Decoder(tuple[Section, msgspec.Raw])
 _RECORDS: dict[Section, msgspec.msgpack.Decoder[Any]] = {
     Section.HEAD: msgspec.msgpack.Decoder(list[Head]),
     Section.SESSIONS: msgspec.msgpack.Decoder(list[SessionRecord]),
-    Section.RESULTS: msgspec.msgpack.Decoder(list[ResultRecord]),
+    Section.RESULTS: msgspec.msgpack.Decoder(list[ResultWithNonce]),
     Section.COUNTERS: msgspec.msgpack.Decoder(list[CounterRecord]),
     Section.KEYS: msgspec.msgpack.Decoder(list[KeyValue]),
     Section.DETAILED_KEYS: msgspec.msgpack.Decoder(list[DetailedKeyValue]),
@@ -519,7 +527,7 @@ class _Restoration:
             self._sessions.acknowledge(last, record.floor)
         return count
 
-    def _take_results(self, records: Iterator[ResultRecord]) -> int:
+    def _take_results(self, records: Iterator[ResultWithNonce]) -> int:
         count = floor = of_session = 0
         last = (0, 0)
         for record in records:
@@ -534,7 +542,11 @@ class _Restoration:
             count += 1
             of_session += 1
             _require(of_session <= RESULTS_MAX, "a session has too many results")
-            self._sessions.keep(*place, record.revision, record.result)
+            _require(
+                self._head.version >= NONCES_VERSION or not record.nonce,
+                "its version has no nonces",
+            )
+            self._sessions.keep(*place, record.revision, record.result, record.nonce)
         return count
 
     def _take_counters(self, records: Iterator[CounterRecord]) -> int:

@@ -24,7 +24,7 @@ from coordinator.state.commands import EntryPut, Verb
 from coordinator.state.consul import entries
 from coordinator.state.consul.entries import EntryTransaction
 from coordinator.state.results import Problem
-from coordinator.state.sessions import Sessions
+from coordinator.state.sessions import Sessions, StoredResult
 from tests.simulation.__main__ import run_quietly
 
 SEEDS = range(1, 501)
@@ -91,6 +91,11 @@ def forget_results_of_numbered_writes(patch: pytest.MonkeyPatch) -> None:
         pass
 
     patch.setattr(Sessions, "keep", keep)
+
+
+def take_the_write_of_a_copy_for_a_retry(patch: pytest.MonkeyPatch) -> None:
+    """A numbered write gets the result of another one with the same number."""
+    patch.setattr(StoredResult, "answer", lambda self, _: (self.revision, self.result))
 
 
 def skip_history_after_a_snapshot(patch: pytest.MonkeyPatch) -> None:
@@ -161,6 +166,7 @@ PLANTS: Sequence[Plant] = (
     confirm_without_a_quorum,
     propose_again_too_early,
     forget_results_of_numbered_writes,
+    take_the_write_of_a_copy_for_a_retry,
     skip_history_after_a_snapshot,
     keep_deadlines_of_an_old_term,
     vote_for_every_candidate,

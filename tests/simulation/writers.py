@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import asyncio
+import copy
+import itertools
 
 from coordinator.errors import OutcomeUnknown, RequestError, Status
 from coordinator.state.commands import (
@@ -23,7 +25,7 @@ from coordinator.state.commands import (
     Verb,
     Write,
 )
-from coordinator.state.model import KeyValue
+from coordinator.state.model import NONCES_VERSION, KeyValue
 from coordinator.state.results import (
     Code,
     DeleteResult,
@@ -55,6 +57,10 @@ async def propose(node: ObservedNode, command: Command) -> Outcome:
     return await node.propose(command, asyncio.get_running_loop().time() + REQUEST_S)
 
 
+def _code_of(outcome: Outcome | None) -> Code | None:
+    return outcome.result.code if outcome and isinstance(outcome.result, Failure) else None
+
+
 class Writer:
     """One client."""
 
@@ -65,7 +71,8 @@ class Writer:
         self._chance = caller.chance
         self._profile = profile
         self._history = history
-        self._count = 0
+        self._counts = itertools.count(1)
+        """Makes values and sessions unique. Its copies share this."""
         self._session = 0
         self._sequence = 0
         self._answered: set[int] = set()
@@ -76,6 +83,7 @@ class Writer:
         kinds = (
             *(self._put, self._put, self._count_up, self._count_up, self._put_numbered),
             *(self._put_numbered, self._append, self._delete, self._read, self._read_local),
+            self._be_copied,
         )
         while not self.over:
             await self._caller.pause(self._profile.think_s)
@@ -83,9 +91,8 @@ class Writer:
 
     def _value(self) -> bytes:
         """Returns a unique value."""
-        self._count += 1
         padding = self._chance.choice((0, 0, 10, 300))
-        return b"%d.%d." % (self.number, self._count) + b"x" * padding
+        return b"%d.%d." % (self.number, next(self._counts)) + b"x" * padding
 
     def _record(self, key: bytes, value: bytes | None, *, sequence: bool = False) -> WriteRecord:
         record = WriteRecord(key, value, self._caller.now(), sequence=sequence)
@@ -138,12 +145,18 @@ class Writer:
         self._sequence += 1
         sequence = self._sequence
         floor = min((n for n in range(1, sequence) if n not in self._answered), default=sequence)
-        request = RequestId(self._session, sequence, floor if self._chance.random() < 0.5 else 0)
+        below = floor if self._chance.random() < 0.5 else 0
+        request = RequestId(self._session, sequence, below, self._chance.getrandbits(64))
         key, value = b"n/%d" % self._chance.randrange(3), self._value()
         record = self._record(key, value)
         command = Write(Put(key, value), request)
         for _ in range(ATTEMPTS_MAX):
-            await self.attempt(record, command)
+            code = _code_of(await self.attempt(record, command))
+            if code in (Code.REQUEST_REUSED, Code.REQUEST_ACKNOWLEDGED):
+                if code is Code.REQUEST_REUSED:
+                    record.fate = Fate.REFUSED
+                self._session, self._sequence, self._answered = 0, 0, set()
+                return
             if record.fate is not Fate.UNKNOWN and record.fate is not Fate.REFUSED:
                 self._answered.add(sequence)
                 # The client behaves as if the reply was lost, and retries.
@@ -154,9 +167,30 @@ class Writer:
                 return
             await self._caller.pause(0.05)
 
+    async def _be_copied(self) -> None:
+        """Goes on beside a copy of itself that has not noticed that it is one, and has the same session and numbers."""
+
+        async def has_nonces(node: ObservedNode) -> bool:
+            return node.state.version >= NONCES_VERSION
+
+        async def write(writer: Writer) -> None:
+            for _ in range(self._chance.randint(1, 3)):
+                await writer._put_numbered()
+
+        try:
+            possible, _ = await self._caller.call(has_nonces, REQUEST_S)
+        except (Unanswered, Unreached):
+            return
+        if possible and self._session:
+            other = copy.copy(self)
+            other._answered = set(self._answered)
+            await asyncio.gather(write(self), write(other))
+
     async def _ask_again(self, record: WriteRecord, command: Write) -> None:
         again = WriteRecord(record.key, record.value, self._caller.now())
         outcome = await self.attempt(again, command)
+        if _code_of(outcome) is Code.REQUEST_ACKNOWLEDGED:
+            return  # By a copy.
         if outcome is not None and (again.fate, again.revision) != (record.fate, record.revision):
             self._history.violations.append(
                 f"numbered write {record.value!r} came to {record.fate} at {record.revision}, and asked again"
@@ -167,7 +201,7 @@ class Writer:
         """Opens a session whose TTL is longer than the simulation."""
         if self._session:
             return True
-        wanted = 1_000_000 + self.number
+        wanted = 1_000_000 * next(self._counts) + self.number
         record = WriteRecord(b"", None, self._caller.now())
         outcome = await self.attempt(record, SessionOpen(wanted, 600_000))
         if outcome is not None and (

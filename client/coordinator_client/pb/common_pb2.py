@@ -24,29 +24,29 @@ _sym_db = _symbol_database.Default()
 
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\"coordinator_client/pb/common.proto\x12\x0e\x63oordinator.v1\"f\n\x0eResponseHeader\x12\x12\n\ncluster_id\x18\x01 \x01(\x04\x12\x11\n\tmember_id\x18\x02 \x01(\x04\x12\x10\n\x08revision\x18\x03 \x01(\x03\x12\x0c\n\x04term\x18\x04 \x01(\x04\x12\r\n\x05local\x18\x05 \x01(\x08\"\x1d\n\x08Learners\x12\x11\n\taddresses\x18\x01 \x03(\t\":\n\x08Selector\x12\x0b\n\x03key\x18\x01 \x01(\x0c\x12\x11\n\trange_end\x18\x02 \x01(\x0c\x12\x0e\n\x06prefix\x18\x03 \x01(\x08\"w\n\x08KeyValue\x12\x0b\n\x03key\x18\x01 \x01(\x0c\x12\r\n\x05value\x18\x02 \x01(\x0c\x12\x17\n\x0f\x63reate_revision\x18\x03 \x01(\x03\x12\x14\n\x0cmod_revision\x18\x04 \x01(\x03\x12\x0f\n\x07version\x18\x05 \x01(\x03\x12\x0f\n\x07session\x18\x06 \x01(\x03\"\xc5\x01\n\x05\x45vent\x12(\n\x04type\x18\x01 \x01(\x0e\x32\x1a.coordinator.v1.Event.Type\x12$\n\x02kv\x18\x02 \x01(\x0b\x32\x18.coordinator.v1.KeyValue\x12)\n\x07prev_kv\x18\x03 \x01(\x0b\x32\x18.coordinator.v1.KeyValue\x12$\n\x05\x63\x61use\x18\x04 \x01(\x0e\x32\x15.coordinator.v1.Cause\"\x1b\n\x04Type\x12\x07\n\x03PUT\x10\x00\x12\n\n\x06\x44\x45LETE\x10\x01\"w\n\nEventBatch\x12\x10\n\x08revision\x18\x01 \x01(\x03\x12%\n\x06\x65vents\x18\x02 \x03(\x0b\x32\x15.coordinator.v1.Event\x12\x0f\n\x07partial\x18\x03 \x01(\x08\x12\x0e\n\x06\x61uthor\x18\x04 \x01(\t\x12\x0f\n\x07time_ms\x18\x05 \x01(\x03\"J\n\tRequestId\x12\x0f\n\x07session\x18\x01 \x01(\x03\x12\x10\n\x08sequence\x18\x02 \x01(\x04\x12\x1a\n\x12\x61\x63knowledged_below\x18\x03 \x01(\x04*\xb1\x01\n\x05\x43\x61use\x12\x15\n\x11\x43\x41USE_UNSPECIFIED\x10\x00\x12\x11\n\rCAUSE_DELETED\x10\x01\x12\x18\n\x14\x43\x41USE_SESSION_CLOSED\x10\x02\x12\x19\n\x15\x43\x41USE_SESSION_EXPIRED\x10\x03\x12\x19\n\x15\x43\x41USE_CONNECTION_LOST\x10\x04\x12\x16\n\x12\x43\x41USE_CHECK_FAILED\x10\x05\x12\x16\n\x12\x43\x41USE_DEREGISTERED\x10\x06\x62\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\"coordinator_client/pb/common.proto\x12\x0e\x63oordinator.v1\"u\n\x0eResponseHeader\x12\x12\n\ncluster_id\x18\x01 \x01(\x04\x12\x11\n\tmember_id\x18\x02 \x01(\x04\x12\x10\n\x08revision\x18\x03 \x01(\x03\x12\x0c\n\x04term\x18\x04 \x01(\x04\x12\r\n\x05local\x18\x05 \x01(\x08\x12\r\n\x05nonce\x18\x06 \x01(\x06\"\x1d\n\x08Learners\x12\x11\n\taddresses\x18\x01 \x03(\t\":\n\x08Selector\x12\x0b\n\x03key\x18\x01 \x01(\x0c\x12\x11\n\trange_end\x18\x02 \x01(\x0c\x12\x0e\n\x06prefix\x18\x03 \x01(\x08\"w\n\x08KeyValue\x12\x0b\n\x03key\x18\x01 \x01(\x0c\x12\r\n\x05value\x18\x02 \x01(\x0c\x12\x17\n\x0f\x63reate_revision\x18\x03 \x01(\x03\x12\x14\n\x0cmod_revision\x18\x04 \x01(\x03\x12\x0f\n\x07version\x18\x05 \x01(\x03\x12\x0f\n\x07session\x18\x06 \x01(\x03\"\xc5\x01\n\x05\x45vent\x12(\n\x04type\x18\x01 \x01(\x0e\x32\x1a.coordinator.v1.Event.Type\x12$\n\x02kv\x18\x02 \x01(\x0b\x32\x18.coordinator.v1.KeyValue\x12)\n\x07prev_kv\x18\x03 \x01(\x0b\x32\x18.coordinator.v1.KeyValue\x12$\n\x05\x63\x61use\x18\x04 \x01(\x0e\x32\x15.coordinator.v1.Cause\"\x1b\n\x04Type\x12\x07\n\x03PUT\x10\x00\x12\n\n\x06\x44\x45LETE\x10\x01\"w\n\nEventBatch\x12\x10\n\x08revision\x18\x01 \x01(\x03\x12%\n\x06\x65vents\x18\x02 \x03(\x0b\x32\x15.coordinator.v1.Event\x12\x0f\n\x07partial\x18\x03 \x01(\x08\x12\x0e\n\x06\x61uthor\x18\x04 \x01(\t\x12\x0f\n\x07time_ms\x18\x05 \x01(\x03\"Y\n\tRequestId\x12\x0f\n\x07session\x18\x01 \x01(\x03\x12\x10\n\x08sequence\x18\x02 \x01(\x04\x12\x1a\n\x12\x61\x63knowledged_below\x18\x03 \x01(\x04\x12\r\n\x05nonce\x18\x04 \x01(\x06*\xb1\x01\n\x05\x43\x61use\x12\x15\n\x11\x43\x41USE_UNSPECIFIED\x10\x00\x12\x11\n\rCAUSE_DELETED\x10\x01\x12\x18\n\x14\x43\x41USE_SESSION_CLOSED\x10\x02\x12\x19\n\x15\x43\x41USE_SESSION_EXPIRED\x10\x03\x12\x19\n\x15\x43\x41USE_CONNECTION_LOST\x10\x04\x12\x16\n\x12\x43\x41USE_CHECK_FAILED\x10\x05\x12\x16\n\x12\x43\x41USE_DEREGISTERED\x10\x06\x62\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
 _builder.BuildTopDescriptorsAndMessages(DESCRIPTOR, 'coordinator_client.pb.common_pb2', _globals)
 if not _descriptor._USE_C_DESCRIPTORS:
   DESCRIPTOR._loaded_options = None
-  _globals['_CAUSE']._serialized_start=768
-  _globals['_CAUSE']._serialized_end=945
+  _globals['_CAUSE']._serialized_start=798
+  _globals['_CAUSE']._serialized_end=975
   _globals['_RESPONSEHEADER']._serialized_start=54
-  _globals['_RESPONSEHEADER']._serialized_end=156
-  _globals['_LEARNERS']._serialized_start=158
-  _globals['_LEARNERS']._serialized_end=187
-  _globals['_SELECTOR']._serialized_start=189
-  _globals['_SELECTOR']._serialized_end=247
-  _globals['_KEYVALUE']._serialized_start=249
-  _globals['_KEYVALUE']._serialized_end=368
-  _globals['_EVENT']._serialized_start=371
-  _globals['_EVENT']._serialized_end=568
-  _globals['_EVENT_TYPE']._serialized_start=541
-  _globals['_EVENT_TYPE']._serialized_end=568
-  _globals['_EVENTBATCH']._serialized_start=570
-  _globals['_EVENTBATCH']._serialized_end=689
-  _globals['_REQUESTID']._serialized_start=691
-  _globals['_REQUESTID']._serialized_end=765
+  _globals['_RESPONSEHEADER']._serialized_end=171
+  _globals['_LEARNERS']._serialized_start=173
+  _globals['_LEARNERS']._serialized_end=202
+  _globals['_SELECTOR']._serialized_start=204
+  _globals['_SELECTOR']._serialized_end=262
+  _globals['_KEYVALUE']._serialized_start=264
+  _globals['_KEYVALUE']._serialized_end=383
+  _globals['_EVENT']._serialized_start=386
+  _globals['_EVENT']._serialized_end=583
+  _globals['_EVENT_TYPE']._serialized_start=556
+  _globals['_EVENT_TYPE']._serialized_end=583
+  _globals['_EVENTBATCH']._serialized_start=585
+  _globals['_EVENTBATCH']._serialized_end=704
+  _globals['_REQUESTID']._serialized_start=706
+  _globals['_REQUESTID']._serialized_end=795
 # @@protoc_insertion_point(module_scope)

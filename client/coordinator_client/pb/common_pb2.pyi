@@ -25,18 +25,20 @@ CAUSE_CHECK_FAILED: Cause
 CAUSE_DEREGISTERED: Cause
 
 class ResponseHeader(_message.Message):
-    __slots__ = ("cluster_id", "member_id", "revision", "term", "local")
+    __slots__ = ("cluster_id", "member_id", "revision", "term", "local", "nonce")
     CLUSTER_ID_FIELD_NUMBER: _ClassVar[int]
     MEMBER_ID_FIELD_NUMBER: _ClassVar[int]
     REVISION_FIELD_NUMBER: _ClassVar[int]
     TERM_FIELD_NUMBER: _ClassVar[int]
     LOCAL_FIELD_NUMBER: _ClassVar[int]
+    NONCE_FIELD_NUMBER: _ClassVar[int]
     cluster_id: int
     member_id: int
     revision: int
     term: int
     local: bool
-    def __init__(self, cluster_id: _Optional[int] = ..., member_id: _Optional[int] = ..., revision: _Optional[int] = ..., term: _Optional[int] = ..., local: bool = ...) -> None: ...
+    nonce: int
+    def __init__(self, cluster_id: _Optional[int] = ..., member_id: _Optional[int] = ..., revision: _Optional[int] = ..., term: _Optional[int] = ..., local: bool = ..., nonce: _Optional[int] = ...) -> None: ...
 
 class Learners(_message.Message):
     __slots__ = ("addresses",)
@@ -103,11 +105,13 @@ class EventBatch(_message.Message):
     def __init__(self, revision: _Optional[int] = ..., events: _Optional[_Iterable[_Union[Event, _Mapping]]] = ..., partial: bool = ..., author: _Optional[str] = ..., time_ms: _Optional[int] = ...) -> None: ...
 
 class RequestId(_message.Message):
-    __slots__ = ("session", "sequence", "acknowledged_below")
+    __slots__ = ("session", "sequence", "acknowledged_below", "nonce")
     SESSION_FIELD_NUMBER: _ClassVar[int]
     SEQUENCE_FIELD_NUMBER: _ClassVar[int]
     ACKNOWLEDGED_BELOW_FIELD_NUMBER: _ClassVar[int]
+    NONCE_FIELD_NUMBER: _ClassVar[int]
     session: int
     sequence: int
     acknowledged_below: int
-    def __init__(self, session: _Optional[int] = ..., sequence: _Optional[int] = ..., acknowledged_below: _Optional[int] = ...) -> None: ...
+    nonce: int
+    def __init__(self, session: _Optional[int] = ..., sequence: _Optional[int] = ..., acknowledged_below: _Optional[int] = ..., nonce: _Optional[int] = ...) -> None: ...

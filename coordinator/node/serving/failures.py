@@ -13,6 +13,7 @@ _STATUS = {
     Code.DUPLICATE_KEY: (Status.INVALID_ARGUMENT, ""),
     Code.SEQUENCE_EXHAUSTED: (Status.RESOURCE_EXHAUSTED, ""),
     Code.REQUEST_WINDOW: (Status.RESOURCE_EXHAUSTED, ""),
+    Code.REQUEST_REUSED: (Status.FAILED_PRECONDITION, "nonce"),
     Code.TOO_MUCH_WORK: (Status.RESOURCE_EXHAUSTED, ""),
     Code.KEY_NOT_FOUND: (Status.NOT_FOUND, ""),
     Code.UNDECODABLE: (Status.INTERNAL, ""),
@@ -42,6 +43,10 @@ def error_of(failure: Failure) -> RequestError:
         # `session` tells the client that its session has ended. Without it, the write may still be in progress, and the
         # client may send it again.
         return OutcomeUnknown(failure.message, {"session": str(failure.value)})
+    if failure.code is Code.REQUEST_ACKNOWLEDGED:
+        return OutcomeUnknown(
+            failure.message, {"session": str(failure.value), "acknowledged": "yes"}
+        )
     status, name = _STATUS[failure.code]
     details = {name: str(failure.value)} if name else {}
     return RequestError(status, failure.code.name, failure.message, details)

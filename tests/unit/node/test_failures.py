@@ -16,5 +16,8 @@ def test_every_failure_has_a_status(code: Code) -> None:
     if code is Code.REQUEST_FORGOTTEN:
         assert isinstance(error, OutcomeUnknown)
         assert error.details == {"session": "7"}
+    elif code is Code.REQUEST_ACKNOWLEDGED:
+        assert isinstance(error, OutcomeUnknown)
+        assert error.details == {"session": "7", "acknowledged": "yes"}
     else:
         assert error.reason == code.name and isinstance(error.status, Status)

@@ -159,7 +159,7 @@ class Oracle:
         for sequence in [s for s in stored if s < self.floors[session]]:
             del stored[sequence]
         if request.sequence < self.floors[session]:
-            return self.revision, Failure(Code.REQUEST_FORGOTTEN, "", session)
+            return self.revision, Failure(Code.REQUEST_ACKNOWLEDGED, "", session)
         if request.sequence in stored:
             return stored[request.sequence]
         if len(stored) >= 1024:

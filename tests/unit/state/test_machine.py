@@ -291,7 +291,7 @@ def test_acknowledged_request_is_forgotten(machine: StateMachine) -> None:
     do(machine, Write(Put(b"x", b""), RequestId(2, 1)))
     do(machine, Write(Put(b"y", b""), RequestId(2, 2, 2)))
     ((revision, result),) = do(machine, Write(Put(b"x", b""), RequestId(2, 1)))
-    assert (revision, code(result)) == (5, Code.REQUEST_FORGOTTEN)
+    assert (revision, code(result)) == (5, Code.REQUEST_ACKNOWLEDGED)
 
 
 def test_request_of_an_unknown_session(machine: StateMachine) -> None:

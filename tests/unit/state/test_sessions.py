@@ -67,9 +67,9 @@ def test_acknowledged_results_are_deleted() -> None:
         sessions.keep(1, sequence, sequence, Done())
     assert sessions.admit(RequestId(1, 3, 3)) == (3, Done())
     assert sorted(of(sessions).by_number) == [3, 900]
-    assert refused(sessions.admit(RequestId(1, 2, 0))) is Code.REQUEST_FORGOTTEN
+    assert refused(sessions.admit(RequestId(1, 2, 0))) is Code.REQUEST_ACKNOWLEDGED
     assert of(sessions).floor == 3
-    assert refused(sessions.admit(RequestId(1, 3, 500))) is Code.REQUEST_FORGOTTEN
+    assert refused(sessions.admit(RequestId(1, 3, 500))) is Code.REQUEST_ACKNOWLEDGED
     assert sorted(of(sessions).by_number) == [900]
     assert sessions.admit(RequestId(1, 500, 0)) is None
 

@@ -8,8 +8,10 @@ from coordinator.errors import OutcomeUnknown, RequestError, Status
 from coordinator.gateways.etcd import errors
 from coordinator.state.results import Code, Failure
 
+UNKNOWN_OUTCOMES = (Code.REQUEST_FORGOTTEN, Code.REQUEST_ACKNOWLEDGED)
 
-@pytest.mark.parametrize("code", [code for code in Code if code is not Code.REQUEST_FORGOTTEN])
+
+@pytest.mark.parametrize("code", [code for code in Code if code not in UNKNOWN_OUTCOMES])
 def test_every_failure_has_an_error(code: Code) -> None:
     error = errors.error(Failure(code, "no way"))
     assert error.message.startswith("etcdserver: ")
