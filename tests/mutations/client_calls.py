@@ -7,6 +7,7 @@ from tests.mutations.mutation import Mutation
 CALLS = "tests/unit/client/transport/test_grpc_connection.py"
 SOCKETS = "tests/unit/client/transport/test_http2_transports.py"
 REGISTRATIONS = "tests/unit/client/services/test_registration.py"
+COPIES = "tests/unit/client/process/test_copies.py"
 PAUSES = "tests/simulation/test_paused_clients.py"
 
 
@@ -48,6 +49,41 @@ MUTATIONS = [
         "if unread and not entry.last_look_s:",
         "if False:",
         PAUSES,
+    ),
+    of_client(
+        "a-fork-in-c-is-noticed",
+        "_process/forks",
+        "page.madvise(MADV_WIPEONFORK)",
+        "pass",
+        "tests/unit/client/process/test_fork_marks.py",
+    ),
+    Mutation(
+        "a-write-of-a-copy-is-no-retry",
+        "coordinator/state/sessions.py",
+        "if self.nonce and request.nonce not in (0, self.nonce):",
+        "if False:",
+        "tests/unit/state/test_nonces.py",
+    ),
+    of_client(
+        "a-copy-of-a-holder-writes-nothing",
+        "_async/numbered_writes",
+        "if numbering.shared and _needs_session(request):",
+        "if False:",
+        COPIES,
+    ),
+    of_client(
+        "a-restored-process-gives-up-its-sessions",
+        "_async/keepalive",
+        "if self._jumps == clock.jumps():",
+        "if True:",
+        COPIES,
+    ),
+    of_client(
+        "a-view-is-stale-after-a-long-pause",
+        "_async/watch_stream",
+        "if paused or self._jumps",
+        "if self._jumps",
+        COPIES,
     ),
     Mutation(
         "a-fork-waits-for-imports",
@@ -108,8 +144,8 @@ MUTATIONS = [
     of_transport(
         "a-forked-child-keeps-no-connection-open",
         "http2_async",
-        "            forks.drop_descriptor(",
-        "            int(",
+        "            self._descriptor.drop()",
+        "            pass",
         SOCKETS,
     ),
     of_transport(

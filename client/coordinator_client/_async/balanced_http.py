@@ -75,7 +75,7 @@ class _Pool:
         self.outstanding = 0
 
 
-class BalancedTransport(httpx.AsyncBaseTransport):
+class BalancedTransport(httpx.AsyncBaseTransport, forks.Checked):
     """See `http_transport`."""
 
     def __init__(

@@ -151,6 +151,21 @@ class Connection:
         self._links, self._watch_streams, self._keep_alives = {}, {}, []
         self._choose_first()
 
+    def give_up_sessions(self, reason: str) -> None:
+        """Reports all sessions as lost, and goes on with new connections: another process uses them, too."""
+        with self._mutex:
+            keep_alives, self._keep_alives = self._keep_alives, []
+        self.reconnect()
+        for keep_alive in keep_alives:
+            keep_alive.give_up(reason)
+
+    def reconnect(self) -> None:
+        """Makes new calls and watches use new connections."""
+        with self._mutex:
+            links, self._watch_streams = list(self._links.values()), {}
+        for link in links:
+            link.reconnect(CONNECT_TIMEOUT_S)
+
     @property
     def endpoint(self) -> str:
         """The endpoint that the next call goes to."""

@@ -55,11 +55,10 @@ class ServiceView(LiveView[Change]):
         self._saver = keeper
         self._keep_wait_s = keep_wait_s
         self._from_node = False
-        """Whether the instances come from a node; False: from a file, or from before a fork."""
+        """Whether the instances come from a node; False: from a file."""
 
     def restart_in_child(self) -> None:
         """See `LiveView`."""
-        self._from_node = False
         self._table.restart_in_child()
         super().restart_in_child()
 
@@ -82,7 +81,7 @@ class ServiceView(LiveView[Change]):
     @property
     def stale(self) -> bool:
         """Whether no node sends changes now, so that `instances()` is the last known state, perhaps from a file."""
-        return not (self._from_node and self._watch.served)
+        return not (self._from_node and self._following)
 
     def balancer(
         self,

@@ -17,6 +17,7 @@ from coordinator_client._async.login import Login
 from coordinator_client._model import calls
 from coordinator_client._model.calls import Method, Reply, Request
 from coordinator_client._model.keepalive_schedule import KeepAliveSchedule, Lifetime
+from coordinator_client._process import clock
 from coordinator_client._transport import io_async as io
 from coordinator_client._transport.crowd import Crowd
 from coordinator_client._transport.failures import CallFailed, Code, Failure
@@ -32,6 +33,10 @@ HURRIED_MAX = 3
 """After a stream broke, a disconnect grace may be running, so this many nodes are tried without a pause."""
 
 CLUSTER_REPLACED = "its cluster was recreated or restored from a backup"
+CLOCK_JUMPED = (
+    "the time of day jumped ahead, as in a process that was restored from a checkpoint or cloned"
+)
+COPIED = "another process uses the sessions of this client, so one is a copy of the other"
 UNCONFIRMED = "no node confirmed it within its TTL"
 """Why a session is lost."""
 
@@ -79,6 +84,7 @@ class KeepAlive:
         self._on_lost: dict[int, Callable[[str], None]] = {}
         """By session id."""
         self._ended = False
+        self._jumps = clock.jumps()
         self._woken = False
         self._moving = False
         self._failures = 0
@@ -104,6 +110,19 @@ class KeepAlive:
         """Whether it has no more sessions; then it accepts no new ones."""
         return self._ended
 
+    def outdated(self) -> bool:
+        """Returns whether this process may be a copy of the one that opened the sessions. They are then given up."""
+        if self._jumps == clock.jumps():
+            return False
+        self.wake()
+        return True
+
+    def give_up(self, reason: str) -> None:
+        """Reports all sessions as lost. They go on in the cluster, for whoever else keeps them alive."""
+        with self._mutex:
+            ids = self._schedule.ids()
+        self._lose(ids, reason)
+
     def add(
         self, session_id: int, life: Lifetime, on_lost: Callable[[str], None], tied: bool
     ) -> bool:
@@ -112,8 +131,9 @@ class KeepAlive:
         `life` is kept up to date. `tied`: the session ends soon after its stream breaks, so the cluster has to learn at
         once which stream that is. `on_lost` is called with the reason when the session is lost; it must not block.
         """
+        outdated = self.outdated()
         with self._mutex:
-            if self._ended or len(self._schedule) >= SESSIONS_MAX:
+            if self._ended or outdated or len(self._schedule) >= SESSIONS_MAX:
                 return False
             is_next = self._schedule.add(session_id, life, io.now_s(), tied)
             self._on_lost[session_id] = on_lost
@@ -152,6 +172,8 @@ class KeepAlive:
 
     async def _run(self) -> None:
         while not self._ended:
+            if self._jumps != clock.jumps():
+                self.give_up(CLOCK_JUMPED)
             # Answers that have arrived come first: they may be those that seem overdue.
             wait_s = 0.0 if len(self._mailbox) else self._do_due_work()
             try:

@@ -113,7 +113,8 @@ class BaseLock(io.LoopBound):
 
     def _held_by(self) -> Contender:
         contender = self._contender
-        if contender is None:
+        # The cluster would take a copy of a holder for the holder.
+        if contender is None or contender.session.inherited:
             raise errors.FenceStale(f"{self._queue.name} is not held by this object")
         return contender
 
@@ -145,8 +146,8 @@ class BaseLock(io.LoopBound):
             self._acquiring = True
         contender = Contender(self._queue, self._note_loss)
         try:
-            await contender.enter(value, timeout)
-            await contender.wait_turn(timeout)
+            while not await contender.contend(value, timeout):
+                contender = Contender(self._queue, self._note_loss)
             with self._mutex:
                 self.lost.clear()
                 self.lost_reason = ""
@@ -425,6 +426,17 @@ class Contender:
     def check_alive(self) -> None:
         """Raises SessionLost if its session was lost, and Closed after `leave`."""
         self.session.check_alive()
+
+    async def contend(self, value: str | bytes, timeout: _AcquireTimeout) -> bool:
+        """Waits until it holds the lock; returns False if a copy of this process may be the same contender."""
+        try:
+            await self.enter(value, timeout)
+            await self.wait_turn(timeout)
+        except errors.SessionLost:
+            if self.session.inherited:
+                return False
+            raise
+        return True
 
     async def enter(self, value: str | bytes, timeout: _AcquireTimeout) -> None:
         """Opens the session and creates the key, which fixes its place in the queue."""

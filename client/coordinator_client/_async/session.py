@@ -10,7 +10,7 @@ from typing import Self
 from coordinator_client import errors
 from coordinator_client._async.blocks import Opening
 from coordinator_client._async.connection import Connection
-from coordinator_client._async.keepalive import UNCONFIRMED, KeepAlive
+from coordinator_client._async.keepalive import CLOCK_JUMPED, COPIED, UNCONFIRMED, KeepAlive
 from coordinator_client._async.writes import Writes
 from coordinator_client._model import calls
 from coordinator_client._model.keepalive_schedule import Lifetime, PresumedLifetime
@@ -74,8 +74,7 @@ class Session(Opening):
         """Set when the session has ended without `close`: `is_set()`, `wait(timeout_s)`."""
         self.lost_reason = ""
         """Why the session was lost, as a sentence, once `lost` is set."""
-        self.inherited = False
-        """Whether the parent process opened it before a fork. The parent keeps it; only this process lost it."""
+        self._inherited = False
         forks.register(self)
 
     def restart_in_child(self) -> None:
@@ -83,7 +82,7 @@ class Session(Opening):
         forks.abandon(self._keep_alive)
         self._keep_alive = None
         if self._id and not self._stop.is_set() and not self.lost.is_set():
-            self.inherited = True
+            self._inherited = True
             self.lost_reason = f"session {self._id} is lost: {forks.INHERITED}"
             self.lost.set()
 
@@ -105,6 +104,11 @@ class Session(Opening):
         return self._id
 
     @property
+    def inherited(self) -> bool:
+        """Whether this process is a fork or another copy of the one that opened it. Only the copy has lost it."""
+        return self._inherited or self._outdated()
+
+    @property
     def cluster_id(self) -> int:
         """The cluster that the session belongs to; 0 before it was opened."""
         return self._cluster_id
@@ -118,7 +122,12 @@ class Session(Opening):
     def remaining_s(self) -> float:
         """How long the session certainly lives if no more keep-alives reach the cluster, in seconds."""
         over = self._id == 0 or self._stop.is_set() or self.lost.is_set()
-        return 0.0 if over else self._life.remaining_s(io.now_s())
+        return 0.0 if over or self._outdated() else self._life.remaining_s(io.now_s())
+
+    def _outdated(self) -> bool:
+        """Whether it is about to be lost; see `KeepAlive.outdated`."""
+        keep_alive = self._keep_alive
+        return keep_alive is not None and keep_alive.outdated()
 
     @property
     def expired(self) -> bool:
@@ -193,7 +202,7 @@ class Session(Opening):
         self._stop.set()
         if self._id == 0:
             return False
-        alive = not self.lost.is_set()
+        alive = not self.lost.is_set() and not self._outdated()
         if alive:
             try:
                 await self._end(self._connection.timeout_s if timeout_s is None else timeout_s)
@@ -226,6 +235,8 @@ class Session(Opening):
 
     def check_alive(self) -> bool:
         """Returns True, or raises SessionLost if the session is lost, and Closed if it is not open."""
+        if self._outdated():
+            self._lose(CLOCK_JUMPED)
         if self.lost.is_set():
             raise errors.SessionLost(self.lost_reason, self._id)
         if self._id == 0 or self._stop.is_set():
@@ -262,6 +273,7 @@ class Session(Opening):
                 return False
             self.lost_reason = f"session {self._id} is lost: {reason}"
             self._unconfirmed = reason == UNCONFIRMED
+            self._inherited = reason in (COPIED, CLOCK_JUMPED)
             # First, as whoever sees the loss may resume the session.
             self._stop_keep_alive()
             self.lost.set()

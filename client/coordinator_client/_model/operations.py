@@ -36,7 +36,9 @@ def owner_id(session: Owner | int | None, name: str = "session", at_least: int =
     if session is None:
         return 0
     if not isinstance(session, int) and getattr(session, "inherited", False):
-        raise SessionLost(f"{name} is lost: {forks.INHERITED}", session.id)
+        raise SessionLost(
+            getattr(session, "lost_reason", "") or f"{name} is lost: {forks.INHERITED}", session.id
+        )
     try:
         number = session if isinstance(session, int) else session.id
     except AttributeError:

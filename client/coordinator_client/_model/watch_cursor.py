@@ -133,6 +133,10 @@ class WatchCursor:
         """The cluster that `next_revision` belongs to; 0: not known yet."""
         return self._cluster_id
 
+    def want_snapshot(self) -> None:
+        """Makes the next request ask for a new snapshot, instead of the changes since."""
+        self._snapshot_wanted = True
+
     def request(self) -> watch_pb2.WatchCreate:
         """Returns the request for a new stream; drops revisions that were received only in part."""
         self.created = False

@@ -6,11 +6,15 @@ its timers are overdue, although the answers that they wait for may only have to
 
 from __future__ import annotations
 
+import math
 import time
 from collections.abc import Callable
+from functools import partial
 
 LAST_LOOK_S = 0.05
 """How long a wait goes on if its time ran out during a pause, so that what has arrived is read."""
+JUMP_S = 10.0
+"""More than the steps by which a running system corrects its clock."""
 
 _CLOCK: int | None = getattr(time, "CLOCK_BOOTTIME", None)
 
@@ -18,6 +22,39 @@ _CLOCK: int | None = getattr(time, "CLOCK_BOOTTIME", None)
 def now_s() -> float:
     """Returns the time of a monotonic clock that, on Linux, also counts while the machine is suspended."""
     return time.monotonic() if _CLOCK is None else time.clock_gettime(_CLOCK)
+
+
+def jumps() -> int:
+    """Returns how often the time of day has jumped ahead of `now_s` by more than `JUMP_S`.
+
+    That is all that a program sees of being restored from a checkpoint, or of a virtual machine that was suspended or
+    cloned: time has passed that `now_s` has not counted.
+    """
+    if abs(_time_of_day() - _monotonic() - _jumps.offset_s) < 1.0:
+        return _jumps.count
+    return _jumps.measure()
+
+
+class _Jumps:
+    def __init__(self) -> None:
+        self.count = 0
+        self.offset_s = math.inf
+        """By how much the time of day was at most ahead of the monotonic clock, when that was last measured."""
+        self.measure()
+
+    def measure(self) -> int:
+        # This thread may be paused between any two readings.
+        before_s, day_s, after_s = _monotonic(), _time_of_day(), _monotonic()
+        if day_s - after_s - self.offset_s > JUMP_S:
+            self.count += 1
+        self.offset_s = day_s - before_s
+        return self.count
+
+
+# Not `time.time`, which the tests of programs often replace.
+_time_of_day = time.time if _CLOCK is None else partial(time.clock_gettime, time.CLOCK_REALTIME)
+_monotonic = time.monotonic if _CLOCK is None else partial(time.clock_gettime, _CLOCK)
+_jumps = _Jumps()
 
 
 def overslept(due_s: float, now_s: float) -> bool:

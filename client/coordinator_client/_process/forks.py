@@ -1,30 +1,129 @@
 """Resets the client's objects in a process that was forked from one that uses them.
 
 Only the thread that forks continues in the child. Connections, sessions, the numbers of writes and threads belong to
-the process that made them, so each object that has any of these is registered here. In the child, before anything else
-runs there, `restart_in_child` is called for all of them, in the order in which they were created. The parent is not
-affected.
+the process that made them, so each object that has any of these is registered here. In the child, `restart_in_child` is
+called for all of them, in the order in which they were created. The parent is not affected.
+
+After `os.fork`, that happens before anything else runs. A fork in C, as by uWSGI, runs no hooks of Python. So every
+public method and property of the client's objects first looks at a mark that no child inherits (`Checked`).
 """
 
 from __future__ import annotations
 
+import contextlib
+import functools
 import itertools
 import logging
+import mmap
 import os
+import sys
+import threading
 import weakref
-from typing import Protocol
+from collections.abc import Callable
+from inspect import iscoroutinefunction, isfunction
+from typing import Any, Protocol
+
+from coordinator_client.errors import NotUsableHere
 
 _log = logging.getLogger("coordinator_client")
 
 INHERITED = "it belongs to the process that this one was forked from"
 """Why something is lost in a child process."""
 
+MADV_WIPEONFORK = 18
+"""Since Linux 4.14: a child gets these pages filled with zeros."""
+
+
+class _ProcessId:
+    """A mark for systems that can't wipe memory. It costs a system call, and misses a child with its parent's id."""
+
+    _marked = 0
+
+    def __getitem__(self, index: int) -> int:
+        return self._marked == os.getpid()
+
+    def __setitem__(self, index: int, value: int) -> None:
+        self._marked = os.getpid() if value else 0
+
+
+def _make_mark() -> mmap.mmap | _ProcessId:
+    """Returns something whose first item, once it is set, is true only in this process."""
+    if sys.platform == "linux":
+        with contextlib.suppress(OSError):
+            page = mmap.mmap(-1, mmap.PAGESIZE, flags=mmap.MAP_PRIVATE)
+            page.madvise(MADV_WIPEONFORK)
+            return page
+    return _ProcessId()
+
+
+_mark = _make_mark()
+_mark[0] = 1
+
+
+class Checked:
+    """Makes the public methods and properties of a subclass call `check` first. For coroutines, see `io_async`."""
+
+    def __init_subclass__(cls) -> None:
+        super().__init_subclass__()
+        for name, member in list(vars(cls).items()):
+            if name.startswith("_") and name not in _OPERATORS:
+                continue
+            if isinstance(member, property) and member.fget is not None:
+                setattr(cls, name, member.getter(_checked_getter(member.fget)))
+            elif isfunction(member) and not iscoroutinefunction(member):
+                setattr(cls, name, _checked(member))
+
+
+_OPERATORS = frozenset(
+    f"__{name}__"
+    for name in ["aiter", "call", "contains", "enter", "exit", "iter", "len", "next", "repr"]
+)
+
+
+def _checked(method: Callable[..., Any]) -> Callable[..., Any]:
+    @functools.wraps(method)
+    def call(*arguments: Any, **named: Any) -> Any:
+        if not _mark[0]:
+            _restart()
+        return method(*arguments, **named)
+
+    return call
+
+
+def _checked_getter(getter: Callable[[Any], Any]) -> Callable[[Any], Any]:
+    @functools.wraps(getter)
+    def get(self: Any) -> Any:
+        if not _mark[0]:
+            _restart()
+        return getter(self)
+
+    return get
+
+
+def check() -> None:
+    """Restarts all objects if this process is a child in which that has not happened yet."""
+    if not _mark[0]:
+        _restart()
+
+
+def unnoticed() -> bool:
+    """Returns whether `check` has something to do. For finalizers, which must not wait."""
+    return not _mark[0]
+
+
+def require_threads(what: str) -> None:
+    """Raises NotUsableHere if threads only run while a request is served, as by default in uWSGI before 2.0.27."""
+    if not getattr(sys.modules.get("uwsgi"), "has_threads", True):
+        raise NotUsableHere(
+            f"{what} needs a background thread, and uWSGI runs none here: start it with --enable-threads"
+        )
+
 
 class Forkable(Protocol):
     """An object that belongs to one process."""
 
     def restart_in_child(self) -> None:
-        """Drops what belongs to the parent, without closing it. No other thread runs, so this must not wait."""
+        """Drops what belongs to the parent, without closing it. This must not wait for other threads."""
         ...
 
 
@@ -33,12 +132,21 @@ class _Reference(weakref.ref[Forkable]):
     number: int
 
 
+class _Restart:
+    def __init__(self) -> None:
+        self.lock = threading.RLock()
+        self.begun = False
+
+
 _numbers = itertools.count()
 _locks: dict[int, _Reference] = {}
 """Objects with a lock that another thread may have held at the fork."""
 _owners: dict[int, _Reference] = {}
 _abandoned: list[object] = []
 _generation = 0
+_process_id = os.getpid()
+_restarts: dict[int, _Restart] = {}
+"""The one in progress, by process id: a child must not wait for the one that its parent was in."""
 
 
 def register(owner: Forkable) -> None:
@@ -52,6 +160,7 @@ def register_lock(lock: Forkable) -> None:
 
 
 def _add(registered: dict[int, _Reference], owner: Forkable) -> None:
+    check()  # What a child creates is its own.
     # Unlike a WeakSet, a dict can be changed in one step, which a fork can't interrupt.
     reference = _Reference(owner, _forget)
     reference.number = next(_numbers)
@@ -66,6 +175,8 @@ def _forget(reference: weakref.ref[Forkable]) -> None:
 
 def generation() -> int:
     """Returns a number that is different in a child and in its parent."""
+    if not _mark[0]:
+        _restart()
     return _generation
 
 
@@ -78,20 +189,49 @@ def abandon(*things: object) -> None:
     _abandoned.extend(thing for thing in things if thing)
 
 
-def drop_descriptor(number: int) -> None:
-    """Gives up a child's share in a connection of its parent, so that it ends when the parent closes it.
+class Descriptor:
+    """The number of an open socket."""
 
-    The number stays in use, because objects that belong to the parent may close it later.
-    """
-    if number >= 0:
-        nothing = os.open(os.devnull, os.O_RDWR)
-        os.dup2(nothing, number, inheritable=False)
-        os.close(nothing)
+    def __init__(self, number: int) -> None:
+        self._number = number
+        self._identity = self._identify()
+
+    def _identify(self) -> tuple[int, int] | None:
+        try:
+            status = os.fstat(self._number)
+        except OSError:  # It is closed, or this is Windows.
+            return None
+        return status.st_dev, status.st_ino
+
+    def drop(self) -> None:
+        """Gives up a child's share in a connection of its parent, so that it ends when the parent closes it.
+
+        The number stays in use, because objects that belong to the parent may close it later. If the child has closed
+        it before the fork was noticed, it may stand for another file by now, and is left alone.
+        """
+        if self._identity is not None and self._identity == self._identify():
+            nothing = os.open(os.devnull, os.O_RDWR)
+            os.dup2(nothing, self._number, inheritable=False)
+            os.close(nothing)
 
 
 def _restart() -> None:
-    global _generation
-    _generation += 1
+    """Restarts all objects, once. Other threads that use one of them meanwhile wait here."""
+    global _generation, _process_id
+    restart = _restarts.setdefault(os.getpid(), _Restart())
+    with restart.lock:
+        if restart.begun or _mark[0]:
+            return
+        restart.begun = True
+        _generation, _process_id = _generation + 1, os.getpid()
+        try:
+            _restart_objects()
+        finally:
+            _mark[0] = 1
+            _restarts.clear()
+
+
+def _restart_objects() -> None:
     for registered in (_locks, _owners):
         for reference in list(registered.values()):
             owner = reference()
@@ -103,5 +243,27 @@ def _restart() -> None:
                 _log.exception("%r can't be used after a fork", type(owner).__name__)
 
 
+def _after_fork() -> None:
+    if _process_id != os.getpid():  # Some emulators accept MADV_WIPEONFORK, and ignore it.
+        _mark[0] = 0
+    check()
+
+
+def _hook_into_uwsgi() -> None:
+    """Lets views follow changes before a worker's first request. If the program replaces the hook, they start then."""
+    uwsgi: Any = sys.modules.get("uwsgi")
+    if uwsgi is None:
+        return
+    earlier = getattr(uwsgi, "post_fork_hook", None)
+
+    def hook() -> None:
+        check()
+        if earlier is not None:
+            earlier()
+
+    uwsgi.post_fork_hook = hook
+
+
 if hasattr(os, "register_at_fork"):  # not on Windows, which has no forks
-    os.register_at_fork(after_in_child=_restart)
+    os.register_at_fork(after_in_child=_after_fork)
+    _hook_into_uwsgi()

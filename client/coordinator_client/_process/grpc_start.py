@@ -62,6 +62,7 @@ class _Start:
 
     def prepare(self) -> None:
         """Starts gRPC if necessary; call this before creating a channel. Raises NotUsableHere."""
+        forks.check()
         if self._inherited and not self._fork_support:
             raise NotUsableHere(
                 f"{FORK_SUPPORT}={os.environ.get(FORK_SUPPORT, '')} keeps gRPC from working in this process, which was "
@@ -79,6 +80,7 @@ class _Start:
 
     def prepare_aio(self) -> None:
         """Like `prepare`, for a channel of grpc.aio."""
+        forks.check()
         if self._aio_inherited:
             raise NotUsableHere(
                 "gRPC's asyncio channels don't work in this process, which was forked from one that used some: use the "

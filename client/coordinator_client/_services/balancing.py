@@ -248,7 +248,7 @@ class Call:
         self.done(True if error is None else False if isinstance(error, Exception) else None)
 
 
-class Balancer:
+class Balancer(forks.Checked):
     """Spreads calls over the healthy instances of a service. Thread-safe; never waits.
 
     Instances are healthy if they are passing or warning. Those whose calls fail for this program are ejected for a

@@ -76,7 +76,7 @@ class _Pool:
         self.outstanding = 0
 
 
-class BalancedTransport(httpx.BaseTransport):
+class BalancedTransport(httpx.BaseTransport, forks.Checked):
     """See `http_transport`."""
 
     def __init__(

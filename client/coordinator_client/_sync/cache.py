@@ -82,7 +82,7 @@ class Cache(LiveView[CacheChange]):
     @property
     def stale(self) -> bool:
         """Whether no node sends changes now: before `open`, after the end, and while it looks for another node."""
-        return self._worker is None or self._ended or not self._watch.served
+        return self._worker is None or self._ended or not self._following
 
     # --- reads ----------------------------------------------------------------------------------
 

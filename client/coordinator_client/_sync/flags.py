@@ -81,16 +81,11 @@ class Flags(LiveView[str]):
         self._keep_wait_s = keep_wait_s
         self._revision = 0
         self._from_node = False
-        """Whether the flags come from a node; False: from a file, or from before a fork."""
+        """Whether the flags come from a node; False: from a file."""
         self._known_stale: bool | None = None
         """What the program knows of `stale`; None while the flags open."""
         self._reported: dict[str, str] = {}
         """The faults that were logged."""
-
-    def restart_in_child(self) -> None:
-        """See `LiveView`."""
-        self._from_node = False
-        super().restart_in_child()
 
     def __repr__(self) -> str:
         return f"<{type(self).__name__}: {self._state}, {len(self._table.flags)} flags as of revision {self._revision}>"
@@ -148,7 +143,7 @@ class Flags(LiveView[str]):
     @property
     def stale(self) -> bool:
         """Whether no node sends changes now, so that the flags are the last known ones, perhaps from a file."""
-        return not (self._from_node and self._watch.served)
+        return not (self._from_node and self._following)
 
     # --- updates --------------------------------------------------------------------------------
 

@@ -45,6 +45,11 @@ class _Part(Cache):
         return self._watch.lost_at_s
 
     @property
+    def refills(self) -> int:
+        """How often the keys were read again, after a fork or a long pause of this program."""
+        return self._refills
+
+    @property
     def cluster_id(self) -> int:
         """The cluster that the keys are from."""
         return self._origin[0]
@@ -104,11 +109,15 @@ class JointKeys:
         self._reported: errors.CoordinatorError | None = None
         self._returned: list[Keys | None] = []
         """What `next` returned last, by part."""
+        self._refills = 0
+        """The sum of the `refills` whose keys the reader has dealt with."""
 
     @property
     def stale(self) -> bool:
         """Whether a prefix gets no changes now, or there was no revision yet that all have reached."""
-        return not self._returned or any(part.stale for part in self._parts)
+        if not self._returned or any(part.stale for part in self._parts):
+            return True
+        return self._refills != sum(part.refills for part in self._parts)
 
     @property
     def lost_at_s(self) -> list[float | None]:
@@ -152,6 +161,7 @@ class JointKeys:
             self._news.clear()
             for part in self._parts:
                 part.check_open()
+            refills = sum(part.refills for part in self._parts)
             if (keys := self._take()) is not None:
                 return keys
             if deadline.passed:
@@ -159,6 +169,7 @@ class JointKeys:
             newest = max(part.changed_at for part in self._parts)
             behind = [part for part in self._parts if part.revision < newest]
             if not behind:
+                self._refills = refills
                 pauses, ask_at_s = Backoff(1), 0.0
                 self._news.wait(deadline.left_s())
                 continue

@@ -119,6 +119,7 @@ class LiveView(Opening, Generic[Item]):
         self, watch: Watch, title: str, worker_name: str, on_error: OnError | None = None
     ) -> None:
         """`title`: what messages call it. `worker_name`: of the thread or task that reads the watch."""
+        forks.require_threads(title)
         self._watch = watch
         self._title = title
         self._worker_name = worker_name
@@ -129,13 +130,19 @@ class LiveView(Opening, Generic[Item]):
         self._error: errors.CoordinatorError | None = None
         self._ended = False
         """Whether the watch has ended, because the view or its client was closed."""
+        self._outdated = False
+        """Whether the copy is from before a fork or a long pause of this program."""
+        self._refills = 0
+        """How often an outdated copy was replaced."""
         watch.on_served = self._note_served
+        watch.on_outdated = self._note_outdated
         self._worker: io.Worker | None = None
         forks.register(self)
 
     def restart_in_child(self) -> None:
         """See `forks`: the child reads all keys again, and shows what the parent knew until then."""
         self._readers = weakref.WeakSet(self._readers)
+        self._outdated = self._worker is not None
         if self._worker is not None and not self._ended and not self._closed.is_set():
             self._worker = io.resume_in_child(self._follow, self._worker_name)
 
@@ -143,6 +150,18 @@ class LiveView(Opening, Generic[Item]):
     def stale(self) -> bool:
         """Whether it may miss newer changes, because no node sends them now."""
         raise NotImplementedError
+
+    @property
+    def _following(self) -> bool:
+        """Whether a node sends the changes that follow those in the copy."""
+        if not self._watch.served:
+            return False
+        if self._outdated:
+            with (
+                self._mutex
+            ):  # Whoever has seen a key of the new snapshot must not be told that it is old.
+                return not self._outdated
+        return True
 
     @property
     def error(self) -> errors.CoordinatorError | None:
@@ -197,6 +216,9 @@ class LiveView(Opening, Generic[Item]):
             for batch in self._watch:
                 with self._mutex:
                     changes = self._apply(batch)
+                    if self._outdated and batch.snapshot:
+                        self._refills += 1
+                        self._outdated = False
                     for reader in list(self._readers) if changes else ():
                         reader.add(changes)
                 self._report(changes)
@@ -210,6 +232,10 @@ class LiveView(Opening, Generic[Item]):
             self._error = error
             _log.error("%s is not updated now, trying again: %s", self._title, error)
             self._notify("on_error", self._on_error, error)
+
+    def _note_outdated(self) -> None:
+        self._outdated = True
+        self._note_served(False)
 
     def _note_served(self, served: bool) -> None:
         """Called when a node begins to send changes, and when it is lost."""

@@ -4,8 +4,13 @@
 from __future__ import annotations
 
 import enum
+import logging
+import os
+import time
 from collections import deque
 from dataclasses import dataclass
+
+from google.protobuf.message import Message
 
 from coordinator_client import errors
 from coordinator_client._model import calls
@@ -13,13 +18,16 @@ from coordinator_client._model.calls import Method, Reply, Request
 from coordinator_client._process import forks
 from coordinator_client._shared import validation
 from coordinator_client._sync.connection import Connection
+from coordinator_client._sync.keepalive import COPIED
 from coordinator_client._sync.session import SESSION_UNKNOWN, Session
 from coordinator_client._sync.single_flight import SingleFlight
 from coordinator_client._sync.writes import Writes
 from coordinator_client._transport import failures
 from coordinator_client._transport import io_sync as io
 from coordinator_client._transport.failures import Backoff, CallFailed, Failure, NumberedDecision
-from coordinator_client.pb import common_pb2, session_pb2
+from coordinator_client.pb import common_pb2, kv_pb2, session_pb2
+
+_log = logging.getLogger("coordinator_client")
 
 METADATA = {"purpose": "numbered writes"}
 """What the list of sessions shows for a request session."""
@@ -91,6 +99,8 @@ class _Numbering:
 
     session: Session
     numbers: Numbers
+    shared: bool = False
+    """Whether another process is known to use it, too."""
 
     @property
     def alive(self) -> bool:
@@ -106,6 +116,7 @@ class _Write:
         "_window_pauses",
         "attempts",
         "deadline_s",
+        "nonce",
         "timeout_message",
         "timeout_s",
         "uncertain",
@@ -114,6 +125,8 @@ class _Write:
     def __init__(self, timeout_s: float, deadline_s: float) -> None:
         self.timeout_s = timeout_s
         self.deadline_s = deadline_s
+        # Copies of a process differ in nothing that it has in memory. Cloned machines may even draw the same numbers.
+        self.nonce = int.from_bytes(os.urandom(8)) ^ time.perf_counter_ns()
         self.attempts = 0
         self.uncertain = False
         """Whether an attempt may have been applied, or may still be."""
@@ -148,6 +161,15 @@ class _Waiter:
         """The number that it got under `numbering`; 0: it has to try again."""
 
 
+def _needs_session(request: Message) -> bool:
+    """Returns whether a write names a session, or may be guarded by a lock or a claim."""
+    if not isinstance(request, kv_pb2.TxnRequest):
+        return bool(getattr(request, "session", 0))
+    return any(each.session or each.create_revision for each in request.compares) or any(
+        op.put.session or _needs_session(op.txn) for op in (*request.success, *request.failure)
+    )
+
+
 class NumberedWrites(Writes):
     """Numbers every write under a session of the client, so that it can be sent again until its outcome is known.
 
@@ -155,6 +177,9 @@ class NumberedWrites(Writes):
     certainly not applied continues under a new session. One that may have been applied ends as OutcomeUnknown, because
     the cluster has forgotten its result. After a deadline or a cancellation, the number of the write is finished like
     any other: it delays no other write, and is never used again.
+
+    A copy of the process that has not noticed that it is one uses the same numbers. The cluster tells their writes
+    apart by a nonce, and refuses the later one. Its process then gives up all its sessions, and goes on under new ones.
     """
 
     def __init__(self, connection: Connection, ttl_s: float, window: int) -> None:
@@ -192,7 +217,9 @@ class NumberedWrites(Writes):
                 self._finish(numbering, number)
             if not isinstance(answer, Failure):
                 return answer
-            if failures.is_forgotten(answer):
+            if numbering.shared and _needs_session(request):
+                raise errors.SessionLost(f"nothing was written: {COPIED}")
+            if failures.is_forgotten(answer) or failures.is_reused(answer):
                 numbering.session.declare_lost(SESSION_UNKNOWN)
                 write.timeout_message = (
                     "the session that numbers writes ended, and no time is left for another"
@@ -229,7 +256,7 @@ class NumberedWrites(Writes):
         """
         connection = self._connection
         while True:
-            self._mark(request, numbering, number)
+            self._mark(request, numbering, number, write.nonce)
             sent_s = io.now_s()
             left_s = write.deadline_s - sent_s
             if left_s <= 0:
@@ -238,14 +265,22 @@ class NumberedWrites(Writes):
             endpoint = connection.endpoint
             share_s = failures.attempt_timeout_s(left_s, write.timeout_s, safe=True)
             try:
-                return connection.attempt(endpoint, method, request, share_s, safe=True)
+                reply = connection.attempt(endpoint, method, request, share_s, safe=True)
+                if reply.header.nonce in (0, write.nonce):  # type: ignore[attr-defined]  # every reply has the field
+                    return reply
+                failure = self._note_shared_connection()
             except CallFailed as failed:
                 failure = failed.failure
             except errors.Closed:
                 if not write.uncertain:
                     raise
                 raise errors.OutcomeUnknown("the client was closed during the write") from None
-            if failures.is_forgotten(failure):
+            if failures.is_for_another(failure, write.nonce):
+                failure = self._note_shared_connection()
+            elif failures.is_reused(failure):
+                self._note_copy(numbering)
+                write.uncertain &= failures.is_forgotten(failure)
+            elif failures.is_forgotten(failure):
                 cluster = self._find_cluster(endpoint, numbering.session)
                 if cluster is _Cluster.FOREIGN:
                     continue
@@ -269,6 +304,19 @@ class NumberedWrites(Writes):
             ) or not self._pause(write, write.pause_s(len(connection.endpoints))):
                 raise failures.error_of_numbered(failure, uncertain=write.uncertain)
 
+    def _note_shared_connection(self) -> Failure:
+        """Called with the answer to another write, which only a fork can cause. Returns what became of the attempt."""
+        self._connection.reconnect()
+        return Failure(failures.Code.UNAVAILABLE, "another process uses the same connection")
+
+    def _note_copy(self, numbering: _Numbering) -> None:
+        """Gives up what this process shares with another one, unless an earlier write has done that."""
+        with self._mutex:
+            noted, numbering.shared = numbering.shared, True
+        if not noted:
+            _log.warning("%s: this one gives them up, and opens new ones", COPIED)
+            self._connection.give_up_sessions(COPIED)
+
     def _find_cluster(self, endpoint: str, session: Session) -> _Cluster:
         """Returns which cluster a node belongs to that no longer knows the session."""
         connection, own = self._connection, session.cluster_id
@@ -285,11 +333,12 @@ class NumberedWrites(Writes):
         # A backup that contains a write also contains its session, unless that had ended before.
         return _Cluster.SAME if session.expired else _Cluster.SUCCESSOR
 
-    def _mark(self, request: Request, numbering: _Numbering, number: int) -> None:
+    def _mark(self, request: Request, numbering: _Numbering, number: int, nonce: int) -> None:
         """Puts the number into the request, and which results the cluster may forget."""
         mark: common_pb2.RequestId = request.request  # type: ignore[attr-defined]  # every write has the field
         mark.session = numbering.session.id
         mark.sequence = number
+        mark.nonce = nonce
         # Without the mutex: the number only grows, and an earlier one is true, too.
         mark.acknowledged_below = numbering.numbers.acknowledged_below
 

@@ -101,6 +101,7 @@ class Registration(Opening):
         wait_s: float | None = None,
         writes: Writes | None = None,
     ) -> None:
+        forks.require_threads("a registration")
         # Raises InvalidArgument now, not after a session was opened.
         self._definition = instance.to_json()
         self._definition_key = definition_key(instance.service, instance.id)

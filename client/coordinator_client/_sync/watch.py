@@ -96,11 +96,15 @@ class Watch(Opening):
         """How often the cluster has refused the client's user since it last started the watch."""
         self._stays = 0
         """How often it has tried the same overloaded node again."""
+        self._last_subscription: Subscription | None = None
+        self.on_outdated: Callable[[], None] | None = None
+        """If set, the watch starts with a new snapshot after a long pause of this program, and calls this before."""
         forks.register(self)
 
     def restart_in_child(self) -> None:
         """See `forks`: the child continues where the parent was; a watch with a snapshot starts with a new one."""
-        forks.abandon(self._subscription)
+        forks.abandon(self._subscription, self._last_subscription)
+        self._last_subscription = None
         self._restart(self._cursor.spec)
 
     def _restart(self, spec: WatchSpec) -> bool:
@@ -143,8 +147,9 @@ class Watch(Opening):
 
     @property
     def served(self) -> bool:
-        """Whether a node serves the watch now; False while it looks for one, and after the end."""
-        return self._subscription is not None and self._cursor.created
+        """Whether a node serves the watch now; False while it looks for one, after a long pause, and after the end."""
+        subscription = self._subscription
+        return subscription is not None and self._cursor.created and not subscription.interrupted()
 
     def request_progress(self) -> None:
         """Asks the node which revision it has reached. The answer updates `next_revision` when `next` receives it.
@@ -338,7 +343,11 @@ class Watch(Opening):
 
     def _subscribe(self) -> Subscription:
         self._login_number = self._connection.login.number
-        subscription = self._subscription = self._connection.open_watch()
+        last = self._last_subscription
+        if self.on_outdated is not None and last is not None and last.interrupted():
+            self.on_outdated()
+            self._cursor.want_snapshot()
+        subscription = self._subscription = self._last_subscription = self._connection.open_watch()
         if self._closed.is_set():
             # Another thread closed the watch and may have missed the subscription, which would stay on a shared stream.
             self._end()
@@ -390,7 +399,7 @@ class Watch(Opening):
             self.on_error(self._unavailable())
 
     def _drop_subscription(self) -> None:
-        if self.served:
+        if self._subscription is not None and self._cursor.created:
             self.lost_at_s = io.now_s()
         subscription, self._subscription = self._subscription, None
         if subscription is not None:

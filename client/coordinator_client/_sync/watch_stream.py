@@ -3,12 +3,14 @@
 
 from __future__ import annotations
 
+import contextlib
 import itertools
 import math
 from collections.abc import Callable
 from typing import Protocol
 
 from coordinator_client._model.watch_cursor import Update, read_updates
+from coordinator_client._process import clock
 from coordinator_client._process.clock import Liveness
 from coordinator_client._transport import io_sync as io
 from coordinator_client._transport.crowd import Crowd
@@ -26,6 +28,8 @@ reader is.
 """
 VOUCHED_S_MAX = 60.0
 """A stream that is silent for so long gets a probe even if its node answers keep-alives: a proxy may have lost it."""
+PAUSE_S = 15.0
+"""While this program runs, a stream has shown signs of life or was ended within this time."""
 
 _PROBE = watch_pb2.WatchRequest(
     create=watch_pb2.WatchCreate(watch_id=1 << 62, start_revision=-1, local=True, grouped=True)
@@ -78,6 +82,10 @@ class Subscription:
     def opened_s(self) -> float:
         """When its stream was opened."""
         return self._stream.opened_s
+
+    def interrupted(self) -> bool:
+        """See `WatchStream.interrupted`."""
+        return self._stream.interrupted(io.now_s())
 
     def begin(self, create: watch_pb2.WatchCreate) -> None:
         """Asks the node to start the watch."""
@@ -176,6 +184,8 @@ class WatchStream:
         """When the node last showed that it works, on this stream or on another one."""
         self._noted_s = -math.inf
         """What `_liveness` knows of that."""
+        self._jumps = clock.jumps()
+        self._interrupted = False
         self._stream = stream
         self.opened_s = stream.opened_s
         self._liveness = liveness
@@ -200,10 +210,19 @@ class WatchStream:
         """Whether it has ended."""
         return self._ended is not None
 
+    def interrupted(self, now_s: float) -> bool:
+        """Returns whether this program was paused for long while the stream was open. What arrives then may be old."""
+        if not self._interrupted and self._ended is None:
+            paused = now_s - max(self._alive_s, self._heard_s) > PAUSE_S
+            if paused or self._jumps != clock.jumps():
+                self._interrupted = True
+        return self._interrupted
+
     def vouch_for(self, member_id: int) -> None:
         """Called when a member has answered on another stream. If it serves this one, too, that saves a probe."""
         now_s = io.now_s()
         if member_id == self._member_id and now_s - self._heard_s < VOUCHED_S_MAX:
+            self.interrupted(now_s)
             self._alive_s = now_s
 
     def find_cluster(self, nodes: Nodes) -> int:
@@ -265,11 +284,11 @@ class WatchStream:
         """Notices the end of the stream and a silent node. Updates don't pass through here."""
         try:
             while wait_s := self._wait_s():
-                try:
+                with contextlib.suppress(TimeoutError):
                     self._stream.next(wait_s)
-                except TimeoutError:
-                    continue
-                self._tidy()
+                    self._tidy()
+                if self.interrupted(io.now_s()):
+                    return self.move()
             self._stream.cancel()
             raise CallFailed(UNANSWERED)
         except CallFailed as failed:
@@ -287,6 +306,7 @@ class WatchStream:
 
     def _end(self, failure: Failure, reason: Failure | Lagged) -> None:
         self._stream.intercept = None
+        self.interrupted(io.now_s())
         with self._mutex:
             self._ended = failure
             subscriptions = list(self._subscriptions.values())
@@ -296,8 +316,11 @@ class WatchStream:
             subscription.end(reason)
 
     def _receive(self, message: watch_pb2.WatchResponse) -> bool:
-        """Hands a message to its watches without waking `_run`; returns whether that should tidy now."""
-        now_s = self._heard_s = self._alive_s = io.now_s()
+        """Hands a message to its watches without waking `_run`; returns whether that has something to do now."""
+        now_s = io.now_s()
+        if self.interrupted(now_s):
+            return True
+        self._heard_s = self._alive_s = now_s
         self._distribute(message)
         if now_s < self._tidy_at_s:
             return False

@@ -233,6 +233,8 @@ _FINAL_REASONS = frozenset(
     }
 )
 _WINDOW_REASON = "REQUEST_WINDOW"
+_REUSED_REASON = "REQUEST_REUSED"
+"""Another write has the number. So no attempt of this one was applied, or will be."""
 _CHANGED_REASON = "INSTANCE_CHANGED"
 """The write depended on keys that others changed meanwhile. That is what its number stands for from then on."""
 
@@ -255,6 +257,16 @@ def is_forgotten(failure: Failure) -> bool:
     return failure.reason == "OUTCOME_UNKNOWN" and "session" in failure.metadata
 
 
+def is_reused(failure: Failure) -> bool:
+    """Whether another process has used or acknowledged the number of a write that this one still waits for."""
+    return failure.reason == _REUSED_REASON or "acknowledged" in failure.metadata
+
+
+def is_for_another(failure: Failure, nonce: int) -> bool:
+    """Whether a failure is that of another write than the one with this nonce."""
+    return failure.reason == _REUSED_REASON and failure.metadata.get("nonce") != str(nonce)
+
+
 def changed_nothing(failure: Failure) -> bool:
     """Whether this attempt of a numbered write was certainly not applied, and will not be."""
     return is_forgotten(failure) or failure.surely_not_applied
@@ -271,7 +283,7 @@ def decide_numbered(failure: Failure, *, uncertain: bool, attempts: int) -> Numb
         return NumberedDecision.RAISE if uncertain else NumberedDecision.NUMBER_AGAIN
     if failure.reason == _WINDOW_REASON:
         return NumberedDecision.RETRY if uncertain else NumberedDecision.NUMBER_AGAIN
-    if failure.reason == _CHANGED_REASON:
+    if failure.reason in (_CHANGED_REASON, _REUSED_REASON):
         return NumberedDecision.NUMBER_AGAIN
     match decide(failure, safe=True):
         case Decision.RETRY_FEW if attempts >= DEFECT_ATTEMPTS_MAX:

@@ -50,6 +50,7 @@ class Wire(asyncio.Protocol):
         self._owner = owner
         self._loop = asyncio.get_running_loop()
         self.grpc = GrpcConnection(self._loop.time(), destination.silence_s)
+        self._descriptor: forks.Descriptor | None = None
         self._transport: asyncio.Transport | None = None
         self._address: object = None
         """Which address of the node it is connected to."""
@@ -109,6 +110,7 @@ class Wire(asyncio.Protocol):
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self._transport = cast(asyncio.Transport, transport)  # That of uvloop does not say so.
+        self._descriptor = forks.Descriptor(transport.get_extra_info("socket").fileno())
         if self._failure is not None:
             self._transport.abort()
             return
@@ -243,8 +245,8 @@ class Wire(asyncio.Protocol):
 
     def abandon(self) -> None:
         """Drops the connection in a forked process, without closing it for the parent."""
-        if self._transport is not None:
-            forks.drop_descriptor(self._transport.get_extra_info("socket").fileno())
+        if self._descriptor is not None:
+            self._descriptor.drop()
 
 
 async def _connect(destination: Destination) -> socket.socket:

@@ -408,7 +408,7 @@ class Wire:
         """Drops the connection in a forked process, without closing it for the parent."""
         if self._poller is not None:
             for descriptor in self._poller.descriptors:
-                forks.drop_descriptor(descriptor)
+                descriptor.drop()
 
 
 def hang_up(poller: Poller) -> None:
@@ -487,13 +487,16 @@ class Http2Transport:
 
     def __del__(self) -> None:
         # The client was not closed. This may run anywhere, so it must not wait for a lock.
-        for wire in list(self._wires):
-            wire.drop()
+        if not forks.unnoticed():  # A child must not end the connections of its parent.
+            for wire in list(self._wires):
+                wire.drop()
 
     def restart_in_child(self) -> None:
         """See `forks`."""
         for wire in self._wires:
             wire.abandon()
+        forks.abandon(self._wires)
+        self._wires = {}
 
     def start(self, call: GrpcCall) -> None:
         """Starts a call, on a new connection if necessary; raises CallFailed after `close`."""

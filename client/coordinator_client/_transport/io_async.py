@@ -103,7 +103,7 @@ class Affinity:
             raise errors.NotUsableHere(FOREIGN_LOOP)
 
 
-class LoopBound:
+class LoopBound(forks.Checked):
     """Makes the async methods of a subclass raise NotUsableHere in another event loop or process.
 
     In a forked process, the methods that close an object do nothing instead, as the child may leave a `with` block that
@@ -151,9 +151,11 @@ class Flag:
 
     def is_set(self) -> bool:
         """Whether it is set."""
+        forks.check()
         return self._set
 
     def __bool__(self) -> bool:
+        forks.check()
         return self._set
 
     def set(self) -> None:

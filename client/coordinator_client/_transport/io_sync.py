@@ -76,6 +76,7 @@ class Affinity:
 
     def check(self) -> None:
         """Raises NotUsableHere if gevent has patched the program since: our locks would block all greenlets."""
+        forks.check()
         if greenlets.uses_greenlets() is not self._greenlets:
             raise errors.NotUsableHere(
                 "the client was made before gevent patched the program: call gevent.monkey.patch_all() first; with "
@@ -114,10 +115,11 @@ class Flag:
 
     def is_set(self) -> bool:
         """Whether it is set."""
+        forks.check()
         return self._event.is_set()
 
     def __bool__(self) -> bool:
-        return self._event.is_set()
+        return self.is_set()
 
     def set(self) -> None:
         """Sets it, which wakes all that wait for it."""
@@ -129,6 +131,7 @@ class Flag:
 
     def wait(self, timeout_s: float | None = None) -> bool:
         """Waits until it is set, at most `timeout_s` seconds; returns whether it is."""
+        forks.check()
         return self._event.wait(None if timeout_s is None else validation.wait(timeout_s))
 
     def restart_in_child(self) -> None:
@@ -138,8 +141,8 @@ class Flag:
             self._event.set()
 
 
-class LoopBound:
-    """Only has a meaning for asyncio."""
+class LoopBound(forks.Checked):
+    """An object of the program's. It notices a fork; the event loop only matters for asyncio."""
 
 
 class Awaited:
@@ -194,11 +197,16 @@ class Worker:
 
     def __init__(self, run: Callable[[], None], name: str) -> None:
         self._thread = threading.Thread(target=run, name=name, daemon=True)
+        self._generation = forks.generation()
         self._thread.start()
 
     def join(self, timeout_s: float) -> None:
         """Waits until it has ended, at most `timeout_s` seconds."""
-        if self._thread is not threading.current_thread():
+        # After a fork in C, Python takes the parent's threads for running.
+        if (
+            self._generation == forks.generation()
+            and self._thread is not threading.current_thread()
+        ):
             self._thread.join(timeout_s)
 
 

@@ -8,6 +8,8 @@ import selectors
 import socket
 import sys
 
+from coordinator_client._process.forks import Descriptor
+
 READ, WRITE = selectors.EVENT_READ, selectors.EVENT_WRITE
 
 
@@ -23,6 +25,9 @@ class Poller:
         self._wakes.setblocking(False)
         self._waker.setblocking(False)
         self._wanted = READ
+        self.descriptors = [
+            Descriptor(each.fileno()) for each in (connected, self._wakes, self._waker)
+        ]
         self._register()
 
     def _register(self) -> None:
@@ -65,11 +70,6 @@ class Poller:
         self._selector.close()
         self._wakes.close()
         self._waker.close()
-
-    @property
-    def descriptors(self) -> tuple[int, ...]:
-        """The numbers of all sockets."""
-        return self.socket.fileno(), self._wakes.fileno(), self._waker.fileno()
 
 
 if sys.platform == "linux":

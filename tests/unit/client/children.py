@@ -13,6 +13,7 @@ from typing import Any
 
 import pytest
 
+from coordinator_client._process import forks
 from coordinator_client._transport.choice import GRPCIO, choose
 
 CHILD_S = 30
@@ -65,6 +66,12 @@ class Child:
         if choose(None) == GRPCIO:
             pytest.skip("gRPC made all children crash, because earlier tests have used grpc.aio")
         raise AssertionError("all children crashed")
+
+
+def without_hooks(patch: pytest.MonkeyPatch) -> None:
+    """Makes forks look to the client like those in C, of which it is not told."""
+    hook = forks._after_fork
+    patch.setattr(hook, "__code__", (lambda: None).__code__)
 
 
 def in_child(function: Callable[[], Any]) -> Any:

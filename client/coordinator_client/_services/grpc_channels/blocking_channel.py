@@ -78,7 +78,7 @@ def grpc_channel(
     return BalancedChannel(view, table, connect, hash_key, drain_s)
 
 
-class BalancedChannel(Channel):
+class BalancedChannel(Channel, forks.Checked):
     """See `grpc_channel`. Thread-safe."""
 
     def __init__(

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import os
 import threading
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
@@ -18,11 +19,19 @@ from coordinator_client import (
     SessionLost,
     aio,
 )
+from coordinator_client._process import forks
 from coordinator_client._transport.choice import HTTP2
-from tests.unit.client.children import ATTEMPTS_MAX, Child, in_child
+from tests.ports import NOWHERE
+from tests.unit.client.children import ATTEMPTS_MAX, Child, in_child, without_hooks
 from tests.unit.client.stage import Stage, StageThread
 
 WAIT_S = 10
+
+
+@pytest.fixture(autouse=True, params=["told", "not told"])
+def hooks(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> None:
+    if request.param == "not told":
+        without_hooks(monkeypatch)
 
 
 def request_sessions(client: Client) -> set[int]:
@@ -286,3 +295,42 @@ async def test_an_asyncio_client_is_refused_in_the_child(stage: Stage, client: a
         assert (await client.get_session(session.id)).id == session.id
     kv = await client.get("/a")
     assert kv is not None and kv.text == "parent"
+
+
+def test_any_first_use_notices_the_fork(blocking: Client) -> None:
+    with (
+        blocking.lock("l") as lock,
+        blocking.cache("/c/") as cache,
+        blocking.flags() as flags,
+        blocking.discover("web") as view,
+    ):
+        session, balancer = lock.session, view.balancer()
+        uses = [lambda: lock.fence, lambda: session.inherited, lock.lost.is_set, cache.__len__]
+        uses += [view.instances, lambda: flags.get("f", 0), balancer.instances]
+        uses += [lambda: blocking.get("/a"), lambda: coordinator_client.connect(NOWHERE)]
+        for use in uses:
+            assert in_child(lambda use=use: (use(), forks.unnoticed())[1]) is False
+
+
+def test_threads_that_notice_the_fork_together_restart_once(blocking: Client) -> None:
+    blocking.put("/before")
+
+    def write() -> tuple[int, int]:
+        with ThreadPoolExecutor(8) as threads:
+            return len(
+                {put.revision for put in threads.map(blocking.put, "abcdefgh")}
+            ), forks.generation()
+
+    assert in_child(write) == (8, forks.generation() + 1)
+
+
+def test_a_client_that_a_child_drops_stays_connected_in_the_parent(
+    stage_thread: StageThread,
+) -> None:
+    with coordinator_client.connect(stage_thread.addresses, transport=HTTP2) as client:
+        client.get("/a")
+        (link,) = client._connection._links.values()
+        (wire,) = link._transport._wires
+        in_child(lambda: link._transport.__del__())
+        client.get("/a")
+        assert wire.usable

@@ -1,0 +1,59 @@
+"""An application for WSGI servers and Celery that creates its client at import, as the manual advises.
+
+Each job waits until three workers have one, and leaves what it saw in a file of the folder RESULTS.
+"""
+
+import json
+import os
+import time
+import uuid
+from pathlib import Path
+
+from coordinator_client import connect
+
+PREFIX, RESULTS = os.environ["PREFIX"], Path(os.environ["RESULTS"])
+
+client = connect(timeout_s=30)
+client.put(f"{PREFIX}started")
+cache = client.cache(PREFIX).open()
+lock_name = PREFIX.strip("/")
+# Without its hooks, uWSGI must not fork while one of these threads runs.
+time.sleep(0.5)
+
+
+def job():
+    name = uuid.uuid4().hex
+    (RESULTS / f"{os.getpid()}.worker").touch()
+    while len([*RESULTS.glob("*.worker")]) < 3:
+        time.sleep(0.01)
+    written = [client.put(f"{PREFIX}{name}/{number}") for number in range(5)]
+    with client.lock(lock_name) as lock:
+        began = time.monotonic()
+        cache.wait_for_revision(client.put(f"{PREFIX}{name}/locked").revision, 30)
+        tenure = began, time.monotonic(), lock.fence
+    seen = {
+        "written": [each.key.decode() for each in written],
+        "tenure": tenure,
+        "follows": f"{PREFIX}{name}/locked" in cache and not cache.stale,
+    }
+    (RESULTS / f"{name}.new").write_text(json.dumps(seen))
+    (RESULTS / f"{name}.new").rename(RESULTS / f"{name}.json")
+
+
+def application(environ, start_response):
+    job()
+    start_response("200 OK", [("Content-Length", "0")])
+    return []
+
+
+if "JOBS" in os.environ:
+    from celery import Celery, signals
+
+    celery = Celery(broker="memory://")
+    celery.conf.worker_prefetch_multiplier = 2
+    task = celery.task(job)
+
+    @signals.worker_ready.connect
+    def send(**_):
+        for _ in range(int(os.environ["JOBS"])):
+            task.delay()

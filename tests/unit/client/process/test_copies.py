@@ -1,0 +1,216 @@
+"""Copies of a process that don't notice a fork: restored checkpoints and clones. Also programs that were paused."""
+
+from __future__ import annotations
+
+import contextlib
+import itertools
+import os
+import time
+
+import pytest
+
+import coordinator_client
+from coordinator.state.commands import Put, RequestId, UseVersion, Write
+from coordinator.state.model import NONCES_VERSION
+from coordinator_client import CoordinatorError, FenceStale, SessionLost, aio
+from coordinator_client._async import watch_stream
+from coordinator_client._model import calls
+from coordinator_client._process import clock, forks
+from coordinator_client._transport import io_async
+from coordinator_client._transport.choice import HTTP2
+from coordinator_client.pb import common_pb2, kv_pb2
+from tests.unit.client.children import Child, without_hooks
+from tests.waiting import soon, until
+
+
+async def use_nonces(stage):
+    await stage.bus.nodes[0].propose(UseVersion(NONCES_VERSION), soon())
+
+
+@pytest.fixture
+async def client(stage, client):
+    await use_nonces(stage)
+    await client.put("/before")
+    return client
+
+
+async def copy_writes(stage, client, count=1):
+    """Makes the writes of a copy of this client, which are applied first."""
+    numbering = client._writes._numbering
+    for number in range(numbering.numbers._next, numbering.numbers._next + count):
+        request = RequestId(numbering.session.id, number, number, 1)
+        await stage.bus.nodes[0].propose(Write(Put(b"/copy", b""), request), soon())
+    return numbering.session.id
+
+
+# --- the cluster refuses the second write with a number ---------------------------------------------
+
+
+@pytest.mark.parametrize("count", [1, 3], ids=["used", "acknowledged"])
+async def test_a_write_goes_on_under_a_new_session(stage, client, count, caplog):
+    shared = await copy_writes(stage, client, count)
+    written = await client.put("/own", "mine")
+    found = await client.get("/own")
+    assert (found.text, found.version, found.mod_revision) == ("mine", 1, written.revision)
+    assert client._writes._numbering.session.id != shared
+    assert (await client.get_session(shared)).id == shared, "the copy still needs it"
+    assert caplog.text.count("is a copy of the other") == 1
+
+
+async def test_of_two_copies_of_a_holder_only_the_first_to_write_keeps_the_lock(stage, client):
+    losses = []
+    lock = client.lock("job", on_lost=losses.append)
+    await lock.acquire()
+    key, guard = lock.key, lock.guard()
+    await copy_writes(stage, client)
+    with pytest.raises(SessionLost, match="nothing was written"):
+        await client.txn().when(guard).then(aio.Put("/guarded")).commit()
+    assert losses == [lock] and not lock.held and "copy" in lock.lost_reason
+    with pytest.raises(FenceStale):
+        await lock.guarded_put("/guarded")
+    assert not await lock.release()
+    assert await client.get("/guarded") is None
+    assert await client.get(key) is not None, "the copy still holds it"
+
+
+async def test_a_contender_whose_number_is_taken_contends_anew(stage, client):
+    await copy_writes(stage, client)
+    async with client.lock("job") as lock:
+        (contender,) = (await client.range("/locks/job/", prefix=True)).kvs
+        assert (contender.key, contender.create_revision) == (lock.key, lock.fence)
+
+
+async def test_an_instance_stays_listed_under_a_new_session(stage, client):
+    async with client.register("web", "127.0.0.1", 80) as mine:
+        (before,) = await client.instances("web")
+        await copy_writes(stage, client)
+        await client.put("/own")
+        await until(lambda: mine.registered and mine.instance.session != before.session)
+        (after,) = await client.instances("web")
+        assert after.create_revision == before.create_revision
+
+
+async def test_writes_without_a_nonce_are_told_apart_by_their_content(client):
+    """As those of earlier releases, and of programs in other languages."""
+
+    async def put(value, below=0):
+        number = common_pb2.RequestId(session=session.id, sequence=1, acknowledged_below=below)
+        request = kv_pb2.PutRequest(key=b"/k", value=value, request=number)
+        return (await client._connection.call(calls.PUT, request, safe=True)).header.revision
+
+    async with client.session(10) as session:
+        assert await put(b"a") == await put(b"a", below=1)
+        with pytest.raises(aio.RequestRefused) as refused:
+            await put(b"b")
+        assert refused.value.reason == "REQUEST_REUSED"
+
+
+async def test_the_answer_to_another_write_is_not_taken_for_the_own(client, monkeypatch):
+    """Forks that share a connection can read each other's answers."""
+    connection = client._connection
+    foreign = [kv_pb2.PutResponse(header=common_pb2.ResponseHeader(revision=99, nonce=1))]
+
+    async def attempt(*arguments, real=connection.attempt, **named):
+        return foreign.pop() if foreign else await real(*arguments, **named)
+
+    monkeypatch.setattr(connection, "attempt", attempt)
+    assert (await client.put("/own")).revision == (await client.get("/own")).mod_revision
+
+
+@pytest.mark.ci
+def test_forks_that_notice_nothing_lose_no_write_and_share_no_lock(stage_thread, monkeypatch):
+    stage_thread.run(lambda: use_nonces(stage_thread.stage))
+    client = coordinator_client.connect(stage_thread.addresses, transport=HTTP2, timeout_s=4)
+    client.put("/before")
+    without_hooks(monkeypatch)
+
+    def work():
+        forks._mark[0] = 1
+        written, tenures = [], []
+        for number in range(3):
+            with contextlib.suppress(CoordinatorError), client.lock("job", ttl=3) as lock:
+                began = time.monotonic()
+                written.append(client.put(f"/writes/{os.getpid()}-{number}").key)
+                if (ended := time.monotonic()) and lock.held:
+                    tenures.append((began, ended, lock.fence))
+        assert forks.generation() == generation
+        return written, tenures
+
+    generation = forks.generation()
+    with client:
+        results = [child.result() for child in [Child(work) for _ in range(3)]]
+        stored = {kv.key for kv in client.range("/writes/", prefix=True).kvs}
+    assert all(written and stored >= set(written) for written, _ in results)
+    tenures = sorted(tenure for _, found in results for tenure in found)
+    assert len(tenures) > 1
+    for (_, ended, fence), (began, _, next_fence) in itertools.pairwise(tenures):
+        assert ended <= began and fence < next_fence
+
+
+# --- the client's clocks ----------------------------------------------------------------------------
+
+
+@pytest.fixture
+def step_clock(monkeypatch):
+    """Returns a function that moves the time of day."""
+    monkeypatch.setattr(clock, "_jumps", clock._Jumps())
+
+    def step(seconds):
+        before = clock._time_of_day
+        monkeypatch.setattr(clock, "_time_of_day", lambda: before() + seconds)
+
+    return step
+
+
+async def test_a_restored_process_gives_up_its_sessions_without_asking(step_clock, client):
+    lock = client.lock("job")
+    await lock.acquire()
+    key, shared = lock.key, client._writes._numbering.session.id
+    step_clock(3600)
+    assert not lock.held
+    with pytest.raises(FenceStale):
+        await lock.guarded_put("/guarded")
+    await client.put("/own")
+    assert client._writes._numbering.session.id != shared
+    assert await lock.lost.wait(5) and "checkpoint" in lock.lost_reason
+    assert not await lock.release() and await client.get(key) is not None
+
+
+@pytest.mark.parametrize("steps", [[5], [5, 5, 5], [-3600]])
+async def test_corrections_of_the_clock_lose_nothing(step_clock, client, steps):
+    async with client.lock("job") as lock, client.cache("/c/") as cache:
+        for seconds in steps:
+            step_clock(seconds)
+            assert lock.held and not cache.stale
+
+
+@pytest.mark.parametrize("pause", ["frozen", "restored"])
+async def test_after_a_long_pause_nothing_old_is_shown_as_current(
+    step_clock, client, monkeypatch, pause
+):
+    await client.put("/config/app/default.yaml", "size: 1")
+    async with (
+        client.cache("/c/") as cache,
+        client.discover("web") as view,
+        client.flags() as flags,
+        client.config("app") as config,
+        client.watch("/c/", prefix=True) as watch,
+    ):
+        views = cache, view, flags, config
+        assert not any(each.stale for each in views)
+        if pause == "restored":
+            step_clock(3600)
+        else:
+            monkeypatch.setattr(io_async, "now_s", lambda: clock.now_s() + watch_stream.PAUSE_S + 1)
+        assert all(each.stale for each in views)
+        await (
+            client.txn()
+            .then(aio.Put("/c/new"), aio.Put("/config/app/default.yaml", "size: 2"))
+            .commit()
+        )
+        await until(lambda: not cache.stale)
+        assert "/c/new" in cache
+        await until(lambda: not config.stale)
+        assert config.properties["size"] == 2
+        await until(lambda: not view.stale and not flags.stale)
+        assert [event.key for event in (await watch.next(5)).events] == [b"/c/new"]
