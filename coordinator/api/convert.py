@@ -4,8 +4,6 @@ from __future__ import annotations
 
 from typing import Any
 
-import xxhash
-
 from coordinator.errors import RequestError, invalid, too_large
 from coordinator.net.rpc import Message
 from coordinator.node.serving.requests import (
@@ -29,6 +27,7 @@ from coordinator.state.commands import (
     Target,
     Txn,
 )
+from coordinator.state.digest import hash_of_encoded
 from coordinator.state.model import session_id
 from coordinator.state.view import with_prefix
 from coordinator_client.pb import common_pb2, kv_pb2
@@ -190,7 +189,7 @@ def _hash_of(message: Any, request: common_pb2.RequestId) -> int:
     below, request.acknowledged_below = request.acknowledged_below, 0
     encoded = message.SerializeToString(deterministic=True)
     request.acknowledged_below = below
-    return xxhash.xxh3_64_intdigest(message.DESCRIPTOR.name.encode() + encoded)
+    return hash_of_encoded(message.DESCRIPTOR.name.encode() + encoded) % 2**64
 
 
 def _refuse_request_id(field: str, present: bool) -> None:
