@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import inspect
+import re
 import subprocess
 import sys
 import types
+from collections.abc import Callable
 
 import pytest
 
@@ -32,6 +34,12 @@ def test_both_variants_have_the_same_names() -> None:
     assert coordinator_client.__all__ == aio.__all__
 
 
+def parameters(function: Callable[..., object]) -> list[str]:
+    """A function that the asyncio client awaits is called by the blocking one."""
+    found = map(str, inspect.signature(function).parameters.values())
+    return [re.sub(r"Awaitable\[(\w+)\]", r"\1", each) for each in found]
+
+
 def members(cls: type) -> dict[str, object]:
     return {name: value for name, value in inspect.getmembers(cls) if not name.startswith("_")}
 
@@ -50,9 +58,7 @@ def test_both_variants_have_the_same_members(name: str) -> None:
         if inspect.isfunction(value):
             other = theirs[member]
             assert inspect.isfunction(other)
-            assert list(inspect.signature(value).parameters.values()) == list(
-                inspect.signature(other).parameters.values()
-            )
+            assert parameters(value) == parameters(other)
             assert not inspect.iscoroutinefunction(value)
 
 

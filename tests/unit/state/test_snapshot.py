@@ -249,7 +249,7 @@ def falsify(found: dict[Section, list[Any]]) -> Iterator[tuple[str, dict[Section
     yield "gap", changed(Section.HEAD, [[head[0] + 1, *head[1:]]])
     yield "revision", changed(Section.HEAD, [[0, *head[1:]]])
     yield "compacted", changed(Section.HEAD, [[head[0], head[0] + 1, *head[2:]]])
-    yield "head", changed(Section.HEAD, [[*head[:2], -2, *head[3:]]])
+    yield "head", changed(Section.HEAD, [[*head[:2], -3, *head[3:]]])
     yield "one head", changed(Section.HEAD, [head, head])
     yield "sessions are out of order", changed(Section.SESSIONS, sessions[::-1])
     yield "floor", changed(Section.SESSIONS, [[sessions[0][0], -1], *sessions[1:]])
