@@ -2,10 +2,9 @@
 
 from __future__ import annotations
 
-from typing import Any
-
 from coordinator.errors import RequestError, invalid, too_large
 from coordinator.net.rpc import Message
+from coordinator.node.serving.numbered_writes import nonce_of
 from coordinator.node.serving.requests import (
     check_key,
     check_key_size,
@@ -27,7 +26,6 @@ from coordinator.state.commands import (
     Target,
     Txn,
 )
-from coordinator.state.digest import hash_of_encoded
 from coordinator.state.model import session_id
 from coordinator.state.view import with_prefix
 from coordinator_client.pb import common_pb2, kv_pb2
@@ -114,7 +112,7 @@ class Converter:
             raise invalid("request.sequence", "must be between 1 and 2^63 - 1")
         if below > sequence:
             raise invalid("request.acknowledged_below", "is beyond request.sequence")
-        return RequestId(session, sequence, below, request.nonce or _hash_of(message, request))
+        return RequestId(session, sequence, below, request.nonce or nonce_of(message))
 
     # --- transactions -------------------------------------------------------------------------------
 
@@ -182,14 +180,6 @@ class Converter:
         return Compare(
             selector, operator, _TARGETS[kind], operand if kind == "value" else int(operand)
         )
-
-
-def _hash_of(message: Any, request: common_pb2.RequestId) -> int:
-    """Returns what stands for the nonce of a write that has none. Its attempts only differ in what they acknowledge."""
-    below, request.acknowledged_below = request.acknowledged_below, 0
-    encoded = message.SerializeToString(deterministic=True)
-    request.acknowledged_below = below
-    return hash_of_encoded(message.DESCRIPTOR.name.encode() + encoded) % 2**64
 
 
 def _refuse_request_id(field: str, present: bool) -> None:

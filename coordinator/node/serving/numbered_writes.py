@@ -1,10 +1,22 @@
-"""Refuses numbered writes beyond the window of their session before they cost an entry of the log."""
+"""What a member does with a numbered write before it proposes it."""
 
 from __future__ import annotations
+
+from typing import Any
 
 from coordinator.errors import RequestError, Status
 from coordinator.node.interface import Node
 from coordinator.state.commands import RequestId
+from coordinator.state.digest import hash_of_encoded
+
+
+def nonce_of(message: Any) -> int:
+    """Returns a nonce for the message of a write that has none. Its attempts only differ in what they acknowledge."""
+    request = message.request
+    below, request.acknowledged_below = request.acknowledged_below, 0
+    encoded = message.SerializeToString(deterministic=True)
+    request.acknowledged_below = below
+    return hash_of_encoded(message.DESCRIPTOR.name.encode() + encoded) % 2**64
 
 
 def check_window(node: Node, request: RequestId | None) -> None:
