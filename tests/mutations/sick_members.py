@@ -16,7 +16,37 @@ def simulated(name: str, module: str, old: str, new: str, test: str) -> Mutation
 
 GIVING_WAY = "consensus/engine/giving_way"
 
+SLOW_DISKS = "tests/simulation/test_slow_disks.py"
+
 MUTATIONS = [
+    Mutation(
+        "no-campaign-while-a-vote-waits-for-the-disk",
+        "coordinator/consensus/engine/elections.py",
+        "if self._election_is_under_way():\n            self",
+        "if False:\n            self",
+        SLOW_DISKS,
+    ),
+    Mutation(
+        "no-pre-vote-while-a-vote-waits-for-the-disk",
+        "coordinator/consensus/engine/elections.py",
+        "if self._election_is_under_way():\n            return",
+        "if False:\n            return",
+        SLOW_DISKS,
+    ),
+    Mutation(
+        "a-synced-vote-has-time-to-arrive",
+        "coordinator/consensus/engine/elections.py",
+        " or core.now() < self._undecided_until",
+        "",
+        SLOW_DISKS,
+    ),
+    Mutation(
+        "the-first-note-waits-on-a-slow-disk",
+        "coordinator/node/sessions/silences.py",
+        "FIRST_NOTE_SYNCS * sync_s",
+        "0",
+        SLOW_DISKS,
+    ),
     simulated(
         "writes-do-not-wait-for-the-leaders-disk",
         "consensus/engine/replica",

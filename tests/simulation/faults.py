@@ -249,6 +249,14 @@ class Faults:
         host.sick_until = max(host.sick_until, self._loop.now + seconds)
         self._loop.after(seconds, None, host.disk.mend)
 
+    def all_disks_crawl(self) -> None:
+        seconds, delay_s = self._sick_s(), self._chance.choice((0.2, 0.45, 1.0))
+        self._note(f"each job of every disk takes {delay_s} s")
+        for host in self._hosts.all.values():
+            host.disk.delay_s = delay_s
+            host.sick_until = max(host.sick_until, self._loop.now + seconds)
+            self._loop.after(seconds, None, host.disk.mend)
+
     def disk_low(self) -> None:
         host = self._host()
         self._note(f"the disk of n{host.peer.id} is low")

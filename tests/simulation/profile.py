@@ -34,7 +34,13 @@ FAULTS = {
 }
 """The kinds of faults, and their relative frequencies."""
 
-SICKNESSES = {"disk_hangs": 2.0, "disk_crawls": 1.5, "disk_low": 1.5, "starve": 1.5}
+SICKNESSES = {
+    "disk_hangs": 2.0,
+    "disk_crawls": 1.5,
+    "disk_low": 1.5,
+    "starve": 1.5,
+    "all_disks_crawl": 1.0,
+}
 """Further kinds. They last long enough for a member to become stale, or for a leader to give way."""
 
 CALM = frozenset({"compact", "transfer", "members", "slow_link"})

@@ -132,8 +132,9 @@ class Core(SyncObj):  # type: ignore[misc]  # pysyncobj has no types
         self.may_lead = self.voting
         """Whether it may become leader: it is a voter, or was one until a removal that may not be committed yet."""
         others = [self._node(member) for member in sorted(voters) if member != self.this]
+        self._adapter = JournalAdapter(journal)
         make_journal = syncobj.createJournal
-        syncobj.createJournal = lambda _: JournalAdapter(journal)
+        syncobj.createJournal = lambda _: self._adapter
         try:
             super().__init__(
                 self._node(self.this),
@@ -184,6 +185,11 @@ class Core(SyncObj):  # type: ignore[misc]  # pysyncobj has no types
     def vote(self) -> int | None:
         """The member that this one voted for in the current term."""
         return self._SyncObj__votedForNodeId  # type: ignore[no-any-return]  # pysyncobj has no types
+
+    @property
+    def vote_is_synced(self) -> bool:
+        """Whether the current term and the vote in it are on disk."""
+        return self._adapter.vote_mark <= self._journal.synced_mark
 
     @property
     def leader(self) -> int | None:
@@ -487,6 +493,8 @@ class JournalAdapter(SyncObjJournal):  # type: ignore[misc]  # pysyncobj has no 
 
     def __init__(self, journal: Journal) -> None:
         self._journal = journal
+        self.vote_mark = 0
+        """The mark of the journal after the last change of the term or the vote."""
 
     def __len__(self) -> int:
         return len(self._journal.entries)
@@ -526,6 +534,7 @@ class JournalAdapter(SyncObjJournal):  # type: ignore[misc]  # pysyncobj has no 
 
     def setCurrentTerm(self, term: int, votedForNodeId: int | None) -> None:
         self._journal.set_state(term, votedForNodeId or 0)
+        self.vote_mark = self._journal.mark
 
     def getCurrentTerm(self) -> int:
         return self._journal.term

@@ -15,6 +15,10 @@ majority still hears from it.
 
 When all members start together, none leads. So a member that has connections to all others, and heard from no leader
 since its start, only waits for some heartbeats. A member that is the only voter doesn't wait at all.
+
+An election takes two syncs in a row, which may be longer than any timeout. So a member neither asks for pre-votes nor
+grants them while its term or vote waits for its disk, and for as long again afterwards (DESIGN.md, "When disks are
+slow").
 """
 
 from __future__ import annotations
@@ -28,6 +32,7 @@ from coordinator.consensus.codec import PreVote, RequestVote, Send
 from coordinator.consensus.engine.core import Core
 from coordinator.consensus.engine.giving_way import GivingWay
 from coordinator.consensus.settings import EngineSettings
+from coordinator.metrics.measures import DiskLatency
 
 SUSPICION_SHARE_MIN = 0.25
 SUSPICION_SHARE_MAX = 0.5
@@ -60,7 +65,9 @@ class Elections:
         send: Send,
         connected: Callable[[int], bool],
         giving_way: GivingWay,
+        latency: DiskLatency,
     ) -> None:
+        self._latency = latency
         self._giving_way = giving_way
         self._core = core
         self._send = send
@@ -78,6 +85,9 @@ class Elections:
         """The leader while its connection is broken, else None."""
         self._gone_at = 0.0
         """From when on a suspected leader counts as gone."""
+        self._synced_vote = core.term, core.vote
+        self._undecided_until = 0.0
+        """Until when the election of the current term may still be decided by what was synced last."""
         self.transfer_term = 0
         """The term of the election that the leader asked this member to start; 0: none."""
 
@@ -95,6 +105,10 @@ class Elections:
             return False
         if self.transfer_term == core.term + 1:
             return True
+        if self._election_is_under_way():
+            self._asked_at = None
+            self._granted.clear()
+            return False
         if not self._giving_way.may_lead() or self._giving_way.leaves_election_to_others(
             core.now() - self._heard_at
         ):
@@ -115,6 +129,17 @@ class Elections:
                 self._ask(member)
         return False
 
+    def _election_is_under_way(self) -> bool:
+        core = self._core
+        return not core.vote_is_synced or core.now() < self._undecided_until
+
+    def note_sync(self) -> None:
+        """Called after each sync of the journal. A vote or a request for votes that it releases must still arrive."""
+        core = self._core
+        if core.vote_is_synced and (vote := (core.term, core.vote)) != self._synced_vote:
+            self._synced_vote = vote
+            self._undecided_until = core.now() + min(self._latency.last_s, self._timeout_s_min)
+
     def _ask(self, member: int) -> None:
         core = self._core
         question = PreVote(core.term + 1, core.last_index, core.term_at(core.last_index))
@@ -132,6 +157,8 @@ class Elections:
         """Returns whether to grant a pre-vote."""
         core = self._core
         if question.term <= core.term or self.has_leader():
+            return False
+        if self._election_is_under_way():
             return False
         mine = (core.term_at(core.last_index), core.last_index)
         theirs = (question.last_term, question.last_index)
@@ -164,6 +191,7 @@ class Elections:
         """Records a message from the leader of this term."""
         self._heard_at = self._core.now()
         self._asked_at = self._suspected = None
+        self._undecided_until = 0.0
         self._granted.clear()
 
     def peer_lost(self, member: int) -> None:

@@ -88,7 +88,12 @@ class Replica:
         self._make_follower_parts()
         self._make_leader_parts()
         self.elections = Elections(
-            settings, self.core, transport.send, transport.connected, self.giving_way
+            settings,
+            self.core,
+            transport.send,
+            transport.connected,
+            self.giving_way,
+            self.measures.journal_sync,
         )
         self.dispatcher = Dispatcher(
             self.core,
@@ -377,6 +382,7 @@ class Replica:
             return
         try:
             self.application.ready_to_propose()
+            self.elections.note_sync()
             if self.core.leading:
                 self.giving_way.tick()
             if not self.core.leading or self.replication.quorum_index() <= self.core.commit_index:

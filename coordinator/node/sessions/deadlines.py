@@ -194,7 +194,12 @@ class SessionExpirer:
         any_silent = any(self._silent_s.values())
         self._spared_until = now + RESEND_S if any_silent else now
         self._notes = SilenceNotes(
-            term, any_silent, self._expire, lambda: self._consensus.status.applied_index, self._load
+            term,
+            any_silent,
+            self._expire,
+            lambda: self._consensus.status.applied_index,
+            self._load,
+            self._measures.journal_sync.last_s,
         )
         self._run(self._adopt_all())
 

@@ -21,6 +21,7 @@ from coordinator.node.health.load import Load, Overloads
 from coordinator.state.commands import SessionExpire, Silences
 from coordinator.state.machine import StateMachine
 from coordinator.state.results import Applied, Outcome
+from coordinator.thresholds import OUTAGE_S
 from coordinator.work.jobs import Jobs
 
 DECLARED_IDS_MAX = 2_000
@@ -33,6 +34,10 @@ NOTE_PAUSE_S = 0.1
 NOTE_PAUSE_SHARE = 1 / 8
 NOTE_PAUSE_S_MAX = 30.0
 """The time between two notes is this share of the term's length, within these limits. An election forgets that much."""
+
+FIRST_NOTE_SYNCS = 3
+"""On a slow disk, the first note waits for the time of so many syncs, so that live sessions are heard before it. Their
+keep-alives would otherwise wait for two commits, after an election that has used up much of their TTL."""
 
 COUNTED_SHARE_MIN = 0.1
 """The leader's own overload is no silence of its sessions, except for this share, so that silence always grows."""
@@ -107,8 +112,12 @@ class SilenceNotes:
         propose: Callable[[SessionExpire], asyncio.Future[Outcome]],
         applied_index: Callable[[], int],
         load: Load,
+        sync_s: float = 0.0,
     ) -> None:
-        """`any_silent`: whether earlier leaders have noted silence, which the first note then passes on at once."""
+        """`any_silent`: whether earlier leaders have noted silence, which the first note then passes on at once.
+
+        `sync_s`: how long a sync of the journal takes.
+        """
         self._term = term
         self._propose = propose
         self._applied_index = applied_index
@@ -125,7 +134,8 @@ class SilenceNotes:
         """Those of which the log may say that they are silent."""
         self._to_retract: set[int] = set()
         """The declared ones that were heard."""
-        self._due_at = self._began_at + (0 if any_silent else NOTE_PAUSE_S)
+        pause_s = min(max(FIRST_NOTE_SYNCS * sync_s, NOTE_PAUSE_S), OUTAGE_S)
+        self._due_at = self._began_at + (0 if any_silent else pause_s)
         self._writing = self._stopped = False
         self._progressed = asyncio.Event()
 
