@@ -228,9 +228,12 @@ PACKAGES = {
     ),
     "tools": allow("", ""),
     "tools.certs": allow(
-        "errors net.naming certificates",
-        "click cryptography grpc coordinator_client._shared coordinator_client.errors "
-        "coordinator_client.pb",
+        "errors net.naming certificates tools.endpoints",
+        "click cryptography coordinator_client._shared coordinator_client.pb",
+    ),
+    "tools.endpoints": allow(
+        "errors net.naming",
+        "grpc coordinator_client._shared coordinator_client.errors coordinator_client.pb",
     ),
     "tools.localcluster": allow(
         "errors certificates tools.certs server.gateways settings",
@@ -246,7 +249,7 @@ PACKAGES = {
     "server.open_files": allow("settings.core settings.fields", "structlog"),
     "server.bootstrap": allow(
         "settings.core settings.fields errors consensus.folder consensus.interface",
-        "structlog grpc coordinator_client.pb coordinator_client._shared.tls coordinator_client.errors",
+        "structlog grpc coordinator_client.pb coordinator_client._shared coordinator_client.errors",
     ),
     "tools.migration": allow(
         "errors net.naming gateways.etcd.pb gateways.zookeeper.protocol gateways.zookeeper.requests state.model "
@@ -262,16 +265,16 @@ PACKAGES = {
     ),
     "tools.setup": allow(
         "errors net.naming net.encryption certificates consensus.encryption consensus.folder "
-        "features.backups.settings server.bootstrap server.gateways server.logs settings tools.certs tools.recovery",
-        "click cryptography grpc coordinator_client.errors coordinator_client.pb coordinator_client._shared.printing "
-        "coordinator_client._shared.diagnosis.troubles coordinator_client._shared.tls",
+        "features.backups.settings server.bootstrap server.gateways server.logs settings tools.certs tools.endpoints "
+        "tools.recovery",
+        "click cryptography grpc coordinator_client.errors coordinator_client.pb coordinator_client._shared",
     ),
     "tools.recovery.regain_root": allow(
         "errors access.logins consensus.folder server.regain_root settings.core state.accounts",
         "click msgspec coordinator_client._shared.printing",
     ),
     "tools.recovery": allow(
-        "errors certificates.revoked_by_cluster settings.core server.gateways settings consensus state",
+        "errors certificates.revoked_by_cluster server.bootstrap server.gateways settings consensus state",
         "click msgspec coordinator_client._shared.printing",
     ),
     "server.logs": allow("settings.core errors", "structlog coordinator_client._shared.printing"),

@@ -61,6 +61,7 @@ class Host:
         if self._ignored:
             log.info("these settings of Consul have no effect", names=" ".join(self._ignored))
         self.checks.update(self.registry, self._folder.results(self.registry))
+        await self.nodes.cluster.choose()
         await self.sync.start()
         self._watch(self._first.watches)
 

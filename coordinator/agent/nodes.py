@@ -11,6 +11,7 @@ import aiohttp
 import structlog
 from yarl import URL
 
+from coordinator.agent.own_cluster import OwnCluster
 from coordinator.gateways.consul.calls import JITTER
 from coordinator.gateways.consul.errors import (
     LEADERSHIP_LOST,
@@ -19,6 +20,7 @@ from coordinator.gateways.consul.errors import (
     UNKNOWN_TOKEN,
     ConsulError,
 )
+from coordinator.gateways.consul.services.host_protocol import CLUSTER
 from coordinator_client._shared.tls import CurrentContext, Tls
 
 ANONYMOUS = "anonymous"
@@ -27,6 +29,8 @@ PATIENCE_S = 7.0
 """How long a request waits for a node that can serve it, as with Consul's `rpc_hold_timeout`."""
 ATTEMPT_S = 15.0
 CONNECT_S = 2.0
+FIND_S = 1.0
+"""How long a node may take to name its cluster."""
 PAUSE_S = 0.25
 """After all nodes have failed. It grows with each round, up to PAUSE_S_MAX."""
 PAUSE_S_MAX = 2.0
@@ -87,6 +91,7 @@ class Nodes:
         """Raises InvalidArgument if the files of `tls` can't be used."""
         scheme = "http" if tls is None else "https"
         self._urls = [str(URL.build(scheme=scheme, host=h, port=p)) for h, p in addresses]
+        self.cluster = OwnCluster(self._urls, self._find_cluster)
         random.shuffle(self._urls)
         self._context = None if tls is None else CurrentContext(tls)
         self._server_name = None if tls is None else tls.server_name
@@ -140,6 +145,10 @@ class Nodes:
             url = f"{self._urls[number]}/v1/{target}{wait}"
             limit_s = attempt_s + left_s * (1 + JITTER)
             try:
+                if not self.cluster.is_checked(self._urls[number]):
+                    if await self.cluster.check(self._urls[number]):
+                        continue
+                    raise _Failed("the node belongs to another cluster", sent=False)
                 return await self._send(method, url, body, headers, limit_s, repeatable, sink)
             except _Failed as failed:
                 self._leave(number, str(failed))
@@ -154,6 +163,14 @@ class Nodes:
                     raise Unavailable(str(failed)) from None
                 if not rest:
                     await asyncio.sleep(min(rounds * PAUSE_S, PAUSE_S_MAX) * random.uniform(0.5, 1))
+
+    async def _find_cluster(self, url: str) -> int:
+        try:
+            reply = await self._send("GET", f"{url}/v1/{CLUSTER}", b"", {}, FIND_S, False, None)
+            # Earlier releases don't know the path.
+            return int(reply.body) if reply.status == 200 else 0
+        except (_Failed, ValueError):
+            return 0
 
     async def _send(
         self,

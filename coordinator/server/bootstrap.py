@@ -19,9 +19,10 @@ import structlog
 from coordinator.consensus.folder import Identity, read_identity
 from coordinator.consensus.interface import Peer
 from coordinator.errors import ConfigError, NotYet
-from coordinator.settings.core import Member, Settings
+from coordinator.settings.core import Settings
 from coordinator.settings.fields import addresses, parse_address
 from coordinator_client._shared.grpc_channel import open_channel
+from coordinator_client._shared.mixed_clusters import mixed_clusters
 from coordinator_client.errors import InvalidArgument
 from coordinator_client.pb import cluster_pb2
 
@@ -30,6 +31,7 @@ if TYPE_CHECKING:
     from coordinator_client._shared.tls import Secured
 
 ASK_TIMEOUT_S = 5.0
+STATUS_TIMEOUT_S = 2.0
 PAUSE_S = 0.3
 _REFUSALS = ("FAILED_PRECONDITION", "INVALID_ARGUMENT", "UNAUTHENTICATED")
 """Trying again would not help."""
@@ -106,7 +108,7 @@ async def find_initial_cluster(settings: Settings) -> InitialCluster:
 
 def first_members(settings: Settings) -> InitialCluster:
     """Returns the initial cluster that the configuration lists."""
-    members = settings.cluster or (Member(settings.name, settings.address_for_peers),)
+    members = settings.first_members
     first = (
         Peer(member_id(settings.cluster_token, m.name), m.name, m.peer_address)
         for m in sorted(members, key=lambda m: m.name)
@@ -147,6 +149,7 @@ async def join(settings: Settings) -> InitialCluster:
     logged = False
     encrypted = _secured(settings)
     while True:
+        await _check_one_cluster(settings.join_addresses, encrypted)
         for address in settings.join_addresses:
             reply = await _ask(address, settings, encrypted)
             if isinstance(reply, str):
@@ -189,6 +192,28 @@ def _secured(settings: Settings) -> Secured | None:
         return secured(Tls(authorities, settings.tls_cert_file, settings.tls_key_file))
     except InvalidArgument as error:
         raise ConfigError(str(error)) from None
+
+
+async def _check_one_cluster(addresses: tuple[str, ...], encrypted: Secured | None) -> None:
+    """Raises ConfigError if the nodes at these addresses follow leaders of different clusters."""
+    import grpc.aio
+
+    from coordinator_client.pb.cluster_pb2_grpc import ClusterStub
+
+    async def served(address: str) -> int:
+        credentials = encrypted.credentials if encrypted else None
+        async with open_channel(address, credentials, aio=True) as channel:
+            stub: Any = ClusterStub(channel)
+            try:
+                status = await stub.Status(cluster_pb2.StatusRequest(), timeout=STATUS_TIMEOUT_S)
+            except grpc.aio.AioRpcError:
+                return 0
+        return int(status.header.cluster_id) if status.leader_id else 0
+
+    if len(addresses) > 1:
+        ids = await asyncio.gather(*map(served, addresses))
+        if mixed := mixed_clusters(dict(zip(addresses, ids, strict=True))):
+            raise ConfigError(f"join: {mixed}; name only nodes of one")
 
 
 async def _ask(

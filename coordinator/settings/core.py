@@ -388,6 +388,11 @@ def parse_cluster(setting: str, value: object) -> tuple[Member, ...]:
     return tuple(Member(name, address) for name, address in pairs)
 
 
+def cluster_text(members: tuple[Member, ...]) -> str:
+    """Returns the text that `parse_cluster` reads."""
+    return ",".join(f"{each.name}={each.peer_address}" for each in members)
+
+
 @dataclass(frozen=True)
 class Settings(Section):
     """All settings of a node. The defaults run a cluster of one node on loopback."""
@@ -519,6 +524,11 @@ class Settings(Section):
         """Where other nodes reach this one, as far as the settings say."""
         listed = next((m.peer_address for m in self.cluster if m.name == self.name), "")
         return listed or self.advertised_peer_address or reachable(self.peer_address)
+
+    @property
+    def first_members(self) -> tuple[Member, ...]:
+        """The members of a cluster that is created with these settings."""
+        return self.cluster or (Member(self.name, self.address_for_peers),)
 
     @property
     def join_addresses(self) -> tuple[str, ...]:

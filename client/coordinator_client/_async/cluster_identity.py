@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import contextlib
 import logging
 from collections.abc import Sequence
 from typing import Protocol
 
 from coordinator_client import errors
 from coordinator_client._async.single_flight import SingleFlight
+from coordinator_client._shared.mixed_clusters import mixed_clusters
 from coordinator_client._transport import io_async as io
 
 _log = logging.getLogger("coordinator_client")
@@ -26,12 +28,17 @@ class Endpoints(Protocol):
     async def find_cluster(self, endpoint: str) -> int:
         """Returns the id of the cluster that the endpoint serves now; 0: it serves none, or does not answer."""
 
+    async def find_connected(self, endpoint: str) -> Sequence[str]:
+        """Returns the client addresses of the members that an endpoint is connected to."""
+
 
 class ClusterIdentity:
     """The cluster that a client belongs to: the one that answered first, until another one replaces it.
 
     When a node has another cluster id, either the cluster was recreated or restored from a backup, or the endpoints
     belong to different clusters by mistake. In the second case, the client's own cluster is still served by others.
+
+    So that a mistake does not wait for a failover to show, the endpoints are compared once, after the first answer.
     """
 
     def __init__(self, connection: Endpoints) -> None:
@@ -39,8 +46,10 @@ class ClusterIdentity:
         self._mutex = io.Mutex()
         self.id = 0
         """0: no node has answered yet."""
-        self._foreign: dict[str, float] = {}
+        self.foreign: dict[str, float] = {}
         """Endpoints that belong to another cluster, and until when they are not checked again."""
+        self.compared = False
+        """Whether the endpoints were compared, or are being compared."""
         self._check = SingleFlight()
 
     async def accept(self, endpoint: str, cluster_id: int) -> bool:
@@ -51,9 +60,12 @@ class ClusterIdentity:
         while True:
             with self._mutex:
                 self.id = self.id or cluster_id
+                if self.id and not self.compared:
+                    self.compared = True
+                    self._compare(endpoint, self.id)
                 if cluster_id in (0, self.id):
                     return True
-                if self._foreign.get(endpoint, 0.0) > io.now_s():
+                if self.foreign.get(endpoint, 0.0) > io.now_s():
                     return False
                 checks = self._check.begin()
             if not checks:
@@ -65,6 +77,34 @@ class ClusterIdentity:
                 self._decide(endpoint, cluster_id, await self._find_own(endpoint))
             finally:
                 self._check.finish()
+
+    async def is_usable(self, endpoint: str) -> bool:
+        """Returns whether a call may be sent to an endpoint that was found to belong to another cluster."""
+        if self.foreign.get(endpoint, 0.0) > io.now_s():
+            return False
+        cluster_id = await self._connection.find_cluster(endpoint)
+        if not (cluster_id and await self.accept(endpoint, cluster_id)):
+            return False
+        self.foreign.pop(endpoint, None)
+        return True
+
+    def _compare(self, first: str, own_id: int) -> None:
+        """Looks for endpoints of other clusters in the background. It connects to none that `first` vouches for."""
+        connection = self._connection
+
+        async def compare() -> None:
+            with contextlib.suppress(errors.Closed):
+                known = {first, *await connection.find_connected(first)}
+                for endpoint in (each for each in connection.endpoints if each not in known):
+                    cluster_id = await connection.find_cluster(endpoint)
+                    # The cluster may have been replaced meanwhile.
+                    if cluster_id not in (0, own_id) and (
+                        await connection.find_cluster(first) == own_id == self.id
+                    ):
+                        self._decide(endpoint, cluster_id, first)
+
+        if len(connection.endpoints) > 1:
+            io.Worker(compare, "coordinator-compare-endpoints")
 
     async def _find_own(self, foreign: str) -> str | None:
         """Returns another endpoint that serves the client's cluster; None if there is none.
@@ -100,10 +140,10 @@ class ClusterIdentity:
     def _decide(self, endpoint: str, cluster_id: int, own: str | None) -> None:
         """`own`: an endpoint that still serves the client's cluster."""
         with self._mutex:
-            known, self._foreign[endpoint] = endpoint in self._foreign, io.now_s() + FOREIGN_S
+            known, self.foreign[endpoint] = endpoint in self.foreign, io.now_s() + FOREIGN_S
             before = self.id
             if own is None:
-                self._foreign.clear()
+                self.foreign.clear()
                 self.id = cluster_id
         if own is None:
             _log.warning(
@@ -111,7 +151,5 @@ class ClusterIdentity:
                 endpoint, cluster_id, before,
             )  # fmt: skip
         elif not known:
-            _log.error(
-                "the endpoints belong to different clusters: %s to %x, %s to %x; %s is not used",
-                own, before, endpoint, cluster_id, endpoint,
-            )  # fmt: skip
+            mixed = mixed_clusters({own: before, endpoint: cluster_id})
+            _log.error("%s; %s is not used", mixed, endpoint)

@@ -47,6 +47,7 @@ from coordinator_client._transport.failures import (
 from coordinator_client._transport.reconnects import Reconnects
 from coordinator_client._transport.sockets import CONNECT_TIMEOUT_S
 from coordinator_client._transport.tls_probe import find_tls_fault
+from coordinator_client.pb import cluster_pb2
 
 Arguments = ParamSpec("Arguments")
 
@@ -335,15 +336,26 @@ class Connection:
             self._leader = None
         self.leave(endpoint)
 
-    def find_cluster(self, endpoint: str) -> int:
+    def find_cluster(self, endpoint: str, timeout_s: float = FIND_CLUSTER_TIMEOUT_S) -> int:
         """Returns the id of the cluster that an endpoint serves now; 0: it serves none, or does not answer."""
         try:
             reply = self._link(endpoint).call(
-                calls.ANONYMOUS_TXN, calls.LINEARIZABLE_PROBE, FIND_CLUSTER_TIMEOUT_S, True
+                calls.ANONYMOUS_TXN, calls.LINEARIZABLE_PROBE, timeout_s, True
             )
         except CallFailed:
             return 0
         return reply.header.cluster_id
+
+    def find_connected(self, endpoint: str) -> list[str]:
+        """Returns the client addresses of the members that an endpoint is connected to; all, if it does not say."""
+        try:
+            reply = self._link(endpoint).call(
+                calls.MEMBER_LIST, cluster_pb2.MemberListRequest(), self.timeout_s, False
+            )
+        except CallFailed:
+            # A node that is overloaded is no reason to connect to all others.
+            return list(self.endpoints)
+        return [each.client_address for each in reply.members if each.connected]
 
     def check_open(self) -> None:
         """Raises Closed after `close`, and NotUsableHere in a process or event loop where the client can't work."""
@@ -529,6 +541,8 @@ class Connection:
             now_s = io.now_s()
             self._direct = now_s - self._counted_since_s < DIRECT_S
             self._call_count, self._counted_since_s = 0, now_s
+        if endpoint in self.cluster.foreign and not self.cluster.is_usable(endpoint):
+            raise self._of_another_cluster(endpoint)
         reply = self._call_as_user(endpoint, method, request, timeout_s, safe=safe)
         cluster_id: int = reply.header.cluster_id  # type: ignore[attr-defined]  # every reply has the field
         if cluster_id == self.cluster.id:
@@ -539,11 +553,14 @@ class Connection:
             # It is not known which cluster a write was applied in.
             raise CallFailed(io.CANCELED) from closed
         if not accepted:
-            self.shun(endpoint)
-            message = f"{endpoint} belongs to another cluster"
-            # If a write was applied, then not in the client's cluster.
-            raise CallFailed(Failure(Code.UNAVAILABLE, message, metadata={"applied": "no"}))
+            raise self._of_another_cluster(endpoint)
         return reply
+
+    def _of_another_cluster(self, endpoint: str) -> CallFailed:
+        self.shun(endpoint)
+        message = f"{endpoint} belongs to another cluster"
+        # If a write was applied, then not in the client's cluster.
+        return CallFailed(Failure(Code.UNAVAILABLE, message, metadata={"applied": "no"}))
 
     def call_endpoint(
         self,

@@ -12,13 +12,14 @@ from coordinator_client import MemberStatus, errors
 from coordinator_client._shared.diagnosis.rules import Diagnosis, Finding, summarize
 from coordinator_client.cli import output
 from coordinator_client.cli.options import (
+    EXIT_FAILED,
     EXIT_UNAVAILABLE,
     error_message,
     options,
     print_error,
     shared_options,
 )
-from coordinator_client.cli.survey import NO_ANSWER, Answer, survey
+from coordinator_client.cli.survey import ENDPOINTS_CHECK, NO_ANSWER, Answer, survey
 
 STATUS_COLUMNS = ("name", "endpoint", "role", "term", "revision", "applied", "keys", "sessions")
 STATUS_CHECKS = ("majority", "members", "troubles", "versions", "certificates", "addresses")
@@ -34,7 +35,9 @@ EXIT_UNKNOWN = 3
 @click.option("--digest", is_flag=True, help="Also show the digest of each member's state.")
 @shared_options
 def status(digest: bool) -> None:
-    """Shows the status of every member, and says if there is no majority. Exits with 4 if none replies.
+    """Shows the status of every member, and says if there is no majority.
+
+    Exits with 4 if none replies, and with 1 if the endpoints belong to different clusters.
 
     FORMAT is that of the state and the journal. With TLS, EXPIRES is the day on which the first of the member's
     certificates does. Members that run 0.1.0 report neither. In JSON, `majority` is whether a majority runs and has a
@@ -62,6 +65,10 @@ def status(digest: bool) -> None:
                 printer.line(f"{each.severity.upper()}: {each.problem}", STYLES[each.severity])
         for message, names in alarms(statuses).items():
             printer.line(f"ALARM of {', '.join(names)}: {message}", style="bold red")
+    for each in findings:
+        if each.check == ENDPOINTS_CHECK:
+            print_error(f"{each.problem} {each.advice}")
+            click.get_current_context().exit(EXIT_FAILED)
     if not statuses:
         for why in failures(found.answers):
             print_error(why)
@@ -118,8 +125,8 @@ def doctor() -> None:
     """Checks the cluster, and says what to do about each problem. Needs no leader.
 
     It checks the majority, members and their troubles, lag, versions, clocks, disk latency and space, quotas,
-    the expiry of sessions, integrity, certificates, authorities, settings that must agree, backups and advertised
-    addresses.
+    the expiry of sessions, integrity, certificates, authorities, settings that must agree, backups, advertised
+    addresses, and that the endpoints belong to one cluster.
 
     Unlike other commands, it exits as a plugin of Nagios does: 0 all is well, 1 there are warnings, 2 a problem is
     critical or no node answers, 3 it can't check, as with a wrong password or certificate.

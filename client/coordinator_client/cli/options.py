@@ -27,10 +27,21 @@ from coordinator_client._shared.standard_streams import drop_output
 from coordinator_client._shared.tls import NOT_CONNECTED, VARIABLES
 from coordinator_client._transport.credentials import PASSWORD_VARIABLE, USER_VARIABLE, has_password
 from coordinator_client.cli import arguments
+from coordinator_client.cli.endpoints import compare_endpoints
 from coordinator_client.cli.output import Printer
 from coordinator_client.cli.passwords import read_password
 
 TIMEOUT_S_DEFAULT = 5.0
+
+COMPARE_S, COMPARE_READING_S = 1.0, 0.25
+"""How long an endpoint that does not answer delays a command, and one in READING."""
+READING = (
+    *("get", "ls", "list", "show", "status", "history", "watch", "subscribe"),
+    *("services", "subscribers", "channels", "members", "top", "du", "audit"),
+)
+"""The commands, also in groups, that go on if the endpoints belong to different clusters."""
+SURVEYING = ("status", "doctor")
+"""Those that compare the endpoints themselves."""
 
 LOCAL_HELP = "Read what the node has, without asking the others; may be stale."
 
@@ -160,7 +171,7 @@ class Options:
         asks = may_ask and password is None and sys.stdin is not None and sys.stdin.isatty()
         if user and asks and not has_password(endpoints, user):
             password = read_password(None, f"Password of {user}")
-        return connect(
+        client = connect(
             endpoints,
             timeout_s=self.timeout_s,
             shuffle=False,
@@ -169,10 +180,31 @@ class Options:
             user=user,
             password=password,
         )
+        try:
+            _check_one_cluster(client, self.timeout_s)
+        except BaseException:
+            client.close()
+            raise
+        return client
 
     @property
     def printer(self) -> Printer:
         return Printer(as_json=self.output == "json")
+
+
+def _check_one_cluster(client: Client, timeout_s: float) -> None:
+    """Refuses endpoints of different clusters before anything is sent. Commands that only read get a warning."""
+    client._connection.cluster.compared = True
+    context = click.get_current_context(silent=True)
+    name = context.command.name if context else ""
+    if name in SURVEYING and context and context.parent is context.find_root():
+        return
+    reads = name in READING
+    wait_s = min(COMPARE_READING_S if reads else COMPARE_S, timeout_s)
+    if mixed := compare_endpoints(client, wait_s):
+        if not reads:
+            raise errors.ClusterMismatch(f"{mixed}; name only those of one, with --endpoints")
+        warn(mixed)
 
 
 def given_options() -> dict[str, Any]:

@@ -2,11 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Sequence
-from concurrent.futures import Future
+from collections.abc import Sequence
 from dataclasses import dataclass, replace
-from threading import Thread
-from typing import TypeVar
 
 import msgspec
 
@@ -19,14 +16,14 @@ from coordinator_client._shared.diagnosis.facts import (
     Vitals,
 )
 from coordinator_client._shared.diagnosis.replies import examination_in
-from coordinator_client._shared.diagnosis.rules import Diagnosis, diagnose
+from coordinator_client._shared.diagnosis.rules import Diagnosis, Finding, diagnose, summarize
 from coordinator_client.cli.calls import ask
+from coordinator_client.cli.endpoints import at_once
 from coordinator_client.cli.options import error_message
 from coordinator_client.pb import cluster_pb2
 
-ResultT = TypeVar("ResultT")
-
 NO_ANSWER = (errors.Unavailable, errors.DeadlineExceeded)
+ENDPOINTS_CHECK = "endpoints"
 
 
 @dataclass(frozen=True)
@@ -52,15 +49,26 @@ class Survey:
 
 
 def survey(client: Client, *, digest: bool = False) -> Survey:
-    """Asks each member at its advertised address, and the endpoint in use, which may be a load balancer."""
+    """Asks each member at its advertised address, and the endpoint in use, which may be a load balancer.
+
+    The other endpoints are only asked who they are.
+    """
     asker = _Asker(client, digest)
     members = asker.members()
     advertised = [each.client_address for each in members]
     endpoints = [asker.endpoint] if members and all(advertised) else client.endpoints
     addresses = list(dict.fromkeys(filter(None, (*advertised, *endpoints))))
-    answers = dict(zip(addresses, _at_once(asker.ask, addresses), strict=True))
+    found = at_once(
+        lambda each: asker.ask(each) if each in addresses else asker.identify(each),
+        dict.fromkeys((*addresses, *client.endpoints)),
+    )
     if not members:
-        return Survey(list(answers.values()), None)
+        return Survey(found, None)
+    answers = {each.address: each for each in found if each.address in addresses}
+    strangers = _strangers(members, answers.get(asker.endpoint), found, client.endpoints)
+    for address in strangers.keys() & answers.keys():
+        # What it says of itself and of others must not count for the member of its name.
+        answers[address] = Answer(address, errors.Unavailable("it belongs to another cluster"))
     shown = [_answer_of(each, answers) for each in members]
     unreachable = {
         member.name: why
@@ -68,7 +76,44 @@ def survey(client: Client, *, digest: bool = False) -> Survey:
         if member.client_address and (why := _failure(member, answer))
     }
     examination = _combined(members, list(answers.values()))
-    return Survey(shown, diagnose(examination, unreachable), examination)
+    diagnosis = diagnose(examination, unreachable)
+    if strangers:
+        findings = [_mixed(asker.endpoint, strangers), *diagnosis.findings]
+        diagnosis = summarize(diagnosis.node, [*diagnosis.checks, ENDPOINTS_CHECK], findings)
+    return Survey(shown, diagnosis, examination)
+
+
+def _strangers(
+    members: Sequence[Member],
+    own: Answer | None,
+    answers: Sequence[Answer],
+    endpoints: Sequence[str],
+) -> dict[str, MemberStatus]:
+    """Returns the nodes of other clusters than that of `own`, by address, if they are endpoints or pass for members."""
+    ids = {each.id for each in members}
+    own_id = own.status.cluster_id if own and isinstance(own.status, MemberStatus) else 0
+    found = {}
+    for each in answers:
+        if isinstance(status := each.status, MemberStatus):
+            listed = status.member_id in ids
+            # A cluster has no id until its first election.
+            same = status.cluster_id == own_id if status.cluster_id and own_id else listed
+            if not same and (listed or each.address in endpoints):
+                found[each.address] = status
+    return found
+
+
+def _mixed(own: str, strangers: dict[str, MemberStatus]) -> Finding:
+    others = ", ".join(f"{status.name} at {address}" for address, status in strangers.items())
+    return Finding(
+        check=ENDPOINTS_CHECK,
+        severity="critical",
+        member="",
+        problem=f"The endpoints belong to different clusters: that of {own} does not include {others}.",
+        advice="Correct `--endpoints`. If these nodes should be one cluster, they were started or restored with "
+        "different settings or backups: restore all from one file with one `--cluster`, or keep one side and add "
+        "the others to it with empty data folders.",
+    )
 
 
 def examined_members(client: Client) -> Sequence[ExaminedMember]:
@@ -109,7 +154,7 @@ class _Asker:
         # The log-in may have taken all the time, or endpoints that hang.
         self._anonymous = not client._connection.login.ready
         for endpoint, found in zip(
-            client.endpoints, _at_once(self._list, client.endpoints), strict=True
+            client.endpoints, at_once(self._list, client.endpoints), strict=True
         ):
             if found:
                 self.endpoint = endpoint
@@ -122,6 +167,16 @@ class _Asker:
         except errors.CoordinatorError:
             return ()
         return tuple(map(calls.member, reply.members))
+
+    def identify(self, address: str) -> Answer:
+        """Returns the status of a node that may belong to another cluster, where the user is unknown."""
+        try:
+            reply = self._client._connection.call_endpoint(
+                address, replace(calls.STATUS, anonymous=True), cluster_pb2.StatusRequest()
+            )
+        except errors.CoordinatorError as error:
+            return Answer(address, error)
+        return Answer(address, calls.member_status(reply, address))
 
     def ask(self, address: str) -> Answer:
         """Returns the status of the node at an address, and what it finds out about the others."""
@@ -145,22 +200,6 @@ class _Asker:
         return self._client._connection.call_endpoint(
             calls.parse_endpoint(address), method, request
         )
-
-
-def _at_once(ask: Callable[[str], ResultT], addresses: Iterable[str]) -> list[ResultT]:
-    """Like `map`, with a thread for each address. Unlike those of an executor, they don't delay an exit by Ctrl-C."""
-
-    def run(address: str, result: Future[ResultT]) -> None:
-        try:
-            result.set_result(ask(address))
-        except Exception as error:
-            result.set_exception(error)
-
-    results: list[Future[ResultT]] = []
-    for address in addresses:
-        results.append(Future())
-        Thread(target=run, args=(address, results[-1]), daemon=True).start()
-    return [result.result() for result in results]
 
 
 def _answer_of(member: Member, answers: dict[str, Answer]) -> Answer:

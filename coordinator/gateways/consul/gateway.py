@@ -17,6 +17,7 @@ from coordinator.gateways.consul.errors import ConsulError, failure
 from coordinator.gateways.consul.relayed_dns import RelayedDns
 from coordinator.gateways.consul.restores import Restores
 from coordinator.gateways.consul.services.coordinates import remove_orphans
+from coordinator.gateways.consul.services.host_protocol import CLUSTER
 from coordinator.gateways.consul.services.hosts import remove_lost
 from coordinator.gateways.consul.services.routes import service_routes
 from coordinator.gateways.consul.session_checks import end_unhealthy
@@ -26,7 +27,7 @@ from coordinator.gateways.interface import Caller, Host
 from coordinator.state.model import SYSTEM
 
 PREFIX = "/v1/"
-_PUBLIC = (PREFIX + "acl/login", PREFIX + "acl/bootstrap")
+_PUBLIC = (PREFIX + "acl/login", PREFIX + "acl/bootstrap", PREFIX + CLUSTER)
 """For callers without a token. One that they send is ignored: it may have expired, or be an agent's placeholder."""
 
 

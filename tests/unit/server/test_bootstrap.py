@@ -174,3 +174,9 @@ async def test_joining_times_out(stage: Stage, tmp_path: Path) -> None:
     stage.bus.quorum = True
     with pytest.raises(ConfigError, match="coordctl member add"):
         await asyncio.wait_for(waiting, 10)
+
+
+async def test_a_node_does_not_join_one_of_two_clusters(stage: Stage, tmp_path: Path) -> None:
+    async with Stage() as other:
+        with pytest.raises(ConfigError, match=f"different clusters.*{other.endpoints[0]}"):
+            await join(config(tmp_path, join=(*stage.endpoints, other.endpoints[0])))

@@ -18,6 +18,8 @@ HEARTBEAT = "coordinator/heartbeat"
 """PUT: keeps `serfHealth` passing, and returns a `Pulse`."""
 RIGHTS = "coordinator/rights"
 """PUT: returns the caller's access to each of a list of service names; an empty one stands for the host."""
+CLUSTER = "coordinator/cluster"
+"""GET: returns the id of the cluster, or 0 without a leader. It needs no token, and the path has no host."""
 DNS = "coordinator/dns"
 """PUT: returns the answer to a DNS query; with the parameter `tcp`, as over TCP. The path has no host."""
 

@@ -55,6 +55,7 @@ class Hosts:
             Route("DELETE", f"{protocol.SERVICE}/*", self.deregister),
             Route("PUT", f"{protocol.HEARTBEAT}/*", self.heartbeat),
             Route("PUT", f"{protocol.RIGHTS}/*", rights),
+            Route("GET", protocol.CLUSTER, cluster),
             Route("PUT", "agent/force-leave/*", self.force_leave),
         )
 
@@ -209,6 +210,11 @@ def _is_owner(call: Call) -> bool:
 def _require_owner(call: Call) -> None:
     if not _is_owner(call):
         raise ConsulError(403, f"Permission denied: this needs a role with --machine {call.name}")
+
+
+async def cluster(call: Call) -> web.Response:
+    led = any(member.leader for member in call.node.members())
+    return reply(call.node.state.cluster_id if led else 0)
 
 
 async def rights(call: Call) -> web.Response:

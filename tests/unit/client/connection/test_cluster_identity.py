@@ -22,6 +22,9 @@ class Endpoints:
     def endpoints(self) -> list[str]:
         return list(self.served)
 
+    async def find_connected(self, endpoint: str) -> list[str]:
+        return self.endpoints
+
     async def find_cluster(self, endpoint: str) -> int:
         self.questions += 1
         await asyncio.sleep(0)

@@ -359,3 +359,17 @@ async def test_a_write_whose_reply_was_lost_with_the_old_cluster_is_made_in_the_
     await client.put("/log/", "second", sequence=True, timeout_s=WAIT_S)
     texts = [kv.text for kv in (await client.range("/log/", prefix=True)).kvs]
     assert texts == (["first", "second"] if restored else ["second"])
+
+
+async def test_another_cluster_is_noticed_at_the_start_and_gets_no_write(
+    stage: Stage, caplog: pytest.LogCaptureFixture
+) -> None:
+    async with Stage() as other:
+        endpoints = [stage.endpoints[0], other.endpoints[0]]
+        async with aio.connect(endpoints, shuffle=False, numbered_writes=False) as client:
+            await client.get("/a")
+            await until(lambda: "different clusters" in caplog.text, WAIT_S)
+            client._connection.leave(endpoints[0])
+            await client.put("/a")
+        async with aio.connect(other.endpoints) as there:
+            assert await there.get("/a") is None

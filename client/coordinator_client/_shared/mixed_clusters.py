@@ -1,0 +1,17 @@
+"""Tells whether endpoints that were given together belong to different clusters."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+
+def mixed_clusters(served: Mapping[str, int]) -> str:
+    """Returns which endpoints serve which cluster; empty: all serve the same. `served`: their ids; 0: not known."""
+    groups: dict[int, list[str]] = {}
+    for endpoint, cluster_id in served.items():
+        if cluster_id:
+            groups.setdefault(cluster_id, []).append(endpoint)
+    if len(groups) < 2:
+        return ""
+    listed = (f"{' and '.join(endpoints)} to {id:x}" for id, endpoints in groups.items())
+    return f"the endpoints belong to different clusters: {', '.join(listed)}"

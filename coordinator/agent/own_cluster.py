@@ -1,0 +1,58 @@
+"""Keeps the agent in one cluster, even if its nodes belong to several."""
+
+from __future__ import annotations
+
+import asyncio
+from collections import Counter
+from collections.abc import Awaitable, Callable, Sequence
+
+import structlog
+
+from coordinator_client._shared.mixed_clusters import mixed_clusters
+
+log = structlog.get_logger()
+
+
+class OwnCluster:
+    """The cluster that most nodes serve at the start, until none serves it any more, as after a restore."""
+
+    def __init__(self, urls: Sequence[str], find: Callable[[str], Awaitable[int]]) -> None:
+        """`find`: returns the id of the cluster that a node serves; 0: none, or it does not say."""
+        self._urls = tuple(urls)
+        self._find = find
+        self._id: int | None = None
+        """None: the nodes are not compared; 0: no cluster was served so far."""
+        self._checked = ""
+        """The node in use, once it was found to serve the cluster."""
+        self._lock = asyncio.Lock()
+        self._reported = ""
+
+    async def choose(self) -> None:
+        """Asks all nodes. On a tie, the one that was given first decides."""
+        if len(self._urls) == 1:
+            return
+        ids = await asyncio.gather(*map(self._find, self._urls))
+        counts = Counter(filter(None, ids))
+        if counts and self._id not in counts:
+            self._id = counts.most_common(1)[0][0]
+        self._id = self._id or 0
+        mixed = mixed_clusters(dict(zip(self._urls, ids, strict=True)))
+        if mixed and mixed != self._reported:
+            log.error(f"{mixed}; correct --nodes", using=f"{self._id:x}")
+        self._reported = mixed
+
+    def is_checked(self, url: str) -> bool:
+        """Returns whether requests may go to a node. It is checked each time that the agent moves to it."""
+        return self._id is None or url == self._checked
+
+    async def check(self, url: str) -> bool:
+        """Returns False if a node belongs to another cluster. Otherwise, callers see `is_checked` again."""
+        busy = self._lock.locked()
+        async with self._lock:
+            if busy:
+                return True
+            if (found := await self._find(url)) not in (0, self._id):
+                await self.choose()
+            own = found in (0, self._id)
+            self._checked = url if own else ""
+            return own
