@@ -51,6 +51,7 @@ COMMANDS = {
     "inspect": "coordinator.tools.recovery.command:inspect_command",
     "regain-root": "coordinator.tools.recovery.regain_root:regain_root",
     "restore": "coordinator.tools.recovery.command:restore_command",
+    "setup": "coordinator.tools.setup.command:setup",
     "systemd": "coordinator.tools.setup.command:systemd",
 }
 """Commands that are imported when they are used, because most of them take long to import."""
@@ -168,6 +169,6 @@ def _force_once(settings: Settings) -> None:
             data_dir=settings.data_dir,
         )
         return
-    reborn = new_cluster.force_new_cluster(folder, settings.address_for_peers, name=settings.name)
+    reborn = new_cluster.force_as(settings)
     for line in new_cluster_lines(reborn, settings.data_dir):
         log.warning(line)

@@ -130,10 +130,10 @@ class Operator:
     def log(self, n: int) -> str:
         return self.run(f"ssh root@10.0.0.{n} cat /var/log/coordinator.log")
 
-    def wait_voters(self) -> None:
+    def wait_voters(self, count: int = 3) -> None:
         def all_vote() -> bool:
             members = json.loads(self.run("coordctl member list -o json"))["members"]
-            return [each["voter"] and each["connected"] for each in members] == [True] * 3
+            return [each["voter"] and each["connected"] for each in members] == [True] * count
 
         wait_until(all_vote, WAIT_S, lambda: self.run("coordctl member list"))
 

@@ -93,7 +93,7 @@ def main(*arguments: str) -> None:
             reload()
         case ["is-active"]:
             sys.exit(INACTIVE if running() is None else 0)
-        case ["enable"] | ["reset-failed"]:
+        case ["enable"] | ["disable"] | ["reset-failed"]:
             pass
         case ["start"]:
             start()

@@ -194,7 +194,7 @@ def test_upgrade_set_up_replace_renew_and_restore(tmp_path: Path) -> None:
         pytest.skip(f"the history does not contain {releases.SECOND}")
     compileall.compile_dir(earlier, quiet=1)
     with contextlib.ExitStack() as running:
-        *machines, desk = running.enter_context(network(4))
+        *machines, desk = running.enter_context(network(6))
         operator = Operator(desk, tmp_path)
         power = [running.enter_context(contextlib.ExitStack()) for _ in machines]
 
@@ -231,6 +231,12 @@ def test_upgrade_set_up_replace_renew_and_restore(tmp_path: Path) -> None:
             operator.wait_voters()
             renew(operator)
             operator.follow("Revoke a certificate", "A lost root password")
+            for n in (4, 5):
+                new_machine(n)
+            operator.follow("Add machines")
+            operator.wait_voters(5)
+            operator.follow("Remove machines")
+            operator.wait_voters()
             operator.follow("Change settings")
             back_up_often(operator)
             fill_backup_disk(operator, writer)

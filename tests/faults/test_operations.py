@@ -18,9 +18,8 @@ from tests.cluster.desk import Operator
 from tests.cluster.machines import network
 from tests.cluster.servers import CURRENT, OTHER, server
 
-pytestmark = [pytest.mark.full, pytest.mark.timeout(1800)]
+pytestmark = [pytest.mark.full, pytest.mark.timeout(2700)]
 
-NODES = (1, 2, 3)
 DATA = "/var/lib/coordinator/data"
 BOOT = "systemctl daemon-reload; systemctl start coordinator"
 STATE = f"""
@@ -32,8 +31,8 @@ readlink /usr/local/bin/coordinator
 SERVED = """
 import sys
 from coordinator_client import CoordinatorError, Tls, connect
-for n in (1, 2, 3):
-    for user in sys.argv[1:]:
+for n in sys.argv[1]:
+    for user in sys.argv[2:]:
         tls = Tls("setup/admin/ca.pem", f"kept/{user}.pem", f"kept/{user}.key")
         try:
             with connect(f"10.0.0.{n}:2379", tls=tls, timeout_s=60 if user == "ann" else 0.5) as client:
@@ -47,11 +46,15 @@ for n in (1, 2, 3):
 class Tasks:
     def __init__(self, operator: Operator, chance: random.Random) -> None:
         self.operator, self.chance, self.run = operator, chance, operator.run
+        self.nodes = [1, 2, 3]
         self.revoked: list[str] = []
         self.written: set[str] = set()
 
     def on(self, n: int, script: str) -> str:
         return self.run(f"ssh root@10.0.0.{n} {shlex.quote(script)}")
+
+    def others(self, n: int) -> list[int]:
+        return [each for each in self.nodes if each != n]
 
     def interrupted(self, n: int, arguments: str, source: str = "true", steps: int = 26) -> int:
         """Runs a command until it is killed; returns its exit code."""
@@ -96,7 +99,7 @@ class Tasks:
         self.install(n, "--force")
 
     def make_a_mistake(self, n: int) -> None:
-        before, other = self.on(n, STATE), n % 3 + 1
+        before, other = self.on(n, STATE), self.others(n)[0]
         edit = f"rm -rf wrong; cp -r setup/n{n} wrong; sed -i '{{}}' wrong/coordinator.toml"
         install = f"tar -cC wrong . | ssh root@10.0.0.{n} coordinator systemd install --force -"
         for mistake in (
@@ -106,16 +109,18 @@ class Tasks:
         ):
             self.run(f"{mistake}; {install}", code=2)
         # Only the start shows that this is not an address of the machine.
-        self.run(edit.format("s/0.0.0.0:2381/10.0.0.4:2381/"))
+        self.run(edit.format("s/0.0.0.0:2381/10.0.0.9:2381/"))
         assert self.interrupted(n, "systemd install --force -", "tar -cC wrong .") in (1, 137)
         self.on(n, f"flock /etc/.coordinator-change true; {BOOT}")
         assert self.on(n, STATE) == before
 
     def restart_a_node_that_is_needed(self, n: int) -> None:
-        self.on(other := n % 3 + 1, "systemctl stop coordinator")
+        for other in (stopped := self.others(n)[: len(self.nodes) // 2]):
+            self.on(other, "systemctl stop coordinator")
         switch = f"ssh root@10.0.0.{n} coordinator systemd switch"
-        assert f"bring back n{other}" in self.run(switch, code=2)
-        self.on(other, "systemctl start coordinator")
+        assert f"bring back n{stopped[0]}" in self.run(switch, code=2)
+        for other in stopped:
+            self.on(other, "systemctl start coordinator")
 
     def renew(self, n: int) -> None:
         self.run(f"coordinator certs renew setup n{n}")
@@ -124,7 +129,7 @@ class Tasks:
     def revoke_in_files(self, n: int) -> None:
         self.add_user("listed")
         self.run("coordinator certs revoke setup/admin setup/admin/user-listed.pem")
-        for each in NODES:
+        for each in self.nodes:
             append = "cd /etc/coordinator; cp -p ca.pem new; cat >>new; mv new ca.pem"
             self.run(f"ssh root@10.0.0.{each} '{append}' <setup/admin/revoked.pem")
         self.revoked.append("listed")
@@ -147,11 +152,49 @@ class Tasks:
         self.run(f"coordctl member replace n{n}")
         self.install(n, "--rejoin", runs=False)
 
+    def grow(self, n: int) -> None:
+        self.run("coordinator setup add 10.0.0.4 10.0.0.5")
+        forgetful = "tar -cC setup/n4 . | ssh root@10.0.0.4 coordinator systemd install -"
+        assert "add --rejoin" in self.run(forgetful, code=2)
+        for each in (4, 5):
+            self.run(
+                f"tar -cC setup/n{each} . | ssh root@10.0.0.{each} coordinator systemd install --rejoin -"
+            )
+        self.operator.wait_voters(5)
+        self.update_settings(self.nodes, [*self.nodes, 4, 5])
+
+    def shrink(self, n: int) -> None:
+        removed = [n, self.chance.choice(self.others(n))]
+        assert "still a member" in self.run(
+            f"ssh root@10.0.0.{n} coordinator systemd uninstall", code=2
+        )
+        self.run(f"coordinator setup remove n{removed[0]} n{removed[1]}")
+        for each in removed:
+            self.on(each, "coordinator systemd uninstall")
+            assert not self.on(each, "ls /etc/coordinator")
+        left = [each for each in self.nodes if each not in removed]
+        self.update_settings(left, left)
+
+    def update_settings(self, stale: list[int], nodes: list[int]) -> None:
+        """Until a machine has the new members in its settings, it refuses a restore."""
+        self.nodes, cluster = nodes, ",".join(f"n{n}=10.0.0.{n}:2380" for n in nodes)
+        self.run("coordctl snapshot save backup.snapshot")
+        restore = f"ssh root@10.0.0.{self.chance.choice(stale)} coordinator systemd restore -"
+        assert f"--cluster {cluster}`" in self.run(f"{restore} <backup.snapshot", code=2)
+        for n in stale:
+            self.install(n)
+        for n in nodes:
+            assert f'"{cluster}"' in self.on(n, "cat /etc/coordinator/coordinator.toml")
+        assert (
+            self.run("grep -h ^cluster setup/*/coordinator.toml | uniq")
+            == f'cluster = "{cluster}"\n'
+        )
+
     def restore(self, n: int) -> None:
         self.run(
             f"coordctl --context production --endpoints 10.0.0.{n}:2379 snapshot save backup.snapshot"
         )
-        for each in NODES:
+        for each in self.nodes:
             self.change(each, "restore -", "cat backup.snapshot")
 
     def recover_the_last_survivor(self, n: int) -> None:
@@ -159,28 +202,28 @@ class Tasks:
         self.run(
             f"coordctl --context production --endpoints 10.0.0.{n}:2379 get /written/ --prefix"
         )
-        for each in NODES:
+        for each in self.nodes:
             self.on(each, "systemctl stop coordinator")
         force = f"force-new-cluster --data-dir {DATA}"
         if self.interrupted(n, force, steps=12):
             self.on(n, "systemctl start coordinator && systemctl stop coordinator")
             self.on(n, f"coordinator {force}")
         self.on(n, "systemctl start coordinator")
-        for each in sorted(set(NODES) - {n}):
+        for each in self.others(n):
             self.run(
                 f"coordctl --context production --endpoints 10.0.0.{n}:2379 member add n{each} 10.0.0.{each}:2380"
             )
             self.install(each, "--rejoin", runs=False)
 
     def check(self) -> None:
-        self.operator.wait_voters()
-        for n in NODES:
+        self.operator.wait_voters(len(self.nodes))
+        for n in self.nodes:
             self.on(n, "systemctl stop coordinator && systemctl start coordinator")
             assert not self.on(n, f"find {DATA} ! -user coordinator")
         assert self.written <= self.operator.keys()
         # Ann shows that the node serves the others, too, unless they are revoked.
-        served = f"python -c {shlex.quote(SERVED)} ann {' '.join(self.revoked)}"
-        assert self.run(served).split() == ["ann"] * 3
+        served = f"python -c {shlex.quote(SERVED)} {''.join(map(str, self.nodes))} ann {' '.join(self.revoked)}"
+        assert self.run(served).split() == ["ann"] * len(self.nodes)
 
 
 def test_all_tasks_in_random_order(tmp_path: Path) -> None:
@@ -188,7 +231,7 @@ def test_all_tasks_in_random_order(tmp_path: Path) -> None:
     print(f"SEED={seed}")
     chance = random.Random(seed)
     with contextlib.ExitStack() as running:
-        *machines, desk = running.enter_context(network(4))
+        *machines, desk = running.enter_context(network(6))
         tasks = Tasks(operator := Operator(desk, tmp_path), chance)
         for machine in machines:
             running.enter_context(server(machine, operator.programs))
@@ -208,8 +251,11 @@ def test_all_tasks_in_random_order(tmp_path: Path) -> None:
             tasks.replace,
         ]
         chance.shuffle(order)
+        # Both come before the restore; in between, other tasks meet five members.
+        first, second = sorted(chance.randint(0, order.index(tasks.restore)) for _ in range(2))
+        order[first:second] = [tasks.grow, *order[first:second], tasks.shrink]
         for task in order:
-            print(task.__name__, n := chance.choice(NODES))
+            print(task.__name__, n := chance.choice(tasks.nodes))
             with operator.writing("setup/admin", task.__name__) as writer:
                 if task not in without_writes:
                     task(n)
@@ -217,5 +263,5 @@ def test_all_tasks_in_random_order(tmp_path: Path) -> None:
             if task in without_writes:
                 task(n)
             tasks.check()
-        for n in NODES:
+        for n in range(1, 6):
             assert "Traceback" not in operator.log(n)

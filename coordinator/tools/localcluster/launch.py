@@ -32,7 +32,9 @@ def server_command() -> list[str]:
 
 def serve_arguments(node: Node, nodes: Sequence[Node], launch: Launch) -> list[str]:
     joined = launch.joined
-    if node.name in joined:
+    # A first member that has lost its data could found a second cluster beside those that joined.
+    lost = not _has_data(node) and any(_has_data(n) for n in nodes if n.name in joined)
+    if node.name in joined or lost:
         cluster = f"--join={','.join(n.client for n in nodes if n is not node)}"
     else:
         cluster = (
@@ -51,6 +53,10 @@ def serve_arguments(node: Node, nodes: Sequence[Node], launch: Launch) -> list[s
         f"--cluster-token={launch.token}",
         *(certificates.serve_options(node) if launch.tls else ()),
     ]
+
+
+def _has_data(node: Node) -> bool:
+    return Path(node.data_dir, "identity.json").exists()
 
 
 def spawn(node: Node, nodes: Sequence[Node], launch: Launch) -> tuple[int, str]:

@@ -5,6 +5,7 @@ They raise ConfigError and FatalError, which `coordinator.cli` prints.
 
 from __future__ import annotations
 
+import shlex
 import sys
 from collections.abc import Iterable
 from pathlib import Path
@@ -12,12 +13,15 @@ from typing import Any
 
 import click
 import msgspec
+from click.core import ParameterSource
 
 from coordinator.server.gateways import SECTIONS
+from coordinator.settings.core import Settings
 from coordinator.settings.fields import parse_address
 from coordinator.settings.load import load
 from coordinator.state.revision_jump import REVISION_BUMP_DEFAULT
 from coordinator.tools.recovery import new_cluster
+from coordinator.tools.recovery.cluster_setting import StaleSetting
 from coordinator.tools.recovery.inspection import inspect
 from coordinator.tools.recovery.render import new_cluster_lines, report_lines
 from coordinator_client._shared.printing import escape_json, visible
@@ -77,14 +81,37 @@ def restore_command(snapshot: str, file: str | None, bump_revision: int, **flags
     """Creates the data folder of one node of a new cluster from a snapshot FILE.
 
     Run it for every node of the cluster, with the same FILE, --cluster, --cluster-token and --bump-revision; then start
-    the nodes. Like `coordinator serve`, it also reads settings from the TOML file and the environment.
+    the nodes. Like `coordinator serve`, it also reads settings from the TOML file and the environment. A setting
+    `cluster` from there is refused if the snapshot shows that the members have changed since.
     """
     # `serve` checks whether the node may listen on its addresses; this command does not listen.
-    settings = load({**flags, "insecure": True}, file=file, sections=SECTIONS)
-    reborn = new_cluster.restore_as(
-        settings, Path(snapshot), bump_revision, Path(settings.data_dir)
+    flags["insecure"] = True
+    if flags["cluster"]:
+        # `join` and `cluster` exclude each other, and this node does not join.
+        flags |= {"join": "", "rejoin": False}
+    settings = load(flags, file=file, sections=SECTIONS)
+    # Only one node has the default name, so a single node with it can't be one of several.
+    alone = (
+        file is None and settings.name == Settings.name and not (settings.cluster or settings.join)
     )
+    chosen = alone or bool(flags["cluster"])
+    try:
+        reborn = new_cluster.restore_as(
+            settings, Path(snapshot), bump_revision, Path(settings.data_dir), chosen=chosen
+        )
+    except StaleSetting as stale:
+        raise stale.advising(given_command("coordinator restore", snapshot)) from None
     _print(new_cluster_lines(reborn, settings.data_dir))
+
+
+def given_command(name: str, argument: str) -> str:
+    """Returns the command that runs, with the options that were given to it."""
+    context, words = click.get_current_context(), [argument]
+    for each in context.command.params:
+        given = context.get_parameter_source(each.name or "") is ParameterSource.COMMANDLINE
+        if given and isinstance(each, click.Option):
+            words += each.opts[0], str(context.params[each.name or ""])
+    return f"{name} {shlex.join(words)}"
 
 
 @click.command("inspect")

@@ -5,7 +5,7 @@ from __future__ import annotations
 import hashlib
 import secrets
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Literal
 
@@ -24,13 +24,19 @@ from coordinator.consensus.folder import (
 )
 from coordinator.consensus.interface import Peer
 from coordinator.consensus.journal import NO_OP
-from coordinator.consensus.member_set import member_set_of
+from coordinator.consensus.member_set import MemberSet, member_set_of
 from coordinator.consensus.snapshots import Description
 from coordinator.errors import ConfigError, DamageError
 from coordinator.settings.core import Member, Settings
 from coordinator.state.machine import StateMachine
 from coordinator.state.new_cluster import as_new_cluster
 from coordinator.state.revision_jump import LONG_REVISION_MIN, REVISION_BUMP_DEFAULT, bumped
+from coordinator.tools.recovery.cluster_setting import (
+    check_current,
+    has_moved,
+    last_members,
+    member_data,
+)
 from coordinator.tools.recovery.owner import open_for_owner
 from coordinator.tools.recovery.stored_state import (
     MemberData,
@@ -59,10 +65,12 @@ class NewClusterMember:
     session_count: int
     """Both counts are those of the old cluster."""
     members: tuple[Peer, ...]
+    members_before: tuple[Peer, ...]
+    """The last ones of the old cluster."""
 
 
 def restore(
-    file: Path,
+    file: Path | SnapshotFile,
     data_dir: Path,
     name: str,
     cluster: Sequence[Member],
@@ -81,7 +89,7 @@ def restore(
     `disk` replaces the files of the folder, for tests. Raises ConfigError if the folder is not empty or in use, or a
     file can't be read or written; DamageError if the snapshot is damaged.
     """
-    source = open_snapshot(file)
+    source = open_snapshot(file) if isinstance(file, Path) else file
     folder = open_for_owner(data_dir) if disk is None else MemberFolder(data_dir, disk)
     try:
         if any(found.startswith(_USED) for found in folder.disk.names()):
@@ -102,7 +110,8 @@ def restore(
         # First, so that an interrupted restore never leaves the data without them.
         if revoked:
             replace_file(folder.disk, REVOKED_FILE, msgspec.json.encode(revoked))
-        return _write_folder(folder, identity, description, term, machine, revision_bump)
+        before = source.snapshot.description.member_set
+        return _write_folder(folder, identity, description, term, machine, revision_bump, before)
     except OSError as error:
         raise unusable(data_dir, error) from error
     finally:
@@ -110,22 +119,27 @@ def restore(
 
 
 def restore_as(
-    settings: Settings, file: Path, revision_bump: int, data_dir: Path
+    settings: Settings, file: Path, revision_bump: int, data_dir: Path, *, chosen: bool = False
 ) -> NewClusterMember:
     """Like `restore`, for the member and cluster that the settings name.
 
-    What was revoked in the data folder of the settings stays revoked in `data_dir`.
+    What was revoked in the data folder of the settings stays revoked in `data_dir`. Raises StaleSetting, unless the
+    members were `chosen` for this restore.
     """
-    cluster = settings.cluster or (Member(settings.name, settings.address_for_peers),)
-    return restore(
-        file,
+    source = open_snapshot(file)
+    last = last_members(source.snapshot.description, Path(settings.data_dir))
+    if not chosen:
+        check_current(settings, last)
+    member = restore(
+        source,
         data_dir,
         settings.name,
-        cluster,
+        settings.first_members,
         token=settings.cluster_token,
         revision_bump=revision_bump,
         revoked=read_remembered(Path(settings.data_dir)),
     )
+    return replace(member, members_before=last.peers)
 
 
 def check_revisions_grow(member: NewClusterMember, replaced_dir: Path) -> None:
@@ -187,11 +201,21 @@ def force_new_cluster(
         identity = _identity(secrets.randbits(63), found.name, (peer,), "forced")
         description = Description(data.last_index, data.last_term, identity.member_set)
         term = max(data.journal.term, data.last_term)
-        return _write_folder(folder, identity, description, term, machine, revision_bump)
+        before = data.members
+        return _write_folder(folder, identity, description, term, machine, revision_bump, before)
     except OSError as error:
         raise unusable(data_dir, error) from error
     finally:
         folder.release()
+
+
+def force_as(settings: Settings) -> NewClusterMember:
+    """Like `force_new_cluster`, for the member that the settings name. A stale `cluster` does not move it back."""
+    data_dir, address = Path(settings.data_dir), settings.address_for_peers
+    if (data := member_data(data_dir)) is not None:
+        known = (each.address for each in data.members.members if each.name == settings.name)
+        address = next((each for each in known if has_moved(settings, each)), address)
+    return force_new_cluster(data_dir, address, name=settings.name)
 
 
 def was_forced(data_dir: Path) -> bool:
@@ -207,6 +231,7 @@ def _write_folder(
     term: int,
     machine: StateMachine,
     revision_bump: int,
+    before: MemberSet,
 ) -> NewClusterMember:
     try:
         revision = bumped(machine.revision, revision_bump)
@@ -221,6 +246,7 @@ def _write_folder(
         key_count=machine.key_count,
         session_count=machine.session_count,
         members=identity.member_set.peers,
+        members_before=before.peers,
     )
     slices = as_new_cluster(machine, revision_bump)
     replace_content(folder.disk, identity, description, slices, term=term, opening=NO_OP)

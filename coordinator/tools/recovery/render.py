@@ -6,6 +6,7 @@ import time
 from collections.abc import Iterator
 
 from coordinator.state.revision_jump import revision_by_clock
+from coordinator.tools.recovery.cluster_setting import differences
 from coordinator.tools.recovery.inspection import (
     JournalReport,
     MemberReport,
@@ -56,13 +57,14 @@ def new_cluster_lines(member: NewClusterMember, data_dir: str) -> Iterator[str]:
         f"the revision rose from {member.revision_before} to {member.revision}; the first leader raises it by "
         "the time of day, and history is compacted up to there"
     )
-    yield from clock_warnings(member)
+    yield from warnings(member)
     for peer in member.members:
         yield f"member    {peer.name} at {peer.address}"
 
 
-def clock_warnings(member: NewClusterMember) -> Iterator[str]:
-    """Yields a warning if this machine's clock can't give the first revision of the new cluster."""
+def warnings(member: NewClusterMember) -> Iterator[str]:
+    """Yields warnings if the members have changed, or this machine's clock can't give the first revision."""
+    yield from differences(member.members_before, member.members)
     if revision_by_clock(member.revision, time.time_ns() // 1000) is None:
         yield (
             f"warning: this machine's clock is wrong, or behind revision {member.revision}; fencing tokens may go "

@@ -1,10 +1,11 @@
-"""The commands `coordinator init` and `coordinator systemd`. They raise ConfigError, which `coordinator.cli` prints."""
+"""The commands `init`, `setup` and `systemd` of `coordinator`. They raise ConfigError, which that prints."""
 
 from __future__ import annotations
 
 import os
 import shlex
 import sys
+from collections.abc import Iterable
 from pathlib import Path
 
 import click
@@ -12,9 +13,12 @@ import click
 from coordinator.certificates.names import check_host
 from coordinator.errors import ConfigError
 from coordinator.server import logs
+from coordinator.settings.core import parse_cluster
 from coordinator.tools.certs.folder import ADMIN
-from coordinator.tools.recovery.command import REVISION_BUMP
-from coordinator.tools.setup.folders import machines_of, write_folders
+from coordinator.tools.recovery.cluster_setting import StaleSetting
+from coordinator.tools.recovery.command import REVISION_BUMP, given_command
+from coordinator.tools.setup.folders import installation, machines_of, write_folders
+from coordinator.tools.setup.membership import Setup
 from coordinator.tools.setup.systemd import Service, read_archive, read_folder
 from coordinator_client._shared.printing import visible
 
@@ -22,6 +26,14 @@ ALLOW_OUTAGE = click.option(
     "--allow-outage",
     is_flag=True,
     help="Go on even if the cluster needs this node for its majority, or the node can't return to it.",
+)
+SETUP_DIR = click.option(
+    "--dir",
+    "folder",
+    type=click.Path(path_type=Path),
+    default="setup",
+    show_default=True,
+    help="The folder that `coordinator init` wrote.",
 )
 
 
@@ -60,21 +72,49 @@ def init(hosts: tuple[str, ...], folder: Path, aliases: tuple[str, ...]) -> None
     if len(machines) % 2 == 0:
         lines.append(f"{len(machines)} nodes tolerate no more failures than {len(machines) - 1}.")
     lines += ["", "Start each node:"]
-    lines += [
-        f"  tar -cC {shlex.quote(str(folder / machine.name))} . | ssh root@{machine.host} coordinator systemd install -"
-        for machine in machines
-    ]
+    lines += [installation(folder, machine) for machine in machines]
     lines += ["", "Then use the cluster:", f"  coordctl --context {admin} status"]
-    for line in lines:
-        click.echo(visible(line))
+    _print(lines)
+
+
+@click.group("setup")
+def setup() -> None:
+    """Grows and shrinks a running cluster from `coordinator init`.
+
+    Each command changes the members as the administrator, writes them into all settings and contexts of the folder,
+    and prints the commands that take the result to the machines. It may be repeated, also after an interruption.
+    """
+
+
+@setup.command("add")
+@click.argument("hosts", metavar="[NAME=]HOST...", nargs=-1, required=True)
+@SETUP_DIR
+def add(hosts: tuple[str, ...], folder: Path) -> None:
+    """Adds a member on each HOST, and writes its folder, with a certificate and the settings of another node."""
+    _print(Setup(folder).add(hosts))
+
+
+@setup.command("remove")
+@click.argument("names", metavar="NAME...", nargs=-1, required=True)
+@SETUP_DIR
+def remove(names: tuple[str, ...], folder: Path) -> None:
+    """Removes members for good, and deletes their folders. Their nodes stop."""
+    _print(Setup(folder).remove(names))
+
+
+@setup.command("update")
+@SETUP_DIR
+def update(folder: Path) -> None:
+    """Makes the folder agree with the cluster, after its members were changed in another way."""
+    _print(Setup(folder).update())
 
 
 @click.group("systemd")
 def systemd() -> None:
     """Runs this machine's node as a service of systemd. Needs root.
 
-    Each command checks first, and then changes everything or nothing, also if it is killed. If the node does not become
-    ready, the earlier files are put back.
+    `install`, `restore` and `switch` check first, and then change everything or nothing, also if they are killed. If
+    the node does not become ready, the earlier files are put back.
     """
     # The checks use parts of a node, whose log would only repeat their errors.
     logs.configure("error", "text")
@@ -85,7 +125,8 @@ def systemd() -> None:
 @click.option(
     "--rejoin",
     is_flag=True,
-    help="After `coordctl member replace`: start with an empty data folder, and join the others.",
+    help="After `coordinator setup add` or `coordctl member replace`: start with an empty data folder, and join the "
+    "others.",
 )
 @click.option(
     "--force",
@@ -98,11 +139,10 @@ def install(folder: str, rejoin: bool, force: bool, allow_outage: bool) -> None:
 
     DIR is that folder, or - for a tar archive of it on standard input. The command creates the user `coordinator`, and
     writes to /etc/coordinator and /etc/systemd/system. If it is repeated, it replaces only the node's certificate,
-    without a restart.
+    and the setting `cluster` if the new one names the present members. That takes no restart.
     """
     files = read_archive(sys.stdin.buffer) if folder == "-" else read_folder(Path(folder))
-    for line in Service().install(files, rejoin=rejoin, force=force, allow_outage=allow_outage):
-        click.echo(visible(line))
+    _print(Service().install(files, rejoin=rejoin, force=force, allow_outage=allow_outage))
 
 
 @systemd.command("switch")
@@ -115,19 +155,39 @@ def switch(environment: str | None, allow_outage: bool) -> None:
     version's command with the folder of the older one. Links to `coordinator` and `coordctl` in /usr/local/bin follow.
     """
     python = os.path.abspath(f"{environment}/bin/python") if environment else sys.executable
-    for line in Service().switch(Path(python), allow_outage=allow_outage):
-        click.echo(visible(line))
+    _print(Service().switch(Path(python), allow_outage=allow_outage))
 
 
 @systemd.command("restore")
 @click.argument("snapshot", metavar="FILE")
+@click.option(
+    "--cluster",
+    metavar="NAME=HOST:PORT,...",
+    help="The members of the new cluster, which also become the setting.  [default: the setting, unless it is stale]",
+)
 @REVISION_BUMP
-def restore(snapshot: str, bump_revision: int) -> None:
+def restore(snapshot: str, cluster: str | None, bump_revision: int) -> None:
     """Restarts the installed node with the data of a snapshot FILE; - is standard input.
 
     Run it on every machine, with the same FILE; the nodes then form a new cluster. The earlier data folder is kept
     beside the new one.
     """
     source = sys.stdin.buffer if snapshot == "-" else Path(snapshot)
-    for line in Service().restore(source, bump_revision):
+    try:
+        _print(Service().restore(source, bump_revision, parse_cluster("--cluster", cluster or "")))
+    except StaleSetting as stale:
+        raise stale.advising(given_command("coordinator systemd restore", snapshot)) from None
+
+
+@systemd.command("uninstall")
+def uninstall() -> None:
+    """Takes a node that was removed from its cluster off this machine.
+
+    It stops the service, and deletes its unit, settings and certificates. The data folder is renamed, and backups stay.
+    """
+    _print(Service().uninstall())
+
+
+def _print(lines: Iterable[str]) -> None:
+    for line in lines:
         click.echo(visible(line))

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import os
+import shlex
 import shutil
 import tempfile
 from collections.abc import Sequence
@@ -25,6 +26,7 @@ from coordinator.tools.certs.folder import (
 from coordinator.tools.setup.change import UNIT
 
 SETTINGS = "coordinator.toml"
+TRUSTED = "ca.pem"
 CONTEXT = "context.json"
 SETTINGS_DIR = "/etc/coordinator"
 STATE_DIR = "/var/lib/coordinator"
@@ -43,6 +45,19 @@ class Machine:
     def address(self, port: int) -> str:
         """Returns `host:port`."""
         return f"[{self.host}]:{port}" if ":" in self.host else f"{self.host}:{port}"
+
+    @property
+    def everywhere(self) -> str:
+        """The host that stands for all of its interfaces."""
+        return "[::]" if ":" in self.host else "0.0.0.0"
+
+
+def installation(folder: Path, machine: Machine, *options: str) -> str:
+    """Returns the line with the command that installs a machine's folder."""
+    install = " ".join(("coordinator systemd install", *options, "-"))
+    return (
+        f"  tar -cC {shlex.quote(str(folder / machine.name))} . | ssh root@{machine.host} {install}"
+    )
 
 
 def machines_of(arguments: Sequence[str]) -> list[Machine]:
@@ -117,8 +132,7 @@ def _fill(folder: Path, machines: Sequence[Machine], aliases: Sequence[str]) -> 
 
 
 def _settings(machine: Machine, machines: Sequence[Machine]) -> str:
-    everywhere = "[::]" if ":" in machine.host else "0.0.0.0"
-    own = f"{SETTINGS_DIR}/node-{machine.name}"
+    everywhere, own = machine.everywhere, f"{SETTINGS_DIR}/node-{machine.name}"
     cluster = ",".join(f"{each.name}={each.address(PEER_PORT)}" for each in machines)
     return f"""\
 name = "{machine.name}"

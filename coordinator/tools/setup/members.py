@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import dataclasses
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Collection
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
 
@@ -12,9 +14,10 @@ from cryptography import x509
 
 from coordinator.errors import ConfigError
 from coordinator.net.naming import is_wildcard, split_address
-from coordinator.settings.core import Settings
+from coordinator.settings.core import Member, Settings
 from coordinator_client._shared.diagnosis.troubles import ABSENT
 from coordinator_client._shared.grpc_channel import open_channel
+from coordinator_client._shared.mixed_clusters import mixed_clusters
 from coordinator_client._shared.tls import Tls, secured
 from coordinator_client.errors import InvalidArgument
 from coordinator_client.pb import cluster_pb2, cluster_pb2_grpc
@@ -47,6 +50,66 @@ class Members:
     def _list(self, address: str = "") -> list[cluster_pb2.Member]:
         reply = self._ask(address, "MemberList", cluster_pb2.MemberListRequest(lag=True))
         return [] if reply is None else list(reply.members)
+
+    def _others(self) -> list[list[cluster_pb2.Member]]:
+        """Returns the members as each other node in the settings lists them, if it answers."""
+        addresses = dataclasses.replace(self._settings, rejoin=True).join_addresses
+        with ThreadPoolExecutor() as threads:
+            return list(filter(None, threads.map(self._list, addresses)))
+
+    def _own_in(self, members: list[cluster_pb2.Member]) -> cluster_pb2.Member | None:
+        return next((each for each in members if each.name == self._settings.name), None)
+
+    def are(self, cluster: Collection[Member], *, ask_others: bool = False) -> bool | None:
+        """Returns whether a setting `cluster` has all voters, and only members; None: no node with a leader says."""
+        lists = [own] if (own := self._list()) or not ask_others else self._others()
+        for members in lists:
+            if any(each.leader for each in members):
+                voters = {Member(each.name, each.peer_address) for each in members if each.voter}
+                return voters <= set(cluster) <= {Member(m.name, m.peer_address) for m in members}
+        return None
+
+    def check_founding(self) -> None:
+        """Raises ConfigError if this node has no data, and would found a second cluster beside the running one."""
+        name = self._settings.name
+        for members in self._others():
+            own = self._own_in(members)
+            if own is None or not any(each.leader and each.id != own.id for each in members):
+                continue
+            if not own.voter:
+                raise ConfigError(
+                    f"the cluster runs, and waits for {name} to join it: add --rejoin"
+                )
+            if own.client_address:
+                raise ConfigError(
+                    f"the cluster runs, and {name} has lost its data: run `coordctl member replace {name}`, and "
+                    f"add --rejoin; before a restore, {ANYWAY.removeprefix('or ')}"
+                )
+
+    def check_restored_alike(self, present_id: int | None, new_id: int) -> None:
+        """Raises ConfigError if other nodes were restored in another way, and wait for this one.
+
+        The ids are those of this member. They follow from the snapshot and the settings of a restore.
+        """
+        # A node that waits itself is being corrected.
+        if (status := self.status()) is not None and not status.header.cluster_id:
+            return
+        found = [own for members in self._others() if (own := self._own_in(members))]
+        if all(each.id != new_id for each in found) and any(
+            each.voter and each.id != present_id and not each.client_address for each in found
+        ):
+            raise ConfigError(
+                "another node was restored from another file, or with another --cluster or --bump-revision, so the "
+                "two would not form a cluster: use the same here. If that one was wrong, stop its node first"
+            )
+
+    def check_removed(self) -> None:
+        """Raises ConfigError if a node lists this one as a member."""
+        name = self._settings.name
+        if any(map(self._own_in, self._others() or [self._list()])):
+            raise ConfigError(
+                f"{name} is still a member: run `coordinator setup remove {name}` first"
+            )
 
     def check_dispensable(self) -> None:
         """Raises ConfigError if the cluster has a majority only with this node, or if that can't be ruled out."""
@@ -88,9 +151,14 @@ class Members:
         problem = f"no other member answers at {', '.join(addresses)}: {name} can't join them"
         if not addresses:
             problem = f"the settings name no other member that {name} could join"
-        for members in filter(None, map(self._list, addresses)):
-            own = next((each for each in members if each.name == name), None)
-            if own is None:
+        statuses = {each: self.status(each) for each in addresses}
+        served = {
+            at: each.header.cluster_id for at, each in statuses.items() if each and each.leader_id
+        }
+        if mixed := mixed_clusters(served):
+            raise ConfigError(f"{mixed}; correct `cluster`, or stop the nodes that don't belong")
+        for members in filter(None, map(self._list, filter(statuses.get, addresses))):
+            if (own := self._own_in(members)) is None:
                 address = self._settings.address_for_peers
                 problem = f"{name} is no member: run `coordctl member add {name} {address}` first"
             elif own.voter:

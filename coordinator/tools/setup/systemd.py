@@ -15,6 +15,7 @@ import subprocess
 import sys
 import tarfile
 import tempfile
+import time
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from pathlib import Path
@@ -22,19 +23,19 @@ from typing import BinaryIO
 
 from coordinator.errors import ConfigError, FatalError
 from coordinator.features.backups.settings import BackupSettings
-from coordinator.settings.core import Settings
+from coordinator.settings.core import Member, Settings
 from coordinator.tools.recovery.new_cluster import check_revisions_grow, cluster_key_in, restore_as
-from coordinator.tools.recovery.render import clock_warnings
+from coordinator.tools.recovery.render import warnings
 from coordinator.tools.recovery.stored_state import format_in
 from coordinator.tools.setup import checks, programs
 from coordinator.tools.setup.change import UNIT, Change, before_start, changing, command_of
-from coordinator.tools.setup.folders import BACKUP_DIR, SETTINGS, SETTINGS_DIR
+from coordinator.tools.setup.folders import BACKUP_DIR, SETTINGS, SETTINGS_DIR, TRUSTED
 from coordinator.tools.setup.members import ANYWAY, Members, takes_part
+from coordinator.tools.setup.settings_text import cluster_in, with_cluster
 
 USER = "coordinator"
 UNITS_DIR = "/etc/systemd/system"
 COMMANDS_DIR = "/usr/local/bin"
-TRUSTED = "ca.pem"
 FILE_SIZE_BYTES_MAX = 1024 * 1024
 FILES_MAX = 100
 
@@ -110,7 +111,10 @@ class Service:
             if kept and not changed and not rejoin:
                 raise ConfigError(f"nothing was installed: {kept[0]} differs; --force replaces it")
             lines = [f"kept {file}, which differs; --force replaces it" for file in kept]
-            restart = any(file.name in (SETTINGS, UNIT) for file in changed)
+            # Without `force`, only `cluster` changes in existing settings, which a running node does not use.
+            restart = any(
+                file.name in (SETTINGS, UNIT) and (force or not file.exists()) for file in changed
+            )
             self._check(wanted, before, rejoin=rejoin, allow_outage=allow_outage)
             in_cluster = False
             if change.running and before is not None:
@@ -139,6 +143,11 @@ class Service:
             elif force and checks.member_in(settings) is None:
                 change.remove(self._drop_in("rejoin"))
             self._apply(change, restart=restart, in_cluster=in_cluster, enable=True)
+        if before is not None and Members(before).are(settings.first_members) is False:
+            lines.append(
+                "warning: the setting `cluster` does not name the present members: run `coordinator setup update`, "
+                "and install again"
+            )
         return [*lines, f"{settings.name} runs"]
 
     def _choose(
@@ -167,7 +176,11 @@ class Service:
         # The operator may have edited all but the node's certificate.
         for file in () if force else (trusted, self.settings_dir / SETTINGS, unit):
             if file.exists() and (content := file.read_bytes()) != wanted[file]:
-                if file != trusted or checks.adds_to(wanted[file], content):
+                if file.name == SETTINGS and before is not None:
+                    content = _with_present_members(content, wanted[file], before)
+                if content != wanted[file] and (
+                    file != trusted or checks.adds_to(wanted[file], content)
+                ):
                     kept.append(file)
                 wanted[file] = content
         return wanted, kept
@@ -194,6 +207,13 @@ class Service:
                 joining.check_replaced(None if member is None else member.member_id)
                 return
             checks.check_same_member(before, after)
+            if not (
+                allow_outage
+                or after.join_addresses
+                or self._drop_in("rejoin").exists()
+                or checks.member_in(after)
+            ):
+                Members(after).check_founding()
             if before is not None and member is not None and not allow_outage:
                 checks.check_same_cluster(before, after)
 
@@ -209,11 +229,18 @@ class Service:
                     f"not trust yet: install another one, {ANYWAY}"
                 )
 
-    def restore(self, snapshot: Path | BinaryIO, revision_bump: int) -> list[str]:
-        """Restarts the node as a member of a new cluster from a snapshot."""
+    def restore(
+        self, snapshot: Path | BinaryIO, revision_bump: int, cluster: tuple[Member, ...] = ()
+    ) -> list[str]:
+        """Restarts the node as a member of a new cluster from a snapshot. `cluster`: replaces that setting."""
         _check_machine()
         with self._changing("restore the node") as change, contextlib.ExitStack() as stack:
             settings, account = self._installed(), _account()
+            if cluster:
+                file = self.settings_dir / SETTINGS
+                content = with_cluster(file.read_bytes(), cluster)
+                with checks.staged({SETTINGS: content}, self.settings_dir) as (settings, _):
+                    change.put(file, content, 0o640, _owner(file, account))
             data_dir, backup_dir = Path(settings.data_dir), settings.of(BackupSettings).backup_dir
             own = isinstance(snapshot, Path) and snapshot.absolute().parent == Path(backup_dir)
             data_dir.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
@@ -224,11 +251,11 @@ class Service:
                 # In there, it goes with an interrupted change.
                 received = Path(tempfile.mkdtemp(dir=restored), "standard input")
                 stack.callback(shutil.rmtree, received.parent)
-                with open(received, "wb") as file:
-                    shutil.copyfileobj(snapshot, file)
+                with open(received, "wb") as copy:
+                    shutil.copyfileobj(snapshot, copy)
                 snapshot = received
             # The node runs on until the snapshot has proved to be whole.
-            member = restore_as(settings, snapshot, revision_bump, restored)
+            member = restore_as(settings, snapshot, revision_bump, restored, chosen=bool(cluster))
             stack.close()
             # It would return as the same member, without its votes and the entries that it has acknowledged.
             if member.cluster_key == cluster_key_in(data_dir):
@@ -237,14 +264,40 @@ class Service:
                     f"--bump-revision {2 * revision_bump} on every machine"
                 )
             check_revisions_grow(member, data_dir)
+            present = checks.member_in(settings)
+            new_id = next(each.id for each in member.members if each.name == settings.name)
+            Members(settings).check_restored_alike(present.member_id if present else None, new_id)
             self._apply(change, restart=True, in_cluster=False)
         lines.append(f"{settings.name} is restored from revision {member.revision_before} and runs")
-        lines += clock_warnings(member)
+        lines += warnings(member)
         if len(member.members) > 1 and own:
             lines.append(
                 "restore the other machines from this same file; their own backups differ from it"
             )
         return lines
+
+    def uninstall(self) -> list[str]:
+        """Stops a node that is no member any more, and deletes its files. It can be repeated until that is done."""
+        _check_machine()
+        with self._changing("uninstall the node"):
+            settings, unit, lines = self._installed(), self.units_dir / UNIT, []
+            Members(settings).check_removed()
+            if unit.exists():
+                _systemctl("disable")
+                _systemctl("stop")
+            data_dir = Path(settings.data_dir).resolve()
+            if os.path.ismount(data_dir):
+                lines.append(f"the data stays in {data_dir}")
+            elif data_dir.exists():
+                aside = f"{data_dir}.removed-{time.strftime('%Y%m%dT%H%M%SZ', time.gmtime())}"
+                lines.append(f"the data is in {data_dir.rename(aside)}")
+            files = [unit, *map(self._drop_in, ("rejoin", "hold", "silent", "change"))]
+            files += sorted(file for file in self.settings_dir.iterdir() if _belongs(file.name))
+            # The settings go last, as a repetition needs them.
+            for file in sorted(files, key=lambda file: file.name == SETTINGS):
+                file.unlink(missing_ok=True)
+            _systemctl("daemon-reload")
+        return [*lines, f"deleted the unit, settings and certificates of {settings.name}"]
 
     def switch(self, python: Path, *, allow_outage: bool) -> list[str]:
         """Restarts the node with the installation of a Python, and holds the format."""
@@ -322,6 +375,17 @@ class Service:
 
     def _drop_in(self, name: str) -> Path:
         return self.units_dir / f"{UNIT}.d" / f"{name}.conf"
+
+
+def _with_present_members(installed: bytes, given: bytes, before: Settings) -> bytes:
+    """Returns the installed settings with `cluster` from the given ones, if that names the present members."""
+    with contextlib.suppress(ConfigError):
+        cluster = cluster_in(given)
+        named = before.name in {each.name for each in cluster}
+        members = Members(dataclasses.replace(before, cluster=cluster))
+        if named and set(cluster) != set(before.cluster) and members.are(cluster, ask_others=True):
+            return with_cluster(installed, cluster)
+    return installed
 
 
 def _prepare_restart(settings: Settings, *, allow_outage: bool) -> bool:

@@ -16,14 +16,18 @@ from coordinator.certificates.revocation import LIST
 from coordinator.certificates.revoked_by_cluster import remember
 from coordinator.consensus.disk import LocalDisk
 from coordinator.consensus.folder import FORMAT_VERSION, Identity, write_identity
+from coordinator.consensus.interface import Peer
 from coordinator.consensus.member_set import member_set_of
 from coordinator.errors import ConfigError, FatalError
 from coordinator.server.bootstrap import first_members
+from coordinator.settings.core import parse_cluster
 from coordinator.state.model import VERSION
 from coordinator.tools.certs.folder import CertificateFolder
+from coordinator.tools.recovery.cluster_setting import StaleSetting
 from coordinator.tools.setup import checks, folders, members, programs, systemd
 from coordinator_client._shared.revoked import identify_pem
 from coordinator_client.pb.cluster_pb2 import Member, MemberListResponse, StatusResponse
+from tests.unit.tools.recovery.stage import write_snapshot
 
 
 class Machine:
@@ -31,6 +35,7 @@ class Machine:
 
     def __init__(self, top, patch):
         self.top, self.calls, self.starts, self.running = top, [], True, False
+        self.numbers, self.ids, self.cluster_id = [1, 2, 3], {}, 0
         self.down, self.learners, self.leader, self.refused = set(), set(), 2, b""
         account = pwd.getpwuid(os.getuid())
         for name, value in (
@@ -71,18 +76,23 @@ class Machine:
         if method == "Status":
             cut_off = not address and asking._settings.peer_address.endswith(":2999")
             return StatusResponse(
-                name=address or "n1", leader_id=self.leader * (not cut_off), format=3
+                header={"cluster_id": self.cluster_id},
+                name=address or "n1",
+                leader_id=self.leader * (not cut_off),
+                format=3,
             )
         return MemberListResponse(
             members=[
                 Member(
                     name=f"n{n}",
-                    client_address=f"n{n}",
+                    id=self.ids.get(n, 0),
+                    peer_address=f"127.0.0.{n}:2380",
+                    client_address="" if n == 1 and n in self.down else f"n{n}",
                     voter=n not in self.learners,
                     connected=n not in self.down,
                     leader=n == self.leader,
                 )
-                for n in (1, 2, 3)
+                for n in self.numbers
             ]
         )
 
@@ -272,3 +282,60 @@ def test_an_installation_says_what_it_knows_and_which_settings_it_refuses(tmp_pa
         ConfigError, match="refuses the settings: there is no setting of_the_future"
     ):
         programs.examine(Path(sys.executable), file)
+
+
+FOUR = ",".join(f"n{n}=127.0.0.{n}:2380" for n in (1, 2, 3, 4))
+
+
+def test_the_present_members_are_installed_without_a_restart(machine):
+    machine.numbers.append(4)
+    assert "does not name the present members" in machine.install()[0]
+    machine.append("etc/coordinator.toml", b"# mine\n")
+    machine.edit('3:2380"', '3:2380,n4=127.0.0.4:2380"')
+    assert machine.install()[1:] == ["n1 runs"] and "stop" not in machine.calls
+    installed = (machine.top / "etc/coordinator.toml").read_text()
+    assert FOUR in installed and "# mine" in installed
+    # An old copy of the folder does not bring the stale setting back.
+    machine.edit(",n4=127.0.0.4:2380", "")
+    machine.refuses("nothing was installed")
+
+
+def test_a_node_without_data_founds_no_cluster_beside_its_own(machine):
+    shutil.rmtree(machine.top / "data")
+    machine.running, machine.ids = False, {1: 1, 2: 2}
+    machine.refuses("has lost its data")
+    machine.learners = {1}
+    machine.refuses("add --rejoin")
+    machine.learners, machine.down = set(), {1}
+    assert machine.install() == ["n1 runs"]
+
+
+def backup_of_four(machine):
+    peers = tuple(Peer(n, f"n{n}", f"127.0.0.{n}:2380") for n in (1, 2, 3, 4))
+    return machine.top / write_snapshot(LocalDisk(machine.top), 1, member_set_of(peers)).name
+
+
+def test_a_restore_refuses_a_stale_setting_and_corrects_it(machine):
+    backup, before = backup_of_four(machine), machine.files()
+    with pytest.raises(StaleSetting, match="lacks n4"):
+        machine.service.restore(backup, 1)
+    assert machine.files() == before and "stop" not in machine.calls
+    machine.service.restore(backup, 1, cluster := parse_cluster("", FOUR))
+    settings = checks.settings_in(machine.top / "etc")
+    assert settings.cluster == cluster and len(checks.member_in(settings).member_set.voters) == 4
+
+
+def test_a_restore_from_another_file_than_on_the_other_nodes_is_refused(machine):
+    machine.cluster_id, machine.ids, machine.down = 5, {1: 77}, {1}
+    with pytest.raises(ConfigError, match="restored from another file"):
+        machine.service.restore(backup_of_four(machine), 1, parse_cluster("", FOUR))
+    assert "stop" not in machine.calls
+
+
+def test_only_a_removed_node_is_uninstalled(machine):
+    with pytest.raises(ConfigError, match="still a member"):
+        machine.service.uninstall()
+    assert machine.running
+    machine.numbers.remove(1)
+    kept = machine.service.uninstall()[0].rpartition(" ")[2]
+    assert list(machine.files()) == [Path(kept, "identity.json")] and not machine.running

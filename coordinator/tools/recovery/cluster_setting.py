@@ -1,0 +1,129 @@
+"""Whether a restore may rely on the setting `cluster`, which nothing updates when the members change.
+
+Each node is restored by itself. If their settings name different members, they become several clusters, each of which
+may have a majority. So a setting is refused if it looks like an earlier state of the same cluster, and accepted if it
+looks chosen: it names other machines, further ones, or leaves out a member that it had at first.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+from pathlib import Path
+
+from coordinator.consensus.disk import LocalDisk
+from coordinator.consensus.folder import read_identity
+from coordinator.consensus.interface import Peer
+from coordinator.consensus.member_set import MemberSet
+from coordinator.consensus.snapshots import Description
+from coordinator.errors import ConfigError, FatalError
+from coordinator.server.bootstrap import member_id
+from coordinator.settings.core import Member, Settings, cluster_text
+from coordinator.tools.recovery.read_only_disk import ReadOnlyDisk
+from coordinator.tools.recovery.stored_state import MemberData
+
+
+class StaleSetting(ConfigError):
+    """The settings of a node do not name the members that its cluster had last."""
+
+    def __init__(self, problem: str, name: str, voters: tuple[Member, ...]) -> None:
+        super().__init__(problem)
+        self._name = name
+        self._voters = voters
+
+    def advising(self, command: str) -> ConfigError:
+        """Returns the error with the command that is right; `command` is the one that was given."""
+        names = [each.name for each in self._voters]
+        if self._name in names:
+            advice = (
+                f"run `{command} --cluster {cluster_text(self._voters)}`, and give the same --cluster on every "
+                "node. For other members, name those in it"
+            )
+        else:
+            advice = (
+                f"restore only {', '.join(names)}, and then add {self._name} as a new member. To restore it too, "
+                "name all members with --cluster on every node"
+            )
+        return ConfigError(f"{self}: {advice}")
+
+
+def member_data(data_dir: Path) -> MemberData | None:
+    """Reads a data folder, which may be in use. None: it is empty or damaged, which are reasons for a recovery."""
+    try:
+        if (identity := read_identity(data_dir)) is None:
+            return None
+        return MemberData(ReadOnlyDisk(LocalDisk(data_dir)), identity)
+    except (ConfigError, FatalError, OSError):
+        return None
+
+
+def last_members(backup: Description, data_dir: Path) -> MemberSet:
+    """Returns the members in a node's present data folder, unless there is none or the backup is newer."""
+    if (data := member_data(data_dir)) is None:
+        return backup.member_set
+    related = any(data.members.get(each.id) for each in backup.member_set.members)
+    return backup.member_set if related and backup.index > data.last_index else data.members
+
+
+def check_current(settings: Settings, last: MemberSet) -> None:
+    """Raises StaleSetting unless the settings name the `last` members of the cluster, or others on purpose."""
+    if reason := _staleness(settings, last):
+        voters = _voters(last)
+        names = ", ".join(each.name for each in voters)
+        problem = f"the cluster's last members were {names}, but {reason}"
+        raise StaleSetting(problem, settings.name, voters)
+
+
+def _staleness(settings: Settings, last: MemberSet) -> str:
+    name, token = settings.name, settings.cluster_token
+    wanted, voters = settings.first_members, _voters(last)
+    named, known = {each.name for each in wanted}, {each.name for each in last.members}
+    missing = [each for each in last.members if each.voter and each.name not in named]
+    same_machines = any(Member(each.name, each.address) in wanted for each in last.members)
+    if not settings.cluster:
+        if wanted != voters and (same_machines or settings.join):
+            return f"{name} has no setting `cluster`, and would become a cluster of its own"
+        return ""
+    if any(each.name == name and has_moved(settings, each.address) for each in last.members):
+        return f"the setting `cluster` has an earlier address of {name}"
+    if not same_machines:
+        return ""
+    if missing:
+        # The first members were all in the setting once.
+        edited = any(each.id == member_id(token, each.name) for each in missing)
+        if settings.join_addresses or not edited:
+            return f"the setting `cluster` lacks {', '.join(each.name for each in missing)}"
+    further = sorted(named - known)
+    # Of removed members, only the ids are known, and only those of first members follow from their names.
+    removed = [each for each in further if member_id(token, each) in last.removed]
+    if removed := removed or (further if len(further) <= len(last.removed) else []):
+        return f"the setting `cluster` still has {', '.join(removed)}"
+    if settings.join_addresses and 2 * len(further) > len(named):
+        return f"{', '.join(further)} joined later, and could form a cluster without the others"
+    return ""
+
+
+def has_moved(settings: Settings, address: str) -> bool:
+    """Returns whether a node listens at the address that its cluster knows, and `cluster` has another one."""
+    return settings.peer_address == address != settings.address_for_peers
+
+
+def differences(last: Iterable[Peer], members: Iterable[Peer]) -> Iterator[str]:
+    """Yields what to mind if a new cluster takes over some machines of the old one, but not all as they were."""
+    before = {each.name: each.address for each in last if each.voter}
+    now = {each.name: each.address for each in members}
+    if before.items().isdisjoint(now.items()):
+        return
+    if left := sorted(before.keys() - now.keys()):
+        yield (
+            f"the new cluster lacks {', '.join(left)}: keep those nodes stopped until they are added "
+            "again with empty folders, or clients will find two clusters"
+        )
+    if added := sorted(now.keys() - before.keys()):
+        yield f"the new cluster also has {', '.join(added)}: all nodes must be restored with these members"
+    for name in sorted(before.keys() & now.keys()):
+        if before[name] != now[name]:
+            yield f"{name} was last at {before[name]}: all nodes must be restored with {now[name]}"
+
+
+def _voters(members: MemberSet) -> tuple[Member, ...]:
+    return tuple(Member(each.name, each.address) for each in members.members if each.voter)

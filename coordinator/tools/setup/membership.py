@@ -1,0 +1,294 @@
+"""Changes the members of a cluster from `coordinator init`, and makes its folder agree with them.
+
+The cluster is changed first, and the folder follows from its members. So a command that was interrupted is repeated.
+All functions raise ConfigError, and yield what they did and what is left to do.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import json
+import os
+import shlex
+import shutil
+import tempfile
+from collections.abc import Iterator, Sequence
+from pathlib import Path
+
+from coordinator.errors import ConfigError
+from coordinator.net.naming import split_address
+from coordinator.settings.core import Member
+from coordinator.tools.certs.authority import Use, describe
+from coordinator.tools.certs.folder import (
+    ADMIN,
+    CERTIFICATE_DAYS,
+    REVOKED,
+    CertificateFolder,
+    read_file,
+    write_file,
+)
+from coordinator.tools.endpoints import Endpoints
+from coordinator.tools.setup.change import UNIT
+from coordinator.tools.setup.checks import with_revocations
+from coordinator.tools.setup.folders import (
+    CLIENT_PORT,
+    CONTEXT,
+    PEER_PORT,
+    SETTINGS,
+    TRUSTED,
+    Machine,
+    installation,
+    machines_of,
+)
+from coordinator.tools.setup.settings_text import cluster_in, for_machine, with_cluster
+from coordinator_client._shared.contexts import ContextFile, find_context
+from coordinator_client.errors import InvalidArgument
+from coordinator_client.pb import cluster_pb2
+
+_NO_MEMBER = cluster_pb2.Member()
+
+
+class Setup:
+    """The folder of `coordinator init`, and its running cluster."""
+
+    def __init__(self, folder: Path) -> None:
+        self._folder, self._admin = folder, folder / ADMIN
+        if not (self._admin / CONTEXT).is_file() or not self._nodes():
+            raise ConfigError(f"{folder} is not a folder of `coordinator init`: name it with --dir")
+        # Settings that can't be edited are refused before the cluster is changed.
+        for name in self._nodes():
+            self._settings_with(name, (Member(name, "host:1"),))
+        self._cluster = Endpoints(str(self._admin.absolute()), "bring back a majority first")
+
+    def add(self, arguments: Sequence[str]) -> Iterator[str]:
+        """Adds a learner and a folder for each argument like HOST or NAME=HOST."""
+        members = self._members()
+        machines = self._machines(arguments, members)
+        for machine in machines:
+            if machine.name not in self._nodes():
+                self._check_free(machine.name)
+        CertificateFolder(self._admin).authority()
+        for machine in machines:
+            if machine.name not in members:
+                address = machine.address(PEER_PORT)
+                request = cluster_pb2.MemberAddRequest(name=machine.name, peer_address=address)
+                self._cluster.change("MemberAdd", request)
+                yield f"Added {machine.name} as a learner."
+            if machine.name not in self._nodes():
+                model = self._write_folder(machine, members)
+                yield f"Wrote {self._folder / machine.name}, with the settings of {model}."
+        new = [each for each in machines if not members.get(each.name, _NO_MEMBER).voter]
+        steps = [
+            "Start each new node, which becomes a voter when it has caught up:",
+            *(installation(self._folder, each, "--rejoin") for each in new),
+        ]
+        yield from self.update(steps if new else (), skipped=[each.name for each in new])
+
+    def remove(self, names: Sequence[str]) -> Iterator[str]:
+        """Removes members, and deletes their folders."""
+        members, nodes, names = self._members(), self._nodes(), list(dict.fromkeys(names))
+        if unknown := [name for name in names if name not in members and name not in nodes]:
+            raise ConfigError(f"there is no member {unknown[0]}; there are {', '.join(members)}")
+        if not any(
+            each.voter and name in nodes for name, each in members.items() if name not in names
+        ):
+            raise ConfigError(f"at least one voter with a folder in {self._folder} must remain")
+        addresses = {each.name: each.peer_address for each in self._listed()}
+        addresses |= {name: each.peer_address for name, each in members.items()}
+        self._cluster.avoid([_host(addresses[name]) for name in names if name in addresses])
+        # Those that are down go first, as the others may be needed for a majority.
+        for member in sorted(members.values(), key=lambda each: each.connected):
+            if member.name in names:
+                self._cluster.change("MemberRemove", cluster_pb2.MemberRemoveRequest(id=member.id))
+                yield f"Removed {member.name}."
+        steps = ["Take each removed node off its machine, unless that is lost:"]
+        for name in names:
+            if name in nodes:
+                yield self._delete_folder(name)
+            if name in nodes and name in addresses:
+                steps.append(f"  ssh root@{_host(addresses[name])} coordinator systemd uninstall")
+        yield from self.update(steps if steps[1:] else ())
+
+    def update(self, first: Sequence[str] = (), skipped: Sequence[str] = ()) -> Iterator[str]:
+        """Writes the present members into all settings and contexts. `first`: steps before the installations."""
+        members, nodes = self._members(), self._nodes()
+        # A learner without a folder is a read replica, which a restore must not make a voter.
+        cluster = tuple(
+            Member(name, each.peer_address)
+            for name, each in members.items()
+            if each.voter or name in nodes
+        )
+        yield from self._update_contexts(cluster)
+        for name in nodes:
+            if name in members:
+                file = self._folder / name / SETTINGS
+                text = self._settings_with(name, cluster)
+                if text.encode() != read_file(file):
+                    write_file(file, text.encode(), file.stat().st_mode & 0o777)
+                    yield f"Updated `cluster` in {file}."
+            else:
+                yield f"{name} is no member: add it again, or delete its folder with `coordinator setup remove {name}`."
+        for each in cluster:
+            if each.name not in nodes:
+                yield f"{each.name} has no folder here: correct `cluster` in its settings yourself."
+        if len(cluster) % 2 == 0:
+            yield f"{len(cluster)} nodes tolerate no more failures than {len(cluster) - 1}."
+        if first:
+            yield from ("", *first)
+        yield from ("", "Update the setting `cluster` on the machines, which restarts no node:")
+        for each in cluster:
+            if each.name in nodes and each.name not in skipped:
+                yield installation(self._folder, Machine(each.name, _host(each.peer_address)))
+        yield from ("", f"Give your programs these endpoints: {self._context()['endpoints']}")
+
+    def _nodes(self) -> list[str]:
+        return sorted(file.parent.name for file in self._folder.glob(f"[!.]*/{SETTINGS}"))
+
+    def _members(self) -> dict[str, cluster_pb2.Member]:
+        reply = self._cluster.ask("MemberList", cluster_pb2.MemberListRequest(linearizable=True))
+        return {each.name: each for each in reply.members}
+
+    def _settings_with(self, name: str, cluster: tuple[Member, ...]) -> str:
+        file = self._folder / name / SETTINGS
+        try:
+            return with_cluster(read_file(file), cluster).decode()
+        except ConfigError as error:
+            raise ConfigError(f"{file}: {error}") from None
+
+    def _listed(self) -> list[Member]:
+        """Returns the members in the settings of all folders."""
+        files = (self._folder / name / SETTINGS for name in self._nodes())
+        return [each for file in files for each in cluster_in(read_file(file))]
+
+    def _machines(
+        self, arguments: Sequence[str], members: dict[str, cluster_pb2.Member]
+    ) -> list[Machine]:
+        """Names the machines. One that is a member already keeps its name."""
+        by_host = {_host(each.peer_address): name for name, each in members.items()}
+        given = {each.rpartition("=")[0] for each in arguments}
+        taken = {name.lower() for name in (*members, *self._nodes(), *given)}
+        # Logs and backups of a removed node have its name.
+        taken |= {file.stem.removeprefix("removed-") for file in self._admin.glob("removed-*.pem")}
+        free = (
+            name
+            for n in range(1, len(taken) + len(arguments) + 1)
+            if (name := f"n{n}") not in taken
+        )
+        machines = machines_of(
+            [
+                each
+                if "=" in each
+                else f"{by_host.get(each.strip('[]').lower()) or next(free)}={each}"
+                for each in arguments
+            ]
+        )
+        for each in machines:
+            if by_host.get(each.host, each.name) != each.name:
+                raise ConfigError(f"{each.host} is the machine of {by_host[each.host]}")
+            if each.name in members and each.host not in by_host:
+                raise ConfigError(
+                    f"{each.name} is a member at {members[each.name].peer_address}: choose another name"
+                )
+            if each.name in self._nodes() and each.host not in self._hosts(each.name):
+                raise ConfigError(
+                    f"{self._folder / each.name} is for another host: choose another name, or run "
+                    f"`coordinator certs renew {shlex.quote(str(self._folder))} {each.name} --add-host {each.host}`"
+                )
+        return machines
+
+    def _check_free(self, name: str) -> None:
+        if any(each.name.lower() == name.lower() for each in self._folder.iterdir()):
+            raise ConfigError(f"{self._folder / name} exists: move it away, or choose another name")
+
+    def _hosts(self, name: str) -> Sequence[str]:
+        return describe(read_file(self._folder / name / f"node-{name}.pem")).hosts
+
+    def _write_folder(self, machine: Machine, members: dict[str, cluster_pb2.Member]) -> str:
+        """Creates a folder like that of another node, whose name it returns: some settings must agree."""
+        models = [name for name in self._nodes() if name in members]
+        if not models:
+            raise ConfigError(f"no member has a folder in {self._folder}")
+        model, own = (
+            self._folder / models[0],
+            {_host(each.peer_address) for each in members.values()},
+        )
+        shared = set.intersection(*(set(self._hosts(name)) for name in models))
+        hosts = tuple(dict.fromkeys((machine.host, *sorted(shared - own))))
+        issued = (
+            CertificateFolder(self._admin)
+            .authority()
+            .issue(Use.NODE, machine.name, hosts, CERTIFICATE_DAYS)
+        )
+        before = Machine(model.name, _host(members[model.name].peer_address))
+        try:
+            draft = Path(tempfile.mkdtemp(prefix=f".{machine.name}.", dir=self._folder))
+            try:
+                CertificateFolder(draft).store(f"node-{machine.name}", issued)
+                for name in (UNIT, SETTINGS):
+                    shutil.copy(model / name, draft)
+                trusted = with_revocations(read_file(model / TRUSTED), [self._admin / REVOKED])
+                (draft / TRUSTED).write_bytes(trusted)
+                (draft / SETTINGS).write_bytes(
+                    for_machine(read_file(model / SETTINGS), before, machine)
+                )
+                os.rename(draft, self._folder / machine.name)
+            finally:
+                shutil.rmtree(draft, ignore_errors=True)
+        except OSError as error:
+            raise ConfigError(f"can't create {self._folder / machine.name}: {error}") from None
+        return model.name
+
+    def _delete_folder(self, name: str) -> str:
+        """Deletes the files of `coordinator init`, except for the certificate, which is needed to revoke it."""
+        folder, kept = self._folder / name, self._admin / f"removed-{name}.pem"
+        pair = CertificateFolder(folder).pair(f"node-{name}")
+        try:
+            if pair.certificate.exists():
+                os.replace(pair.certificate, kept)
+            for file in (pair.key, folder / TRUSTED, folder / UNIT, folder / SETTINGS):
+                file.unlink(missing_ok=True)
+        except OSError as error:
+            raise ConfigError(f"can't delete {error.filename}: {error.strerror}") from None
+        with contextlib.suppress(OSError):
+            folder.rmdir()
+        return (
+            f"Deleted its settings and key in {folder}. Its certificate is valid until "
+            f"`coordctl cert revoke {shlex.quote(str(kept))}`."
+        )
+
+    def _context(self) -> dict[str, str]:
+        context: dict[str, str] = json.loads(read_file(self._admin / CONTEXT))
+        return context
+
+    def _update_contexts(self, cluster: tuple[Member, ...]) -> Iterator[str]:
+        """Replaces the endpoints of the earlier members. Others, such as a load balancer, stay."""
+
+        def endpoints(members: Sequence[Member]) -> list[str]:
+            return [Machine("", _host(each.peer_address)).address(CLIENT_PORT) for each in members]
+
+        context, known = self._context(), {*endpoints(self._listed()), *endpoints(cluster)}
+        before = [each.strip() for each in context["endpoints"].split(",")]
+        after = ",".join([*endpoints(cluster), *(each for each in before if each not in known)])
+        if known.isdisjoint(before) or set(before) == set(after.split(",")):
+            return
+        try:
+            own, stored = find_context(str(self._admin.absolute())), ContextFile()
+            copies = [
+                name
+                for name, each in stored.contexts.items()
+                if all(each.get(field) == own.get(field) for field in ("endpoints", "ca_file"))
+            ]
+            for name in copies:
+                stored.contexts[name]["endpoints"] = after
+            if copies:
+                stored.save()
+                yield f"Updated the endpoints of your contexts {', '.join(copies)}."
+        except (InvalidArgument, OSError) as error:
+            yield f"warning: your contexts of `coordctl` may have the earlier endpoints: {error}"
+        content = json.dumps(context | {"endpoints": after}, indent=2) + "\n"
+        write_file(self._admin / CONTEXT, content.encode())
+        yield f"Updated the endpoints in {self._admin / CONTEXT}."
+
+
+def _host(address: str) -> str:
+    return split_address(address)[0].lower()

@@ -1,0 +1,68 @@
+"""Edits the text of a node's settings, and keeps all else in it, such as comments. All functions raise ConfigError."""
+
+from __future__ import annotations
+
+import json
+import re
+import tomllib
+from typing import Any
+
+from coordinator.errors import ConfigError
+from coordinator.settings.core import Member, cluster_text, parse_cluster
+from coordinator.tools.setup.folders import Machine
+from coordinator_client._shared.configuration.text import InvalidDocument, decode
+
+
+def cluster_in(content: bytes) -> tuple[Member, ...]:
+    """Returns the setting `cluster`."""
+    return parse_cluster("cluster", _values(content).get("cluster", ""))
+
+
+def with_cluster(content: bytes, cluster: tuple[Member, ...]) -> bytes:
+    """Returns settings with these members in `cluster`."""
+    if set(cluster_in(content)) == set(cluster):
+        return content
+    if _values(content).get("join") and not _values(content).get("rejoin"):
+        # They exclude each other.
+        content = _with(content, "join", "")
+    return _with(content, "cluster", cluster_text(cluster))
+
+
+def for_machine(content: bytes, before: Machine, after: Machine) -> bytes:
+    """Returns the settings of one machine for another: with its name, its certificate and its host in addresses."""
+    for name, value in _values(content).items():
+        if not isinstance(value, str) or name == "cluster":
+            continue
+        new = value.replace(f"/node-{before.name}.", f"/node-{after.name}.")
+        host, _, port = value.rpartition(":")
+        if name.endswith("_address") and port.isdigit():
+            if host.strip("[]").lower() == before.host:
+                new = after.address(int(port))
+            elif host in ("0.0.0.0", "[::]"):
+                new = f"{after.everywhere}:{port}"
+        if new != value:
+            content = _with(content, name, new)
+    return _with(content, "name", after.name)
+
+
+def _with(content: bytes, name: str, value: str) -> bytes:
+    wanted, text = _values(content) | {name: value}, decode(content)
+    line = f"{name} = {json.dumps(value, ensure_ascii=False)}"
+    simple = rf"""^[ \t]*{name}[ \t]*=[ \t]*("[^"\n]*"|'[^'\n]*'|\[[^\]]*\]|\{{[^}}\n]*\}})"""
+    text, found = re.subn(simple, lambda _: line, text, count=1, flags=re.MULTILINE)
+    edited = (text if found else f"{line}\n{text}").encode()
+    try:
+        if _values(edited) == wanted:
+            return edited
+    except ConfigError:
+        pass
+    raise ConfigError(
+        f'the setting {name} can\'t be updated: write it in one line, as {name} = "..."'
+    )
+
+
+def _values(content: bytes) -> dict[str, Any]:
+    try:
+        return tomllib.loads(decode(content))
+    except (InvalidDocument, tomllib.TOMLDecodeError) as error:
+        raise ConfigError(f"the settings are not TOML: {error}") from None
