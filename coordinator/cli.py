@@ -13,7 +13,7 @@ from typing import Any
 import click
 
 from coordinator import __version__
-from coordinator.errors import ConfigError, FatalError, NotYet
+from coordinator.errors import ConfigError, DamageError, FatalError, HistoryForked, NotYet
 from coordinator.server.gateways import GATEWAYS, SECTIONS
 from coordinator.settings.core import Settings
 from coordinator.settings.load import all_settings, load
@@ -51,6 +51,7 @@ COMMANDS = {
     "inspect": "coordinator.tools.recovery.command:inspect_command",
     "regain-root": "coordinator.tools.recovery.regain_root:regain_root",
     "restore": "coordinator.tools.recovery.command:restore_command",
+    "salvage": "coordinator.tools.recovery.command:salvage_command",
     "setup": "coordinator.tools.setup.command:setup",
     "systemd": "coordinator.tools.setup.command:systemd",
 }
@@ -135,8 +136,17 @@ def serve_command(file: str | None, force_new_cluster: bool, **flags: Any) -> No
     with quick_imports(without=UNUSED_EXTRAS):
         from coordinator.server import logs
     logs.configure(settings.log_level, settings.log_format)
-    if force_new_cluster:
-        _force_once(settings)
+    try:
+        if force_new_cluster:
+            _force_once(settings)
+        _run(settings)
+    except (DamageError, HistoryForked) as error:
+        from coordinator.tools.recovery.advice import advised
+
+        raise advised(error, Path(settings.data_dir), settings) from error
+
+
+def _run(settings: Settings) -> None:
     with quick_imports(without=UNUSED_EXTRAS):
         import asyncio
 

@@ -5,6 +5,8 @@ CoordinatorError
 │   └── NotYet            the network is not as the configuration says, but may become so
 ├── FatalError            this node must stop: continuing could break a guarantee
 │   ├── DamageError       data on disk is damaged
+│   │   └── NewerFormat   it was written by a later release
+│   ├── HistoryForked     this node has committed entries that its leader lacks
 │   ├── MemberRemoved     this node was removed from its cluster
 │   └── FolderReplaced    this node runs with another data folder than before
 └── RequestError          one request fails, with status, reason and details
@@ -49,9 +51,10 @@ class FatalError(CoordinatorError):
 
 
 class DamageError(FatalError):
-    """Data on disk is damaged; the message names the file and says what to do.
+    """Data on disk is damaged; the message names the file.
 
-    `file` and `offset`, in bytes, give the place, if known.
+    `file` and `offset`, in bytes, give the place, if known. What to do depends on what other copies exist, and is added
+    by the command that prints the error (`tools/recovery/advice.py`).
     """
 
     def __init__(self, message: str, file: str = "", offset: int | None = None) -> None:
@@ -60,18 +63,32 @@ class DamageError(FatalError):
         self.offset = offset
 
 
+class NewerFormat(DamageError):
+    """A file is intact, but this program can't read it."""
+
+    def __init__(self, name: str, found: int, known: int) -> None:
+        super().__init__(
+            f"{name} has format {found}; this program reads format {known}: start the version of the program that "
+            "wrote it"
+        )
+
+
+class HistoryForked(FatalError):
+    """This node has committed entries that its leader lacks. As with DamageError, what to do is added later."""
+
+
 class MemberRemoved(FatalError):
     """This node was removed from its cluster."""
 
     def __init__(self) -> None:
         super().__init__(
-            "this member was removed from the cluster; to take part again, empty its data folder and "
+            "this member was removed from the cluster; to take part again, move its data folder aside, and "
             "add it as a new member"
         )
 
 
 REPLACEMENT_STEPS = (
-    "`coordctl member replace` it, empty its data folder, and start it with --rejoin"
+    "`coordctl member replace` it, move its data folder aside, and start it with --rejoin"
 )
 
 

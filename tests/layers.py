@@ -274,7 +274,8 @@ PACKAGES = {
         "click msgspec coordinator_client._shared.printing",
     ),
     "tools.recovery": allow(
-        "errors certificates.revoked_by_cluster server.bootstrap server.gateways settings consensus state",
+        "errors certificates.revoked_by_cluster features.backups.folder features.backups.settings server.bootstrap "
+        "server.gateways settings consensus state",
         "click msgspec coordinator_client._shared.printing",
     ),
     "server.logs": allow("settings.core errors", "structlog coordinator_client._shared.printing"),

@@ -116,6 +116,13 @@ class MemoryDisk:
             self._change(name, MemoryFile())
         self.files[name].content += content
 
+    def overwrite(self, name: str, content: bytes) -> None:
+        if name not in self.files:
+            self._change(name, MemoryFile())
+        file = self.files[name]
+        file.content[: len(content)] = content
+        file.dirty_from = 0
+
     def sync(self, name: str) -> None:
         self.file(name).sync()
 

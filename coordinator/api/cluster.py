@@ -31,6 +31,9 @@ _ALARMS = {
     AlarmKind.DISK: cluster_pb2.Alarm.DISK,
     AlarmKind.RAISED_NO_SPACE: cluster_pb2.Alarm.RAISED_NO_SPACE,
     AlarmKind.RAISED_CORRUPT: cluster_pb2.Alarm.RAISED_CORRUPT,
+    AlarmKind.FORKED_HISTORY: cluster_pb2.Alarm.FORKED_HISTORY,
+    AlarmKind.SHRUNK_LOG: cluster_pb2.Alarm.SHRUNK_LOG,
+    AlarmKind.CLONE: cluster_pb2.Alarm.CLONE,
 }
 
 

@@ -70,6 +70,9 @@ class Connection(asyncio.Protocol):
         self.address = "?"
         self.last_received = 0.0
         self.last_sent = 0.0
+        self.rival_dials = 0
+        """How often another connection of the same member was refused because of this one."""
+        self.rivalled_at = float("-inf")
         self.closed = asyncio.Event()
         self._owner = owner
         self._frame_size_bytes_max = owner.settings.frame_size_bytes_max

@@ -1,4 +1,4 @@
-"""The file operations that consensus needs: one flat folder, append-only files, explicit syncs.
+"""The file operations that consensus needs: one flat folder, files that are mostly appended to, explicit syncs.
 
 `LocalDisk` is the real implementation. Tests use others, which simulate power loss or slow syncs.
 """
@@ -11,14 +11,6 @@ import sys
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Protocol
-
-from coordinator.errors import REPLACEMENT_STEPS
-
-WAY_OUT = (
-    f"Replace this member; it receives its data from the others: {REPLACEMENT_STEPS}. Don't use an older copy of the "
-    "folder, or an empty one with the old id: votes and writes that this member acknowledged would be missing"
-)
-"""Ends the message about damaged data: how to replace the member."""
 
 RESERVE_BYTES = 256 * 1024
 """How far ahead of its content a file with reserved space grows."""
@@ -64,12 +56,16 @@ class Disk(Protocol):
         """Appends to a file; creates it if it does not exist."""
         ...
 
+    def overwrite(self, name: str, content: bytes) -> None:
+        """Writes over the beginning of a file that is never appended to; creates it if it does not exist."""
+        ...
+
     def sync(self, name: str) -> None:
-        """Returns once everything appended to this file is on stable storage."""
+        """Returns once everything written to this file is on stable storage."""
         ...
 
     def close(self, name: str) -> None:
-        """Closes a file that was appended to."""
+        """Closes a file that was written to."""
         ...
 
     def truncate(self, name: str, size: int) -> None:
@@ -129,13 +125,22 @@ class LocalDisk:
             file.seek(offset)
             return file.read(-1 if size is None else size)
 
-    def append(self, name: str, content: bytes) -> None:
+    def _opened(self, name: str) -> _OpenFile:
         file = self._open.get(name)
         if file is None:
             flags = os.O_WRONLY | os.O_CREAT | os.O_CLOEXEC
             descriptor = os.open(self.folder / name, flags, 0o600)
             size = os.fstat(descriptor).st_size
             file = self._open[name] = _OpenFile(descriptor, size, size)
+        return file
+
+    def overwrite(self, name: str, content: bytes) -> None:
+        descriptor, written = self._opened(name).descriptor, 0
+        while written < len(content):
+            written += os.pwrite(descriptor, content[written:], written)
+
+    def append(self, name: str, content: bytes) -> None:
+        file = self._opened(name)
         view = memoryview(content)
         while view:
             written = os.pwrite(file.descriptor, view, file.end)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import errno
 import fcntl
+import logging
 import os
 from collections.abc import Iterable
 from pathlib import Path
@@ -12,22 +13,24 @@ from typing import Literal
 import msgspec
 
 from coordinator.consensus import staging
-from coordinator.consensus.disk import WAY_OUT, Disk, LocalDisk, replace_file
+from coordinator.consensus.disk import Disk, LocalDisk, replace_file
 from coordinator.consensus.folder_ids import FolderIds
 from coordinator.consensus.journal import Journal
 from coordinator.consensus.member_set import MemberSet, member_set_of
+from coordinator.consensus.recovery import FORKED, Recovery, check_not_forked
+from coordinator.consensus.recovery import IDENTITY as IDENTITY
 from coordinator.consensus.segments import PREFIX as JOURNAL_PREFIX
-from coordinator.consensus.segments import damage
 from coordinator.consensus.settings import EngineSettings
-from coordinator.consensus.snapshots import Description, Snapshot, SnapshotStore
+from coordinator.consensus.snapshots import Description, SnapshotStore
 from coordinator.errors import ConfigError, CoordinatorError, DamageError, FatalError
 from coordinator.settings.core import MIB
 
-IDENTITY = "identity.json"
 LOCK = "lock"
 _PASSING = (errno.EIO, errno.ENOSPC, errno.EDQUOT)
 """Errors of the disk that may not occur at the next start."""
 FORMAT_VERSION = 2
+
+_log = logging.getLogger(__name__)
 
 
 class Identity(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
@@ -157,7 +160,7 @@ def read_identity(path: Path, disk: Disk | None = None) -> Identity | None:
             )
         return msgspec.json.decode(content, type=Identity)
     except (ValueError, RecursionError) as error:
-        raise DamageError(f"{path / IDENTITY} can't be read: {error}. {WAY_OUT}") from None
+        raise DamageError(f"{path / IDENTITY} can't be read: {error}") from None
 
 
 def unusable(path: Path, error: OSError) -> CoordinatorError:
@@ -173,7 +176,7 @@ class Storage:
         """Locks and reads the folder, or reads `disk`, which replaces its files.
 
         Raises ConfigError if the folder is in use, unusable or owned by another member, FatalError if the disk fails,
-        DamageError if the data is damaged.
+        DamageError if the data is damaged, HistoryForked if the member has stopped with that before.
         """
         self._folder = MemberFolder(settings.data_dir, disk)
         self._identity = Identity(
@@ -186,20 +189,50 @@ class Storage:
         try:
             found = self._folder.check(self._identity)
             self._used_before = found is not None
-            self.first_member_set = (found or self._identity).member_set
-            """The initial member set of the log, as this member knew it when its folder was created."""
             self.folder_ids = FolderIds(self._folder.disk, settings.cluster_key, new=found is None)
-            self.journal = Journal(self._folder.disk, settings.segment_size_bytes)
-            self.snapshots = SnapshotStore(self._folder.disk)
-            self.newest = self.snapshots.newest()
+            if self._used_before:
+                check_not_forked(self._folder.disk)
+            self.recovery = recovery = Recovery(
+                self._folder.disk,
+                settings.segment_size_bytes,
+                self.folder_ids.own,
+                owned=self._used_before,
+            )
+            self.journal, self.snapshots = recovery.journal, recovery.snapshots
+            self.newest = recovery.newest
             """The newest snapshot at the time the folder was opened."""
-            check_consistent(self.journal, self.newest, used_before=self._used_before)
+            self.history = recovery.member_sets((found or self._identity).member_set)
+            self._accept_damage()
+            recovery.repair()
         except OSError as error:
             self._folder.release()
             raise unusable(settings.data_dir, error) from error
         except BaseException:
             self._folder.release()
             raise
+
+    def _accept_damage(self) -> None:
+        """Logs the damage with which this member can start. Raises DamageError if no other one can make up for it."""
+        recovery = self.recovery
+        if recovery.lost is not None:
+            if not is_alone(self._identity.member_id, self.history.newest, self.folder_ids.members):
+                _log.error(
+                    "%s. This member neither votes nor serves until it has caught up from a leader",
+                    recovery.loss(),
+                )
+            elif recovery.lacks_entries:
+                raise recovery.loss()
+            else:
+                recovery.lost = None  # The only voter needs no earlier votes.
+        if recovery.snapshot_damage is not None:
+            _log.error(
+                "%s. This member starts without that snapshot, as its journal has all entries: check its disk",
+                recovery.snapshot_damage,
+            )
+
+    def note_fork(self, reason: str) -> None:
+        """Keeps this member from starting again: a later leader may no longer notice the fork. Raises OSError."""
+        replace_file(self._folder.disk, FORKED, reason.encode() + b"\n")
 
     def finish_recovery(self) -> None:
         """Syncs what recovery changed, then stores the folder's ids, and the owner of a new folder. Raises OSError."""
@@ -214,16 +247,13 @@ class Storage:
         self._folder.release()
 
 
-def check_consistent(journal: Journal, newest: Snapshot | None, *, used_before: bool) -> None:
-    """Raises DamageError if identity, journal and newest snapshot don't fit together."""
-    if used_before and journal.empty:
-        raise damage("the journal", 0, "its files are missing")
-    if not used_before and (journal.last_index > 1 or journal.term or newest is not None):
-        raise damage(IDENTITY, 0, "the file is missing")
-    snapshot_index = newest.index if newest is not None else 1
-    if journal.entries and journal.first_index > snapshot_index:
-        found = f"it begins at entry {journal.first_index}, after the newest snapshot"
-        raise damage("the journal", 0, found)
+def is_alone(member: int, member_set: MemberSet, met: Iterable[int]) -> bool:
+    """Returns whether a member is the only voter. `met`: those that it was ever connected to.
+
+    If its log doesn't name one of these, the entries that added further members are lost.
+    """
+    known = {each.id for each in member_set.members} | set(member_set.removed)
+    return set(member_set.voters) == {member} and known.issuperset(met)
 
 
 def replace_content(

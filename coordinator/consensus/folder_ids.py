@@ -13,7 +13,7 @@ import secrets
 import msgspec
 
 from coordinator.consensus.codec import Id
-from coordinator.consensus.disk import WAY_OUT, Disk, replace_file
+from coordinator.consensus.disk import Disk, replace_file
 from coordinator.errors import DamageError
 
 FOLDERS = "folders.json"
@@ -72,5 +72,5 @@ def read_folder_ids(disk: Disk) -> _Content | None:
         if content.format != _FORMAT_VERSION:
             raise ValueError(f"it has format {content.format}")
     except (ValueError, RecursionError) as error:
-        raise DamageError(f"{FOLDERS} can't be read: {error}. {WAY_OUT}", FOLDERS) from None
+        raise DamageError(f"{FOLDERS} can't be read: {error}", FOLDERS) from None
     return content

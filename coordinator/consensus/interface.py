@@ -9,7 +9,7 @@ from __future__ import annotations
 import enum
 from collections.abc import Callable, Collection, Iterable, Iterator
 from dataclasses import dataclass
-from typing import Protocol
+from typing import Literal, Protocol
 
 import msgspec
 
@@ -88,6 +88,18 @@ class ConsensusStatus(msgspec.Struct, frozen=True, gc=False):
     snapshot_size_bytes: int
 
 
+IncidentKind = Literal["forked-history", "shrunk-log", "clone"]
+
+
+@dataclass(frozen=True)
+class Incident:
+    """Something about another member that Raft does not tolerate, and that an operator must know."""
+
+    kind: IncidentKind
+    member: int
+    message: str
+
+
 class Condition(msgspec.Struct, frozen=True, gc=False):
     """How well a member keeps up with the cluster."""
 
@@ -101,6 +113,9 @@ class Condition(msgspec.Struct, frozen=True, gc=False):
     """Whether the others have committed entries that are not on its disk."""
     dropped_out: bool = False
     """See `Consensus.drop_out`."""
+    catching_up: bool = False
+    """Whether it has lost the end of its journal, and does not vote until it has those entries again."""
+    incidents: tuple[Incident, ...] = ()
 
 
 class Capture(Protocol):

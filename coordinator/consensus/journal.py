@@ -9,7 +9,7 @@ records:
 
 The next frame is written after the fsync of the one before has returned, so a crash can only damage the last frame:
 recovery cuts it off. Damage before an intact frame, or a gap in the frame numbers, means that acknowledged data is
-lost; then the member must not start.
+lost; then the member must not start. That the newest frames are gone can't be seen here (`journal_end.py`).
 
 A last frame that can be read may still not be on disk. After a failed fsync Linux keeps returning the data that was not
 written, and the next fsync succeeds without writing it. Therefore recovery treats the last frame as not synced: the
@@ -26,12 +26,15 @@ from __future__ import annotations
 
 import os
 import struct
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
+from functools import partial
 from typing import Final, NamedTuple
 
 import msgspec
 
 from coordinator.consensus.disk import Disk
+from coordinator.consensus.journal_end import EndFile, JournalEnd
+from coordinator.consensus.landmarks import Fingerprint, Landmarks, fingerprint
 from coordinator.consensus.segments import (
     FORMAT_VERSIONS,
     PREFIX,
@@ -45,7 +48,7 @@ from coordinator.consensus.segments import (
 from coordinator.errors import FatalError
 
 _RECORD = struct.Struct("<BQQI")
-_ENTRY, _CUT, _BASE, _CLEAR, _STATE, _COMMIT = range(1, 7)
+ENTRY, CUT, BASE, CLEAR, STATE, COMMIT = range(1, 7)
 
 
 REGULAR: Final = b"\x00"
@@ -85,8 +88,13 @@ class JournalSync:
         *,
         creates: bool,
         replaced: tuple[str, int] | None = None,
+        record_end: Callable[[], None] | None = None,
     ) -> None:
-        """`replaced`: (file, offset) of the frame that the new file `name` replaces."""
+        """`replaced`: (file, offset) of the frame that the new file `name` replaces.
+
+        `record_end` is called once the frame is on disk.
+        """
+        self._record_end = record_end
         self.name = name
         self.content = content
         self.creates = creates
@@ -99,10 +107,15 @@ class JournalSync:
 
         Raises OSError. It is then unknown whether the frame is on disk, and the journal must not be used any more.
         """
-        if not self.creates:
+        if self.creates:
+            self._create()
+        else:
             self._disk.append(self.name, self.content)
             self._disk.sync(self.name)
-            return
+        if self._record_end is not None:
+            self._record_end()
+
+    def _create(self) -> None:
         if UNFINISHED in self._disk.names():
             self._disk.remove(UNFINISHED)
         self._disk.append(UNFINISHED, self.content)
@@ -126,8 +139,24 @@ class Journal:
     Changes are numbered: `mark` is the number of the newest change, `synced_mark` that of the newest one on disk.
     """
 
-    def __init__(self, disk: Disk, segment_size_bytes: int) -> None:
-        """Recovers the log from disk. Raises DamageError or OSError."""
+    def __init__(
+        self,
+        disk: Disk,
+        segment_size_bytes: int,
+        *,
+        repair: bool = True,
+        with_dropped: bool = False,
+    ) -> None:
+        """Recovers the log from disk. Raises DamageError or OSError.
+
+        Without `repair`, no file is changed, and the method of that name must be called before the first sync.
+        `with_dropped`: also recovers the entries that were dropped for a snapshot, and are still in the files.
+        """
+        self.end_file: EndFile | None = None
+        """Records where the journal ends."""
+        self.recovered_frame = 0
+        """The number of the last frame that recovery has found; 0: none."""
+        self.landmarks = Landmarks()
         self.entries: list[Entry] = []
         """The log in memory. The files may begin earlier."""
         self.memory_size_bytes = 0
@@ -165,12 +194,24 @@ class Journal:
         """(file, offset, payload) of the newest frame read by recovery."""
         self._replaced: tuple[str, int] | None = None
         """(file, offset) of the last frame, which will be written again, if its file has other frames before it."""
+        self._with_dropped = with_dropped
+        self._leftovers: list[tuple[str, int]] = []
+        """(file, size) of the files that end with a torn or replaced frame; 0: they have nothing else."""
+        self._end: JournalEnd | None = None
+        """What `end_file` was given last."""
         self._recover()
+        if repair:
+            self.repair()
 
     @property
     def empty(self) -> bool:
         """Whether this journal is new."""
         return self._sequence == 0 and not self._records
+
+    @property
+    def position(self) -> tuple[int, int]:
+        """Term and index of the last entry."""
+        return (self.entries[-1].term, self.entries[-1].index) if self.entries else (0, 0)
 
     @property
     def first_index(self) -> int:
@@ -198,6 +239,13 @@ class Journal:
             return None
         return entries[index - entries[0].index]
 
+    def fingerprint(self, index: int) -> Fingerprint | None:
+        """Returns what is known of an entry up to the last one, which may have been dropped."""
+        if (entry := self.entry(index)) is not None:
+            return fingerprint(index, entry.term, entry.content)
+        mark = self.landmarks.before(index)
+        return mark if mark is None or mark.index == index else Fingerprint(index, mark.term, None)
+
     def append(self, content: bytes, index: int, term: int) -> None:
         """Appends the next entry."""
         if self.entries and index != self.last_index + 1:
@@ -207,7 +255,8 @@ class Journal:
         self.entries.append(Entry(content, index, term))
         self.memory_size_bytes += len(content)
         self._note_kind(content)
-        self._record(_ENTRY, index, term, content)
+        self.landmarks.note(index, term, content)
+        self._record(ENTRY, index, term, content)
 
     def _note_kind(self, content: bytes) -> None:
         self._format = max(self._format, _FORMATS.get(content[:1], 0))
@@ -217,23 +266,25 @@ class Journal:
         if index > self.last_index:
             return
         self._forget(max(0, index - self.first_index), len(self.entries))
+        self.landmarks.cut(index)
         self.synced_index = min(self.synced_index, index - 1)
         self._running_last = min(self._running_last, index - 1)
-        self._record(_CUT, index)
+        self._record(CUT, index)
 
     def clear(self) -> None:
         """Drops all entries."""
         self.entries.clear()
+        self.landmarks.cut(0)
         self.memory_size_bytes = 0
         self.synced_index = self._running_last = 0
-        self._record(_CLEAR)
+        self._record(CLEAR)
 
     def drop_before(self, index: int) -> None:
         """Drops the entries before `index`, which must be in the log. Their files are removed once that is on disk."""
         if self.entries and self._base < index <= self.last_index:
             self.forget_before(index)
             self._base = index
-            self._record(_BASE, index)
+            self._record(BASE, index)
 
     def forget_before(self, index: int) -> None:
         """Drops the entries before `index` from memory, but never the last one; they stay on disk."""
@@ -248,7 +299,7 @@ class Journal:
         """Sets the current term and the vote in it."""
         if (term, vote) != (self.term, self.vote):
             self.term, self.vote = term, vote
-            self._record(_STATE, vote, term)
+            self._record(STATE, vote, term)
 
     def start_sync(self) -> JournalSync | None:
         """Returns all changes as one frame; None if there are none. Only one sync may run at a time.
@@ -267,19 +318,41 @@ class Journal:
         prefix = self._begin_segment() if creates else b""
         if self.commit_index > self._logged_commit_index:
             self._logged_commit_index = self.commit_index
-            self._records.append(_RECORD.pack(_COMMIT, self.commit_index, 0, 0))
+            self._records.append(_RECORD.pack(COMMIT, self.commit_index, 0, 0))
         content = prefix + self._seal(b"".join(self._records))
         self._records.clear()
         self._active_size += len(content)
         self._active_last = self.last_index
         assert self._active is not None
+        commit_index = min(self.commit_index, self.last_index)
+        end = JournalEnd(self._sequence, self.term, self.vote, *self.position, commit_index)
         self._running = JournalSync(
-            self._disk, self._active, content, creates=creates, replaced=self._replaced
+            self._disk,
+            self._active,
+            content,
+            creates=creates,
+            replaced=self._replaced,
+            # The loss of a whole file is noticed even right after a power failure.
+            record_end=self._recording(end, sync=creates),
         )
         self._replaced = None
         self._running_mark, self._running_last = self.mark, self.last_index
         self._running_first = self._base if self.entries else 0
         return self._running
+
+    def _recording(self, end: JournalEnd, *, sync: bool = False) -> Callable[[], None] | None:
+        self._end = end
+        return None if self.end_file is None else partial(self.end_file.write, end, sync=sync)
+
+    def record_commit(self) -> Callable[[], None] | None:
+        """Returns a call for the thread of the syncs that records a new commit index, without a sync; None: no need.
+
+        Otherwise a restarted member would not know that its last entries were committed, and let a leader replace them.
+        """
+        commit_index, end = min(self.commit_index, self.synced_index), self._end
+        if end is None or commit_index <= end.commit_index or self._running is not None:
+            return None
+        return self._recording(end._replace(commit_index=commit_index))
 
     def finish_sync(self, sync: JournalSync) -> list[str]:
         """Must be called after `sync.run` has returned. Returns the names of files that are no longer needed.
@@ -310,11 +383,24 @@ class Journal:
         if sync is not None:
             sync.run()
             self.remove_segments(self.finish_sync(sync))
+        if (record := self.record_commit()) is not None:
+            record()
 
     def close(self) -> None:
         """Closes the current file. Changes that were not synced are lost."""
         if self._active is not None:
             self._disk.close(self._active)
+        if self.end_file is not None:
+            self.end_file.close()
+
+    def repair(self) -> None:
+        """Cuts off what recovery has found after the last frame of each file. Raises OSError."""
+        for name, size in self._leftovers:
+            if size:
+                self._disk.truncate(name, size)
+            else:
+                self.remove_segments([name])
+        self._leftovers.clear()
 
     def _record(self, kind: int, index: int = 0, term: int = 0, content: bytes = b"") -> None:
         self.mark += 1
@@ -334,9 +420,9 @@ class Journal:
         self._salt = int.from_bytes(os.urandom(4), "little")
         self._active, self._active_size = segment_name(self._sequence + 1), 0
         self._active_format = self._format
-        opening = [_RECORD.pack(_STATE, self.vote, self.term, 0)]
+        opening = [_RECORD.pack(STATE, self.vote, self.term, 0)]
         if self._logged_commit_index:
-            opening.append(_RECORD.pack(_COMMIT, self._logged_commit_index, 0, 0))
+            opening.append(_RECORD.pack(COMMIT, self._logged_commit_index, 0, 0))
         self._records[:0] = opening
         return segment_header(self._salt, self._sequence + 1, self._format)
 
@@ -347,12 +433,16 @@ class Journal:
     def _recover(self) -> None:
         names = sorted(name for name in self._disk.names() if name.startswith(PREFIX))
         for name, successor in zip(names, [*names[1:], None], strict=False):
-            size = SegmentReader(self._disk, name, successor).replay(self)
+            reader = SegmentReader(self._disk, name, successor)
+            size = reader.replay(self)
+            if not size or size < reader.size:
+                self._leftovers.append((name, size))
             if size:
                 self._close_segment(name, self.last_index, size)
         self._base = self.first_index if self.entries else 0
         self.memory_size_bytes = sum(len(entry.content) for entry in self.entries)
         self._logged_commit_index = self.commit_index
+        self.recovered_frame = self._sequence
         if self._sequence:
             self._take_back_last_frame()
 
@@ -365,10 +455,10 @@ class Journal:
             self._close_segment(name, self.last_index, offset)
             self._replaced = (name, offset)
         self._sequence -= 1
-        self._record(_STATE, self.vote, self.term)
-        for kind, index, term, content in _records(name, offset, payload):
+        self._record(STATE, self.vote, self.term)
+        for kind, index, term, content in read_records(name, offset, payload):
             # The new file begins with the newest records of these two kinds anyway.
-            if kind not in (_STATE, _COMMIT):
+            if kind not in (STATE, COMMIT):
                 self._record(kind, index, term, content)
 
     def replay_frame(self, name: str, offset: int, sequence: int, payload: bytes) -> None:
@@ -377,35 +467,38 @@ class Journal:
             raise damage(name, offset, f"frame {sequence} follows frame {self._sequence}")
         self._sequence = sequence
         self._last_frame = (name, offset, payload)
-        for kind, index, term, content in _records(name, offset, payload):
+        for kind, index, term, content in read_records(name, offset, payload):
             self._replay_record(name, offset, kind, index, term, content)
 
     def _replay_record(
         self, name: str, offset: int, kind: int, index: int, term: int, content: bytes
     ) -> None:
         entries = self.entries
-        if kind == _ENTRY:
+        if kind == ENTRY:
             if entries and index != self.last_index + 1:
                 raise damage(name, offset, f"entry {index} follows entry {self.last_index}")
             entries.append(Entry(content, index, term))
             self._note_kind(content)
-        elif kind == _CUT:
+            self.landmarks.note(index, term, content)
+        elif kind == CUT:
+            self.landmarks.cut(index)
             if entries:
                 del entries[max(0, index - self.first_index) :]
-        elif kind == _BASE:
-            if entries and index > self.first_index:
+        elif kind == BASE:
+            if entries and index > self.first_index and not self._with_dropped:
                 del entries[: index - self.first_index]
-        elif kind == _CLEAR:
+        elif kind == CLEAR:
             entries.clear()
-        elif kind == _STATE:
+            self.landmarks.cut(0)
+        elif kind == STATE:
             self.term, self.vote = term, index
-        elif kind == _COMMIT:
+        elif kind == COMMIT:
             self.commit_index = index
         else:
             raise damage(name, offset, f"a record has the unknown kind {kind}")
 
 
-def _records(name: str, offset: int, payload: bytes) -> Iterator[tuple[int, int, int, bytes]]:
+def read_records(name: str, offset: int, payload: bytes) -> Iterator[tuple[int, int, int, bytes]]:
     """Yields (kind, index, term, content) of each record of a frame. Raises DamageError."""
     position = 0
     while position < len(payload):

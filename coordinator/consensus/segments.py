@@ -15,10 +15,11 @@ from __future__ import annotations
 
 import struct
 import zlib
+from collections.abc import Iterator
 from typing import Protocol
 
-from coordinator.consensus.disk import WAY_OUT, Disk
-from coordinator.errors import DamageError
+from coordinator.consensus.disk import Disk
+from coordinator.errors import DamageError, NewerFormat
 
 FORMAT_VERSIONS = (2, 3, 4, 5)
 PREFIX = "journal-"
@@ -59,21 +60,21 @@ class Replay(Protocol):
 
 
 class SegmentReader:
-    """Reads one file during recovery."""
+    """Reads one file during recovery, and changes nothing."""
 
     def __init__(self, disk: Disk, name: str, successor: str | None) -> None:
         """`successor`: the name of the next file; None: this is the last one."""
-        self._disk = disk
         self._name = name
         self._last = successor is None
         self._successor = successor
         self._content = disk.read(name)
         self._salt = 0
+        self.size = len(self._content)
 
     def replay(self, journal: Replay) -> int:
-        """Passes on all frames before those of the next file, truncates the file after them, and returns its new size.
+        """Passes on all frames before those of the next file, and returns where they end; 0: there are none.
 
-        What is cut off is a torn frame, or one that was written again at the beginning of the next file.
+        What follows them is a torn frame, or one that was written again at the beginning of the next file.
         """
         if not self._read_header():
             return 0
@@ -87,13 +88,25 @@ class SegmentReader:
             sequence, payload = frame
             journal.replay_frame(self._name, position, sequence, payload)
             position += _FRAME_HEADER_SIZE + len(payload)
-        if position < len(self._content):
-            self._disk.truncate(self._name, position)
-        if sequence == 0:
-            # The crash came before the first frame was on disk.
-            self._remove()
-            return 0
-        return position
+        # Without a frame, the crash came before the first one was on disk.
+        return position if sequence else 0
+
+    def intact_frames(self) -> Iterator[tuple[int, bytes]]:
+        """Yields number and payload of each frame that can be read, whatever is damaged. Raises NewerFormat."""
+        try:
+            self._read_header()
+        except NewerFormat:
+            raise
+        except DamageError:
+            pass  # The salt may be intact all the same.
+        position = 0
+        while (position := self._content.find(_FRAME_MAGIC, position)) >= 0:
+            frame = self._frame(position)
+            if frame is None:
+                position += 1
+            else:
+                yield frame
+                position += _FRAME_HEADER_SIZE + len(frame[1])
 
     def _read_header(self) -> bool:
         """Returns False if the member crashed while it created the file."""
@@ -104,21 +117,13 @@ class SegmentReader:
             magic, version, self._salt, sequence = _SEGMENT_HEADER.unpack(header)
             if magic == _SEGMENT_MAGIC and zlib.crc32(header) == checksum:
                 if version not in FORMAT_VERSIONS:
-                    raise DamageError(
-                        f"{self._name} has format {version}; this program reads format "
-                        f"{FORMAT_VERSIONS[-1]}: start the version of the program that wrote it"
-                    )
+                    raise NewerFormat(self._name, version, FORMAT_VERSIONS[-1])
                 if self._name != segment_name(sequence):
                     raise damage(self._name, 0, f"the file was written as number {sequence:x}")
                 return True
         if not self._last or content.find(_FRAME_MAGIC, _HEADER_SIZE + _FRAME_HEADER_SIZE) >= 0:
             raise damage(self._name, 0, "the header is damaged")
-        self._remove()
         return False
-
-    def _remove(self) -> None:
-        self._disk.remove(self._name)
-        self._disk.sync_folder()
 
     def _frame(self, position: int) -> tuple[int, bytes] | None:
         start = position + _FRAME_HEADER_SIZE
@@ -149,5 +154,5 @@ def _frame_checksum(salt: int, sequence: int, payload: bytes) -> int:
 
 
 def damage(name: str, offset: int, what: str) -> DamageError:
-    """Returns the error for damaged bytes; its message explains how to replace the member."""
-    return DamageError(f"{name} is damaged at byte {offset}: {what}. {WAY_OUT}", name, offset)
+    """Returns the error for damaged bytes."""
+    return DamageError(f"{name} is damaged at byte {offset}: {what}", name, offset)

@@ -17,10 +17,10 @@ import msgspec
 import zstandard
 
 from coordinator.consensus.codec import Count
-from coordinator.consensus.disk import WAY_OUT, Disk
+from coordinator.consensus.disk import Disk
 from coordinator.consensus.interface import Rewrite
 from coordinator.consensus.member_set import MemberSet
-from coordinator.errors import DamageError
+from coordinator.errors import DamageError, NewerFormat
 from coordinator.settings.core import KIB, MIB
 from coordinator_client._shared.sizes import size_text
 
@@ -107,14 +107,23 @@ class SnapshotStore:
 
     def slices(self, snapshot: Snapshot) -> Iterator[bytes]:
         """Yields the slices as they were written. Raises DamageError or OSError."""
+        return self._slices(snapshot.name, snapshot.size)
+
+    def unchecked_slices(self, name: str) -> Iterator[bytes]:
+        """Like `slices`, for a file that has failed the `check`. Their content may be wrong."""
+        if (size := self._disk.size(name)) < _HEADER.size + _TRAILER.size:
+            raise _damage(name, "it ends early")
+        return self._slices(name, size)
+
+    def _slices(self, name: str, file_size: int) -> Iterator[bytes]:
         source = zstandard.ZstdDecompressor().stream_reader(
-            io.BufferedReader(_FileReader(self._disk, snapshot), _BLOCK)
+            io.BufferedReader(_FileReader(self._disk, name, file_size), _BLOCK)
         )
-        while header := _read_exactly(source, _SLICE.size, snapshot.name, may_end=True):
+        while header := _read_exactly(source, _SLICE.size, name, may_end=True):
             (size,) = _SLICE.unpack(header)
             if size > _SLICE_SIZE_BYTES_MAX:
-                raise _damage(snapshot.name, f"a slice of {size_text(size)} is too large")
-            yield _read_exactly(source, size, snapshot.name)
+                raise _damage(name, f"a slice of {size_text(size)} is too large")
+            yield _read_exactly(source, size, name)
 
     def rewritten(self, snapshot: Snapshot, change: Rewrite) -> Iterator[bytes]:
         """Yields the content of a file like this one, with changed slices. Raises DamageError or OSError."""
@@ -181,10 +190,7 @@ class SnapshotStore:
         if magic != _MAGIC or about_size > min(_DESCRIPTION_SIZE_BYTES_MAX, body - _HEADER.size):
             raise _damage(name, "it does not begin like a snapshot")
         if version != FORMAT_VERSION:
-            raise DamageError(
-                f"{name} has format {version}; this program reads format {FORMAT_VERSION}: start the "
-                "version of the program that wrote it"
-            )
+            raise NewerFormat(name, version, FORMAT_VERSION)
         about = self._disk.read(name, _HEADER.size, about_size)
         try:
             description = msgspec.msgpack.decode(about, type=Description)
@@ -268,12 +274,12 @@ def _put(disk: Disk, temporary: str, description: Description, size: int) -> Sna
 class _FileReader(io.RawIOBase):
     """The compressed part of a snapshot file."""
 
-    def __init__(self, disk: Disk, snapshot: Snapshot) -> None:
+    def __init__(self, disk: Disk, name: str, size: int) -> None:
         self._disk = disk
-        self._name = snapshot.name
-        _, _, about_size = _HEADER.unpack(disk.read(snapshot.name, 0, _HEADER.size))
-        self._offset = _HEADER.size + about_size
-        self._end = snapshot.size - _TRAILER.size
+        self._name = name
+        _, _, about_size = _HEADER.unpack(disk.read(name, 0, _HEADER.size))
+        self._end = size - _TRAILER.size
+        self._offset = min(_HEADER.size + about_size, self._end)
 
     def readable(self) -> bool:
         return True
@@ -304,5 +310,13 @@ def _name(index: int) -> str:
     return f"{_PREFIX}{index:016x}"
 
 
+def index_in_name(name: str) -> int:
+    """Returns the index that the name of a snapshot contains; 0: none."""
+    try:
+        return int(name.removeprefix(_PREFIX), 16)
+    except ValueError:
+        return 0
+
+
 def _damage(name: str, what: str) -> DamageError:
-    return DamageError(f"{name} is damaged: {what}. {WAY_OUT}", name)
+    return DamageError(f"{name} is damaged: {what}", name)

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import msgspec
 
-from coordinator.consensus.disk import WAY_OUT, Disk
+from coordinator.consensus.disk import Disk
 from coordinator.errors import DamageError
 
 PREFIX = "next."
@@ -42,6 +42,9 @@ class StagedDisk:
 
     def append(self, name: str, content: bytes) -> None:
         self._disk.append(PREFIX + name, content)
+
+    def overwrite(self, name: str, content: bytes) -> None:
+        self._disk.overwrite(PREFIX + name, content)
 
     def sync(self, name: str) -> None:
         self._disk.sync(PREFIX + name)
@@ -90,7 +93,7 @@ def finish(disk: Disk) -> None:
         if plan.format != _FORMAT_VERSION:
             raise ValueError(f"it has format {plan.format}")
     except (ValueError, RecursionError) as error:
-        raise DamageError(f"{PREFIX}{_PLAN} can't be read: {error}. {WAY_OUT}") from None
+        raise DamageError(f"{PREFIX}{_PLAN} can't be read: {error}") from None
     for name in plan.files:
         if PREFIX + name in disk.names():
             disk.rename(PREFIX + name, name)

@@ -42,6 +42,10 @@ CHECKS_PER_SILENCE = 5
 RENEW_S = 1.0
 """How often the certificate files are checked for changes."""
 
+RIVAL_DIALS = 3
+RIVAL_PAUSE_S = 1.0
+"""A member runs twice if it dials so often, at least so far apart, while it also uses its connection."""
+
 _REMOVED = "it was removed from this cluster"
 
 
@@ -54,6 +58,10 @@ class PeerListener(Protocol):
 
     def peer_refused(self, member: int) -> None:
         """A connection broke, and the member refuses a new one: its process has ended."""
+        ...
+
+    def peer_cloned(self, member: int) -> None:
+        """Another process than the connected one keeps dialing as this member, and is refused."""
         ...
 
     def peer_writable(self, member: int) -> None:
@@ -270,8 +278,17 @@ class TcpTransport:
             and hello.member < self.settings.this.id
             and hello.member in self._open
         ):
+            self._note_rival(self._open[hello.member])
             return f"{hello.name!r} dials, and there is a connection already"
         return None
+
+    def _note_rival(self, used: Connection) -> None:
+        """One process only dials when it has given up its connection, and then sends nothing more over that."""
+        if used.last_received > used.rivalled_at + RIVAL_PAUSE_S:
+            used.rivalled_at = asyncio.get_running_loop().time()
+            used.rival_dials += 1
+            if used.rival_dials >= RIVAL_DIALS:
+                self.listener.peer_cloned(used.member)
 
     async def _keep_alive(self) -> None:
         """Closes silent connections, and sends `Ping` over idle ones."""

@@ -70,6 +70,12 @@ class AlarmKind(enum.Enum):
     """An operator raised the alarm that there is no space: writes that add to the state are refused."""
     RAISED_CORRUPT = "raised-corrupt"
     """An operator raised the alarm that data is damaged: all writes of clients are refused."""
+    FORKED_HISTORY = "forked-history"
+    """A member has stopped, because it has committed entries that its leader lacks."""
+    SHRUNK_LOG = "shrunk-log"
+    """A member has recently returned without entries that it had acknowledged."""
+    CLONE = "clone"
+    """Two processes run as one member."""
 
 
 @dataclass(frozen=True)

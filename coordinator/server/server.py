@@ -303,6 +303,7 @@ class Server:
     async def _open(self) -> None:
         """Begins to serve clients."""
         try:
+            await self._engine.caught_up()
             await self._catch_up()
             await self._host.open()
             await self._grpc.start()

@@ -18,6 +18,7 @@ parts in which `Capture` reads them.
 
 from __future__ import annotations
 
+import contextlib
 import enum
 from collections.abc import Callable, Iterable, Iterator
 from functools import partial
@@ -420,15 +421,34 @@ def prepare(slices: Iterable[bytes], existing: Get | None = None) -> Prepared:
         heads = list(records.of(Section.HEAD))
         _require(len(heads) == 1, "it does not have one head")
         return _Restoration(heads[0], existing).run(records)
-    except (msgspec.MsgspecError, ValueError, RecursionError) as error:
+    except _UNREADABLE as error:
         raise _damage(str(error)) from error
+
+
+def prepare_readable(slices: Iterable[bytes]) -> tuple[Prepared, Section | None]:
+    """Returns the state in a damaged snapshot as far as it can be read, and where that ends; None: all was read.
+
+    The section is SESSIONS, KEYS, CHANGES, USERS or ARCHIVE, and stands for those up to the next of these. Raises
+    DamageError if not even the head can be read.
+    """
+    try:
+        records = _Records(slices, lenient=True)
+        heads = list(records.of(Section.HEAD))
+        _require(len(heads) == 1, "it does not have one head")
+        return _Restoration(heads[0], None).run_while_readable(records)
+    except _UNREADABLE as error:
+        raise _damage(str(error)) from error
+
+
+_UNREADABLE = (msgspec.MsgspecError, ValueError, RecursionError)
 
 
 class _Records:
     """Reads a stream section by section."""
 
-    def __init__(self, slices: Iterable[bytes]) -> None:
-        self._frames = _split(slices)
+    def __init__(self, slices: Iterable[bytes], *, lenient: bool = False) -> None:
+        """`lenient`: the stream ends where it is damaged."""
+        self._frames = _until_damage(_split(slices)) if lenient else _split(slices)
         self._next = next(self._frames, None)
 
     def of(self, *sections: Section) -> Iterator[Any]:
@@ -445,6 +465,13 @@ class _Records:
     @property
     def exhausted(self) -> bool:
         return self._next is None
+
+
+def _until_damage(
+    frames: Iterator[tuple[Section, msgspec.Raw]],
+) -> Iterator[tuple[Section, msgspec.Raw]]:
+    with contextlib.suppress(DamageError, *_UNREADABLE):
+        yield from frames
 
 
 def _split(slices: Iterable[bytes]) -> Iterator[tuple[Section, msgspec.Raw]]:
@@ -515,6 +542,40 @@ class _Restoration:
             "its version has no archive",
         )
         return Prepared((self._head, self._keyspace, self._sessions, self._accounts, self._archive))
+
+    def run_while_readable(self, records: _Records) -> tuple[Prepared, Section | None]:
+        """See `prepare_readable`."""
+        stopped_in: Section | None = Section.SESSIONS
+        with contextlib.suppress(DamageError, *_UNREADABLE):
+            self._take_sessions(records.of(Section.SESSIONS))
+            self._take_results(records.of(Section.RESULTS))
+            self._take_counters(records.of(Section.COUNTERS))
+            stopped_in = Section.KEYS
+            self._take_keys(records.frames(Section.KEYS, Section.DETAILED_KEYS))
+            _require(not records.exhausted, "it ends too early")
+            stopped_in = Section.CHANGES
+            self._take_changes(records.frames(Section.CHANGES))
+            _require(self._keyspace.revision == self._head.revision, "its history has a gap")
+            stopped_in = Section.USERS
+            self._take_accounts(records.of(Section.USERS))
+            self._take_accounts(records.of(Section.ROLES))
+            _require(not records.exhausted, "it ends too early")
+            stopped_in = Section.ARCHIVE
+            self._take_archive(records.of(Section.ARCHIVE))
+            self._take_gaps(records.of(Section.GAPS))
+            self._take_folders(records.of(Section.FOLDERS))
+            _require(bool(list(records.of(Section.END))), "it ends too early")
+            stopped_in = None
+        for owner in sorted(self._keyspace.owners()):
+            if owner not in self._sessions:
+                self._sessions.open(
+                    Session(
+                        owner, ttl_ms=1_000, disconnect_grace_ms=0, metadata=(), open_revision=0
+                    )
+                )
+        head = msgspec.structs.replace(self._head, revision=self._keyspace.revision)
+        parts = (head, self._keyspace, self._sessions, self._accounts, self._archive)
+        return Prepared(parts), stopped_in
 
     def _take_sessions(self, records: Iterator[SessionRecord]) -> int:
         count = last = 0

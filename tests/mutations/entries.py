@@ -30,8 +30,8 @@ MUTATIONS = [
     of_consensus(
         "learners-are-no-voters",
         "engine/replica",
-        "            member_set.voters, may_lead=",
-        "            [member.id for member in member_set.members], may_lead=",
+        "(member_set.voters, may_lead=",
+        "([member.id for member in member_set.members], may_lead=",
         "membership",
     ),
     of_consensus(

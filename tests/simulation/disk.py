@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
+import copy
 import errno
 import random
 
-from tests.memory_disk import MemoryDisk
+from tests.memory_disk import MemoryDisk, MemoryFile
 from tests.simulation.loop import Cut
 
 
@@ -54,6 +55,16 @@ class SimDisk(MemoryDisk):
         """Loses power: keeps only data that may survive."""
         super().lose_power(chance or self._chance)
         self.cut_after = None
+
+    def copy(self) -> dict[str, MemoryFile]:
+        """Returns a copy of all files, for `put_back`."""
+        return copy.deepcopy(self.files)
+
+    def put_back(self, files: dict[str, MemoryFile]) -> None:
+        """Replaces all files."""
+        self.files, self.stored, self._changes = dict(files), dict(files), []
+        for file in files.values():
+            file.sync()
 
     def mend(self) -> None:
         """Ends all faults, except that it hangs."""

@@ -278,6 +278,13 @@ class Faults:
         if self._chance.random() < 0.5:
             self._later(2 * self._profile.down_s_max, self._lose_power, host)
 
+    def shorten_journal(self) -> None:
+        """Always hits the same member, as the others must be a majority without it."""
+        host = self._hosts.all[1 + self._profile.seed % self._profile.members]
+        if host.up and not host.disk.faults:
+            self._hosts.shorten_journal(host, self._chance)
+            self._boot_later(host)
+
     def _mend_disk(self, host: Host) -> None:
         host.disk.mend()
         self._boot_later(host)

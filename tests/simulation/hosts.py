@@ -13,9 +13,18 @@ from coordinator.catalog.guard import Guard
 from coordinator.consensus.engine.disk_pace import DiskPace
 from coordinator.consensus.engine.engine import Engine
 from coordinator.consensus.interface import Peer, Role
+from coordinator.consensus.segments import PREFIX
 from coordinator.consensus.settings import EngineSettings
-from coordinator.errors import ConfigError, DamageError, FatalError, FolderReplaced, MemberRemoved
+from coordinator.errors import (
+    ConfigError,
+    DamageError,
+    FatalError,
+    FolderReplaced,
+    HistoryForked,
+    MemberRemoved,
+)
 from coordinator.metrics.measures import DiskLatency, Measures
+from tests.memory_disk import MemoryFile
 from tests.simulation.chance import chance_of
 from tests.simulation.disk import SimDisk
 from tests.simulation.loop import Cut, Life, SimLoop
@@ -50,6 +59,8 @@ class Host:
         """Whether its process ended because it was removed or lost its disk; it is not started again."""
         self.lost_disk = False
         """Whether its disk was replaced by an empty one."""
+        self.may_refuse: type[FatalError] | None = None
+        """The error with which its process may end for good, after a fault that Raft does not tolerate."""
         self.sick_until = 0.0
         """Until when its disk hangs or is delayed, or its process is starved."""
         self.wanted = False
@@ -219,9 +230,10 @@ class Hosts:
         """Whether a process may end with this error."""
         self.trace.note(f"n{host.peer.id} fails: {error!r}")
         removed = isinstance(error, MemberRemoved) and host.removed
-        if removed or (isinstance(error, FolderReplaced) and host.lost_disk):
+        refuses = type(error) is host.may_refuse
+        if removed or refuses or (isinstance(error, FolderReplaced) and host.lost_disk):
             host.dismissed = True
-        elif not host.disk.faults or isinstance(error, DamageError):
+        elif not host.disk.faults or isinstance(error, DamageError | HistoryForked):
             cause = f" caused by {error.__cause__!r}" if error.__cause__ is not None else ""
             self.violations.append(f"n{host.peer.id} failed: {error!r}{cause}")
 
@@ -252,6 +264,26 @@ class Hosts:
         host.disk.usual_slowness = self.disk_slowness
         host.disk.mend()
         host.lost_disk = True
+
+    def revert_disk(self, host: Host, files: dict[str, MemoryFile]) -> None:
+        """Kills a process, and replaces its files by others, such as an old copy."""
+        self.kill(host, power=False)
+        host.disk.put_back(files)
+
+    def shorten_journal(self, host: Host, chance: random.Random) -> None:
+        """Kills a process. The newest file of its journal is then removed, cut, or ends with zeros."""
+        self.kill(host, power=False)
+        files = host.disk.copy()
+        name = max(name for name in files if name.startswith(PREFIX))
+        size = len(files[name].content)
+        kept, how = chance.randrange(size), chance.choice(("removed", "cut", "zeroed"))
+        self.trace.note(f"{name} of n{host.peer.id} is {how} after {kept} of {size} bytes")
+        files[name].truncate(kept)
+        if how == "removed":
+            del files[name]
+        elif how == "zeroed":
+            files[name].content += bytes(size - kept)
+        host.disk.put_back(files)
 
     def stop(self, host: Host) -> None:
         """Stops a process; kills it if that takes too long."""

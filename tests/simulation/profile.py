@@ -43,6 +43,9 @@ SICKNESSES = {
 }
 """Further kinds. They last long enough for a member to become stale, or for a leader to give way."""
 
+DAMAGES = {"shorten_journal": 3.0}
+"""Only for clusters that have a majority without one member, and keep their members."""
+
 CALM = frozenset({"compact", "transfer", "members", "slow_link"})
 """Faults that need no repair."""
 
@@ -117,6 +120,7 @@ def profile_of(seed: int) -> Profile:
     sick = chance_of(seed, "sicknesses")
     sicknesses = {name: weight for name, weight in SICKNESSES.items() if sick.random() < 0.3}
     members = chance.choice((3, 3, 3, 3, 3, 5, 5, 4, 2, 1))
+    damaged = members >= 3 and "members" not in names and chance_of(seed, "damages").random() < 0.4
     heartbeat_ms = chance.choice((40, 100))
     return Profile(
         seed=seed,
@@ -125,7 +129,7 @@ def profile_of(seed: int) -> Profile:
         seconds=chance.uniform(4.0, 10.0),
         fault_gap_s=chance.choice((0.15, 0.4, 0.8)),
         down_s_max=chance.choice((0.3, 1.5, 4.0)),
-        faults={name: FAULTS[name] for name in names} | sicknesses,
+        faults={name: FAULTS[name] for name in names} | sicknesses | (DAMAGES if damaged else {}),
         faithless=chance.random() < 0.15,
         window_bytes=chance.choice((0, 0, 0, 6_000)),
         disk_slowness=chance.choice((1.0, 1.0, 10.0, 40.0)),

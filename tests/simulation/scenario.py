@@ -134,6 +134,7 @@ class Scenario:
         await asyncio.sleep(self.profile.ttl_ms / 1_000 + 3 * REQUEST_S)
         await self._see_agreement()
         self._check_held()
+        self._check_no_false_alarm()
         for holder in self.holders:
             holder.keeping = False
         for task in [*clients, *watching]:
@@ -251,6 +252,13 @@ class Scenario:
                         f"{true_s:.2f} s"
                     )
                     return
+
+    def _check_no_false_alarm(self) -> None:
+        """No member has run twice or lost entries unknowingly."""
+        for host in self.hosts.running():
+            assert host.life is not None and host.engine is not None
+            for incident in host.life.context.run(getattr, host.engine, "condition").incidents:
+                self.violations.append(f"n{host.peer.id} reports that {incident.message}")
 
     def _check_held(self) -> None:
         """Checks that sessions with keep-alives still exist after the faults."""

@@ -35,6 +35,9 @@ class Notes:
     def peer_lost(self, member: int) -> None:
         self.seen.append(f"-{member}")
 
+    def peer_cloned(self, member: int) -> None:
+        raise AssertionError("the network has one end for each member")
+
     def peer_writable(self, member: int) -> None:
         self.seen.append(f"w{member}")
 

@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 from tests.simulation.__main__ import describe, parse_seeds, replay_command
-from tests.simulation.profile import FAULTS, SICKNESSES, profile_of
+from tests.simulation.profile import DAMAGES, FAULTS, SICKNESSES, profile_of
 from tests.simulation.scenario import Report, run_seed
 
 ROOT = Path(__file__).resolve().parents[2]
@@ -68,7 +68,7 @@ def test_every_kind_of_fault_occurs() -> None:
     drawn: set[str] = set()
     for seed in range(200):
         drawn |= profile_of(seed).faults.keys()
-    assert drawn == FAULTS.keys() | SICKNESSES.keys()
+    assert drawn == FAULTS.keys() | SICKNESSES.keys() | DAMAGES.keys()
 
 
 def test_a_failure_names_the_command_that_repeats_it() -> None:

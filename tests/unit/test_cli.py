@@ -207,7 +207,8 @@ def test_damage_stops_the_node_with_the_remedy(run: Run, tmp_path: Path) -> None
     segment.write_bytes(content)
     refused = run(*arguments(folder))
     assert refused.returncode == 1, refused.stderr
-    assert segment.name in refused.stderr and "coordctl member replace" in refused.stderr
+    assert segment.name in refused.stderr and f"coordinator salvage {folder} " in refused.stderr
+    assert "member replace" not in refused.stderr
     assert "Traceback" not in refused.stderr
 
 

@@ -396,6 +396,9 @@ _ALARMS = {
     cluster_pb2.Alarm.DISK: "disk",
     cluster_pb2.Alarm.RAISED_NO_SPACE: "raised-no-space",
     cluster_pb2.Alarm.RAISED_CORRUPT: "raised-corrupt",
+    cluster_pb2.Alarm.FORKED_HISTORY: "forked-history",
+    cluster_pb2.Alarm.SHRUNK_LOG: "shrunk-log",
+    cluster_pb2.Alarm.CLONE: "clone",
 }
 
 

@@ -50,7 +50,9 @@ class Alarm:
     """A problem of the cluster that the member that answered knows about."""
 
     kind: str
-    """`diverged`, `disagreement`, `space-quota`, `disk`, `raised-no-space` or `raised-corrupt`."""
+    """`diverged`, `disagreement`, `forked-history`, `shrunk-log`, `clone`, `space-quota`, `disk`, `raised-no-space` or
+    `raised-corrupt`.
+    """
     member_id: int
     """The member with the problem; 0: the whole cluster."""
     message: str

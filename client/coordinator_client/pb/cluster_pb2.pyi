@@ -103,6 +103,9 @@ class Alarm(_message.Message):
         DISK: _ClassVar[Alarm.Kind]
         RAISED_NO_SPACE: _ClassVar[Alarm.Kind]
         RAISED_CORRUPT: _ClassVar[Alarm.Kind]
+        FORKED_HISTORY: _ClassVar[Alarm.Kind]
+        SHRUNK_LOG: _ClassVar[Alarm.Kind]
+        CLONE: _ClassVar[Alarm.Kind]
     KIND_UNSPECIFIED: Alarm.Kind
     DIVERGED: Alarm.Kind
     DISAGREEMENT: Alarm.Kind
@@ -110,6 +113,9 @@ class Alarm(_message.Message):
     DISK: Alarm.Kind
     RAISED_NO_SPACE: Alarm.Kind
     RAISED_CORRUPT: Alarm.Kind
+    FORKED_HISTORY: Alarm.Kind
+    SHRUNK_LOG: Alarm.Kind
+    CLONE: Alarm.Kind
     KIND_FIELD_NUMBER: _ClassVar[int]
     MEMBER_ID_FIELD_NUMBER: _ClassVar[int]
     MESSAGE_FIELD_NUMBER: _ClassVar[int]

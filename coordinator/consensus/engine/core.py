@@ -261,6 +261,9 @@ class Core(SyncObj):  # type: ignore[misc]  # pysyncobj has no types
         if index > self.match_index(member):
             self._SyncObj__raftMatchIndex[self._node(member)] = index
 
+    def forget_match_index(self, member: int) -> None:
+        self._SyncObj__raftMatchIndex[self._node(member)] = 0
+
     def note_answer(self, member: int) -> None:
         """Records that a follower just answered; a leader without answers from a quorum steps down (check-quorum)."""
         self._excuses[member] = 0

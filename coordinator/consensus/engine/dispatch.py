@@ -31,18 +31,21 @@ from coordinator.consensus.codec import (
     TimeoutNow,
     Vote,
 )
+from coordinator.consensus.engine.catching_up import CatchingUp
 from coordinator.consensus.engine.core import Core
 from coordinator.consensus.engine.durability import Durability
 from coordinator.consensus.engine.elections import Elections
 from coordinator.consensus.engine.giving_way import GivingWay
+from coordinator.consensus.engine.history_check import HistoryCheck
 from coordinator.consensus.engine.leadership_transfer import LeadershipTransfer
 from coordinator.consensus.engine.reads import Reads
 from coordinator.consensus.engine.replication import Replication
 from coordinator.consensus.engine.snapshot_transfer import SnapshotReceiver, SnapshotSender
 from coordinator.consensus.engine.staleness import Staleness
 from coordinator.consensus.interface import Role
-from coordinator.consensus.journal import KINDS, MEMBERS, Journal
+from coordinator.consensus.journal import KINDS, MEMBERS, NO_OP, Journal
 from coordinator.consensus.member_set import read_members
+from coordinator.consensus.notices import read_notice
 from coordinator.errors import FatalError, FolderReplaced, MemberRemoved
 
 _log = logging.getLogger(__name__)
@@ -68,6 +71,8 @@ class Dispatcher:
         staleness: Staleness,
         giving_way: GivingWay,
         transfer: LeadershipTransfer,
+        history_check: HistoryCheck,
+        catching_up: CatchingUp,
         inbox: _Inbox,
         send: Send,
         removed: Callable[[int], bool],
@@ -84,6 +89,8 @@ class Dispatcher:
         self._staleness = staleness
         self._giving_way = giving_way
         self._transfer = transfer
+        self._history_check = history_check
+        self._catching_up = catching_up
         self._inbox = inbox
         self._send = send
         self._removed = removed
@@ -103,7 +110,12 @@ class Dispatcher:
                 if self._is_current_reply(message.term):
                     self._replication.handle_ack(member, message)
             case Payload():
-                self._inbox.message_received(member, message.content)
+                if (notice := read_notice(message)) is None:
+                    self._inbox.message_received(member, message.content)
+                else:
+                    self._history_check.receive(member, notice)
+            case RequestVote() | TimeoutNow() if self._catching_up.active:
+                pass
             case RequestVote():
                 self._handle_vote_request(member, message)
             case Vote():
@@ -164,7 +176,7 @@ class Dispatcher:
             self._send(member, RemovalNotice())
         elif question.term <= core.term:
             self._send(member, TermNotice(core.term))
-        elif self._elections.would_vote_for(member, question):
+        elif not self._catching_up.active and self._elections.would_vote_for(member, question):
             self._send(member, PreVoteGrant(question.term))
 
     def _handle_vote_request(self, member: int, request: RequestVote) -> None:
@@ -209,6 +221,7 @@ class Dispatcher:
             raise FatalError(f"member {member} and this one both lead term {term}")
         core.follow_leader(member, term, commit_index)
         self._elections.note_leader()
+        self._history_check.note_leader(member)
         return True
 
     def _handle_append(self, member: int, append: Append) -> None:
@@ -237,10 +250,7 @@ class Dispatcher:
             self._reject(member, append.prev_index, core.last_index + 1)
         elif previous.term != append.prev_term:
             if previous.index <= core.commit_index:
-                raise FatalError(
-                    f"committed entry {previous.index} is of term {previous.term} here and of term "
-                    f"{append.prev_term} on leader {member}"
-                )
+                self._history_check.stop(member, previous.index)
             self._reject(member, append.prev_index, self._term_start(previous.index))
         else:
             self._handle_entries(member, append)
@@ -268,19 +278,19 @@ class Dispatcher:
         """Appends new entries. Matching entries are never truncated, however old the message is."""
         core = self._core
         matching = 0
-        for term, _ in append.entries:
+        for term, content in append.entries:
             mine = core.entry(append.prev_index + 1 + matching)
             if mine is None or mine.term != term:
                 break
+            if mine.content != content and mine.content != NO_OP:
+                # The term was used twice. A no-op may stand for the last entry of a snapshot.
+                self._history_check.stop(member, mine.index)
             matching += 1
         if matching == len(append.entries):
             self._acknowledge_known(member, append.prev_index + matching, append)
             return
         if append.prev_index + 1 + matching <= core.commit_index:
-            raise FatalError(
-                f"leader {member} would overwrite entry {append.prev_index + 1 + matching}, and "
-                f"entries up to {core.commit_index} are committed"
-            )
+            self._history_check.stop(member, append.prev_index + 1 + matching)
         core.handle_entries(member, append, matching)
 
     def _acknowledge_known(self, member: int, end: int, append: Append) -> None:

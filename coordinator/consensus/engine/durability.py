@@ -24,6 +24,9 @@ from coordinator.errors import FatalError
 from coordinator.metrics.measures import Histogram
 from coordinator.thresholds import DISK_SLOW_S
 
+COMMIT_RECORD_S = 0.02
+"""After a pause of the syncs that is this long, the commit index is recorded without one."""
+
 
 class Durability:
     """Syncs the journal in the background, then sends the messages that waited for it."""
@@ -57,6 +60,8 @@ class Durability:
         self._newest: dict[int, tuple[int, Message]] = {}
         """The last message held for each member, and the mark of the journal that it waits for."""
         self._running: asyncio.Future[None] | None = None
+        self._last_write: asyncio.Future[None] | None = None
+        """Of `write_file`."""
         self._obsolete: deque[str] = deque()
         """Journal files to be removed, oldest first."""
         self._removing = False
@@ -95,7 +100,10 @@ class Durability:
         if self._outbox:
             self._release()
         journal = self._journal
-        if journal.mark == journal.synced_mark or self._stopped or journal.syncing:
+        if self._stopped or journal.syncing:
+            return
+        if journal.mark == journal.synced_mark:
+            self._record_commit()
             return
         sync = journal.start_sync()
         if sync is None:
@@ -111,6 +119,12 @@ class Durability:
             asyncio.get_running_loop().call_soon(self._run_next)
         else:
             self._run_next()
+
+    def _record_commit(self) -> None:
+        if self._now() - self._began_at > COMMIT_RECORD_S and (
+            record := self._journal.record_commit()
+        ):
+            self.write_file(record, lambda: None)
 
     def _run_next(self) -> None:
         """Runs a sync while the loop waits."""
@@ -144,14 +158,16 @@ class Durability:
         Like a sync, it is never repeated: this member stops if it fails.
         """
         writing = asyncio.get_running_loop().run_in_executor(self._thread, write)
+        self._last_write = writing
         writing.add_done_callback(lambda future: self._note_written(written, future))
 
     async def stop(self) -> None:
         """Waits for the running sync and, unless `abandon` was called, syncs the rest. Raises OSError."""
         self._stopped = True
         self._run_next()
-        if self._running is not None:
-            await asyncio.wait([self._running])
+        for running in (self._running, self._last_write):
+            if running is not None:
+                await asyncio.wait([running])
         try:
             if not self._abandoned and not self._journal.syncing:
                 loop = asyncio.get_running_loop()

@@ -27,9 +27,12 @@ from coordinator.consensus.interface import (
 from coordinator.consensus.member_set import member_set_of
 from coordinator.consensus.settings import EngineSettings
 from coordinator.consensus.transport import PeerListener, TcpTransport, Transport
-from coordinator.errors import FatalError, MemberRemoved, RequestError, Status
+from coordinator.errors import FatalError, HistoryForked, MemberRemoved, RequestError, Status
 from coordinator.metrics.measures import Measures
 from coordinator_client._shared.sizes import size_text
+
+LAST_WORDS_S = 0.6
+"""How long connections stay open after a fork was found, so that the other members learn of it."""
 
 _log = logging.getLogger(__name__)
 _T = TypeVar("_T")
@@ -126,6 +129,8 @@ class Engine:
         replica.elections.start()
         replica.receiver.start()
         replica.scheduler.start()
+        if storage.recovery.snapshot_damage is not None:
+            replica.log_compaction.begin()
 
     async def stop(self) -> None:
         replica = self._replica
@@ -146,6 +151,8 @@ class Engine:
         await replica.log_compaction.stop()
         try:
             await replica.durability.stop()
+            if isinstance(self.failure, HistoryForked):
+                await asyncio.to_thread(replica.storage.note_fork, str(self.failure))
         except OSError as error:
             _log.error("can't write the journal while stopping: %s", error)
         finally:
@@ -219,6 +226,10 @@ class Engine:
 
     # Not part of the interface.
 
+    async def caught_up(self) -> None:
+        """Returns once this member, which must have started, is not `Condition.catching_up`."""
+        await self.replica.catching_up.done.wait()
+
     async def compact_now(self) -> int:
         """Takes a snapshot of the current state; returns the index of the newest snapshot.
 
@@ -251,6 +262,10 @@ class Engine:
         if replica is not None:
             replica.elections.peer_refused(member)
             replica.scheduler.request_pass()
+
+    def peer_cloned(self, member: int) -> None:
+        if self._running is not None:
+            self._running.history_check.note_clone(member)
 
     def peer_writable(self, member: int) -> None:
         if self._running is not None:
@@ -286,9 +301,12 @@ class Engine:
     def _note_connection(self, member: int, connected: bool) -> None:
         replica = self._running
         if replica is None:
+            if connected and isinstance(self.failure, HistoryForked):
+                self.replica.history_check.tell_of_fork(member)
             return
         try:
             replica.folder_check.note_connection(member, connected)
+            replica.history_check.note_connection(member, connected)
             if connected:
                 replica.elections.peer_connected(member)
             else:
@@ -315,9 +333,14 @@ class Engine:
         self._replica.durability.abandon()
         self._replica.cancel_waiting()
         # Not awaited here: this may be called by the transport itself.
-        self._closing = asyncio.get_running_loop().create_task(self._transport.stop())
+        self._closing = asyncio.get_running_loop().create_task(self._close())
         if self._on_fatal is not None:
             self._on_fatal(self.failure)
+
+    async def _close(self) -> None:
+        if isinstance(self.failure, HistoryForked):
+            await asyncio.sleep(LAST_WORDS_S)
+        await self._transport.stop()
 
 
 async def _within(timeout_s: float, waiter: asyncio.Future[_T], otherwise: _T) -> _T:

@@ -8,6 +8,7 @@ from collections.abc import Callable, Sequence
 
 from coordinator.consensus.codec import AppendAck, Message, RemovalNotice
 from coordinator.consensus.engine.applier import Applier
+from coordinator.consensus.engine.catching_up import CatchingUp
 from coordinator.consensus.engine.core import Core
 from coordinator.consensus.engine.disk_pace import DiskPace
 from coordinator.consensus.engine.dispatch import Dispatcher
@@ -15,6 +16,7 @@ from coordinator.consensus.engine.durability import Durability
 from coordinator.consensus.engine.elections import Elections
 from coordinator.consensus.engine.folder_check import FolderCheck
 from coordinator.consensus.engine.giving_way import GivingWay
+from coordinator.consensus.engine.history_check import HistoryCheck
 from coordinator.consensus.engine.leadership_transfer import LeadershipTransfer
 from coordinator.consensus.engine.log_compaction import LogCompaction
 from coordinator.consensus.engine.membership import Membership
@@ -29,11 +31,7 @@ from coordinator.consensus.engine.snapshot_transfer import (
 from coordinator.consensus.engine.staleness import Staleness
 from coordinator.consensus.folder import Storage
 from coordinator.consensus.interface import Application, Condition, ConsensusStatus, Role
-from coordinator.consensus.member_set import (
-    ConfigurationHistory,
-    MemberSet,
-    member_set_of,
-)
+from coordinator.consensus.member_set import MemberSet, member_set_of
 from coordinator.consensus.settings import EngineSettings
 from coordinator.consensus.snapshots import Snapshot
 from coordinator.consensus.transport import Transport
@@ -76,14 +74,8 @@ class Replica:
         self._answer_turns = 0
         """Turns of the event loop until the followers are told of the newest commit; 0: they were."""
         self._reported: tuple[object, ...] = ()
-        newest = storage.newest
         self.journal = storage.journal
-        if newest is None:
-            self.history = ConfigurationHistory(storage.first_member_set, self.journal, 1)
-        else:
-            self.history = ConfigurationHistory(
-                newest.description.member_set, self.journal, newest.index
-            )
+        self.history = storage.history
         self.core = Core(settings, self.journal, self, self.history.newest.voters)
         self._make_follower_parts()
         self._make_leader_parts()
@@ -107,6 +99,8 @@ class Replica:
             self.staleness,
             self.giving_way,
             self.leadership_transfer,
+            self.history_check,
+            self.catching_up,
             application,
             transport.send,
             removed=lambda member: member in self._committed_members.removed,
@@ -174,6 +168,12 @@ class Replica:
         )
         self.reads = Reads(core, send, 2 * settings.heartbeat_ms / 1_000)
         self.staleness = Staleness(settings, core, self.reads)
+        self.catching_up = CatchingUp(
+            self.storage.recovery, self.durability, self.reads, self._note_caught_up
+        )
+        self.history_check = HistoryCheck(
+            core, journal, send, lambda: self.members, lambda: self.catching_up.active
+        )
 
     def _make_leader_parts(self) -> None:
         """Creates what a leader needs."""
@@ -254,6 +254,8 @@ class Replica:
             sync_running_s=self.durability.running_s,
             overtaken=self.core.commit_index > self.journal.synced_index,
             dropped_out=self.giving_way.dropped_out,
+            catching_up=self.catching_up.active,
+            incidents=self.history_check.incidents,
         )
 
     @property
@@ -347,6 +349,8 @@ class Replica:
             if not self._answer_turns:
                 self.replication.send_notices()
             self.leadership_transfer.tick()
+        if self.catching_up.active:
+            self.catching_up.tick()
         self.reads.tick()
         self._check_member_set_committed()
         self.membership.tick()
@@ -393,6 +397,10 @@ class Replica:
             self.failed(error)
         self.scheduler.run()
 
+    def _note_caught_up(self) -> None:
+        if not self.ended:
+            self._apply_member_set()
+
     def _note_stall(self) -> None:
         """This process was paused, so messages of other members may be waiting to be read: no timeout counts."""
         if self.core.leading:
@@ -408,9 +416,8 @@ class Replica:
         self.members = member_set.peers
         this = self.settings.this.id
         committed = self.history.at(self.core.commit_index)
-        self.core.set_voters(
-            member_set.voters, may_lead=this in member_set.voters or this in committed.voters
-        )
+        voter = this in member_set.voters or this in committed.voters
+        self.core.set_voters(member_set.voters, may_lead=voter and not self.catching_up.active)
         self.replication.set_members(peer.id for peer in self.members if peer.id != this)
         self._update_transport()
         self.application.members_changed(self.members)

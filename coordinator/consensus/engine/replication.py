@@ -156,6 +156,9 @@ class Replication:
         elif progress.probing:
             # A rejection of an earlier probe was already handled.
             if ack.prev_index == progress.next_index - 1:
+                if ack.prev_index <= self._core.match_index(member):
+                    # It has lost entries, which must no longer count as stored there.
+                    self._core.forget_match_index(member)
                 self._go_back(member, progress, min(ack.index, ack.prev_index))
         elif ack.prev_index > (match := self._core.match_index(member)):
             self._go_back(member, progress, max(match + 1, min(ack.index, ack.prev_index)))

@@ -13,7 +13,7 @@ import subprocess
 import sys
 from pathlib import Path
 
-from coordinator.consensus.disk import WAY_OUT, LocalDisk
+from coordinator.consensus.disk import LocalDisk
 from coordinator.consensus.snapshots import SnapshotStore
 from coordinator.errors import DamageError
 from coordinator.state.machine import StateMachine
@@ -98,7 +98,7 @@ def load(file: Path) -> None:
     try:
         machine.restore(machine.prepare(store.slices(store.check(file.name))))
     except DamageError as error:
-        raise Unloadable(str(error).removesuffix(f". {WAY_OUT}")) from None
+        raise Unloadable(str(error)) from None
     except (OSError, MemoryError):
         raise
     except Exception as error:

@@ -23,7 +23,7 @@ from coordinator.catalog.instances import (
     parse_instance,
     split_key,
 )
-from coordinator.consensus.disk import WAY_OUT, Disk
+from coordinator.consensus.disk import Disk
 from coordinator.consensus.snapshots import SnapshotStore
 from coordinator.errors import DamageError, RequestError, Status
 from coordinator.gateways.consul.services.records import INTERFACE, own_of
@@ -96,7 +96,7 @@ def read_archive(archive: bytes, prefix: str, ranges: list[Selector]) -> Saved:
         store = SnapshotStore(cast("Disk", _OneFile(_unpacked(archive, prefix))))
         state.restore(state.prepare(store.slices(store.check("state.bin"))))
     except DamageError as error:
-        raise _invalid(str(error).removesuffix(f". {WAY_OUT}")) from None
+        raise _invalid(str(error)) from None
     pages = (msgspec.msgpack.encode(page) for keys in ranges for page in _pages(state, keys))
     return Saved([zlib.compress(page, 1) for page in pages], *_nodes(state))
 

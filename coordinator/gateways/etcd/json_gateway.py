@@ -18,7 +18,7 @@ from coordinator.gateways.etcd.json_calls import (
     read_message,
     to_json,
 )
-from coordinator.gateways.etcd.maintenance import alarm_name
+from coordinator.gateways.etcd.maintenance import alarm_name, etcd_alarms
 from coordinator.gateways.etcd.versions import CLUSTER_VERSION, ETCD_VERSION
 from coordinator.gateways.interface import STRANGER_SIZE_BYTES_MAX, Site
 from coordinator.net.http.listener import Route, Stopping
@@ -224,7 +224,7 @@ class JsonGateway:
         node = self._node
         alarms = [
             f"ALARM {name}: {alarm.message}"
-            for alarm in node.alarms()
+            for alarm in etcd_alarms(node)
             if (name := alarm_name(alarm)) not in excluded
         ]
         if alarms:

@@ -8,7 +8,7 @@ import secrets
 from itertools import islice
 
 from coordinator.gateways.etcd import errors, render
-from coordinator.gateways.etcd.maintenance import alarm_name
+from coordinator.gateways.etcd.maintenance import alarm_name, etcd_alarms
 from coordinator.gateways.etcd.pb import lease_pb2 as pb
 from coordinator.net.rpc import Bidi, Call, Service, Stream, Unary, deadline_of
 from coordinator.node.interface import PERIODIC_S, Node
@@ -140,7 +140,7 @@ class LeaseService:
 async def open_session(node: Node, lease: int, ttl_s: int, deadline: float) -> tuple[int, int]:
     """Opens a session; returns its id and the revision. `lease`: the id; 0: a random one. Raises EtcdError."""
     # The node itself accepts small sessions during this alarm, because clients of its own API need one to delete keys.
-    if "NOSPACE" in map(alarm_name, node.alarms()):
+    if "NOSPACE" in map(alarm_name, etcd_alarms(node)):
         raise errors.no_space()
     if node.state.session_count >= node.limits.sessions_max:
         raise errors.too_many_requests()

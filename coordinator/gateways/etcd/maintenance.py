@@ -34,12 +34,19 @@ _ALARMS = {
     AlarmKind.DISAGREEMENT: pb.CORRUPT,
     AlarmKind.RAISED_NO_SPACE: pb.NOSPACE,
     AlarmKind.RAISED_CORRUPT: pb.CORRUPT,
+    AlarmKind.FORKED_HISTORY: pb.CORRUPT,
 }
+"""Other kinds are left out: the member that reports them is healthy, and etcd's health check fails with any alarm."""
 _RAISED = {pb.NOSPACE: AlarmKind.RAISED_NO_SPACE, pb.CORRUPT: AlarmKind.RAISED_CORRUPT}
 """The alarms that clients can raise."""
 RAISED_ALARMS_MAX = 100
 
 SnapshotStream = Stream[pb.SnapshotRequest, pb.SnapshotResponse]
+
+
+def etcd_alarms(node: Node) -> list[Alarm]:
+    """Returns the alarms that etcd has a name for."""
+    return [alarm for alarm in node.alarms() if alarm.kind in _ALARMS]
 
 
 def alarm_name(alarm: Alarm) -> str:
@@ -82,7 +89,7 @@ class MaintenanceService:
         deadline = deadline_of(call, node.timing)
         await node.read(local=False, min_revision=0, deadline=deadline)
         if request.action == pb.AlarmRequest.GET:
-            found = dict.fromkeys(map(self._alarm, node.alarms()))
+            found = dict.fromkeys(map(self._alarm, etcd_alarms(node)))
             alarms = [alarm for alarm in found if request.alarm in (pb.NONE, alarm[1])]
         elif await self._set_alarm(request, deadline):
             alarms = [(request.memberID, request.alarm)]
@@ -119,7 +126,7 @@ class MaintenanceService:
     async def status(self, call: Call, request: pb.StatusRequest) -> pb.StatusResponse:
         """Returns the status of this member."""
         node, state, status = self._node, self._node.state, self._node.consensus_status
-        problems = [alarm.message for alarm in node.alarms()]
+        problems = [alarm.message for alarm in etcd_alarms(node)]
         if status.leader is None:
             problems.insert(0, errors.no_leader().message)
         elif node.freshness.is_stale():

@@ -78,7 +78,7 @@ class Integrity:
             self._next_at = now + self._period_s
             self._skipped += 1
             changed = self._state.digest() != self._checked_digest
-            if changed or self.alarms() or self._skipped > SKIPPED_MAX:
+            if changed or self._differences() or self._skipped > SKIPPED_MAX:
                 self._proposer.propose(DigestCheck(DIGEST_VERSION))
 
     def checked(self, index: int, digest_version: int) -> None:
@@ -184,14 +184,19 @@ class Integrity:
         return next((p.name for p in self._consensus.members if p.id == member), str(member))
 
     def alarms(self) -> list[Alarm]:
-        """Returns the differences that this member knows of."""
+        """Returns what this member knows to be wrong with the states and logs of the members."""
+        incidents = self._consensus.condition.incidents
+        found = [Alarm(AlarmKind(each.kind), each.member, each.message) for each in incidents]
+        return [*self._differences(), *found]
+
+    def _differences(self) -> list[Alarm]:
         members = {peer.id: peer.name for peer in self._consensus.members}
         found = [
             Alarm(
                 AlarmKind.DIVERGED,
                 member,
                 f"the state of {members[member]} differs from that of a majority since index {index}: "
-                "remove it, and add it again with an empty data folder",
+                "move its data folder aside, and replace it",
             )
             for member, index in sorted(self._diverged.items())
             if member in members

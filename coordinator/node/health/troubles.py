@@ -58,6 +58,8 @@ class Troubles:
             return "disk-hangs"
         if condition.dropped_out:
             return "disk-low"
+        if condition.catching_up:
+            return "journal-lost"
         if self._starvation.starved:
             return "starved"
         if stale and self._consensus.status.leader is None:

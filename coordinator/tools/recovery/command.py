@@ -1,4 +1,4 @@
-"""The commands that work on the data folder of a stopped node: `force-new-cluster`, `restore` and `inspect`.
+"""The commands that work on the data folder of a stopped node: `force-new-cluster`, `restore`, `inspect`, `salvage`.
 
 They raise ConfigError and FatalError, which `coordinator.cli` prints.
 """
@@ -15,15 +15,18 @@ import click
 import msgspec
 from click.core import ParameterSource
 
+from coordinator.errors import DamageError
 from coordinator.server.gateways import SECTIONS
 from coordinator.settings.core import Settings
 from coordinator.settings.fields import parse_address
 from coordinator.settings.load import load
 from coordinator.state.revision_jump import REVISION_BUMP_DEFAULT
 from coordinator.tools.recovery import new_cluster
+from coordinator.tools.recovery.advice import advised
 from coordinator.tools.recovery.cluster_setting import StaleSetting
 from coordinator.tools.recovery.inspection import inspect
-from coordinator.tools.recovery.render import new_cluster_lines, report_lines
+from coordinator.tools.recovery.render import new_cluster_lines, report_lines, salvage_lines
+from coordinator.tools.recovery.salvage import salvage
 from coordinator_client._shared.printing import escape_json, visible
 
 EXIT_FAILED = 1
@@ -53,9 +56,12 @@ def force_command(data_dir: str, peer_address: str | None, bump_revision: int) -
     """
     if peer_address is not None:
         parse_address("peer_address", peer_address)
-    reborn = new_cluster.force_new_cluster(
-        Path(data_dir), peer_address, revision_bump=bump_revision
-    )
+    try:
+        reborn = new_cluster.force_new_cluster(
+            Path(data_dir), peer_address, revision_bump=bump_revision
+        )
+    except DamageError as error:
+        raise advised(error, Path(data_dir)) from error
     _print(new_cluster_lines(reborn, data_dir))
 
 
@@ -129,6 +135,26 @@ def inspect_command(path: str, as_json: bool) -> None:
     else:
         _print(report_lines(report))
     if not report.ok:
+        sys.exit(EXIT_FAILED)
+
+
+@click.command("salvage")
+@click.argument("sources", metavar="DATA_DIR... [BACKUP]...", nargs=-1, required=True)
+@click.option("--output", metavar="FILE", required=True, help="Snapshot file to create.")
+@click.option(
+    "--stop-at-gap",
+    is_flag=True,
+    help="Leave out all that follows the first loss, so that the result is a state that the cluster once had.",
+)
+def salvage_command(sources: tuple[str, ...], output: str, stop_at_gap: bool) -> None:
+    """Saves what is readable in damaged data folders as a backup, and lists what is lost. It changes no folder.
+
+    Name the folders of all stopped members that you have, and the newest backup: each fills the gaps of the others.
+    Writes that were never committed are kept. Exits with 1 if something is lost, although it has written the file.
+    """
+    found = salvage([Path(each) for each in sources], Path(output), stop_at_gap=stop_at_gap)
+    _print(salvage_lines(found, output))
+    if found.losses:
         sys.exit(EXIT_FAILED)
 
 

@@ -11,16 +11,19 @@ import msgspec
 
 from coordinator.consensus import staging
 from coordinator.consensus.disk import LocalDisk
-from coordinator.consensus.folder import LOCK, Identity, check_consistent, read_identity
+from coordinator.consensus.folder import LOCK, Identity, read_identity
 from coordinator.consensus.folder_ids import read_folder_ids
 from coordinator.consensus.journal import Journal
+from coordinator.consensus.journal_end import END
 from coordinator.consensus.member_set import MemberSet
+from coordinator.consensus.recovery import FORKED, check_not_forked
 from coordinator.consensus.segments import PREFIX
 from coordinator.consensus.snapshots import Snapshot, SnapshotStore
-from coordinator.errors import ConfigError, DamageError, FatalError
+from coordinator.errors import ConfigError, DamageError, FatalError, HistoryForked, NewerFormat
 from coordinator.settings.core import MIB
+from coordinator.tools.recovery.advice import about_damage, about_fork, about_loss
 from coordinator.tools.recovery.read_only_disk import ReadOnlyDisk
-from coordinator.tools.recovery.stored_state import damaged, load_state, members_of, open_snapshot
+from coordinator.tools.recovery.stored_state import damaged, load_state, open_snapshot, recover
 
 ATTEMPTS_MAX = 5
 """How often reading is tried if the member is running and removes files meanwhile."""
@@ -114,6 +117,8 @@ class Report(msgspec.Struct, kw_only=True):
     members: tuple[MemberReport, ...] = ()
     journal: JournalReport | None = None
     snapshots: list[SnapshotReport] = msgspec.field(default_factory=list)
+    advice: str = ""
+    """What to do about the damage of a data folder."""
 
     @property
     def ok(self) -> bool:
@@ -129,7 +134,7 @@ def inspect(path: Path) -> Report:
     running = in_use(path)
     for attempt in range(ATTEMPTS_MAX):
         try:
-            report = _Inspection(path).run()
+            report = _Inspection(path, running=running).run()
             break
         except FileNotFoundError as error:
             if attempt == ATTEMPTS_MAX - 1:
@@ -176,9 +181,13 @@ def _inspect_file(path: Path) -> Report:
 class _Inspection:
     """Reads a data folder once."""
 
-    def __init__(self, path: Path) -> None:
+    def __init__(self, path: Path, *, running: bool) -> None:
         self._path = path
         self._disk = ReadOnlyDisk(LocalDisk(path))
+        if running and END in self._disk.names():
+            # It may be about a file that is newer than the list of names.
+            self._disk.remove(END)
+        self._too_new = False
         self._store = SnapshotStore(self._disk)
         self._report = Report(path=str(path))
 
@@ -192,9 +201,21 @@ class _Inspection:
             )
         identity = self._read_identity()
         self._check_folder_ids()
-        newest = self._read_snapshots()
-        self._read_journal(identity, newest)
+        known = not self._report.damage
+        self._read_snapshots()
+        self._read_journal(identity, identity_known=known)
+        if self._report.damage and not self._too_new:
+            self._report.advice = self._report.advice or about_damage(self._path)
+        try:
+            check_not_forked(self._disk)
+        except HistoryForked as error:
+            self._report.damage.append(Damage(FORKED, None, str(error)))
+            self._report.advice = about_fork(self._path)
         return self._report
+
+    def _note(self, error: FatalError) -> None:
+        self._too_new |= isinstance(error, NewerFormat)
+        self._report.damage.append(_damage(error))
 
     def _read_identity(self) -> Identity | None:
         try:
@@ -204,6 +225,7 @@ class _Inspection:
             self._report.damage.append(_damage(error))
             return None
         except ConfigError as error:  # another format
+            self._too_new = True
             self._report.damage.append(Damage("identity.json", None, str(error)))
             return None
         if identity is not None:
@@ -222,34 +244,48 @@ class _Inspection:
         except DamageError as error:
             self._report.damage.append(_damage(error))
 
-    def _read_snapshots(self) -> Snapshot | None:
-        """Checks all snapshots; returns the newest, or None if that is damaged."""
-        newest: Snapshot | None = None
+    def _read_snapshots(self) -> None:
         names = self._store.names()
         for name in names:
-            newest = None
             try:
                 snapshot = self._store.check(name)
                 one = _snapshot_report(self._store, snapshot, with_state=name == names[-1])
-                newest = snapshot
             except DamageError as error:
-                self._report.damage.append(_damage(error))
+                self._note(error)
                 one = SnapshotReport(file=name, size_bytes=self._disk.size(name), ok=False)
             self._report.snapshots.append(one)
-        return newest
 
-    def _read_journal(self, identity: Identity | None, newest: Snapshot | None) -> None:
+    def _check_complete(self, identity: Identity | None) -> None:
+        """Reads journal and snapshots together, as a start does. Raises FatalError."""
+        report, damaged_files = self._report, [each.file for each in self._report.damage]
+        try:
+            recovery = recover(ReadOnlyDisk(self._disk), owned=identity is not None)
+        except DamageError as error:
+            if error.file in damaged_files:
+                return
+            raise
+        if identity is not None:
+            report.members = _members(recovery.member_sets(identity.member_set).newest)
+        if (bad := recovery.snapshot_damage) is not None and bad.file not in damaged_files:
+            self._note(bad)
+        if recovery.lost is not None:
+            self._note(recovery.loss())
+            report.advice = about_loss(self._path)
+        elif bad is not None:
+            report.advice = (
+                "The journal has all entries, so the node starts all the same. Check its disk"
+            )
+
+    def _read_journal(self, identity: Identity | None, *, identity_known: bool) -> None:
         report = self._report
         names = sorted(name for name in self._disk.names() if name.startswith(PREFIX))
         segments = tuple(SegmentReport(name, self._disk.size(name)) for name in names)
         try:
             journal = Journal(self._disk, MIB)
-            if report.ok:
-                check_consistent(journal, newest, used_before=identity is not None)
-            if identity is not None and report.ok:
-                report.members = _members(members_of(journal, newest, identity))
+            if identity_known:
+                self._check_complete(identity)
         except FatalError as error:
-            report.damage.append(_damage(error))
+            self._note(error)
             report.journal = JournalReport(segments=segments, ok=False)
             return
         report.journal = JournalReport(
@@ -265,6 +301,8 @@ class _Inspection:
         )
 
     def _torn_tail(self, segments: tuple[SegmentReport, ...]) -> TornTail | None:
+        if any(each.file == END for each in self._report.damage):
+            return None  # What is cut short there was synced.
         for name, (left, end) in self._disk.truncated.items():
             if end > left:
                 return TornTail(name, left, end - left)

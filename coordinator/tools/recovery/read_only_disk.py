@@ -8,7 +8,7 @@ from coordinator.consensus.disk import Disk
 class ReadOnlyDisk:
     """Implements `consensus.disk.Disk` on top of another disk, which it never changes.
 
-    Truncated, renamed and removed files are only remembered here, and read accordingly. Callers must not append content
+    Truncated, renamed and removed files are only remembered here, and read accordingly. Callers must not write content
     (AssertionError).
     """
 
@@ -36,6 +36,9 @@ class ReadOnlyDisk:
 
     def append(self, name: str, content: bytes) -> None:
         assert not content, "content was appended to a read-only disk"
+
+    def overwrite(self, name: str, content: bytes) -> None:
+        raise AssertionError("a file of a read-only disk was overwritten")
 
     def sync(self, name: str) -> None:
         pass

@@ -1,4 +1,4 @@
-"""Formats reports of `inspect` and of new clusters as text."""
+"""Formats reports of `inspect`, `salvage` and new clusters as text."""
 
 from __future__ import annotations
 
@@ -15,6 +15,7 @@ from coordinator.tools.recovery.inspection import (
     StateReport,
 )
 from coordinator.tools.recovery.new_cluster import NewClusterMember
+from coordinator.tools.recovery.salvage import Salvaged
 from coordinator_client._shared.sizes import size_text
 
 _ORIGINS = {
@@ -41,7 +42,21 @@ def report_lines(report: Report) -> Iterator[str]:
         yield from _snapshot_lines(snapshot, with_members=report.identity is None)
     for damage in report.damage:
         yield f"damage    {damage.what}"
+    if report.advice:
+        yield f"advice    {report.advice}"
     yield "ok" if report.ok else "DAMAGED"
+
+
+def salvage_lines(found: Salvaged, output: str) -> Iterator[str]:
+    """Yields the lines that describe a salvaged backup, and what it lacks."""
+    base = "the journal" if found.base is None else f"{found.base} and the journal"
+    yield (
+        f"saved     {output}: {found.machine.key_count} keys at revision {found.machine.revision}, up to entry "
+        f"{found.index}, from {base}"
+    )
+    for loss in found.losses:
+        yield f"lost      {loss}"
+    yield "INCOMPLETE" if found.losses else "complete"
 
 
 def new_cluster_lines(member: NewClusterMember, data_dir: str) -> Iterator[str]:

@@ -7,10 +7,11 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from coordinator.consensus import staging
-from coordinator.consensus.disk import WAY_OUT, Disk, LocalDisk
-from coordinator.consensus.folder import Identity, check_consistent, read_identity, unusable
-from coordinator.consensus.journal import APPLICATION_KINDS, Journal
-from coordinator.consensus.member_set import ConfigurationHistory, MemberSet
+from coordinator.consensus.disk import Disk, LocalDisk
+from coordinator.consensus.folder import Identity, read_identity, unusable
+from coordinator.consensus.folder_ids import read_folder_ids
+from coordinator.consensus.journal import APPLICATION_KINDS
+from coordinator.consensus.recovery import Recovery
 from coordinator.consensus.snapshots import Snapshot, SnapshotStore
 from coordinator.errors import ConfigError, DamageError
 from coordinator.settings.core import MIB
@@ -56,12 +57,26 @@ def open_snapshot(path: Path) -> SnapshotFile:
 
 
 def damaged(path: Path, error: DamageError) -> DamageError:
-    """Returns the error for a file outside of data folders, without the advice for damaged members."""
-    return DamageError(str(error).removesuffix(f". {WAY_OUT}"), str(path), error.offset)
+    """Returns the error for a file outside of data folders."""
+    return DamageError(str(error), str(path), error.offset)
 
 
 def _unreadable(path: Path, error: OSError) -> ConfigError:
     return ConfigError(f"can't read {path}: {error.strerror or error}")
+
+
+def recover(disk: Disk, *, owned: bool) -> Recovery:
+    """Reads a data folder as its member does. Raises DamageError or OSError."""
+    return Recovery(disk, MIB, folder_id_in(disk) if owned else 0, owned=owned)
+
+
+def folder_id_in(disk: Disk) -> int:
+    """Returns the id of a data folder; 0: it can't be read. Raises OSError."""
+    try:
+        ids = read_folder_ids(disk)
+    except DamageError:
+        return 0
+    return 0 if ids is None else ids.own
 
 
 class MemberData:
@@ -69,11 +84,15 @@ class MemberData:
 
     def __init__(self, disk: Disk, identity: Identity) -> None:
         """Reads the journal and the newest snapshot as the member itself does. Raises DamageError or OSError."""
-        self._store = SnapshotStore(disk)
-        self.journal = Journal(disk, MIB)
-        self.newest = self._store.newest()
-        check_consistent(self.journal, self.newest, used_before=True)
-        self.members = members_of(self.journal, self.newest, identity)
+        recovery = recover(disk, owned=True)
+        if recovery.lacks_entries:
+            raise recovery.loss()
+        self._store, self.journal, self.newest = (
+            recovery.snapshots,
+            recovery.journal,
+            recovery.newest,
+        )
+        self.members = recovery.member_sets(identity.member_set).newest
 
     @property
     def last_index(self) -> int:
@@ -118,10 +137,3 @@ def snapshot_revision_in(data_dir: Path) -> int:
         return 0 if newest is None else split_head(iter(store.slices(newest)))[0].revision
     except (OSError, ValueError, DamageError):
         return 0
-
-
-def members_of(journal: Journal, newest: Snapshot | None, identity: Identity) -> MemberSet:
-    """Returns the members according to the last entry about them, committed or not. Raises FatalError."""
-    if newest is None:
-        return ConfigurationHistory(identity.member_set, journal, 1).newest
-    return ConfigurationHistory(newest.description.member_set, journal, newest.index).newest

@@ -52,6 +52,7 @@ class NotedListener:
         self.refusals: list[int] = []
         self.writable: list[int] = []
         self.removals = 0
+        self.clones: list[int] = []
         self._changed = asyncio.Event()
 
     async def until(self, done: Callable[[], bool]) -> None:
@@ -70,6 +71,10 @@ class NotedListener:
 
     def peer_refused(self, member: int) -> None:
         self.refusals.append(member)
+        self._changed.set()
+
+    def peer_cloned(self, member: int) -> None:
+        self.clones.append(member)
         self._changed.set()
 
     def peer_writable(self, member: int) -> None:

@@ -20,6 +20,7 @@ from coordinator.consensus.codec import (
 from coordinator.consensus.engine.engine import Engine
 from coordinator.consensus.interface import Peer, Role
 from coordinator.consensus.journal import REGULAR
+from coordinator.consensus.notices import Notice, read_notice
 from coordinator.consensus.settings import EngineSettings
 from coordinator.consensus.transport import PeerListener
 from coordinator.errors import FatalError
@@ -47,6 +48,7 @@ class ScriptedTransport:
 
     def __init__(self) -> None:
         self.sent: list[tuple[int, Message]] = []
+        self.notices: list[tuple[int, Notice]] = []
         self.peers: set[int] = set()
         self.refusing = False
         self.members_set: tuple[tuple[Peer, ...], tuple[int, ...]] = ((), ())
@@ -61,7 +63,10 @@ class ScriptedTransport:
     def send(self, member: int, message: Message) -> bool:
         if member not in self.peers or self.refusing:
             return False
-        self.sent.append((member, message))
+        if isinstance(message, Payload) and (notice := read_notice(message)) is not None:
+            self.notices.append((member, notice))
+        else:
+            self.sent.append((member, message))
         return True
 
     def connected(self, member: int) -> bool:

@@ -20,6 +20,7 @@ from coordinator.consensus.folder import (
 )
 from coordinator.consensus.interface import Peer
 from coordinator.consensus.journal import Journal
+from coordinator.consensus.journal_end import END
 from coordinator.consensus.member_set import member_set_of
 from coordinator.consensus.segments import PREFIX
 from coordinator.consensus.settings import EngineSettings
@@ -177,11 +178,11 @@ def make_settings(folder: Path, name: str = "n1", cluster_key: int = 5) -> Engin
     )
 
 
-def used(folder: Path) -> FaultDisk:
+def used(folder: Path, first_index: int = 1) -> FaultDisk:
     """A folder with a few entries, a term and a snapshot of entry 5."""
     disk = FaultDisk()
     storage = Storage(make_settings(folder), disk)
-    for index in range(1, 11):
+    for index in range(first_index, 11):
         storage.journal.append(b"\0", index, 1)
     storage.journal.set_state(1, 1)
     storage.snapshots.write(Description(5, 1, member_set_of(make_peers(3))), [b"state"])
@@ -215,7 +216,7 @@ def test_a_crash_before_the_owner_is_stored_does_no_harm(tmp_path: Path) -> None
 def test_a_lost_journal_is_damage(tmp_path: Path) -> None:
     disk = used(tmp_path)
     for name in disk.names():
-        if name.startswith(PREFIX):
+        if name.startswith(PREFIX) or name == END:
             disk.remove(name)
     with pytest.raises(DamageError, match="its files are missing"):
         Storage(make_settings(tmp_path), disk)
@@ -229,19 +230,14 @@ def test_a_lost_identity_is_damage(tmp_path: Path) -> None:
 
 
 def test_a_lost_snapshot_is_damage(tmp_path: Path) -> None:
-    disk = used(tmp_path)
-    storage = Storage(make_settings(tmp_path), disk)
-    storage.journal.drop_before(4)
-    storage.finish_recovery()
-    assert storage.newest is not None
-    disk.remove(storage.newest.name)
-    storage.release()
+    disk = used(tmp_path, first_index=4)
+    disk.remove("snapshot-0000000000000005")
     with pytest.raises(DamageError, match="begins at entry 4, after the newest snapshot"):
         Storage(make_settings(tmp_path), disk)
 
 
 def test_a_damaged_snapshot_never_leads_to_an_empty_state(tmp_path: Path) -> None:
-    disk = used(tmp_path)
+    disk = used(tmp_path, first_index=4)
     (name,) = [name for name in disk.names() if name.startswith("snapshot-")]
     disk.flip(name, 20)
     with pytest.raises(DamageError, match=name):

@@ -276,7 +276,6 @@ def test_every_flipped_bit_is_detected() -> None:
                 assert contents_of(reopen(disk)) == history[-2], (name, offset)
             except DamageError as error:
                 assert name in str(error)
-                assert "coordctl member replace" in str(error)
                 noticed += 1
     last_frame = 200
     assert noticed > sum(map(len, pristine.values())) - last_frame

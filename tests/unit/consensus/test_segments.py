@@ -58,17 +58,16 @@ def test_a_torn_frame_is_damage_unless_the_file_is_the_last() -> None:
     with pytest.raises(DamageError):
         SegmentReader(disk, name, segment_name(3)).replay(recorder)
     assert SegmentReader(disk, name, None).replay(Recorder()) == len(intact)
-    assert disk.size(name) == len(intact)
 
 
-def test_a_frame_that_was_written_again_in_the_next_file_is_cut_off() -> None:
-    disk, recorder = FaultDisk(), Recorder()
+def test_a_frame_that_was_written_again_in_the_next_file_is_left_out() -> None:
+    recorder = Recorder()
     name = segment_name(1)
     intact = segment_header(5, 1) + seal_frame(5, 1, b"one")
     for rest in (seal_frame(5, 2, b"two"), seal_frame(5, 2, b"two")[:-1]):
-        disk.append(name, (intact + rest)[disk.size(name) if name in disk.names() else 0 :])
+        disk = FaultDisk()
+        disk.append(name, intact + rest)
         assert SegmentReader(disk, name, segment_name(2)).replay(recorder) == len(intact)
-        assert disk.size(name) == len(intact)
     assert recorder.frames == [(1, b"one")] * 2
 
 
@@ -83,11 +82,9 @@ def test_a_newer_format_is_named() -> None:
         SegmentReader(disk, segment_name(1), None).replay(Recorder())
 
 
-def test_the_error_for_damage_names_the_place_and_the_remedy() -> None:
+def test_the_error_for_damage_names_the_place() -> None:
     message = str(damage("journal-1", 17, "it is odd"))
     assert "journal-1 is damaged at byte 17: it is odd" in message
-    assert "coordctl member replace" in message
-    assert "--rejoin" in message
 
 
 def test_the_search_for_frames_after_a_torn_one_is_quick_for_any_content() -> None:

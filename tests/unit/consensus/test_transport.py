@@ -5,10 +5,10 @@ import socket
 
 import pytest
 
-from coordinator.consensus.codec import Payload, Vote
+from coordinator.consensus.codec import Payload, Probe, Vote
 from coordinator.consensus.interface import Peer
 from coordinator.consensus.settings import split_address
-from coordinator.consensus.transport import UNIDENTIFIED_MAX
+from coordinator.consensus.transport import RIVAL_DIALS, UNIDENTIFIED_MAX
 from coordinator.errors import ConfigError
 from tests.unit.consensus.sockets import End, Stranger, free_peers, hello
 from tests.waiting import idle, until
@@ -241,3 +241,27 @@ async def test_a_refusal_is_logged_once(caplog: pytest.LogCaptureFixture) -> Non
             await stranger.rest()
             await stranger.close()
     assert caplog.text.count("has the id of another member") == 1
+
+
+@pytest.mark.parametrize("in_use", [False, True])
+async def test_a_member_that_dials_while_it_uses_its_connection_runs_twice(
+    in_use: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("coordinator.consensus.transport.RIVAL_PAUSE_S", 0.0)
+    peers = free_peers(2)
+    async with End(peers, 2, election_timeout_ms_max=60_000) as two:
+        first = await Stranger.connect(peers[1])
+        first.send(hello(1))
+        await two.listener.until(lambda: two.transport.connected(1))
+        for _ in range(RIVAL_DIALS):
+            if in_use:
+                two.listener.messages.clear()
+                await idle(0.002)
+                first.send(Probe(1, 1))
+                await two.listener.until(lambda: bool(two.listener.messages))
+            second = await Stranger.connect(peers[1])
+            second.send(hello(1))
+            assert await second.rest() == b""
+            await second.close()
+        assert two.listener.clones == [1] * in_use
+        await first.close()

@@ -224,6 +224,39 @@ async def test_a_node_that_starts_serves_when_it_knows_a_leader(
             await server.stop()
 
 
+@pytest.mark.ci
+async def test_a_node_with_a_shortened_journal_serves_only_after_it_has_caught_up(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    cluster = tuple(Member(f"n{i}", f"127.0.0.1:{free_port()}") for i in range(3))
+    every = [
+        replace(
+            config(tmp_path / m.name), name=m.name, peer_address=m.peer_address, cluster=cluster
+        )
+        for m in cluster
+    ]
+    servers = [await make(settings) for settings in every]
+    try:
+        for server in servers:
+            await server.start()
+        await put(every[0].client_address, b"/a")
+        for server in servers:
+            await server.stop()
+        max((tmp_path / "n0").glob("journal-*")).unlink()
+        monkeypatch.setattr(server_module, "ELECTIONS_AWAITED", 0.01)
+        servers = [await make(settings) for settings in every]
+        await servers[0].start()
+        await idle(0.2)
+        assert not servers[0]._serving and servers[0].node.trouble == "journal-lost"
+        for server in servers[1:]:
+            await server.start()
+        await until(lambda: servers[0]._serving, 30)
+        assert servers[0].node.state.get(b"/a") is not None
+    finally:
+        for server in servers:
+            await server.stop()
+
+
 async def test_a_node_runs_health_checks(tmp_path: Path) -> None:
     settings = replace(config(tmp_path), limits=Limits(check_interval_ms_min=100))
     server = await make(settings)

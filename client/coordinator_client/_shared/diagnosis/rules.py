@@ -315,7 +315,13 @@ def _quotas(case: _Case) -> _Found:
 _INTEGRITY_ADVICE = {
     "diverged": "Don't just restart it: check its memory and disk, then run `coordctl member replace {member}`.",
     "disagreement": "Stop writing, compare important keys with `coordctl get --local` on each member, and replace all "
-    "but the one that is right.",
+    "but the one that is right. Keep their data folders.",
+    "forked-history": "Keep its data folder, which may be the last copy of acknowledged writes. Stop writing, and read "
+    "its log: it says how to save both histories, and how to go on with one.",
+    "shrunk-log": "It was probably started from an old copy of its data folder or machine, which can lose acknowledged "
+    "writes. It catches up by itself; check that all members run. This alarm ends after 15 minutes.",
+    "clone": "Stop the copy at once: together they can vote twice, and lose writes. Then run `coordctl member replace "
+    "{member}`.",
     "raised-no-space": "Find out who raised it in `coordctl audit`, and end it with `etcdctl alarm disarm`.",
     "raised-corrupt": "Find out who raised it in `coordctl audit`, and end it with `etcdctl alarm disarm`.",
 }
@@ -477,8 +483,9 @@ def _backups(case: _Case) -> _Found:
 
 def _addresses(case: _Case) -> _Found:
     running = {each.name: each for each, _ in case.running}
+    closed = {each.name for each, vitals in case.running if vitals.trouble == "journal-lost"}
     for name, why in case.unreachable.items():
-        if name in running:
+        if name in running and name not in closed:
             yield (
                 "warning",
                 name,

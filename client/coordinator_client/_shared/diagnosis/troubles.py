@@ -8,12 +8,14 @@ from typing import Literal
 SYNC_S_MAX = 0.05
 """A sync of the journal that takes longer is slow."""
 
-Trouble = Literal["disk-hangs", "disk-low", "disk-slow", "starved", "cut-off", "behind"]
+Trouble = Literal[
+    "disk-hangs", "disk-low", "journal-lost", "disk-slow", "starved", "cut-off", "behind"
+]
 
 UNFIT: tuple[Trouble, ...] = ("disk-hangs", "cut-off", "behind")
 """With these, a member does not help to commit entries."""
-ABSENT: tuple[Trouble, ...] = (*UNFIT, "disk-low")
-"""With these, a member acknowledges no entries now. One that is low on disk returns if the others need it."""
+ABSENT: tuple[Trouble, ...] = (*UNFIT, "disk-low", "journal-lost")
+"""With these, a member acknowledges no entries or does not vote. One that is low on disk returns if needed."""
 
 TROUBLES: Mapping[str, tuple[str, str]] = {
     "disk-hangs": (
@@ -24,6 +26,11 @@ TROUBLES: Mapping[str, tuple[str, str]] = {
     "disk-low": (
         "The disk of {name} is nearly full, so it has dropped out.",
         "Free space there or enlarge the disk. It returns by itself.",
+    ),
+    "journal-lost": (
+        "{name} has lost the end of its journal, and neither votes nor serves until it has caught up.",
+        "Start the members that are down: the others must elect a leader without it. If they are too few, run "
+        "`coordinator force-new-cluster` on the intact member with the newest log. Check its disk.",
     ),
     "disk-slow": (
         "The disk of {name} is slow.",

@@ -30,7 +30,8 @@ def test_damage_is_printed_last(tmp_path: Path) -> None:
     snapshot.write_bytes(snapshot.read_bytes()[:-1])
     lines = list(report_lines(inspect(tmp_path)))
     assert any(line.endswith(("bytes, damaged", "KiB, damaged")) for line in lines)
-    assert lines[-1] == "DAMAGED" and "checksum" in lines[-2]
+    assert lines[-1] == "DAMAGED" and "checksum" in lines[-3]
+    assert lines[-2].startswith("advice    The journal has all entries")
 
 
 def test_a_new_cluster_is_described(tmp_path: Path) -> None:

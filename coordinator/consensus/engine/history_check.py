@@ -1,0 +1,194 @@
+"""Notices what Raft assumes never to happen: a member that returns with an old copy of its folder, or runs twice.
+
+Such a member can help to elect a leader that lacks committed entries. So a follower begins each connection to a leader,
+and each term, with a `LogCheck`. It arrives before the follower's other messages, so the leader's verdict arrives
+before the reply to any read, and before the snapshot that it asks for. The follower then stops with its data unchanged.
+Members of earlier releases ignore these notices.
+"""
+
+from __future__ import annotations
+
+import logging
+import math
+import secrets
+from collections.abc import Callable
+from typing import NoReturn
+
+from coordinator.consensus.codec import Send
+from coordinator.consensus.engine.core import Core
+from coordinator.consensus.interface import Incident, IncidentKind, Peer
+from coordinator.consensus.journal import Journal
+from coordinator.consensus.landmarks import Fingerprint
+from coordinator.consensus.notices import (
+    Forked,
+    Greeting,
+    LogCheck,
+    LogDiffers,
+    Notice,
+    encode_notice,
+)
+from coordinator.errors import HistoryForked
+
+SHRUNK_S = 900.0
+"""For how long a shrunken log is reported. Its member catches up at once, but an operator must still hear of it."""
+CLONE_S = 60.0
+"""For how long a clone is reported after its last sign of life."""
+PROCESSES_MAX = 8
+"""Earlier processes that are remembered of each member."""
+
+_log = logging.getLogger(__name__)
+
+
+class HistoryCheck:
+    """Both sides of the comparison, and what was found out about other members."""
+
+    def __init__(
+        self,
+        core: Core,
+        journal: Journal,
+        send: Send,
+        members: Callable[[], tuple[Peer, ...]],
+        catching_up: Callable[[], bool],
+    ) -> None:
+        self._core = core
+        self._journal = journal
+        self._send = send
+        self._members = members
+        self._catching_up = catching_up
+        self._process = secrets.randbits(62)
+        self._processes: dict[int, list[int]] = {}
+        """Those of each member in the order of their first connections."""
+        self._checked = (0, 0)
+        """The leader and the term of the last `LogCheck` on a connection that still exists."""
+        self._acknowledged: dict[int, int] = {}
+        """Up to where each member had committed entries on its disk before its present connection."""
+        self._incidents: dict[tuple[int, IncidentKind], tuple[str, float]] = {}
+        """The message of each, and its end."""
+
+    @property
+    def incidents(self) -> tuple[Incident, ...]:
+        """See `interface.Condition`."""
+        if not self._incidents:
+            return ()
+        now, members = self._core.now(), {peer.id for peer in self._members()}
+        self._incidents = {
+            key: found
+            for key, found in self._incidents.items()
+            if key[0] in members and now < found[1]
+        }
+        return tuple(Incident(kind, id, text) for (id, kind), (text, _) in self._incidents.items())
+
+    def note_connection(self, member: int, connected: bool) -> None:
+        """Called when a connection was made or lost, before any of its messages is handled."""
+        core = self._core
+        if self._checked[0] == member:
+            self._checked = (0, 0)
+        if core.leading:
+            known = min(core.match_index(member), core.commit_index)
+            self._acknowledged[member] = max(self._acknowledged.get(member, 0), known)
+        if connected:
+            self._send(member, encode_notice(Greeting(self._process)))
+
+    def receive(self, member: int, notice: Notice) -> None:
+        """Handles a notice. Raises HistoryForked."""
+        match notice:
+            case Greeting():
+                self._note_process(member, notice.process)
+            case LogCheck():
+                self._compare(member, notice)
+            case LogDiffers():
+                self.stop(member, notice.index)
+            case Forked():
+                self._report_fork(member, notice.commit_index)
+
+    # The follower.
+
+    def note_leader(self, leader: int) -> None:
+        """Called for each message of the leader, before it is handled."""
+        core, journal = self._core, self._journal
+        if self._checked == (leader, core.term):
+            return
+        found = journal.fingerprint(core.commit_index), journal.landmarks.before(core.commit_index)
+        committed = tuple(each for each in found if each is not None)
+        check = LogCheck(core.term, core.last_index, committed, self._catching_up())
+        if self._send(leader, encode_notice(check)):
+            self._checked = (leader, core.term)
+
+    def stop(self, leader: int, index: int) -> NoReturn:
+        """Tells the others that the leader lacks this member's committed entry at an index. Raises HistoryForked."""
+        commit_index = self._core.commit_index
+        for peer in self._members():
+            if peer.id != self._core.this:
+                self.tell_of_fork(peer.id)
+        raise HistoryForked(
+            f"this member has committed entries up to {commit_index}, and its leader {self._name(leader)} lacks entry "
+            f"{index}, or has another one"
+        )
+
+    def tell_of_fork(self, member: int) -> None:
+        self._send(member, encode_notice(Forked(self._core.commit_index)))
+
+    # The leader.
+
+    def _compare(self, member: int, check: LogCheck) -> None:
+        """A leader has all entries that were committed in its term or before (Ongaro 2014, section 3.6.3)."""
+        if not self._core.leading or self._core.term < check.term:
+            return
+        for theirs in check.committed:
+            if self._lacks(theirs):
+                self._send(member, encode_notice(LogDiffers(theirs.index)))
+                self._report_fork(member, check.committed[0].index)
+                return
+        acknowledged = self._acknowledged.pop(member, 0)
+        if check.last_index < acknowledged:
+            message = (
+                f"the log of {self._name(member)} has shrunk: it ends at entry {check.last_index}, but that member "
+                f"had acknowledged entry {acknowledged}"
+            )
+            if check.catching_up:
+                # It knows, and does not vote meanwhile.
+                _log.warning("%s", message)
+            else:
+                self._report(member, "shrunk-log", message, SHRUNK_S)
+
+    def _lacks(self, theirs: Fingerprint) -> bool:
+        journal = self._journal
+        if theirs.index > journal.last_index:
+            return True
+        mine = journal.fingerprint(theirs.index)
+        if mine is None:
+            return theirs.term > journal.entries[0].term  # Terms never go down in a log.
+        return mine.contradicts(theirs)
+
+    # Every member.
+
+    def _note_process(self, member: int, process: int) -> None:
+        """A process that was followed by another one has ended, unless both run."""
+        seen = self._processes.setdefault(member, [])
+        if process not in seen:
+            seen.append(process)
+            del seen[:-PROCESSES_MAX]
+            # It may have been repaired. If not, it stops again.
+            self._incidents.pop((member, "forked-history"), None)
+        elif process != seen[-1]:
+            self.note_clone(member)
+
+    def note_clone(self, member: int) -> None:
+        """Reports that two processes run as one member."""
+        message = f"two processes run as member {self._name(member)}"
+        self._report(member, "clone", message, CLONE_S)
+
+    def _report_fork(self, member: int, commit_index: int) -> None:
+        message = (
+            f"{self._name(member)} has stopped, because it has committed entries, up to {commit_index}, that its "
+            "leader lacks: the members have two different histories"
+        )
+        self._report(member, "forked-history", message, math.inf)
+
+    def _report(self, member: int, kind: IncidentKind, message: str, seconds: float) -> None:
+        if not any((each.member, each.kind) == (member, kind) for each in self.incidents):
+            _log.error("%s", message)
+        self._incidents[member, kind] = message, self._core.now() + seconds
+
+    def _name(self, member: int) -> str:
+        return next((peer.name for peer in self._members() if peer.id == member), str(member))

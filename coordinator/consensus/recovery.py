@@ -1,0 +1,136 @@
+"""Reads the journal and the snapshots of a data folder, and finds out whether they still hold all that they did."""
+
+from __future__ import annotations
+
+import contextlib
+
+from coordinator.consensus.disk import Disk, replace_file
+from coordinator.consensus.journal import Journal
+from coordinator.consensus.journal_end import END, LOST, EndFile, JournalEnd
+from coordinator.consensus.member_set import ConfigurationHistory, MemberSet
+from coordinator.consensus.snapshots import Snapshot, SnapshotStore, index_in_name
+from coordinator.errors import DamageError, HistoryForked, NewerFormat
+
+IDENTITY = "identity.json"
+FORKED = "journal.forked"
+"""Says why the member has stopped with `HistoryForked`. It does not start while this file exists."""
+DAMAGED_PREFIX = "damaged-"
+"""Of a snapshot that was moved aside."""
+
+
+def check_not_forked(disk: Disk) -> None:
+    """Raises HistoryForked if the member of a folder has stopped with that error, or OSError."""
+    if FORKED in disk.names():
+        raise HistoryForked(disk.read(FORKED, 0, 1_000).decode(errors="replace").strip())
+
+
+class Recovery:
+    """The log of a member, as found on disk. What is damaged or torn stays as it is until `repair`."""
+
+    def __init__(self, disk: Disk, segment_size_bytes: int, folder_id: int, *, owned: bool) -> None:
+        """`owned`: whether the folder has an identity. Raises DamageError or OSError."""
+        self._disk = disk
+        self.snapshots = SnapshotStore(disk)
+        self._end_file = EndFile(disk, END, folder_id)
+        self._lost_file = EndFile(disk, LOST, folder_id)
+        end = self._end_file.read()
+        self.journal = Journal(disk, segment_size_bytes, repair=False)
+        if owned and self.journal.empty and end is None:
+            raise DamageError("the journal is lost: its files are missing", "the journal")
+        self.newest: Snapshot | None = None
+        """The snapshot that the journal continues."""
+        self.snapshot_damage: DamageError | None = None
+        """What is wrong with the newest snapshot, if the journal makes up for it."""
+        try:
+            self.newest = self.snapshots.newest()
+            self._check_start()
+        except NewerFormat:
+            raise
+        except DamageError as error:
+            self.journal = Journal(disk, segment_size_bytes, repair=False, with_dropped=True)
+            self.newest = self._earlier_start(error)
+            self.snapshot_damage = error
+        if not owned and (self.journal.last_index > 1 or self.journal.term or self.newest):
+            raise DamageError(f"{IDENTITY} is missing", IDENTITY)
+        self.journal.end_file = self._end_file
+        self.lost = self._lost_file.read()
+        """Where the journal ended before it was shortened; None: it was not, or the member has caught up since."""
+        if end is not None:
+            self._compare(end)
+
+    @property
+    def position(self) -> tuple[int, int]:
+        """Term and index of the last entry in the journal or the snapshot."""
+        saved = (0, 0) if self.newest is None else (self.newest.term, self.newest.index)
+        return max(self.journal.position, saved)
+
+    @property
+    def lacks_entries(self) -> bool:
+        """Whether entries are gone, and not just a vote."""
+        return self.lost is not None and self.position < self.lost.position
+
+    def member_sets(self, first: MemberSet) -> ConfigurationHistory:
+        """Returns those in the log. `first`: the one in the folder's identity. Raises FatalError."""
+        if self.newest is None:
+            return ConfigurationHistory(first, self.journal, 1)
+        member_set = self.newest.description.member_set
+        return ConfigurationHistory(member_set, self.journal, self.newest.index)
+
+    def loss(self) -> DamageError:
+        """Returns the error that describes `lost`."""
+        assert self.lost is not None
+        what = f"it has lost its vote in term {self.lost.term}"
+        if self.lacks_entries:
+            what = (
+                f"it ends at entry {self.position[1]}, but went up to entry {self.lost.last_index}"
+            )
+        return DamageError(f"the journal is cut short, or its newest file is missing: {what}", END)
+
+    def _compare(self, end: JournalEnd) -> None:
+        journal = self.journal
+        if journal.recovered_frame >= end.frame:
+            journal.commit_index = max(journal.commit_index, end.commit_index)
+        elif self.position < end.position or (journal.term, journal.vote) != (end.term, end.vote):
+            if self.lost is not None and self.lost.position > end.position:
+                end = end._replace(last_term=self.lost.last_term, last_index=self.lost.last_index)
+            self.lost = end
+            journal.set_state(end.term, end.vote)
+
+    def _check_start(self) -> None:
+        snapshot_index = self.newest.index if self.newest is not None else 1
+        if self.journal.entries and self.journal.first_index > snapshot_index:
+            raise DamageError(
+                f"a snapshot or the oldest file of the journal is missing: the journal begins at entry "
+                f"{self.journal.first_index}, after the newest snapshot",
+                "the journal",
+            )
+
+    def _earlier_start(self, error: DamageError) -> Snapshot | None:
+        """Returns an older snapshot that the journal continues; None: it has all entries. Else raises the error."""
+        journal, names = self.journal, self.snapshots.names()
+        if journal.entries and journal.last_index >= max(map(index_in_name, names), default=0):
+            for name in reversed(names):
+                with contextlib.suppress(DamageError):
+                    older = self.snapshots.check(name)
+                    entry = journal.entry(older.index)
+                    if entry and entry.term == older.term and older.index == index_in_name(name):
+                        return older
+            if journal.first_index == 1:
+                return None
+        raise error
+
+    def repair(self) -> None:
+        """Stores a loss, cuts off what is torn, and moves damaged snapshots aside. Raises OSError."""
+        if self.lost is not None:
+            replace_file(self._disk, LOST, self._lost_file.encode(self.lost))
+        self.journal.repair()
+        if self.snapshot_damage is not None:
+            for name in self.snapshots.names():
+                if self.newest is None or name > self.newest.name:
+                    self._disk.rename(name, DAMAGED_PREFIX + name)
+            self._disk.sync_folder()
+
+    def forget_loss(self) -> None:
+        """Removes the record of the loss. Raises OSError."""
+        self._disk.remove(LOST)
+        self._disk.sync_folder()

@@ -1,0 +1,179 @@
+from __future__ import annotations
+
+import random
+import shutil
+from pathlib import Path
+
+import pytest
+from click.testing import CliRunner
+
+from coordinator.cli import main
+from coordinator.consensus.folder import Storage
+from coordinator.consensus.journal import NO_OP, REGULAR
+from coordinator.consensus.member_set import member_set_of
+from coordinator.consensus.settings import EngineSettings
+from coordinator.consensus.snapshots import Description
+from coordinator.errors import ConfigError, DamageError, HistoryForked
+from coordinator.features.backups.settings import BackupSettings
+from coordinator.settings.core import Settings
+from coordinator.state.commands import Put, Write
+from coordinator.tools.recovery.advice import advised
+from coordinator.tools.recovery.inspection import inspect
+from coordinator.tools.recovery.new_cluster import force_new_cluster
+from coordinator.tools.recovery.salvage import salvage
+from coordinator.tools.recovery.stored_state import open_snapshot
+from tests.unit.state.workload import bundle
+from tests.unit.tools.recovery.stage import PEERS, TERM, entries, state_after
+
+KEYS = 20
+
+
+def write_folder(
+    path: Path,
+    *,
+    members: int = 3,
+    snapshot_of: int = 0,
+    contents: list[bytes] | None = None,
+    key: int = 9,
+) -> Path:
+    """Each entry has its own frame. `snapshot_of`: the index up to which the journal is replaced."""
+    contents = contents or entries(KEYS)
+    settings = EngineSettings("n1", PEERS[:members], key, path, "", journal_size_bytes_max=1)
+    storage = Storage(settings)
+    journal = storage.journal
+    journal.append(NO_OP, 1, 0)
+    storage.finish_recovery()
+    journal.set_state(TERM, 1)
+    for index, content in enumerate(contents, 2):
+        journal.append(REGULAR + content, index, TERM)
+        journal.commit_index = index
+        journal.sync()
+    if snapshot_of:
+        description = Description(snapshot_of, TERM, member_set_of(PEERS[:members]))
+        state = state_after(contents[: snapshot_of - 1])
+        storage.snapshots.write(description, state.capture().encode())
+        journal.drop_before(snapshot_of)
+        journal.sync()
+    storage.release()
+    return path
+
+
+def spoil(folder: Path, key: bytes) -> None:
+    (file,) = [file for file in folder.glob("journal-*") if key in file.read_bytes()]
+    file.write_bytes(file.read_bytes().replace(key, b"?" * len(key)))
+
+
+def files(folder: Path) -> dict[str, bytes]:
+    return {file.name: file.read_bytes() for file in folder.iterdir()}
+
+
+def missing(file: Path) -> list[int]:
+    state = open_snapshot(file).load()
+    return [number for number in range(KEYS) if state.get(b"/k%d" % number) is None]
+
+
+def large_entries() -> list[bytes]:
+    chance = random.Random(1)
+    puts = [Put(b"/k%d" % number, chance.randbytes(40_000)) for number in range(KEYS)]
+    return [entries(0)[0], *(bundle([Write(put)]) for put in puts)]
+
+
+def test_what_follows_a_gap_is_saved_and_the_gaps_are_listed(tmp_path: Path) -> None:
+    folder = write_folder(tmp_path / "d")
+    spoil(folder, b"/k12")
+    spoil(folder, b"/k19")
+    before = files(folder)
+    done = CliRunner().invoke(main, ["salvage", str(folder), "--output", str(tmp_path / "out")])
+    assert done.exit_code == 1 and done.output.endswith("INCOMPLETE\n")
+    assert "log entry 15: writes after revision 13" in done.output
+    assert "log entry 22: " in done.output and "6 later commands" in done.output
+    assert missing(tmp_path / "out") == [12, 19] and files(folder) == before
+    found = salvage([folder], tmp_path / "exact", stop_at_gap=True)
+    assert missing(tmp_path / "exact") == list(range(12, KEYS))
+    assert found.losses == ["log entries 15 to 22: writes after revision 13"]
+
+
+def test_folders_fill_the_gaps_of_each_other(tmp_path: Path) -> None:
+    one, two = write_folder(tmp_path / "1"), write_folder(tmp_path / "2")
+    spoil(one, b"/k12")
+    spoil(two, b"/k15")
+    assert not salvage([one, two], tmp_path / "out").losses
+    assert open_snapshot(tmp_path / "out").load().digest() == state_after(entries(KEYS)).digest()
+
+
+def test_a_backup_takes_the_place_of_a_damaged_snapshot(tmp_path: Path) -> None:
+    folder = write_folder(tmp_path / "d", snapshot_of=15, contents=large_entries())
+    (snapshot,) = folder.glob("snapshot-*")
+    shutil.copy(snapshot, tmp_path / "backup")
+    snapshot.write_bytes(b"")
+    assert "the first writes" in salvage([folder], tmp_path / "without").losses[0]
+    assert not salvage([folder, tmp_path / "backup"], tmp_path / "out").losses
+    assert not missing(tmp_path / "out")
+
+
+def test_a_damaged_snapshot_is_read_as_far_as_possible(tmp_path: Path) -> None:
+    folder = write_folder(tmp_path / "d", snapshot_of=20, contents=large_entries())
+    (snapshot,) = folder.glob("snapshot-*")
+    snapshot.write_bytes(snapshot.read_bytes()[:500_000])
+    found = salvage([folder], tmp_path / "out")
+    lost = missing(tmp_path / "out")
+    assert lost == list(range(lost[0], 18)) and lost[0] > 0
+    assert f"the changes after revision {lost[0] + 1}" in found.losses[1]
+
+
+@pytest.mark.parametrize("seed", range(3))
+def test_any_damage_gives_a_backup_that_loads_or_a_clear_error(tmp_path: Path, seed: int) -> None:
+    chance = random.Random(seed)
+    folder = write_folder(tmp_path / "d", snapshot_of=15)
+    whole = files(folder)
+    for attempt in range(20):
+        for name, content in whole.items():
+            changed = bytearray(content)
+            for _ in range(chance.choice((0, 1, 3)) if content else 0):
+                changed[chance.randrange(len(changed))] ^= 1 << chance.randrange(8)
+            (folder / name).write_bytes(changed)
+        try:
+            salvage([folder], tmp_path / str(attempt))
+        except (DamageError, ConfigError):
+            assert not (tmp_path / str(attempt)).exists()
+        else:
+            open_snapshot(tmp_path / str(attempt)).load()
+
+
+def test_sources_that_do_not_belong_together_are_refused(tmp_path: Path) -> None:
+    folder, output = write_folder(tmp_path / "d"), tmp_path / "out"
+    with pytest.raises(ConfigError, match="different clusters"):
+        salvage([folder, write_folder(tmp_path / "other", key=8)], output)
+    with pytest.raises(ConfigError, match="different histories"):
+        salvage([folder, write_folder(tmp_path / "forked", contents=large_entries())], output)
+    with pytest.raises(ConfigError, match="no data folder"):
+        salvage([tmp_path / "nothing"], output)
+    with pytest.raises(ConfigError, match="exists"):
+        salvage([folder], folder / "identity.json")
+
+
+def test_a_shortened_journal_is_no_torn_tail_and_no_survivor(tmp_path: Path) -> None:
+    folder = write_folder(tmp_path / "d")
+    spoil(folder, b"/k19")
+    before, report = files(folder), inspect(folder)
+    assert "went up to entry 22" in report.damage[0].what
+    assert report.journal is not None and report.journal.torn_tail is None
+    with pytest.raises(DamageError, match="cut short"):
+        force_new_cluster(folder)
+    assert files(folder) == before
+
+
+@pytest.mark.parametrize("members", [1, 3])
+def test_advice_fits_the_cluster_and_names_the_backup(tmp_path: Path, members: int) -> None:
+    folder = write_folder(tmp_path / "d", members=members)
+    spoil(folder, b"/k12")
+    backups = [tmp_path / f"2020010{day}T000000Z-n1-{1:016x}-r5.snapshot" for day in (1, 2)]
+    for backup in backups:
+        backup.touch()
+    settings = Settings().having(BackupSettings(backup_dir=str(tmp_path)))
+    message = str(advised(DamageError("bad"), folder, settings))
+    assert f"coordinator salvage {folder} {backups[1]} " in message
+    forked = str(advised(HistoryForked("forked"), folder))
+    for advice in (message, inspect(folder).advice, forked):
+        assert f"Keep {folder}" in advice and "empty" not in advice and "delete" not in advice
+        assert ("member replace" in advice) == (members > 1 or advice is forked)
