@@ -24,9 +24,9 @@ def allow(own: str, third_party: str, banned_stdlib: str = "") -> Allowed:
 
 
 NODE = (
-    "node.interface node.serving node.channels node.health.freshness node.health.load node.health.progress "
-    "node.reads.snapshot_downloads node.reads.watches consensus.interface shares.fairness "
-    "state.commands state.model state.results state.znodes"
+    "node.interface node.serving node.channels node.health.clock node.health.freshness node.health.load "
+    "node.health.progress node.reads.snapshot_downloads node.reads.watches consensus.interface shares.fairness "
+    "state.commands state.model state.results state.stamp_time state.znodes"
 )
 """The interface of a node, and the modules whose types it uses."""
 

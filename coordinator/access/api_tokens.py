@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import re
-import time
 import uuid
 
 from coordinator.access.account_changes import change_accounts
@@ -42,13 +41,12 @@ async def create(
     if id and (id == secret or not _ID.fullmatch(id)):
         raise invalid("id", "must be a UUID in lower case, and differ from the secret")
     secret = secret or str(uuid.uuid4())
-    now_ms = time.time_ns() // 1_000_000
     hash = hash_of_secret(secret)
     # The state machine compares whole hashes, which differ if the tokens expire at different times.
     if (other := node.state.accounts.token_with(hash)) and (expires_ms or other[1].expires_ms):
         raise error_of(TOKEN_EXISTS)
     hash += expires_ms.to_bytes(8) if expires_ms else b""
-    token = ApiToken(id or str(uuid.uuid4()), hash, description, now_ms)
+    token = ApiToken(id or str(uuid.uuid4()), hash, description, node.clock.now_ms())
     await change_accounts(node, AddToken(user, token), deadline)
     return token, secret
 

@@ -79,7 +79,7 @@ class Identifier:
         self._login_required = login_required
         self._record = record
         self._of_root: set[str] = set()
-        self._verifier = TokenVerifier()
+        self._verifier = TokenVerifier(node.clock.now_ms)
 
     def __call__(self, call: Call) -> str:
         accounts = self._node.state.accounts

@@ -97,7 +97,7 @@ class Logins:
         self._remembered: dict[bytes, _Login] = {}
         self._familiar: dict[tuple[str, str], float] = {}
         """Names and the sources from which they have logged in, with the time until which they must use the queue."""
-        self._verifier = tokens.TokenVerifier()
+        self._verifier = tokens.TokenVerifier(node.clock.now_ms)
         self._nobody = ""
         """A hash that takes as long to check as that of a user who exists."""
 
@@ -221,7 +221,7 @@ class Logins:
         user = accounts.user(name)
         if not accounts.enabled or user is None or user.epoch != epoch:
             raise login_failed()
-        return tokens.issue(accounts, name, ttl_ms)
+        return tokens.issue(accounts, name, ttl_ms, self._node.clock.now_ms)
 
     async def _aside(self, work: Callable[..., ResultT], *arguments: str) -> ResultT:
         return await asyncio.get_running_loop().run_in_executor(self._thread, work, *arguments)

@@ -11,6 +11,7 @@ import binascii
 import hashlib
 import hmac
 import time
+from collections.abc import Callable
 
 import msgspec
 
@@ -34,7 +35,7 @@ _encode = msgspec.msgpack.Encoder().encode
 _decode = msgspec.msgpack.Decoder(_Claims).decode
 
 
-def _now_ms() -> int:
+def _machine_ms() -> int:
     return time.time_ns() // 1_000_000
 
 
@@ -42,11 +43,13 @@ def _sign(secret: bytes, body: bytes) -> bytes:
     return hmac.digest(secret, body, hashlib.sha256)
 
 
-def issue(accounts: Accounts, user: str, ttl_ms: int) -> str:
-    """Returns a token for a user who exists, while authentication is on."""
+def issue(
+    accounts: Accounts, user: str, ttl_ms: int, now_ms: Callable[[], int] = _machine_ms
+) -> str:
+    """Returns a token for a user who exists, while authentication is on. `now_ms`: see `TokenVerifier`."""
     record = accounts.user(user)
     assert record is not None and accounts.secret
-    body = _encode(_Claims(user, record.epoch, _now_ms() + ttl_ms))
+    body = _encode(_Claims(user, record.epoch, now_ms() + ttl_ms))
     return base64.urlsafe_b64encode(_sign(accounts.secret, body) + body).decode().rstrip("=")
 
 
@@ -61,7 +64,7 @@ def issue_ticket(accounts: Accounts, user: str, expires_s: int) -> str:
     return base64.urlsafe_b64encode(signature + body).decode().rstrip("=")
 
 
-def check_ticket(accounts: Accounts, ticket: str) -> tuple[str, int] | None:
+def check_ticket(accounts: Accounts, ticket: str, now_ms: int) -> tuple[str, int] | None:
     """Returns the user of a ticket, and when it expires, in seconds since 1970.
 
     None: it is not valid, or not any more.
@@ -76,7 +79,7 @@ def check_ticket(accounts: Accounts, ticket: str) -> tuple[str, int] | None:
     claims = _decode(body)
     record = accounts.user(claims.user)
     current = claims.epoch == (0 if record is None else record.epoch)
-    if not current or claims.expires_ms <= _now_ms():
+    if not current or claims.expires_ms <= now_ms:
         return None
     return claims.user, claims.expires_ms // 1000
 
@@ -96,21 +99,23 @@ def hash_of_secret(secret: str) -> bytes:
     return hashlib.sha256(secret.encode(errors="surrogatepass")).digest()
 
 
-def has_expired(token: ApiToken) -> bool:
-    """Returns whether the time of an API token is over, by this member's clock."""
-    return 0 < token.expires_ms <= _now_ms()
+def has_expired(token: ApiToken, now_ms: int) -> bool:
+    """Returns whether the time of an API token is over."""
+    return 0 < token.expires_ms <= now_ms
 
 
-def api_token_with(accounts: Accounts, secret: str) -> tuple[str, ApiToken] | None:
+def api_token_with(accounts: Accounts, secret: str, now_ms: int) -> tuple[str, ApiToken] | None:
     """Returns the API token with a secret and the name of its user, unless it has expired."""
     found = accounts.token_with(hash_of_secret(secret))
-    return None if found is None or has_expired(found[1]) else found
+    return None if found is None or has_expired(found[1], now_ms) else found
 
 
 class TokenVerifier:
     """Finds the users of tokens."""
 
-    def __init__(self) -> None:
+    def __init__(self, now_ms: Callable[[], int] = _machine_ms) -> None:
+        """`now_ms` returns the time since 1970: in a node, that of the cluster."""
+        self._now_ms = now_ms
         self._secret = b""
         self._verified: dict[str, _Claims] = {}
 
@@ -121,9 +126,9 @@ class TokenVerifier:
             self._verified.clear()
         claims = self._verified.get(token) or self._verify(token)
         if claims is None:
-            found = api_token_with(accounts, token)
+            found = api_token_with(accounts, token, self._now_ms())
             return None if found is None else found[0]
-        if claims.expires_ms <= _now_ms():
+        if claims.expires_ms <= self._now_ms():
             return None
         user = accounts.user(claims.user)
         return claims.user if user is not None and user.epoch == claims.epoch else None
@@ -135,7 +140,7 @@ class TokenVerifier:
         else:
             found = accounts.token_with(hash_of_secret(token))
             expires_ms = 0 if found is None else found[1].expires_ms
-        return (expires_ms - _now_ms()) / 1000 if expires_ms else None
+        return (expires_ms - self._now_ms()) / 1000 if expires_ms else None
 
     def _verify(self, token: str) -> _Claims | None:
         try:

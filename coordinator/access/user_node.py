@@ -39,6 +39,7 @@ from coordinator.consensus.interface import ConsensusStatus, MemberChange, Peer
 from coordinator.errors import RequestError, Status, permission_denied, unknown_command
 from coordinator.net.rpc import CLIENT
 from coordinator.node.channels.subscriber import Refuses, Subscriber
+from coordinator.node.health.clock import ClusterClock
 from coordinator.node.health.freshness import Freshness
 from coordinator.node.health.load import Load
 from coordinator.node.interface import Alarm, MemberStatus, State, UncheckedNode
@@ -73,6 +74,7 @@ from coordinator.state.description import Description, Proposer
 from coordinator.state.model import SYSTEM, SYSTEM_NAME, Access, Batch, Cause, KeyValue, Session
 from coordinator.state.past import Change
 from coordinator.state.results import Failure, KeySize, Outcome, RangeResult, TxnResult
+from coordinator.state.stamp_time import StampTime
 from coordinator.state.view import bounds
 from coordinator.state.znodes.reads import Znodes
 from coordinator_client._shared.diagnosis.facts import Examination
@@ -571,6 +573,10 @@ class UserNode:
         return self._node.load
 
     @property
+    def clock(self) -> ClusterClock:
+        return self._node.clock
+
+    @property
     def leader_client_address(self) -> str:
         return self._node.leader_client_address
 
@@ -744,6 +750,10 @@ class UserState:
     @property
     def restored_revision(self) -> int:
         return self._node.state.restored_revision
+
+    @property
+    def time(self) -> StampTime:
+        return self._node.state.time
 
     @property
     def key_count(self) -> int:

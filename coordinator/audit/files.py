@@ -102,9 +102,10 @@ class AuditFiles:
 
     def write(self, entries: Sequence[Entry]) -> bool:
         """Appends entries; returns False if that failed. The first of several failures is logged."""
+        newest_ms = max((entry.time_ms for entry in entries), default=0)
         try:
             for lines in _portions(entries):
-                self._append(lines)
+                self._append(lines, newest_ms)
         except OSError as error:
             if not self._failing:
                 reason = error.strerror or str(error)
@@ -116,7 +117,7 @@ class AuditFiles:
         self._failing = False
         return True
 
-    def _append(self, lines: bytes) -> None:
+    def _append(self, lines: bytes, newest_ms: int) -> None:
         file = self._open()
         try:
             size = os.fstat(file).st_size
@@ -136,6 +137,10 @@ class AuditFiles:
                 with contextlib.suppress(OSError):
                     os.ftruncate(file, size)
                 raise
+            # Searches skip files by their time, and this machine's clock may be behind that of the entries.
+            if os.fstat(file).st_mtime_ns < newest_ms * 1_000_000:
+                with contextlib.suppress(OSError):
+                    os.utime(file, ns=(newest_ms * 1_000_000,) * 2)
         finally:
             if file >= 0:
                 os.close(file)

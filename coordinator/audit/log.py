@@ -39,14 +39,16 @@ class _Repeats(msgspec.Struct):
     since_ms: int = 0
 
 
-def _now_ms() -> int:
+def _machine_ms() -> int:
     return time.time_ns() // 1_000_000
 
 
 class AuditLog:
     """Records events, and finds them again."""
 
-    def __init__(self, path: Path, limits: Limits) -> None:
+    def __init__(self, path: Path, limits: Limits, now_ms: Callable[[], int] = _machine_ms) -> None:
+        """`now_ms` returns the time of entries, since 1970."""
+        self._now_ms = now_ms
         self._files = AuditFiles(path, limits)
         self._different_max = limits.audit_entries_per_min_max
         self._thread = ThreadPoolExecutor(1, "audit")
@@ -62,7 +64,7 @@ class AuditLog:
         """Records an event. Never raises, and never waits for the disk."""
         if self._closed:
             return
-        now = _now_ms()
+        now = self._now_ms()
         if event.kind == CHANGE:
             self._enqueue(Entry(event, now))
             return
@@ -87,7 +89,7 @@ class AuditLog:
         if self._period is not None:
             self._period.cancel()
             self._period = None
-        now = _now_ms()
+        now = self._now_ms()
         for recent in self._recent.values():
             for event, repeats in recent.items():
                 if repeats.count:
@@ -106,7 +108,7 @@ class AuditLog:
         """Begins to write the queue."""
         entries, self._queue = self._queue, []
         if self._lost:
-            entries.append(Entry(Event(kind=LOST), _now_ms(), self._lost))
+            entries.append(Entry(Event(kind=LOST), self._now_ms(), self._lost))
             self._lost = 0
 
         def written(writing: asyncio.Future[bool]) -> None:

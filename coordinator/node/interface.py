@@ -12,6 +12,7 @@ from typing import Any, Protocol, TypeVar
 from coordinator.consensus.interface import ConsensusStatus, MemberChange, Peer
 from coordinator.errors import RequestError
 from coordinator.node.channels.subscriber import Refuses, Subscriber
+from coordinator.node.health.clock import ClusterClock
 from coordinator.node.health.freshness import Freshness
 from coordinator.node.health.load import Load
 from coordinator.node.messages import (
@@ -32,6 +33,7 @@ from coordinator.state.commands import ClientCommand, Range, RequestId, Selector
 from coordinator.state.model import SYSTEM, Batch, Cause, KeyValue, Session
 from coordinator.state.past import Change
 from coordinator.state.results import Failure, KeySize, Outcome, RangeResult, TxnResult
+from coordinator.state.stamp_time import StampTime
 from coordinator.state.znodes.reads import Znodes
 from coordinator_client._shared.diagnosis.facts import Examination
 
@@ -105,6 +107,9 @@ class State(Protocol):
 
     @property
     def version(self) -> int: ...
+
+    @property
+    def time(self) -> StampTime: ...
 
     @property
     def accounts(self) -> Accounts: ...
@@ -188,6 +193,11 @@ class Node(Protocol):
 
     @property
     def load(self) -> Load: ...
+
+    @property
+    def clock(self) -> ClusterClock:
+        """The cluster's time. To be used in place of this machine's, which may be wrong."""
+        ...
 
     @property
     def member(self) -> Peer:

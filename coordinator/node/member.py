@@ -26,6 +26,7 @@ from coordinator.metrics.measures import Measures
 from coordinator.node.administration import Administration
 from coordinator.node.channels.hub import ChannelHub
 from coordinator.node.channels.subscriber import Refuses, Subscriber
+from coordinator.node.health.clock import ClusterClock
 from coordinator.node.health.disk_watch import DiskWatch
 from coordinator.node.health.examination import examine, vitals_of
 from coordinator.node.health.freshness import Freshness, NotCurrent
@@ -81,6 +82,7 @@ from coordinator.node.upkeep import restored_start
 from coordinator.node.upkeep.compaction import LEAST_SHARE, Compaction
 from coordinator.node.upkeep.retention import Retention
 from coordinator.node.upkeep.state_version import StateVersion
+from coordinator.node.upkeep.time_correction import TimeCorrection
 from coordinator.node.upkeep.unused_counters import UnusedCounters
 from coordinator.node.upkeep.znode_sweeps import ZnodeSweeps
 from coordinator.node.writes.gate import WriteGate
@@ -201,6 +203,8 @@ class MemberNode:
         self.resting = False
         """Whether this member has no sessions and has had no writes for a while, so that it rarely checks anything."""
         self._consensus: Consensus
+        self.clock: ClusterClock
+        self._time_correction: TimeCorrection
         self._barriers: Barriers
         self._proposals: Proposals
         self._roll_call: RollCall
@@ -224,6 +228,8 @@ class MemberNode:
         """Connects the consensus engine. Must be called before `start`."""
         self._consensus = consensus
         me, state, limits, timing = self.member.id, self.state, self.limits, self.timing
+        self.clock = clock = ClusterClock(consensus, state, me)
+        self._time_correction = TimeCorrection(consensus, state, clock)
         self._barriers = Barriers(consensus, state, self.measures, self._require_use)
         self._space = Space(consensus, state, me, limits, self._disk_free, self.freshness.update)
         self._proposals = Proposals(
@@ -238,6 +244,7 @@ class MemberNode:
             else lambda write: prove(write, state.get, state.accounts.rights(write.author)),
             self.shares,
             self._gate.needs_space,
+            clock.now_s,
         )
         self._roll_call = RollCall(consensus, me, self.load)
         self._expirer = SessionExpirer(
@@ -254,9 +261,9 @@ class MemberNode:
         )
         self.measures.postponements = self._expirer.postponements
         self._compaction = Compaction(consensus, state, limits, timing, self._offer_own)
-        self._retention = Retention(consensus, state, limits, timing, self._offer_own)
+        self._retention = Retention(consensus, state, limits, timing, self._offer_own, clock)
         self._unused_counters = UnusedCounters(consensus, state, limits, self._offer_own)
-        self._znode_sweeps = ZnodeSweeps(consensus, state, timing, self._offer_own)
+        self._znode_sweeps = ZnodeSweeps(consensus, state, timing, self._offer_own, clock)
         self._integrity = Integrity(consensus, state, me, timing, self._offer_own, self._fail)
         self._keep_alives = KeepAlives(consensus, state, self._expirer)
         self._attachments = Attachments(consensus, state, me, self._expirer, self._session_jobs)
@@ -312,6 +319,7 @@ class MemberNode:
     def _progress_reported(self, member: int, message: Progress) -> None:
         self._progress.answered(member, message)
         self._roll_call.answered(member, message)
+        self.clock.answered(member, message)
         if message.vitals is not None:
             self._troubles.note(member, message.vitals.trouble)
         self._state_version.answered(member, message)
@@ -423,6 +431,8 @@ class MemberNode:
         self._set_timer(now)
         if self._draining or self.freshness.stale.is_set():
             self.load.refusing(now)
+        self.clock.check(now)
+        self._time_correction.check(now)
         self._proposals.expire(now)
         self._expirer.check()
         self._compaction.check(now)
@@ -865,6 +875,7 @@ class MemberNode:
     def peer_changed(self, member: int, connected: bool) -> None:
         self._space.peer_changed(member, connected)
         if connected:
+            self.clock.ask(member)
             self._proposals.peer_connected(member)
             self._integrity.peer_connected(member)
             self._expirer.peer_connected()

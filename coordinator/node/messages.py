@@ -204,6 +204,7 @@ class Vitals(msgspec.Struct, frozen=True, kw_only=True):
     format_max: int = 0
     format_held: bool = False
     time_s: Seconds = 0.0
+    stamps_ahead_s: Seconds = 0.0
     uptime_s: Seconds = 0.0
     connected: tuple[int, ...] = ()
     sync_s: Seconds = 0.0
@@ -251,6 +252,8 @@ class Progress(msgspec.Struct, frozen=True, array_like=True, tag="g"):
     left_ms: int | None = None
     """How long ago clients may last have left the sender."""
     subscribers: SubscriberReport | None = None
+    time_s: Seconds | None = None
+    """The sender's wall clock; None from earlier releases."""
 
 
 class Finalize(msgspec.Struct, frozen=True, array_like=True, tag="z"):

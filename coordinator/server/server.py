@@ -214,7 +214,7 @@ class Server:
         self.node.attach(self._engine)
         self._catalog = Catalog(self.node)
         log_file = settings.audit_log_file or Path(settings.data_dir) / AUDIT_LOG
-        self._audit = AuditLog(Path(log_file), limits)
+        self._audit = AuditLog(Path(log_file), limits, self.node.clock.now_ms)
         self._encryption = encryption_of(settings, split_address(advertised)[0], revoked)
         self._measures.certificates = partial(certificates_of, self._encryption, peer_tls)
         self._measures.settings = agreed_settings(settings)

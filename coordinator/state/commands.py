@@ -380,7 +380,7 @@ class LeaderElected(msgspec.Struct, frozen=True, array_like=True, tag="le"):
     term: int
     cluster_id: int
     clock_us: int = 0
-    """The leader's time since 1970. Only a restored state uses it, once; see `revision_jump.py`."""
+    """The cluster's time since 1970. Only a restored state uses it, once; see `revision_jump.py`."""
 
 
 class DigestCheck(msgspec.Struct, frozen=True, array_like=True, tag="dc"):

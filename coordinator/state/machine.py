@@ -66,6 +66,7 @@ from coordinator.state.model import (
     RaisedAlarm,
     Session,
     Stamp,
+    with_set_back,
 )
 from coordinator.state.past import Change, Past, is_archived
 from coordinator.state.replaced_states import ReplacedStates
@@ -87,6 +88,7 @@ from coordinator.state.session_end import Transfers, plan_session_end, transfers
 from coordinator.state.sessions import USER_RESULTS_VERSION, Sessions
 from coordinator.state.sizes import sizes_of
 from coordinator.state.snapshot import Capture, Prepared
+from coordinator.state.stamp_time import StampTime
 from coordinator.state.transaction import (
     UNDECODABLE,
     Transaction,
@@ -114,7 +116,8 @@ class StateMachine:
         self._cluster_id = 0
         self._leader_term = 0
         self._version = 1
-        self._time_ms = 0
+        self.time = StampTime()
+        """To be changed by entries only."""
         self.change_count = 0
         """Grows with each entry and each `restore`: what was derived from the state stays true until then."""
         self._stamp: Stamp | None = None
@@ -399,18 +402,19 @@ class StateMachine:
     def head(self) -> Head:
         """The values that belong to the state as a whole."""
         keyspace, accounts = self._keyspace, self.accounts
-        return Head(
+        head = Head(
             keyspace.revision,
             keyspace.compacted_revision,
             self._cluster_id,
             self._leader_term,
             self._version,
-            self._time_ms,
+            self.time.time_ms,
             accounts.enabled,
             accounts.revision,
             accounts.secret,
             self.alarms,
         )
+        return head if self.time.set_back is None else with_set_back(head, self.time.set_back)
 
     @staticmethod
     def prepare(slices: Iterable[bytes], existing: schemas.Get | None = None) -> Prepared:
@@ -429,7 +433,7 @@ class StateMachine:
         self._replaced.add(self._keyspace, self._sessions, self.accounts, self.archive)
         head, self._keyspace, self._sessions, self.accounts, self.archive = prepared.take()
         self._cluster_id, self._leader_term = head.cluster_id, head.leader_term
-        self._version, self._time_ms = head.version, head.time_ms
+        self._version, self.time = head.version, StampTime(head.time_ms, head.set_back)
         self.alarms = head.alarms
         self._stamp = None
         self.change_count += 1
@@ -490,9 +494,7 @@ class StateMachine:
             time_ms, proposals = commands.decode_commands(entry)
         except commands.UNREADABLE:
             return Applied([], [], [], [])
-        if time_ms > self._time_ms:
-            # Only leaders of the second version or a later one send a time.
-            self._time_ms = time_ms
+        self.time.take(time_ms, self._version, self._keyspace.revision)
         applied = self._applied = Applied([], [], [], [])
         elected: int | None = None
         check: int | None = None
@@ -622,7 +624,8 @@ class StateMachine:
         if isinstance(command, MountZnodes):
             return self._mount(command.prefix)
         if isinstance(command, RemoveZnodes):
-            batch = operations.remove_due(self._keyspace, command.paths, self._stamp_of(SYSTEM))
+            stamp = self._stamp_of(SYSTEM)
+            batch = operations.remove_due(self._keyspace, command.paths, stamp, self.time.age_ms)
             if batch is not None:
                 self._applied.batches.append(batch)
             return Done()
@@ -655,9 +658,9 @@ class StateMachine:
         """Returns the stamp of a change that is made now; the changes of an entry by one author share it."""
         if self._version < 2:
             return None
-        stamp = self._stamp
-        if stamp is None or stamp.time_ms != self._time_ms or stamp.author != author:
-            stamp = self._stamp = Stamp(author, self._time_ms)
+        stamp, time_ms = self._stamp, self.time.time_ms
+        if stamp is None or stamp.time_ms != time_ms or stamp.author != author:
+            stamp = self._stamp = Stamp(author, time_ms)
         return stamp
 
     def _write(self, command: Write) -> Result:
@@ -732,7 +735,7 @@ class StateMachine:
 
     def _transaction(self, op: Op, stamp: Stamp | None) -> Transaction:
         if isinstance(op, EntryTxn):
-            return EntryTransaction(self._keyspace, self._sessions, stamp)
+            return EntryTransaction(self._keyspace, self._sessions, stamp, self._version)
         if isinstance(op, RestoringTxn):
             return RestoringTransaction(self._keyspace, self._sessions, stamp, op)
         return Transaction(self._keyspace, self._sessions, stamp)

@@ -13,7 +13,7 @@ VERSION = 4
 1. keys, sessions, results and counters;
 2. users and roles, who changed a key and when, alarms that operators raise, and schemas of documents;
 3. the archive of earlier versions of documents and flags, details of keys, and znodes;
-4. nonces of numbered writes, and writes that restore keys with their ACLs and counters.
+4. nonces of numbered writes, a time that can be set back, and writes that restore keys with their ACLs and counters.
 
 A cluster uses a version when all its members know it. From then on, older programs can't take part: they stop when they
 receive an entry that requires the version (`Consensus.propose`), and refuse files with such entries.
@@ -30,6 +30,8 @@ DETAILS_VERSION = 3
 """The version of the state from which on keys can have details; see `DetailedKeyValue`."""
 RESTORING_VERSION = 4
 """The version of the state from which on there is `commands.RestoringTxn`."""
+SET_BACK_VERSION = 4
+"""The version from which on the time of the state can go back (`stamp_time.py`), and its jumps end no lock delay."""
 
 SYSTEM = "\0system"
 """The author of what members write by themselves, such as results of health checks. No user can have this name."""
@@ -66,7 +68,7 @@ class Stamp(msgspec.Struct, frozen=True, gc=False, array_like=True):
     author: str
     """The name of a user or of a client's certificate; empty: not known. `SYSTEM`: a member of the cluster."""
     time_ms: int
-    """Since 1970, by the clock of the leader; never less than that of an earlier change."""
+    """Since 1970. Only less than that of an earlier change if the time was set back; see `stamp_time.py`."""
 
 
 def author_and_time(stamp: Stamp | None) -> tuple[str, int]:
@@ -296,6 +298,13 @@ class RaisedAlarm(msgspec.Struct, frozen=True, gc=False, array_like=True, order=
     """Whether data is damaged; otherwise, there is no space."""
 
 
+class SetBack(msgspec.Struct, frozen=True, gc=False, array_like=True):
+    """After this revision, the time of the state went back to this one."""
+
+    revision: int
+    time_ms: int
+
+
 class Head(msgspec.Struct, frozen=True, gc=False, array_like=True):
     """The values that belong to the state as a whole."""
 
@@ -313,6 +322,23 @@ class Head(msgspec.Struct, frozen=True, gc=False, array_like=True):
     auth_secret: bytes = b""
     alarms: tuple[RaisedAlarm, ...] = ()
     """In ascending order."""
+
+    @property
+    def set_back(self) -> SetBack | None:
+        """The last time that `time_ms` went back; None: it never did."""
+        return None
+
+
+class SetBackHead(Head, frozen=True, gc=False, array_like=True):
+    """The head of a state whose time was set back. Other heads have the same bytes in every release."""
+
+    set_back: SetBack | None = None
+
+
+def with_set_back(head: Head, set_back: SetBack | None) -> Head:
+    """Returns a head with this value in place of its own."""
+    fields = msgspec.structs.astuple(head)[: len(Head.__struct_fields__)]
+    return Head(*fields) if set_back is None else SetBackHead(*(*fields, set_back))
 
 
 def session_id(signed: int) -> int:

@@ -15,7 +15,7 @@ import msgspec
 from coordinator.state.archive import Gap, Scope
 from coordinator.state.commands import Compact, encode_bundle, encode_command, encode_proposal
 from coordinator.state.machine import StateMachine
-from coordinator.state.model import ARCHIVE_VERSION, RESTORED, Head
+from coordinator.state.model import ARCHIVE_VERSION, RESTORED, Head, SetBackHead, with_set_back
 from coordinator.state.revision_jump import bumped
 from coordinator.state.snapshot import MAGIC, Section
 
@@ -56,8 +56,10 @@ def split_head(slices: Iterator[bytes]) -> tuple[Head, bytes]:
         stop = start + 4 + int.from_bytes(buffer[start : start + 4], "big")
         if len(buffer) >= start + 4 and len(buffer) >= stop:
             break
-    _, (head,) = msgspec.msgpack.decode(buffer[start + 4 : stop], type=tuple[Section, tuple[Head]])
-    return head, bytes(buffer[stop:])
+    _, (head,) = msgspec.msgpack.decode(
+        buffer[start + 4 : stop], type=tuple[Section, tuple[SetBackHead]]
+    )
+    return with_set_back(head, head.set_back), bytes(buffer[stop:])
 
 
 def _change_head(slices: Iterable[bytes], change: Callable[[Head], Head]) -> Iterator[bytes]:

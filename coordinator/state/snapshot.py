@@ -38,6 +38,7 @@ from coordinator.state.model import (
     DETAILS_VERSION,
     NONCES_VERSION,
     RESTORED,
+    SET_BACK_VERSION,
     VERSION,
     Batch,
     Cause,
@@ -47,6 +48,7 @@ from coordinator.state.model import (
     KeyValue,
     Role,
     Session,
+    SetBackHead,
     Stamp,
     User,
     Znode,
@@ -377,7 +379,7 @@ class _Writer:
 
 _frame_decoder = msgspec.msgpack.Decoder(tuple[Section, msgspec.Raw])
 _RECORDS: dict[Section, msgspec.msgpack.Decoder[Any]] = {
-    Section.HEAD: msgspec.msgpack.Decoder(list[Head]),
+    Section.HEAD: msgspec.msgpack.Decoder(list[SetBackHead]),
     Section.SESSIONS: msgspec.msgpack.Decoder(list[SessionRecord]),
     Section.RESULTS: msgspec.msgpack.Decoder(list[ResultWithNonce]),
     Section.COUNTERS: msgspec.msgpack.Decoder(list[CounterRecord]),
@@ -507,7 +509,8 @@ class _Restoration:
             min(head.leader_term, head.time_ms) >= 0
             and head.cluster_id >= RESTORED
             and 1 <= head.version <= VERSION
-            and head.auth_revision >= 1,
+            and head.auth_revision >= 1
+            and (head.set_back is None or head.version >= SET_BACK_VERSION),
             "its head is out of bounds",
         )
         self._head = head

@@ -147,6 +147,20 @@ groups:
         annotations:
           summary: "clients of {{ $labels.instance }} read their watches too slowly"
 
+      - alert: CoordinatorClockDiffers
+        expr: abs(coordinator_clock_offset_seconds) > 2
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "the clock of {{ $labels.instance }} differs from those of the other members: run NTP"
+
+      - alert: CoordinatorWriteTimeAhead
+        expr: max by (job) (coordinator_write_time_ahead_seconds) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "writes get a time in the future: `coordctl doctor` says what to do"
+
       - alert: CoordinatorSlowSubscribers
         expr: rate(coordinator_channel_subscribers_cut_off_total[5m]) > 0
         for: 15m

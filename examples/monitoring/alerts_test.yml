@@ -43,6 +43,31 @@ tests:
           - exp_labels: {severity: warning, job: coordinator, instance: a, cause: disk-hangs}
             exp_annotations: {summary: "a has the trouble disk-hangs: `coordctl doctor` says what to do"}
 
+  - name: CoordinatorClockDiffers
+    interval: 1m
+    input_series:
+      - {series: 'coordinator_clock_offset_seconds{job="coordinator", instance="a"}', values: -3600x5}
+      - {series: 'coordinator_clock_offset_seconds{job="coordinator", instance="b"}', values: 0.5x5}
+    alert_rule_test:
+      - {alertname: CoordinatorClockDiffers, eval_time: 30s}
+      - alertname: CoordinatorClockDiffers
+        eval_time: 2m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: coordinator, instance: a}
+            exp_annotations: {summary: "the clock of a differs from those of the other members: run NTP"}
+
+  - name: CoordinatorWriteTimeAhead
+    interval: 1m
+    input_series:
+      - {series: 'coordinator_write_time_ahead_seconds{job="coordinator", instance="a"}', values: 3600x9}
+    alert_rule_test:
+      - {alertname: CoordinatorWriteTimeAhead, eval_time: 4m}
+      - alertname: CoordinatorWriteTimeAhead
+        eval_time: 6m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: coordinator}
+            exp_annotations: {summary: "writes get a time in the future: `coordctl doctor` says what to do"}
+
   - name: CoordinatorAlarm
     interval: 1m
     input_series:

@@ -630,7 +630,7 @@ ARCHIVE = [
     of_node(
         "recent-versions-are-kept",
         "upkeep/retention",
-        "version.end_stamp.time_ms > oldest_ms",
+        "age_ms(version.end_stamp.time_ms) < age_ms_min",
         "False",
         "retention",
     ),

@@ -65,7 +65,7 @@ MUTATIONS = [
     Mutation(
         "the-first-leader-tells-its-time",
         "coordinator/node/writes/proposals.py",
-        ", time.time_ns() // 1000)",
+        ", int(self._now_s() * 1e6))",
         ")",
         START,
     ),

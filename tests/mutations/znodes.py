@@ -38,7 +38,7 @@ MUTATIONS = [
     _of_znodes(
         "only-due-znodes-are-removed",
         "operations",
-        "entry is not None and entry.is_due(change.folder(key), change.time_ms)",
+        "entry is not None and entry.is_due(change.folder(key), age_ms)",
         "entry is not None and entry.znode.ttl_ms",
     ),
     _of_znodes(

@@ -29,6 +29,10 @@ class Cut(BaseException):
     """The process ended during a file operation. Product code must not catch this."""
 
 
+EPOCH_S = 1_800_000_000
+"""What a wall clock that is right shows at the simulated time 0."""
+
+
 class Stuck(Exception):
     """The simulation is deadlocked or in an endless loop."""
 
@@ -117,6 +121,8 @@ class SimLoop(asyncio.BaseEventLoop):
     def __init__(self) -> None:
         super().__init__()
         self.now = 1_000.0
+        self.wall_errors_s: dict[int, float] = {}
+        """How far the wall clocks of machines are ahead, by member."""
         self.steps = 0
         self.lives = 0
         """Number of processes so far."""
@@ -142,6 +148,12 @@ class SimLoop(asyncio.BaseEventLoop):
         """Like `time`, but each call advances the clock, so that work in time slices ends."""
         self.now += STEP_S
         return self.time()
+
+    def wall_time(self) -> float:
+        """The time since 1970 on the machine of the calling process."""
+        life = _LIFE.get()
+        error_s = 0.0 if life is None else self.wall_errors_s.get(life.member, 0.0)
+        return EPOCH_S + self.now + error_s
 
     # Callbacks.
 

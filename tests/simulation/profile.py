@@ -85,6 +85,8 @@ class Profile:
     """Whether holders register instances of one service, whose keys the leader keeps when many expire together."""
     loop_syncs: float
     """Share of the journal's syncs that run on the event loop."""
+    wrong_clocks: int
+    """Number of machines whose wall clocks may jump."""
 
     @property
     def timing(self) -> Timing:
@@ -148,4 +150,5 @@ def profile_of(seed: int) -> Profile:
         election_timeout_ms_max=12 * heartbeat_ms,
         guarded=chance_of(seed, "guard").random() < 0.5,
         loop_syncs=chance_of(seed, "loop syncs").choice((0.0, 0.5, 1.0)),
+        wrong_clocks=chance_of(seed, "wrong clocks").choice((0, 1, 1, 5)),
     )

@@ -34,6 +34,7 @@ from tests.simulation.network import Network
 from tests.simulation.oracle import Oracle
 from tests.simulation.profile import Profile, profile_of
 from tests.simulation.trace import Trace
+from tests.simulation.wall_clocks import WallClocks
 from tests.simulation.watchers import Watch
 from tests.simulation.writers import REQUEST_S, Writer, propose
 
@@ -90,6 +91,7 @@ class Scenario:
         )
         self.hosts = Hosts(profile, loop, self.network, self.oracle, self.trace)
         self.faults = Faults(profile, self.hosts)
+        self.wall_clocks = WallClocks(self.hosts)
         self.history = History()
         self.violations: list[str] = []
         self.writers = [
@@ -124,7 +126,10 @@ class Scenario:
         ]
         watching = [self.loop.create_task(watch.run()) for watch in self.watches]
         watching.append(self.loop.create_task(self.check_staleness()))
+        jumping = self.loop.create_task(self.wall_clocks.run())
         await self.faults.run(self.profile.seconds)
+        jumping.cancel()
+        self.wall_clocks.heal()
         self.faults.heal()
         await self._see_progress()
         for writer in self.writers:
@@ -218,6 +223,8 @@ class Scenario:
                 return f"n{host.peer.id} has not applied all entries: {engine.status}"
             if node.state.digest() != digest:
                 return f"n{host.peer.id} has a state that differs from the log: {engine.status}"
+            if (problem := self.wall_clocks.unrecovered(host)) is not None:
+                return problem
         for host in self.hosts.running():
             if host not in expected and host.removed:
                 return f"n{host.peer.id} was removed, but still runs"
@@ -282,6 +289,7 @@ class Scenario:
         checks: list[Callable[[], list[str]]] = [
             lambda: check_writes(history.writes, truth),
             lambda: check_counters(truth),
+            self.wall_clocks.check,
             lambda: check_order(history.writes, history.reads),
             lambda: check_reads(history.reads, truth),
             lambda: check_watches(history.watches, truth, complete=False),

@@ -6,6 +6,7 @@ Each breaks one guarantee of the engine or the node, as a programming mistake wo
 from __future__ import annotations
 
 import asyncio
+import time
 from collections.abc import Callable, Sequence
 
 import pytest
@@ -17,6 +18,7 @@ from coordinator.consensus.engine.engine import Engine
 from coordinator.consensus.engine.replication import Replication
 from coordinator.consensus.interface import ConsensusStatus, Role
 from coordinator.consensus.journal import Journal
+from coordinator.node.health.clock import ClusterClock
 from coordinator.node.reads.watches import WatchHub
 from coordinator.node.sessions.deadlines import SessionExpirer
 from coordinator.node.writes.proposals import Proposals
@@ -25,6 +27,7 @@ from coordinator.state.consul import entries
 from coordinator.state.consul.entries import EntryTransaction
 from coordinator.state.results import Problem
 from coordinator.state.sessions import Sessions, StoredResult
+from coordinator.state.stamp_time import StampTime
 from tests.simulation.__main__ import run_quietly
 
 SEEDS = range(1, 501)
@@ -159,6 +162,16 @@ def pass_every_check_of_a_transaction(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(entries, "_check", lambda step, kv: None)
 
 
+def trust_the_own_clock(patch: pytest.MonkeyPatch) -> None:
+    """A member takes its machine's clock for the cluster's time."""
+    patch.setattr(ClusterClock, "now_s", lambda _: time.time())
+
+
+def never_set_the_time_back(patch: pytest.MonkeyPatch) -> None:
+    """The time of the state only grows."""
+    patch.setattr(StampTime, "is_ahead_of", lambda *_: False)
+
+
 PLANTS: Sequence[Plant] = (
     send_before_the_fsync,
     count_itself_before_the_fsync,
@@ -173,6 +186,8 @@ PLANTS: Sequence[Plant] = (
     treat_the_last_frame_as_durable,
     take_a_lock_that_is_held,
     pass_every_check_of_a_transaction,
+    trust_the_own_clock,
+    never_set_the_time_back,
 )
 
 

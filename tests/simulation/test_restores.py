@@ -3,8 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import time
-from unittest import mock
 
 import pytest
 
@@ -30,7 +28,6 @@ from tests.simulation.writers import Writer
 
 CLUSTERS = 4
 FAULTS_S = 3.0
-EPOCH_S = 1_800_000_000
 
 
 def restore(scenario: Scenario, backup: list[bytes]) -> list[int]:
@@ -117,12 +114,7 @@ async def run_cluster(scenario: Scenario, old_sessions: list[int]) -> list[list[
 )
 def test_sessions_end_and_revisions_grow(seed: int) -> None:
     chance, backups, highest, refused = chance_of(seed, "backups"), [], 0, 0
-    with (
-        simulated() as loop,
-        determined(seed, loop),
-        # Restores rely on clocks that are right, unlike those of the simulated machines.
-        mock.patch.object(time, "time_ns", lambda: round((EPOCH_S + loop.now) * 1e9)),
-    ):
+    with simulated() as loop, determined(seed, loop):
         for number in range(CLUSTERS):
             scenario = Scenario(profile_of(seed * CLUSTERS + number), loop, None)
             for holder in scenario.holders:

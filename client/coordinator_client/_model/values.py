@@ -119,7 +119,7 @@ class Event:
     author: str = field(default="", compare=False)
     """The user, or the name in the client's certificate; `system` for the cluster itself; empty: not known."""
     time: datetime | None = field(default=None, compare=False)
-    """When it happened, by the clock of the leader; None: not known."""
+    """When it happened, by the cluster's time; None: not known."""
 
     @property
     def key(self) -> bytes:

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import errno
-import time
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
@@ -110,15 +109,15 @@ class Schedule:
     async def _step(self) -> float:
         """Takes a backup if one is due; returns how long to wait until the next step."""
         node, status = self._node, self._status
-        cluster_id = node.state.cluster_id
+        cluster_id, clock = node.state.cluster_id, node.clock
         folder = BackupFolder(self._path, node.member.name, cluster_id)
-        backups = await self._on_thread(folder.backups, time.time())
+        backups = await self._on_thread(folder.backups, clock.now_s())
         status.newest_s = backups[-1].taken_s if backups else 0.0
-        if not cluster_id:
+        if not cluster_id or not clock.known:
             return PAUSE_S_MIN
-        if backups and (wait_s := self._due_s(status.newest_s) - time.time()) > 0:
+        if backups and (wait_s := self._due_s(status.newest_s) - clock.now_s()) > 0:
             return min(wait_s, LOOK_S)
-        taken_s = time.time()
+        taken_s = clock.now_s()
         # A member that is cut off must not pass old data off as a new backup.
         if not await catch_up(self._node):
             return PAUSE_S_MIN

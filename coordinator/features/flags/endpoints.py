@@ -6,7 +6,6 @@ They check definitions before they are written. The keys can also be written dir
 from __future__ import annotations
 
 import contextlib
-import time
 from collections.abc import Iterable, Mapping
 from typing import Annotated, Any
 
@@ -65,6 +64,7 @@ from coordinator_client._shared.flags.evaluation import (
 from coordinator_client._shared.flags.faults import Fault
 from coordinator_client._shared.flags.flagd import write_flagd
 from coordinator_client._shared.flags.rollouts import active, metric_fault, stop
+from coordinator_client._shared.flags.targeting import by_clock
 from coordinator_client._shared.flags.use import read_time
 from coordinator_client._shared.flags.values import user_id
 
@@ -225,7 +225,7 @@ class FlagApi:
         await call.read(local=query.local)
         call.node.require_user()
         revision, pace = call.node.state.revision, Pace(call.node.user)
-        before_s = time.time() - (query.stale_days or 0) * 86_400
+        before_s = call.node.clock.now_s() - (query.stale_days or 0) * 86_400
         limit = query.limit + 1 if query.stale_days is None else 0
         flags, last, more = list[FlagSummary](), b"", False
         async for stored in self._reader.all(call.node, pace, position_of(query.next), limit):
@@ -252,11 +252,12 @@ class FlagApi:
         stored = await self._find(call, query.key)
         flag, user = stored.flag, user_id(body.user)
         await Pace(call.node.user).pause()
-        found = (
-            failed(PARSE_ERROR, stored.fault)
-            if flag is None
-            else flag.evaluate(user, body.attributes)
-        )
+        with by_clock(call.node.clock.now_s):
+            found = (
+                failed(PARSE_ERROR, stored.fault)
+                if flag is None
+                else flag.evaluate(user, body.attributes)
+            )
         explanation = Explanation(
             value=fit(found.value, None)[0],
             variant=found.variant,
@@ -350,7 +351,8 @@ class FlagApi:
 
     def _is_stale(self, stored: StoredFlag, before_s: float) -> bool:
         """Returns whether a flag has not changed since a time, and was not evaluated since, or is the same for all."""
-        if stored.kv.stamp is None or stored.kv.stamp.time_ms / 1000 > before_s:
+        stamp = stored.kv.stamp
+        if stamp is None or self._node.state.time.counts_from_ms(stamp.time_ms) / 1000 > before_s:
             return False
         constant = stored.flag is None or stored.flag.constant
         return constant or (self._evaluated_s(stored) or 0.0) < before_s

@@ -13,7 +13,6 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import hashlib
-import time
 from collections.abc import AsyncGenerator, Callable, Sequence
 from typing import Any
 from urllib.parse import unquote
@@ -57,7 +56,7 @@ from coordinator_client._shared.flags.evaluation import (
     failed,
 )
 from coordinator_client._shared.flags.table import no_definition
-from coordinator_client._shared.flags.targeting import USER
+from coordinator_client._shared.flags.targeting import USER, by_clock
 from coordinator_client._shared.flags.values import user_id
 
 ROOT = "/ofrep/v1"
@@ -293,7 +292,8 @@ class OfrepGateway:
             found = no_definition(name, stored.fault)
         else:
             self._use.evaluated.add(name)
-            found = stored.flag.evaluate(user, attributes)
+            with by_clock(self._node.clock.now_s):
+                found = stored.flag.evaluate(user, attributes)
             if stored.flag.fractions and isinstance(found.value, int):
                 with contextlib.suppress(OverflowError):
                     found = msgspec.structs.replace(found, value=float(found.value))
@@ -309,7 +309,7 @@ class OfrepGateway:
         accounts = self._node.state.accounts
         if not accounts.enabled:
             return ""
-        expires_s = (int(time.time()) // TICKET_S + 2) * TICKET_S
+        expires_s = (int(self._node.clock.now_s()) // TICKET_S + 2) * TICKET_S
         return f"?ticket={tokens.issue_ticket(accounts, user, expires_s)}"
 
     async def _send_events(self, request: web.Request) -> web.StreamResponse:
@@ -318,14 +318,15 @@ class OfrepGateway:
         call = await self._call_of(request, (lambda: self._holder(ticket)[0]) if ticket else None)
         ends_at = float("inf")
         if ticket:
-            ends_at = asyncio.get_running_loop().time() + self._holder(ticket)[1] - time.time()
+            left_s = self._holder(ticket)[1] - self._node.clock.now_s()
+            ends_at = asyncio.get_running_loop().time() + left_s
         self._readable(call.node)
         events = self._events(call.node, ends_at)
         return await send_events(call, events, self._cross_origin(request))
 
     def _holder(self, ticket: str) -> tuple[str, int]:
         """Returns the user of a ticket, and when it expires. Raises RequestError."""
-        found = tokens.check_ticket(self._node.state.accounts, ticket)
+        found = tokens.check_ticket(self._node.state.accounts, ticket, self._node.clock.now_ms())
         if found is None:
             raise RequestError(
                 Status.UNAUTHENTICATED,
@@ -337,14 +338,14 @@ class OfrepGateway:
     async def _events(self, node: UserNode, ends_at: float) -> AsyncGenerator[bytes]:
         loop, revision = asyncio.get_running_loop(), self._node.state.revision
         with follow(self._node, EVERY, revision + 1) as feed:
-            yield _event(revision)
+            yield _event(revision, node.clock.now_s())
             ping_at = loop.time() + PING_S
             while (now := loop.time()) < ends_at:
                 batches = await feed.take(min(ping_at, ends_at) - now)
                 readable = self._readable(node)
                 seen = [each for each in batches if any(readable(e.key) for e in each.events)]
                 if seen:
-                    yield _event(seen[-1].revision)
+                    yield _event(seen[-1].revision, node.clock.now_s())
                 elif loop.time() >= ping_at:
                     yield ping()
                 else:
@@ -389,6 +390,6 @@ def _document(document: Struct, status: int = 200) -> web.Response:
     )
 
 
-def _event(revision: int) -> bytes:
-    notice = {"type": "refetchEvaluation", "etag": str(revision), "lastModified": int(time.time())}
+def _event(revision: int, now_s: float) -> bytes:
+    notice = {"type": "refetchEvaluation", "etag": str(revision), "lastModified": int(now_s)}
     return event("message", notice, revision)

@@ -9,7 +9,6 @@ it has not.
 from __future__ import annotations
 
 import asyncio
-import time
 from collections.abc import Iterable
 
 import structlog
@@ -57,6 +56,8 @@ class RolloutRunner:
         self._loop = asyncio.get_running_loop()
         self._active: dict[str, tuple[StoredFlag, Rollout]] = {}
         """Rollouts that may change by themselves."""
+        self._read_at: dict[str, float] = {}
+        """When this node read each of them."""
         self._gated: dict[str, set[str]] = {}
         """For each service, those of them that have a gate for it."""
         self._crossed: dict[str, float] = {}
@@ -102,6 +103,7 @@ class RolloutRunner:
             self._remove(stored.name)
             if stored.flag is not None and (rollout := active(stored.flag.definition)):
                 self._active[stored.name] = stored, rollout
+                self._read_at[stored.name] = self._loop.time()
                 for service in _services_of(rollout):
                     self._gated.setdefault(service, set()).add(stored.name)
                 self._check(stored.name)
@@ -114,6 +116,7 @@ class RolloutRunner:
             if not self._gated[service]:
                 del self._gated[service]
                 self._health.pop(service, None)
+        del self._read_at[name]
         self._crossed.pop(name, None)
         self._unchecked.pop(name, None)
         self._cancel_timer(name)
@@ -191,8 +194,15 @@ class RolloutRunner:
         self._crossed.pop(stored.name, None)
         if not rollout.steps or stored.fault:
             return CHECK_S
-        changed_s = 0.0 if kv.stamp is None else kv.stamp.time_ms / 1000
-        return changed_s + rollout.steps[0].after_s + later_s - time.time()
+        if not self._node.clock.known:
+            return RETRY_S
+        age_s = self._node.clock.age_ms(0 if kv.stamp is None else kv.stamp.time_ms) / 1000
+        # Whatever its stamp says, it is at least as old as this node knows it.
+        return (
+            rollout.steps[0].after_s
+            + later_s
+            - max(age_s, now - self._read_at.get(stored.name, now))
+        )
 
     def _fault(self, rollout: Rollout) -> str | None:
         """Returns why the health of a service ends a rollout; None: it does not."""

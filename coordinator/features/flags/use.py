@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import time
 
 import structlog
 
@@ -57,7 +56,7 @@ class UseRecorder:
         """Renews the times of the evaluated flags, if no other node has done so recently."""
         names = {name for name in self.evaluated if self._has_flag(key_of_use(name))}
         self.evaluated = set()
-        known, now_s = {}, time.time()
+        known, now_s = {}, self._node.clock.now_s()
         for name in names:
             if (kv := self._node.state.get(key_of_use(name))) is not None:
                 known[name] = kv.value

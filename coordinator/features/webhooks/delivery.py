@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import asyncio
 import random
-import time
 from collections.abc import Awaitable, Callable
 from http import HTTPStatus
 from time import perf_counter
@@ -72,7 +71,7 @@ class Delivery:
         self._save_at = 0.0
         self._loop = asyncio.get_running_loop()
         self._retry_at = 0.0
-        self._hold(progress.retry_ms_of(webhook) / 1000 - time.time())
+        self._hold(progress.retry_ms_of(webhook) / 1000 - owner.clock.now_s())
 
     async def run(self) -> None:
         """Delivers until it is cancelled. Then it saves the progress."""
@@ -190,7 +189,7 @@ class Delivery:
         self._progress = replace(
             self._progress,
             deliveries=self._with(sent),
-            retry_ms=round((time.time() + pause_s) * 1000) if pause_s else 0,
+            retry_ms=round((self._owner.clock.now_s() + pause_s) * 1000) if pause_s else 0,
             retry_of=self.webhook.changed if pause_s else 0,
         )
         await self._note_failure(sent.error)
@@ -203,7 +202,7 @@ class Delivery:
         if not progress.error:
             log.warning("a webhook can't be delivered", webhook=self.webhook.id, reason=error)
         self._metrics.failing[self.webhook.id] = True
-        since_ms = progress.failing_since_ms or time.time_ns() // 1_000_000
+        since_ms = progress.failing_since_ms or self._owner.clock.now_ms()
         self._progress = replace(progress, waiting=True, error=error, failing_since_ms=since_ms)
         news = (error, progress.retry_ms) != (saved.error, saved.retry_ms)
         if news or self._loop.time() >= self._save_at:

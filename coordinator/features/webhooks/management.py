@@ -9,7 +9,6 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import secrets
-import time
 from collections.abc import Awaitable, Callable
 from typing import Literal, NamedTuple
 
@@ -164,7 +163,9 @@ class WebhookManager:
         if deadline_s is not None:
             timeout_s = max(min(timeout_s, deadline_s - asyncio.get_running_loop().time()), 0)
         request = trial_request(id, read_progress(self._node.state, webhook).revision)
-        sender = Sender(webhook.target, webhook.signing_key, self._resolver, timeout_s)
+        sender = Sender(
+            webhook.target, webhook.signing_key, self._resolver, timeout_s, self._node.clock.now_s
+        )
         self._testing.add(id)
         try:
             return (await sender.attempt(request))[0]
@@ -196,7 +197,7 @@ class WebhookManager:
             progress,
             "paused" if webhook.definition.paused else "failing" if progress.error else "active",
             self._node.state.revision - progress.revision if progress.waiting else 0,
-            retry_ms if retry_ms > time.time() * 1000 else 0,
+            retry_ms if retry_ms > self._node.clock.now_ms() else 0,
         )
 
     def _require_networks(self) -> None:

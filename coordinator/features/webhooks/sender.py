@@ -11,7 +11,7 @@ import base64
 import hashlib
 import hmac
 import time
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from datetime import UTC
 from email.utils import parsedate_to_datetime
 
@@ -69,11 +69,17 @@ def sign(key: bytes, id: str, timestamp: int, body: bytes) -> str:
 
 
 class Sender:
-    """The connection to one target. `key`: that of the signatures."""
+    """The connection to one target. `key`: that of the signatures. `now_s` returns the time for them."""
 
     def __init__(
-        self, target: HttpTarget, key: bytes, resolver: Resolver, timeout_s: float
+        self,
+        target: HttpTarget,
+        key: bytes,
+        resolver: Resolver,
+        timeout_s: float,
+        now_s: Callable[[], float] = time.time,
     ) -> None:
+        self._now_s = now_s
         self._target = target
         self._key = key
         self._resolver = resolver
@@ -98,7 +104,7 @@ class Sender:
 
     async def attempt(self, request: Request) -> tuple[Sent, float]:
         """Sends a request once. Returns the result, and the pause that the target asked for."""
-        time_ms, began = time.time_ns() // 1_000_000, time.perf_counter()
+        time_ms, began = int(self._now_s() * 1000), time.perf_counter()
         try:
             status, error, pause_s = await self.send(request.id, request.body), "", 0.0
         except NotDelivered as refusal:
@@ -131,7 +137,7 @@ class Sender:
 
     async def _post(self, address: Address, id: str, body: bytes) -> int:
         """Returns the status of success. Raises NotDelivered, or OSError if there was no connection."""
-        target, now = self._target, int(time.time())
+        target, now = self._target, int(self._now_s())
         try:
             async with self._open().post(
                 URL(f"{'https' if target.tls else 'http'}://{address}{target.path}", encoded=True),

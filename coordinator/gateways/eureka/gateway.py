@@ -15,7 +15,7 @@ from coordinator.catalog.subscriptions import EVERY
 from coordinator.errors import RequestError, Status, invalid, too_many_bytes
 from coordinator.gateways.eureka import leases
 from coordinator.gateways.eureka.formats import JSON, XML
-from coordinator.gateways.eureka.registry import Question, Registry, now_ms
+from coordinator.gateways.eureka.registry import Question, Registry
 from coordinator.gateways.eureka.reports import BODY_SIZE_BYTES_MAX, read_number, read_report
 from coordinator.gateways.eureka.settings import EurekaSettings
 from coordinator.gateways.eureka.statuses import STATES
@@ -73,7 +73,9 @@ class EurekaApi:
                 await leases.renew(node, app.upper(), id, dirty_ms, deadline)
             case "POST", "apps", app:
                 node.require_some(Access.WRITE, keys_of(portable_service(app.upper())))
-                report = read_report(await _body_of(site, request), app.upper(), now_ms())
+                report = read_report(
+                    await _body_of(site, request), app.upper(), node.clock.now_ms()
+                )
                 await leases.register(node, report, self._probing(caller), deadline)
                 return web.Response(status=204)
             case "DELETE", "apps", app, id:

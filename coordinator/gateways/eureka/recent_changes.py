@@ -38,6 +38,7 @@ class RecentChanges:
 
     def __init__(self, node: Node) -> None:
         self._node = node
+        self._set_back = node.state.time.set_back
         self._read = 0
         """The last revision that was read."""
         self._lost_ms = -1
@@ -51,6 +52,10 @@ class RecentChanges:
 
     async def advance(self, revision: int, since_ms: int, now_ms: int) -> None:
         """Reads history up to a revision, and forgets the changes before `since_ms`. It may be cancelled."""
+        if (set_back := self._node.state.time.set_back) != self._set_back:
+            # The times that were noted may be in the future now.
+            self._set_back, self._read, self._lost_ms = set_back, 0, -1
+            self.changes.clear()
         self._skip_old(revision, since_ms, now_ms)
         pace = Pace(self._node.user)
         while self._read < revision:
@@ -58,7 +63,7 @@ class RecentChanges:
             if batch is None:
                 self._skip_compacted(now_ms)
                 continue
-            time_ms = now_ms if batch.stamp is None else batch.stamp.time_ms
+            time_ms = self._time_of(batch.revision, now_ms)
             for event in batch.events:
                 self._note(event, batch.revision, time_ms)
                 if pace.due:
@@ -73,7 +78,9 @@ class RecentChanges:
 
     def _time_of(self, revision: int, default_ms: int) -> int:
         batch = self._batch(revision)
-        return default_ms if batch is None or batch.stamp is None else batch.stamp.time_ms
+        if batch is None or batch.stamp is None:
+            return default_ms
+        return self._node.state.time.counts_from_ms(batch.stamp.time_ms)
 
     def _skip_compacted(self, now_ms: int) -> None:
         self._read = max(self._read + 1, self._node.state.compacted_revision)

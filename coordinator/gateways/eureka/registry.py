@@ -7,7 +7,6 @@ services that have changed are read again, and only instances that have changed 
 from __future__ import annotations
 
 import asyncio
-import time
 import zlib
 from collections import Counter
 from collections.abc import AsyncIterator, Callable, Hashable, Iterable
@@ -68,11 +67,6 @@ class _Service(NamedTuple):
     statuses: Counter[str]
 
 
-def now_ms() -> int:
-    """Returns the time since 1970."""
-    return time.time_ns() // 1_000_000
-
-
 class Registry:
     """Answers the questions of all users, each with the services that the user may see."""
 
@@ -103,7 +97,7 @@ class Registry:
         wanted, catalog = self._catalog.revision, user.catalog
         everything = catalog.shows(EVERY)
         viewer = None if everything else user.node.user, self._node.state.accounts.revision
-        step = _delta_start_ms() if question.kind == "delta" else 0
+        step = _delta_start_ms(self._node.clock.now_ms()) if question.kind == "delta" else 0
         key = question, format, compressed, viewer, step
         if self._revision >= wanted and key in self._replies:
             return self._replies[key]
@@ -155,7 +149,8 @@ class Registry:
             services[name] = await self._read(revisions[name], instances, services.get(name))
         self._services = {name: services[name] for name in revisions}
         self._names = tuple(revisions)
-        await self._recent.advance(revision, _delta_start_ms(), now_ms())
+        now_ms = self._node.clock.now_ms()
+        await self._recent.advance(revision, _delta_start_ms(now_ms), now_ms)
         self._revision = revision
 
     async def _read(
@@ -238,8 +233,9 @@ class Registry:
         self, services: dict[str, _Service], shows: Callable[[str], bool], actions: dict[int, str]
     ) -> Listed:
         """Returns the instances that have changed, and fills `actions`; see `_body`."""
-        since_ms = _delta_start_ms()
-        await self._recent.advance(self._revision, since_ms, now_ms())
+        now_ms = self._node.clock.now_ms()
+        since_ms = _delta_start_ms(now_ms)
+        await self._recent.advance(self._revision, since_ms, now_ms)
         listed: Listed = {}
         deleted: list[ListedInstance] = []
 
@@ -289,8 +285,8 @@ class Registry:
         return body
 
 
-def _delta_start_ms() -> int:
-    return (now_ms() - DELTA_MS) // DELTA_STEP_MS * DELTA_STEP_MS
+def _delta_start_ms(now_ms: int) -> int:
+    return (now_ms - DELTA_MS) // DELTA_STEP_MS * DELTA_STEP_MS
 
 
 async def _compress(body: Body) -> Body:

@@ -63,6 +63,16 @@ class NodeCollector(Collector):
                 "Whether this member is not current, and therefore sends its clients to others.",
                 node.freshness.is_stale(),
             ),
+            (
+                "clock_offset_seconds",
+                "How far this machine's clock is ahead of the cluster's time, the median of the voters' clocks.",
+                node.clock.offset_s,
+            ),
+            (
+                "write_time_ahead_seconds",
+                "How far the time that writes get is ahead of the cluster's time, after a clock was ahead.",
+                node.clock.stamps_ahead_s,
+            ),
             ("is_leader", "Whether this member is the leader.", status.role is Role.LEADER),
             ("term", "Term of Raft.", status.term),
             ("committed_index", "Newest entry that is committed.", status.commit_index),

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import time
 from collections import deque
 from collections.abc import AsyncGenerator, Mapping, Sequence
 from typing import Annotated
@@ -178,7 +177,9 @@ class LiveFigures:
         if found != self._leader:
             self._leader = found
             term, leader = found
-            election = Election(time=_now(), term=term, leader=leader)
+            election = Election(
+                time=format_time(self._node.clock.now_ms()), term=term, leader=leader
+            )
             self._elections.append(election)
             self._publish(event("election", election))
 
@@ -197,7 +198,7 @@ class LiveFigures:
             for member in node.members()
         ]
         return Sample(
-            time=_now(),
+            time=format_time(self._node.clock.now_ms()),
             term=node.term,
             leader=self._leader_name(),
             revision=state.revision,
@@ -222,10 +223,6 @@ def _describe(member: MemberStatus, figures: Figures | None, commit_index: int) 
         found.version = figures.version
         found.uptime_s = figures.uptime_ms // 1000
     return found
-
-
-def _now() -> str:
-    return format_time(time.time_ns() // 1_000_000)
 
 
 def latency_of(

@@ -25,6 +25,7 @@ def vitals_of(node: Node, measures: Measures, waiting_share: float, *, hold_form
         format_max=VERSION,
         format_held=hold_format and node.state.version < VERSION,
         time_s=time.time(),
+        stamps_ahead_s=node.clock.stamps_ahead_s,
         uptime_s=node.uptime_s,
         connected=tuple(each.peer.id for each in node.members() if each.connected),
         sync_s=measures.journal_sync.recent_p90_s,

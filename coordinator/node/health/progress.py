@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import secrets
+import time
 from collections.abc import Awaitable, Callable, Mapping
 
 from msgspec.structs import replace
@@ -177,6 +178,7 @@ class ProgressReports:
             MESSAGES_VERSION,
             self._hold_format,
             self._vitals() if question.vitals else None,
+            time_s=time.time(),
         )
         return (
             with_load(progress, self._load, self._loop.time()) if question.overloads else progress

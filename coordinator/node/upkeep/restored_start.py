@@ -25,7 +25,7 @@ def begin(consensus: Consensus, revision_before: int, revision: int) -> None:
         log.info("the restored cluster begins", before=revision_before, revision=revision)
     else:
         log.warning(
-            "the leader's clock is wrong or behind the revision, so fencing tokens may be lower than those of an "
+            "the cluster's time is wrong or behind the revision, so fencing tokens may be lower than those of an "
             "earlier restore: check the clocks, and restore again if they were wrong",
             before=revision_before,
             revision=revision,

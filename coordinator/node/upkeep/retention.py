@@ -13,6 +13,7 @@ from itertools import count, islice
 from typing import TypeVar
 
 from coordinator.consensus.interface import Consensus, Role
+from coordinator.node.health.clock import ClusterClock
 from coordinator.node.upkeep.compaction import room_for
 from coordinator.node.upkeep.internal_proposer import InternalProposer, Offer
 from coordinator.settings.core import Limits, Timing
@@ -46,7 +47,9 @@ class Retention:
         limits: Limits,
         timing: Timing,
         offer: Offer,
+        clock: ClusterClock,
     ) -> None:
+        self._clock = clock
         self._consensus = consensus
         self._state = state
         self._limits = limits
@@ -63,7 +66,7 @@ class Retention:
         if self._consensus.status.role is not Role.LEADER:
             return
         command = None
-        if now >= self._next_at:
+        if now >= self._next_at and self._clock.known:
             self._next_at = now + PERIOD_S
             command = trim(self._expired())
         # History gives way first when the state gets close to its quota.
@@ -75,9 +78,9 @@ class Retention:
             self._proposer.propose(command)
 
     def _expired(self) -> Iterator[OldVersion]:
-        """Yields the expired versions of the next page of keys, by the time of the newest entry of the log."""
+        """Yields the expired versions of the next page of keys."""
         keys = self._state.archive.versions
-        oldest_ms = self._state.head.time_ms - self._timing.archive_age_ms_min
+        age_ms, age_ms_min = self._clock.age_ms, self._timing.archive_age_ms_min
         page = keys.keys_after(self._checked_key, PAGE_KEYS)
         for key in page:
             versions = keys.get(key)
@@ -85,7 +88,7 @@ class Retention:
             for version in islice(
                 versions, max(versions.count - self._limits.archive_versions_min, 0)
             ):
-                if version.end_stamp is not None and version.end_stamp.time_ms > oldest_ms:
+                if version.end_stamp is not None and age_ms(version.end_stamp.time_ms) < age_ms_min:
                     break
                 yield version
             self._checked_key = key

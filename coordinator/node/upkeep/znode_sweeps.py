@@ -2,9 +2,8 @@
 
 from __future__ import annotations
 
-import time
-
 from coordinator.consensus.interface import Consensus, Role
+from coordinator.node.health.clock import ClusterClock
 from coordinator.node.upkeep.internal_proposer import InternalProposer, Offer
 from coordinator.settings.core import Timing
 from coordinator.state.commands import RemoveZnodes
@@ -18,8 +17,14 @@ class ZnodeSweeps:
     """Goes through these znodes regularly, in pages. The state checks again whether each is to be removed."""
 
     def __init__(
-        self, consensus: Consensus, state: StateMachine, timing: Timing, offer: Offer
+        self,
+        consensus: Consensus,
+        state: StateMachine,
+        timing: Timing,
+        offer: Offer,
+        clock: ClusterClock,
     ) -> None:
+        self._clock = clock
         self._consensus = consensus
         self._state = state
         self._period_s = timing.znode_sweep_ms / 1000
@@ -39,9 +44,8 @@ class ZnodeSweeps:
         if now < self._next_at or self._proposer.busy:
             return
         page = []
-        if self._consensus.status.role is Role.LEADER:
-            time_ms = time.time_ns() // 1_000_000
-            page = self._state.znodes.expiring(self._checked, PAGE_ZNODES, time_ms)
+        if self._consensus.status.role is Role.LEADER and self._clock.known:
+            page = self._state.znodes.expiring(self._checked, PAGE_ZNODES, self._clock.age_ms)
         if due := tuple(path for path, is_due in page if is_due):
             self._proposer.propose(RemoveZnodes(due))
         if len(page) == PAGE_ZNODES:

@@ -98,12 +98,15 @@ class Proposals:
         prove: Prove | None = None,
         shares: Shares | None = None,
         needs_space: Callable[[bytes], bool] = bool,
+        now_s: Callable[[], float] = time.time,
     ) -> None:
         """`no_space` returns the reason why nothing can be added to the state now; empty if there is none.
 
         `version` returns the version of the state that the cluster uses. `prove`: None if there are no schemas.
         `needs_space` returns whether a forwarded command is refused while there is no space.
+        `now_s` returns the time since 1970 for entries.
         """
+        self._now_s = now_s
         self._prove = prove
         self._backlog = Backlog(shares or Shares(), limits)
         self._proving: set[asyncio.Task[None]] = set()
@@ -222,7 +225,7 @@ class Proposals:
             self._received.clear()
             self._inbox_term = term
         if self._opened_term != term:
-            opening = LeaderElected(term, secrets.randbits(63) or 1, time.time_ns() // 1000)
+            opening = LeaderElected(term, secrets.randbits(63) or 1, int(self._now_s() * 1e6))
             self._number += 1
             proposal = encode_proposal(self._member_id, self._number, opening)
             if self._append_entry([proposal]) is None:
@@ -245,7 +248,7 @@ class Proposals:
         size, (_, least, most) = sum(map(len, proposals)), self._measures.entry_sizes
         self._measures.entry_sizes = size, min(least or size, size), max(most, size)
         if (version := self._version()) >= 2:
-            entry = encode_bundle(proposals, time.time_ns() // 1_000_000)
+            entry = encode_bundle(proposals, int(self._now_s() * 1000))
             return self._consensus.propose(entry, version)
         return self._consensus.propose(encode_bundle(proposals))
 

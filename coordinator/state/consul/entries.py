@@ -7,6 +7,7 @@ every step runs even after one has failed, so that the client learns of all fail
 from __future__ import annotations
 
 from bisect import bisect_left, insort
+from collections.abc import Container
 
 from coordinator.state.commands import (
     EntryDelete,
@@ -17,13 +18,20 @@ from coordinator.state.commands import (
     Verb,
 )
 from coordinator.state.consul.sessions import is_delayed, record_key
-from coordinator.state.model import Cause, Event, KeyValue, with_details
+from coordinator.state.keyspace import Keyspace
+from coordinator.state.model import Cause, Event, KeyValue, Stamp, with_details
 from coordinator.state.results import EntriesResult, Failure, Problem, RangeResult, TxnResult
 from coordinator.state.transaction import TOO_MUCH_WORK, UNDECODABLE, Transaction
 
 
 class EntryTransaction(Transaction):
     """Runs an `EntryTxn`."""
+
+    def __init__(
+        self, keyspace: Keyspace, sessions: Container[int], stamp: Stamp | None, version: int
+    ) -> None:
+        super().__init__(keyspace, sessions, stamp)
+        self._version = version
 
     def txn(self, op: Txn) -> TxnResult | Failure:
         if not isinstance(op, EntryTxn) or op.compares or op.failure:
@@ -65,7 +73,9 @@ class EntryTransaction(Transaction):
         if verb is Verb.CAS and step.index != (0 if now is None else now.mod_revision):
             return Problem.STALE
         if verb is Verb.LOCK:
-            if self._stamp is not None and is_delayed(self, key, self._stamp.time_ms):
+            if self._stamp is not None and is_delayed(
+                self, key, self._stamp.time_ms, self._version
+            ):
                 return Problem.DELAYED
             if step.session not in self._sessions or self.get(record_key(step.session)) is None:
                 return Problem.NO_SESSION

@@ -14,7 +14,7 @@ import msgspec
 
 from coordinator.state.commands import UNREADABLE, Heir
 from coordinator.state.keyspace import Keyspace
-from coordinator.state.model import Cause, Event, KeyValue, Stamp, with_details
+from coordinator.state.model import SET_BACK_VERSION, Cause, Event, KeyValue, Stamp, with_details
 from coordinator.state.session_end import SessionEnd
 from coordinator.state.view import View
 
@@ -64,12 +64,15 @@ def record_in(kv: KeyValue) -> Record:
         return Record()
 
 
-def is_delayed(view: View, key: bytes, time_ms: int) -> bool:
+def is_delayed(view: View, key: bytes, time_ms: int, version: int) -> bool:
     """Returns whether a key can't be acquired yet, as the session that held it has just ended."""
     delay = view.get(DELAYS + key)
     if delay is None or not delay.value.isdigit() or len(delay.value) > 20:
         return False
-    return time_ms < int(delay.value)
+    late_ms = time_ms - int(delay.value)
+    # If the key is still there so long after its time, the clock may have jumped. Its session does not depend on that.
+    jumped = version >= SET_BACK_VERSION and late_ms > LOCK_DELAY_MS_MAX and delay.session != 0
+    return late_ms < 0 or jumped
 
 
 def plan_open(keyspace: Keyspace, session: int, record: bytes, stamp: Stamp | None) -> Event:

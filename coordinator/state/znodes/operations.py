@@ -36,7 +36,7 @@ from coordinator.state.znodes.acls import Permit
 from coordinator.state.znodes.change import TreeChange
 from coordinator.state.znodes.events import EventType
 from coordinator.state.znodes.paths import is_path
-from coordinator.state.znodes.tree import INT_MAX, Folder, ZnodeWithData
+from coordinator.state.znodes.tree import INT_MAX, Age, Folder, ZnodeWithData
 
 EPHEMERAL_MODES = (1, 3)
 SEQUENTIAL_MODES = (2, 3, 6)
@@ -49,13 +49,15 @@ WORK_MAX = 16 * 1024 * 1024
 """The bytes of ACLs that one command may check or store, and of data that it may write again."""
 
 
-def remove_due(keyspace: Keyspace, paths: Sequence[bytes], stamp: Stamp | None) -> Batch | None:
+def remove_due(
+    keyspace: Keyspace, paths: Sequence[bytes], stamp: Stamp | None, age_ms: Age
+) -> Batch | None:
     """Deletes those of some znodes that are containers or TTL nodes whose time has come."""
     change = TreeChange(keyspace.tree, keyspace, keyspace.revision + 1, stamp)
     for path in paths:
         key = keyspace.tree.prefix + path
         entry = change.entry(key)
-        if entry is not None and entry.is_due(change.folder(key), change.time_ms):
+        if entry is not None and entry.is_due(change.folder(key), age_ms):
             change.delete(key, entry)
     return _commit(keyspace, change, _events(keyspace, change, stamp), stamp)
 

@@ -15,7 +15,7 @@ from coordinator.state.znodes.acls import Permit
 from coordinator.state.znodes.events import Changes, EventType, ZnodeEvent, usual_steps
 from coordinator.state.znodes.past import PastZnodes
 from coordinator.state.znodes.paths import is_path
-from coordinator.state.znodes.tree import INT_MAX, ZnodeWithData
+from coordinator.state.znodes.tree import INT_MAX, Age, ZnodeWithData
 
 Identities = Sequence[Identity]
 
@@ -143,13 +143,13 @@ class Znodes:
                 found.append(ZnodeEvent(EventType.CHILDREN_CHANGED, parent, step.parent_acl))
         return found
 
-    def expiring(self, after: bytes, limit: int, time_ms: int) -> list[tuple[bytes, bool]]:
-        """Returns the next paths of containers and TTL nodes, and for each whether it is to be removed at this time."""
+    def expiring(self, after: bytes, limit: int, age_ms: Age) -> list[tuple[bytes, bool]]:
+        """Returns the next paths of containers and TTL nodes, and for each whether it is to be removed."""
         tree, found = self._tree, []
         for key in islice(tree.expiring.irange(tree.prefix + after, None, (False, False)), limit):
             path = key[len(tree.prefix) :]
             entry = self._entry(path)
-            found.append((path, entry is not None and entry.is_due(tree.folders.get(key), time_ms)))
+            found.append((path, entry is not None and entry.is_due(tree.folders.get(key), age_ms)))
         return found
 
     def _entry(self, path: bytes) -> ZnodeWithData | None:

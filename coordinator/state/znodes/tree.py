@@ -6,7 +6,7 @@ it has children, or is built in.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import Any
 
 import msgspec
@@ -22,6 +22,9 @@ from coordinator.state.znodes.paths import BUILT_IN, CONFIG, is_path
 
 INT_MAX = (1 << 31) - 1
 """Versions wrap around to 0 after this."""
+
+Age = Callable[[int, int], int]
+"""Returns how many milliseconds ago a change happened, by its time and its revision."""
 
 
 class Folder(msgspec.Struct, frozen=True, gc=False, array_like=True):
@@ -66,14 +69,14 @@ class ZnodeWithData(msgspec.Struct, frozen=True, gc=False):
             pzxid,
         )
 
-    def is_due(self, folder: Folder | None, time_ms: int) -> bool:
+    def is_due(self, folder: Folder | None, age_ms: Age) -> bool:
         """Returns whether this is a container or a TTL node that is to be removed."""
         ttl_ms = self.znode.ttl_ms
         if not ttl_ms or (folder is not None and folder.count):
             return False
         if ttl_ms == CONTAINER:
             return folder is not None and folder.created > 0
-        return time_ms - self.znode.mtime > ttl_ms
+        return age_ms(self.znode.mtime, self.znode.mzxid) > ttl_ms
 
 
 def znode_of(kv: KeyValue) -> Znode:

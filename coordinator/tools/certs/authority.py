@@ -19,7 +19,7 @@ from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 from coordinator.certificates.names import member_uri
 from coordinator.errors import ConfigError
 
-CLOCK_SKEW = datetime.timedelta(hours=1)
+CLOCK_SKEW = datetime.timedelta(days=1)
 """A new certificate is valid since so long ago, for machines whose clocks are behind."""
 
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import time
 from types import SimpleNamespace
 
 import pytest
@@ -36,7 +37,13 @@ class Desk:
         self.checks = 0
         monkeypatch.setattr(module, "hash_password", str)
         monkeypatch.setattr(module, "_matches", str.__eq__)
-        self.logins = Logins(SimpleNamespace(state=self), LIMITS, Timing(token_ttl_ms=1))
+        self.logins = Logins(
+            SimpleNamespace(
+                state=self, clock=SimpleNamespace(now_ms=lambda: time.time_ns() // 10**6)
+            ),
+            LIMITS,
+            Timing(token_ttl_ms=1),
+        )
         monkeypatch.setattr(self.logins, "_aside", self._aside)
 
     async def _aside(self, work, *arguments):

@@ -197,9 +197,10 @@ async def test_a_stream_that_the_client_ends_is_cancelled(gated: Gated) -> None:
 
 @pytest.mark.parametrize("method", ["coordinator.v1.Pipeline/Run", "etcdserverpb.Watch/Watch"])
 async def test_a_stream_ends_when_its_token_expires(gated: Gated, method: str, monkeypatch) -> None:
-    now_ms = tokens._now_ms()
-    monkeypatch.setattr(tokens, "_now_ms", lambda: now_ms)
-    token = tokens.issue(gated.node.state.accounts, "ann", 20)
+    clock = gated.node.clock
+    now_ms = clock.now_ms()
+    monkeypatch.setattr(clock, "now_s", lambda: (now_ms + 0.5) / 1000)
+    token = tokens.issue(gated.node.state.accounts, "ann", 20, clock.now_ms)
     monkeypatch.setattr(gated, "metadata", lambda user: [("token", token)])
     stream = await open_stream(gated, "ann", method)
     now_ms += 20

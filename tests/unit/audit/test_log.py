@@ -365,3 +365,12 @@ def test_search_from_the_end_continues_after_a_rotation(tmp_path: Path) -> None:
     assert numbers(files.search_back(Query(), 3, position).entries) == [6, 5, 4]
     write(files, *range(30, 100))
     assert files.search_back(Query(), 3, position) == ([], "", 0)
+
+
+async def test_entries_are_found_although_the_machines_clock_is_behind(tmp_path: Path) -> None:
+    later_ms = 4_000_000_000_000
+    log = AuditLog(tmp_path / "audit.log", SMALL, lambda: later_ms)
+    log.record(WRONG)
+    await log.close()
+    (found,) = AuditFiles(tmp_path / "audit.log", SMALL).search(Query(since_ms=later_ms)).entries
+    assert found.time_ms == later_ms

@@ -22,7 +22,7 @@ def test_authorities_that_are_deleted_while_they_are_read_are_an_error(tmp_path,
 
 
 @needs_openssl
-@pytest.mark.parametrize(("days", "warned_days"), [(1, 0.2), (100, 20), (1000, 30)])
+@pytest.mark.parametrize(("days", "warned_days"), [(1, 0.4), (100, 20.2), (1000, 30)])
 def test_a_certificate_that_expires_soon_is_logged_once_a_day(
     tmp_path, monkeypatch, days, warned_days
 ):

@@ -202,6 +202,16 @@ def test_a_broken_connection_between_followers(patient: Patient) -> None:
     patient.finds(0)
 
 
+def test_a_time_of_writes_that_is_stuck_in_the_future(patient: Patient, monkeypatch) -> None:
+    for module in ("state.stamp_time", "node.upkeep.time_correction"):
+        monkeypatch.setattr(f"coordinator.{module}.SET_BACK_VERSION", 99)
+    monkeypatch.setattr(rules, "SET_BACK_FORMAT", 99)
+    future_ms = int((time.time() + 100.5 * DAY_S) * 1000)
+    patient.do(lambda: patient.bus.append(encode_bundle([], future_ms)))
+    text = patient.finds(1, "warning clocks")
+    assert "a time that is 100 days ahead" in text and "coordctl upgrade finalize" in text
+
+
 def test_an_advertised_address_that_is_closed(patient: Patient) -> None:
     patient.stage.stop_front(1)
     patient.b.measures.backups = BackupStatus(60, time.time() - 600)

@@ -105,6 +105,8 @@ async def test_a_member_without_shard_channels_only_gets_the_others() -> None:
             return True
 
         bus.tap = tap
+        for node in (bus.nodes[0], bus.nodes[2]):
+            node.peer_changed(2, False)  # It forgets the version that it has heard at the start.
         Client(bus.nodes[1], b"news")
         Client(bus.nodes[2]).subscriber.subscribe(b"news", sharded=True)
         # The first time, the versions are not known yet.
@@ -133,6 +135,9 @@ async def test_a_member_of_an_earlier_release_gets_no_new_messages() -> None:
             return True
 
         bus.tap = tap
+        bus.nodes[0].peer_changed(
+            2, False
+        )  # It forgets the version that it has heard at the start.
         client = Client(bus.nodes[2], b"news")
         assert await publish(bus.nodes[0], b"news", b"1") == [1]
         assert await publish(bus.nodes[0], b"news", b"2") == [1]

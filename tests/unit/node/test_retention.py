@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from types import SimpleNamespace
 
 from coordinator.node.upkeep import retention
 from coordinator.node.upkeep.retention import PERIOD_S, Retention
@@ -25,8 +26,9 @@ class Leader:
         self.bus.leader = self.bus.term = 1
         self.state = StateMachine()
         self.time_ms, self.now, self.proposed = 1, 0.0, []
+        clock = SimpleNamespace(known=True, age_ms=lambda ms: self.state.time.age_ms(ms, 0))
         self.retention = Retention(
-            self.bus.members[0], self.state, Limits(**limits), Timing(), self._offer
+            self.bus.members[0], self.state, Limits(**limits), Timing(), self._offer, clock
         )
         self.run(UseVersion(3))
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import random
+from types import SimpleNamespace
 
 import pytest
 
@@ -111,9 +112,10 @@ async def test_the_leader_sweeps_in_pages(monkeypatch):
     monkeypatch.setattr(znode_sweeps, "PAGE_ZNODES", 2)
     node, bus = Node(), Bus("ab")
     ops = [CreateZnode(b"/", b"%d" % n, OPEN, 6, 1 if n != 3 else 2**39 * 2 - 1) for n in range(5)]
-    node.state.apply(bundle([WriteZnodes(tuple(ops))], znode_sweeps.time.time_ns() // 10**6 - 9))
-    node.state.apply(bundle([], znode_sweeps.time.time_ns() // 10**6))
-    sweeps = ZnodeSweeps(bus.members[0], node.state, Timing(znode_sweep_ms=1000), node.offer)
+    node.state.apply(bundle([WriteZnodes(tuple(ops))], 1_000))
+    node.state.apply(bundle([], 1_009))
+    clock = SimpleNamespace(known=True, age_ms=node.state.time.age_ms)
+    sweeps = ZnodeSweeps(bus.members[0], node.state, Timing(znode_sweep_ms=1000), node.offer, clock)
     for now in (0, 1):
         sweeps.check(now)
     bus.leader = bus.term = 1

@@ -29,6 +29,7 @@ from coordinator.state.commands import (
 from coordinator.state.machine import StateMachine
 from coordinator.state.model import Acl, Identity
 from coordinator.state.results import ZnodeError, ZnodeResult
+from coordinator.state.stamp_time import StampTime
 from coordinator.state.view import with_prefix
 from coordinator.state.znodes.acls import OPEN
 from coordinator.state.znodes.events import EventType
@@ -156,7 +157,9 @@ def test_the_tree_its_events_and_its_snapshots_agree(seed):
         if time_ms % 12 == 0:
             restarted.restore(StateMachine.prepare(machine.capture().encode()))
             assert walk(restarted) == tree
-            assert restarted.znodes.expiring(b"", 99, 9) == machine.znodes.expiring(b"", 99, 9)
+            assert restarted.znodes.expiring(
+                b"", 99, StampTime(9).age_ms
+            ) == machine.znodes.expiring(b"", 99, StampTime(9).age_ms)
         entry = bundle([workload.command(machine.revision)], time_ms)
         applied = machine.apply(entry)
         assert restarted.apply(entry) == applied

@@ -40,6 +40,7 @@ from coordinator.state.machine import StateMachine
 from coordinator.state.model import Access, Acl, Identity, Permission
 from coordinator.state.new_cluster import as_new_cluster
 from coordinator.state.results import Code, Stat, ZnodeError
+from coordinator.state.stamp_time import StampTime
 from coordinator.state.view import with_prefix
 from coordinator.state.znodes import acls, order
 from coordinator.state.znodes.acls import OPEN
@@ -219,7 +220,11 @@ def test_containers_and_ttl_nodes_are_removed_only_when_due():
     tree.time_ms += 50
     tree.multi(DeleteZnode(b"/emptied/c"), SetZnodeData(b"/touched", b""))
     tree.time_ms += 1
-    due = [path for path, is_due in tree.znodes.expiring(b"", 9, tree.time_ms) if is_due]
+    due = [
+        path
+        for path, is_due in tree.znodes.expiring(b"", 9, StampTime(tree.time_ms).age_ms)
+        if is_due
+    ]
     assert due == [b"/emptied", b"/old"]
     tree.run(RemoveZnodes(tuple(b"/" + name for name in tree.names(b"/"))))
     assert tree.keys == [b"/zk/emptied", b"/zk/old"]
@@ -241,7 +246,7 @@ def test_a_new_cluster_from_a_backup_has_the_znodes():
     before = [tree.znodes.data(path, [ANN]) for path in paths]
     restored.restore(StateMachine.prepare(as_new_cluster(tree.machine, 1000)))
     assert [restored.znodes.data(path, [ANN]) for path in paths] == before
-    assert restored.znodes.expiring(b"", 9, 0) == [(b"/implied/c", False)]
+    assert restored.znodes.expiring(b"", 9, StampTime().age_ms) == [(b"/implied/c", False)]
 
 
 def test_nothing_changes_before_all_members_know_znodes():

@@ -45,6 +45,7 @@ class Vitals(Struct, frozen=True, kw_only=True):
     format_max: int = 0
     format_held: bool = False
     time_s: float = 0.0
+    stamps_ahead_s: float = 0.0
     uptime_s: float = 0.0
     connected: tuple[int, ...] = ()
     sync_s: float = 0.0

@@ -20,6 +20,8 @@ from coordinator_client._shared.sizes import size_text
 LAG_ENTRIES_MAX = 1_000
 STALENESS_S_SHOWN = 2.0
 CLOCK_OFFSET_S_MAX = 1.0
+SET_BACK_FORMAT = 4
+"""The format from which on the time of writes can be set back."""
 DISK_FREE_BYTES_MIN = 10**9
 FULL_SHARE = 0.9
 """Of a quota."""
@@ -67,6 +69,15 @@ class _Case:
     @property
     def reporting(self) -> list[tuple[ExaminedMember, Vitals]]:
         return [(each, vitals) for each, vitals in self.running if vitals.complete]
+
+    @property
+    def clocks(self) -> list[tuple[float, float, str]]:
+        """The offsets of those that were measured, each with its error and its member."""
+        return [
+            (each.clock_offset_s, each.clock_error_s, each.name)
+            for each in self.cluster.members
+            if each.clock_offset_s is not None
+        ]
 
     @property
     def trusting(self) -> dict[str, Vitals]:
@@ -228,12 +239,17 @@ def _versions(case: _Case) -> _Found:
 
 
 def _clocks(case: _Case) -> _Found:
-    measured = [
-        (each.clock_offset_s, each.clock_error_s, each.name)
-        for each in case.cluster.members
-        if each.clock_offset_s is not None
-    ]
-    if not measured:
+    if stuck := [vitals for _, vitals in case.running if vitals.stamps_ahead_s]:
+        held = stuck[0].format < SET_BACK_FORMAT
+        yield (
+            "warning",
+            "",
+            f"Writes get a time that is {_duration(stuck[0].stamps_ahead_s)} ahead, so TTL znodes don't expire.",
+            "Upgrade all nodes and run `coordctl upgrade finalize`; the time is then set back."
+            if held
+            else "Synchronize the clocks with NTP. The leader sets the time back as soon as it can write.",
+        )
+    if not (measured := case.clocks):
         return
     usual_s, usual_error_s, usual_name = median_low(measured)
     for offset_s, error_s, name in measured:
@@ -243,8 +259,8 @@ def _clocks(case: _Case) -> _Found:
                 "warning",
                 name,
                 f"The clock of {name} is {_duration(abs(offset_s - usual_s))} {side} that of {usual_name}.",
-                "Synchronize the clocks with NTP. Consensus does not depend on them, but the expiry of tokens and "
-                "certificates and the age of history do.",
+                "Synchronize the clocks with NTP. Nodes use the median of the voters' clocks, but each checks "
+                "certificates by its own.",
             )
 
 
@@ -459,7 +475,10 @@ def _backups(case: _Case) -> _Found:
     for each, vitals in case.running:
         if (backups := vitals.backups) is None:
             continue
-        age_s = vitals.time_s - backups.newest_s if backups.newest_s else vitals.uptime_s
+        now_s = vitals.time_s
+        if each.clock_offset_s is not None:  # Backups are dated by the median.
+            now_s += median_low(case.clocks)[0] - each.clock_offset_s
+        age_s = now_s - backups.newest_s if backups.newest_s else vitals.uptime_s
         if backups.error:
             problem = f"The last backup of {each.name} failed: {backups.error.rstrip('.')}."
             advice = "Make sure that its `backup_dir` exists, is writable and has room; it tries again by itself."

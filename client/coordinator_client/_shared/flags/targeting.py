@@ -15,7 +15,9 @@ from __future__ import annotations
 
 import math
 import time
-from collections.abc import Callable, Collection, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from contextlib import contextmanager
+from contextvars import ContextVar
 from typing import Any
 from uuid import UUID
 
@@ -75,6 +77,19 @@ _MAKING = frozenset({"cat", "substr", "merge", "missing", "missing_some"})
 """The operators that make texts and lists."""
 _OF_IDS = frozenset({"in", "==", "!=", "===", "!=="})
 """The operators for which a whole number beside the id of the user is an id, too."""
+
+
+_clock: ContextVar[Callable[[], float] | None] = ContextVar("clock", default=None)
+
+
+@contextmanager
+def by_clock(now_s: Callable[[], float]) -> Iterator[None]:
+    """Lets the rules that are evaluated within the block read the time from this function, not from the machine."""
+    before = _clock.set(now_s)
+    try:
+        yield
+    finally:
+        _clock.reset(before)
 
 
 def build(rule: Any, key: str, variants: Sequence[str]) -> Rule:
@@ -260,7 +275,7 @@ class _Builder:
             if name == FLAG_KEY:
                 return _Constant(self._key)
             if name == TIMESTAMP:
-                return lambda run, data: int(time.time())
+                return lambda run, data: int((_clock.get() or time.time)())
         if "." in name or self._inner:
             self._size.spend(2 * name.count("."))
             path = name.split(".")

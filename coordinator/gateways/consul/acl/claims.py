@@ -72,8 +72,8 @@ def _public_key(pem: str) -> Any:
     )
 
 
-def verified(token: str, trust: Trust) -> tuple[str, Claims]:
-    """Returns the subject and the claims of a JWT. Raises RequestError unless it is valid."""
+def verified(token: str, trust: Trust, now_s: float) -> tuple[str, Claims]:
+    """Returns the subject and the claims of a JWT. Raises RequestError unless it is valid at a time."""
     import jwt
 
     for key in map(_public_key, trust.keys):
@@ -85,9 +85,15 @@ def verified(token: str, trust: Trust) -> tuple[str, Claims]:
                 issuer=trust.issuer or None,
                 # Without any, a JWT that names an audience is refused.
                 audience=trust.audiences or None,
-                leeway=trust.leeway_s,
-                options={"require": ["exp"]},
+                # The library would check the times by this machine's clock.
+                options={
+                    "require": ["exp"],
+                    "verify_exp": False,
+                    "verify_nbf": False,
+                    "verify_iat": False,
+                },
             )
+            _check_times(found, now_s, trust.leeway_s)
         except (jwt.InvalidSignatureError, jwt.InvalidKeyError, TypeError):
             # It may be signed with the next key, which may be of another type.
             continue
@@ -95,6 +101,19 @@ def verified(token: str, trust: Trust) -> tuple[str, Claims]:
             raise refused(f"the JWT is not valid: {str(error)[:200]}") from None
         return found.get("sub", ""), _extracted(found, trust)
     raise refused("no key of the auth method has signed the JWT")
+
+
+def _check_times(found: dict[str, Any], now_s: float, leeway_s: float) -> None:
+    """Raises ValueError or OverflowError unless the claims of a JWT make it valid now."""
+    try:
+        times = {name: int(found[name]) for name in ("exp", "nbf", "iat") if name in found}
+    except (TypeError, ValueError):
+        raise ValueError("exp, nbf and iat must be numbers") from None
+    if times.pop("exp") <= now_s - leeway_s:
+        raise ValueError("it has expired")
+    for name, time_s in times.items():
+        if time_s > now_s + leeway_s:
+            raise ValueError(f"it is not yet valid ({name})")
 
 
 def _extracted(found: dict[str, Any], trust: Trust) -> Claims:

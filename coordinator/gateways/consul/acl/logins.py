@@ -78,7 +78,7 @@ class Logins:
     async def _check(self, login: Login) -> tuple[methods.Method, str, Claims]:
         if (method := methods.method_named(self._system, login.auth_method)) is None:
             raise refused("there is no such auth method")
-        job = verified, login.bearer_token, method.trust()
+        job = verified, login.bearer_token, method.trust(), self._system.clock.now_s()
         try:
             # Other log-ins wait for this one, and the workers may be busy for much longer.
             async with asyncio.timeout(methods.CHECKING_S_MAX):
@@ -128,7 +128,7 @@ class Logins:
         text = tokens.FROM_LOGIN.format(method.name)
         text += f": {json.dumps(login.meta)}" if login.meta else ""
         wanted.description = text[: api_tokens.DESCRIPTION_SIZE_BYTES_MAX]
-        expires_ms = tokens.after(method.max_token_ttl)
+        expires_ms = tokens.after(method.max_token_ttl, system.clock.now_ms())
         found, secret = await tokens.add(system, id, user, roles, wanted, expires_ms)
         if methods.method_named(system, method.name) != method:
             # Whoever deletes the method may have looked for its tokens already.

@@ -12,7 +12,7 @@ from coordinator.gateways.consul.acl import accounts as mapped
 from coordinator.gateways.consul.acl import tokens
 from coordinator.gateways.consul.acl.templates import IDENTITY
 from coordinator.state.commands import DeleteRole, DeleteUser
-from coordinator.state.model import SYSTEM_NAME
+from coordinator.state.model import SYSTEM_NAME, ApiToken
 from coordinator.work.steps import Pace
 
 PERIOD_S = 60.0
@@ -29,7 +29,15 @@ async def sweep_for_ever(system: UserNode) -> None:
 
 async def sweep(system: UserNode, unused_before: set[str]) -> set[str]:
     """Returns the accounts that are unused now. They stay until the next time, as a new one is not used at once."""
-    await tokens.remove_all(system, has_expired)
+    clock = system.clock
+
+    def is_over(token: ApiToken) -> bool:
+        # By its age, too: if the time has jumped ahead, the token works again once that is corrected.
+        lived = clock.age_ms(token.created_ms) >= token.expires_ms - token.created_ms
+        return lived and has_expired(token, clock.now_ms())
+
+    if clock.known:
+        await tokens.remove_all(system, is_over)
     accounts, pace = system.state.accounts, Pace(SYSTEM_NAME)
     unused, revision = set(mapped.roles_beginning(accounts, IDENTITY)), accounts.revision
     for user in [*accounts.users()]:

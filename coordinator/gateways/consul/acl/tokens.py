@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import contextlib
 import re
-import time
 import uuid
 from collections.abc import Callable, Collection
 from datetime import UTC, datetime, timedelta
@@ -66,20 +65,20 @@ def method_of(token: ApiToken) -> str:
     return found[1] if (found := _FROM_LOGIN.match(token.description)) else ""
 
 
-def after(ttl: Duration) -> int:
+def after(ttl: Duration, now_ms: int) -> int:
     """Returns `expires_ms` for a token that is created now."""
-    return ttl and time.time_ns() // 1_000_000 + ttl.ms
+    return ttl and now_ms + ttl.ms
 
 
-def _expires_ms(wanted: NewToken) -> int:
+def _expires_ms(wanted: NewToken, now_ms: int) -> int:
     """Returns when a token is to expire; 0: never. Raises ConsulError."""
     if wanted.expiration_ttl < 0 or (wanted.expiration_ttl and wanted.expiration_time):
         raise ConsulError(400, "Give a positive ExpirationTTL, or else an ExpirationTime")
     if not wanted.expiration_time:
-        return after(wanted.expiration_ttl)
+        return after(wanted.expiration_ttl, now_ms)
     with contextlib.suppress(ValueError, OverflowError):
         at = datetime.fromisoformat(wanted.expiration_time)
-        if at.tzinfo is not None and at.astimezone(UTC) > datetime.now(UTC):
+        if at.tzinfo is not None and at.astimezone(UTC) > _EPOCH + now_ms * _MS:
             return (at - _EPOCH) // _MS
     raise ConsulError(400, "ExpirationTime must be in the future, such as 2100-01-31T12:00:00Z")
 
@@ -137,7 +136,9 @@ async def create(call: Call) -> web.Response:
     if accounts.token(id) is not None:
         raise ConsulError(400, "A token with this AccessorID exists already")
     user, policies = _user_or_named(call, wanted, id)
-    return await _create(call, id, user, policies, wanted, _expires_ms(wanted))
+    return await _create(
+        call, id, user, policies, wanted, _expires_ms(wanted, call.node.clock.now_ms())
+    )
 
 
 async def bootstrap(call: Call) -> web.Response:
@@ -186,7 +187,7 @@ async def add(
 
 async def update(call: Call) -> web.Response:
     wanted, accounts = await _wanted(call), call.node.state.accounts
-    before, token = _found(accounts, call.name.removesuffix("/clone"))
+    before, token = _found(call.node, call.name.removesuffix("/clone"))
     had_own = before == TOKEN + token.id
     if method_of(token):
         raise ConsulError(400, "A token from a log-in can't be changed or cloned")
@@ -196,7 +197,7 @@ async def update(call: Call) -> web.Response:
         user, roles = TOKEN + id if had_own else before, () if holder is None else holder.roles
         return await _create(call, id, user, roles, clone, token.expires_ms)
     other_secret = wanted.secret_id and hash_of_secret(wanted.secret_id) != token.secret_hash
-    other_end = _expires_ms(wanted) not in (0, token.expires_ms)
+    other_end = _expires_ms(wanted, call.node.clock.now_ms()) not in (0, token.expires_ms)
     if other_secret or other_end or wanted.accessor_id.lower() not in ("", token.id):
         raise ConsulError(400, "AccessorID, SecretID and the expiry can't be changed")
     user, policies = _user_or_named(call, wanted, token.id)
@@ -233,8 +234,9 @@ async def remove_all(node: UserNode, selects: Callable[[ApiToken], bool]) -> Non
             await remove(node, found)
 
 
-def _found(accounts: Accounts, id: str) -> Found:
-    if (found := accounts.token(id.lower())) is None or has_expired(found[1]):
+def _found(node: UserNode, id: str) -> Found:
+    found = node.state.accounts.token(id.lower())
+    if found is None or has_expired(found[1], node.clock.now_ms()):
         raise ConsulError(403, UNKNOWN_TOKEN)
     return found
 
@@ -243,7 +245,7 @@ async def get(call: Call) -> web.Response:
     def look() -> Answer:
         call.node.require_root()
         accounts = call.node.state.accounts
-        return Answer(document_of(call, _found(accounts, call.name)), index=accounts.revision)
+        return Answer(document_of(call, _found(call.node, call.name)), index=accounts.revision)
 
     call.node.require_root()
     return await call.query(look)
@@ -251,7 +253,8 @@ async def get(call: Call) -> web.Response:
 
 def of_caller(call: Call) -> Found:
     """Returns the token that a request was sent with. Raises ConsulError."""
-    found = api_token_with(call.node.state.accounts, call.caller.metadata.get("token", ""))
+    node, secret = call.node, call.caller.metadata.get("token", "")
+    found = api_token_with(node.state.accounts, secret, node.clock.now_ms())
     if found is None:
         raise ConsulError(403, UNKNOWN_TOKEN)
     return found
@@ -282,8 +285,8 @@ async def list_tokens(call: Call) -> web.Response:
 
     def look() -> Answer:
         call.node.require_root()
-        accounts = call.node.state.accounts
-        found = [each for each in accounts.tokens() if not has_expired(each[1])]
+        accounts, now_ms = call.node.state.accounts, call.node.clock.now_ms()
+        found = [each for each in accounts.tokens() if not has_expired(each[1], now_ms)]
         every = LongList(found, partial(document_of, call), DOCUMENT_SIZE_BYTES * len(found))
         document = Pieces(map(selected, found)) if policy or role or service or method else every
         return Answer(document, index=accounts.revision)

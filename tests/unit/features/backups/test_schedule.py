@@ -21,6 +21,7 @@ from coordinator.errors import RequestError, Status
 from coordinator.features.backups import schedule, trial
 from coordinator.features.backups.folder import BackupFolder
 from coordinator.features.backups.settings import BackupSettings
+from coordinator.node.health.clock import ClusterClock
 from coordinator.server.bootstrap import find_initial_cluster
 from coordinator.server.server import Server
 from coordinator.settings.core import MIB, Settings
@@ -81,7 +82,7 @@ class Stage:
 @pytest.fixture
 def stage(tmp_path, monkeypatch):
     stage = Stage(tmp_path)
-    monkeypatch.setattr(schedule, "time", SimpleNamespace(time=lambda: stage.now_s))
+    monkeypatch.setattr(ClusterClock, "now_s", lambda _: stage.now_s)
     for name in ("LOOK_S", "PAUSE_S_MIN", "PAUSE_S_MAX"):
         monkeypatch.setattr(schedule, name, 0.02)
     # A process for each backup would take long.

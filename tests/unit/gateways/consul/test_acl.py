@@ -1,6 +1,8 @@
 """API tokens, events, and the answers for what is not supported."""
 
 import asyncio
+import math
+import time
 import uuid
 
 import pytest
@@ -104,14 +106,14 @@ async def test_a_token_expires(consul, monkeypatch):
 
     restored = StateMachine()
     restored.restore(StateMachine.prepare([*consul.node.state.capture().encode()]))
-    token = tokens.api_token_with(restored.accounts, SECRET)[1]
+    token = tokens.api_token_with(restored.accounts, SECRET, consul.node.clock.now_ms())[1]
     assert token.hash != tokens.hash_of_secret(SECRET), "an older member would accept it for ever"
 
     monkeypatch.setattr("coordinator.access.user_streams.CHECK_S_MAX", 0.01)
     watches = consul.node.watch_count
     waiting = asyncio.create_task(consul.get("kv/a?index=999", **own))
     await until(lambda: consul.node.watch_count > watches)
-    monkeypatch.setattr(tokens, "_now_ms", lambda: token.expires_ms)
+    monkeypatch.setattr(consul.node.clock, "now_s", lambda: (token.expires_ms + 0.5) / 1000)
     for refused in (await waiting, await consul.get("kv/a", **own), await consul.get(path, **root)):
         assert (refused.status, refused.text) == (403, "ACL not found")
     assert (await consul.get("acl/tokens", **root)).json == []
@@ -224,3 +226,17 @@ async def test_what_is_not_supported_says_so(consul, path):
     refused = await consul.get(path)
     assert refused.status == 501
     assert "not supported" in refused.text
+
+
+async def test_a_jump_of_the_time_removes_no_token(consul, monkeypatch):
+    root, own = await consul.user("root"), {"X_Consul_Token": SECRET}
+    await consul.user("ann", b"/consul/")
+    await consul.put("acl/token", FOR_ANN | {"ExpirationTTL": "1h"}, **root)
+    with monkeypatch.context() as patch:
+        patch.setattr(time, "time", lambda real=time.time: real() + 86_400)
+        for node in consul.bus.nodes * 2:
+            node.clock.check(math.inf)
+            await consul.bus.settle()
+        assert (await consul.get("acl/token/self", **own)).status == 403
+        await sweep(UserNode(consul.node, SYSTEM), set())
+    assert len(consul.node.state.accounts.tokens()) == 1

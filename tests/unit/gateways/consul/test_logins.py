@@ -133,10 +133,13 @@ def test_an_audience_must_be_bound_and_the_algorithm_listed():
         return Trust((pem_of(KEY),), algorithms, "", (), 0, {"n": "n"}, {"sub": "all"})
 
     token = signed(aud=None, n=7)
-    assert verified(token, trust()) == ("build", Claims({"n": "7"}, {"all": ("build",)}))
+    assert verified(token, trust(), time.time()) == (
+        "build",
+        Claims({"n": "7"}, {"all": ("build",)}),
+    )
     for wrong in ((signed(), trust()), (token, trust("RS256"))):
         with pytest.raises(RequestError):
-            verified(*wrong)
+            verified(*wrong, time.time())
 
 
 @pytest.mark.parametrize(("kind", "field"), [("role", "Roles"), ("policy", "Policies")])
@@ -227,3 +230,16 @@ async def test_bad_methods_and_rules(consul):
         assert (await consul.put("acl/binding-rule", RULE | wrong, **consul.root)).status == 400
     for path in ("auth-methods", "binding-rules"):
         assert len((await consul.get(f"acl/{path}", **consul.root)).json) == 1
+
+
+def test_the_times_of_a_jwt_are_checked_against_the_given_one():
+    trust = Trust((pem_of(KEY),), (), "", (), 10, {}, {})
+    token = signed(aud=None, nbf=1_000, iat=1_000, exp=2_000)
+    for now_s in (990, 2_009):
+        assert verified(token, trust, now_s)[0] == "build"
+    for now_s, why in ((989, "not yet valid"), (2_010, "expired")):
+        with pytest.raises(RequestError, match=why):
+            verified(token, trust, now_s)
+    for wrong in ([], "soon", float("nan")):
+        with pytest.raises(RequestError, match="must be numbers"):
+            verified(signed(aud=None, nbf=wrong), trust, 1_500)

@@ -14,6 +14,7 @@ from coordinator.gateways.eureka.entries import ListedInstance
 from coordinator.gateways.eureka.formats import JSON, XML
 from coordinator.gateways.eureka.registry import Question, Registry
 from coordinator.gateways.kit import bodies
+from coordinator.node.health.clock import ClusterClock
 from coordinator.state.commands import (
     AddUser,
     ChangeAccounts,
@@ -94,8 +95,9 @@ async def test_deletions_come_last_in_a_delta(eureka: Eureka) -> None:
 async def test_changes_leave_the_delta(eureka: Eureka, monkeypatch) -> None:
     await eureka.register("WEB", "a")
     assert await eureka.listed("app", "apps/delta") == {"a": "WEB"}
-    later_ms = registry.now_ms() + registry.DELTA_MS + 2 * registry.DELTA_STEP_MS
-    monkeypatch.setattr(registry, "now_ms", lambda: later_ms)
+    clock = eureka.bus.nodes[0].clock
+    later_ms = clock.now_ms() + registry.DELTA_MS + 2 * registry.DELTA_STEP_MS
+    monkeypatch.setattr(type(clock), "now_ms", lambda _: later_ms)
     async with serving(eureka.bus, 0) as other:
         for member in (eureka, other):
             delta = (await member.get("apps/delta"))["applications"]
@@ -211,3 +213,14 @@ async def test_instances_are_kept_when_accounts_change(eureka: Eureka, monkeypat
     await eureka.propose(ChangeAccounts(AddUser("ann"), SYSTEM))
     assert await eureka.get("apps") == before and len(encoded) == 100
     assert not any(map(gc.is_tracked, encoded))
+
+
+async def test_changes_from_the_future_leave_the_delta(eureka: Eureka, monkeypatch) -> None:
+    now_ms, error_ms = eureka.bus.nodes[0].clock.now_ms(), 10**10
+    monkeypatch.setattr(ClusterClock, "now_s", lambda _: (now_ms + error_ms) / 1000)
+    leader = eureka.bus.nodes[0]
+    leader._proposals._now_s = leader.clock.now_s
+    for id, error_ms in (("future", 10**10), ("a", 0), ("b", 2 * registry.DELTA_MS)):  # noqa: B007
+        await eureka.register("WEB", id)
+        assert id in await eureka.listed("app", "apps/delta")
+    assert [*await eureka.listed("app", "apps/delta")] == ["b"]

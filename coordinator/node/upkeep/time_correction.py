@@ -1,0 +1,35 @@
+"""Lets the leader set the time of the state back when it is ahead. Any write does that too, but there may be none."""
+
+from __future__ import annotations
+
+import structlog
+
+from coordinator.consensus.interface import Consensus, Role
+from coordinator.node.health.clock import ClusterClock
+from coordinator.state.commands import encode_bundle
+from coordinator.state.machine import StateMachine
+from coordinator.state.model import SET_BACK_VERSION
+
+PERIOD_S = 1.0
+
+log = structlog.get_logger()
+
+
+class TimeCorrection:
+    """Appends an entry that has nothing but the time."""
+
+    def __init__(self, consensus: Consensus, state: StateMachine, clock: ClusterClock) -> None:
+        self._consensus = consensus
+        self._state = state
+        self._clock = clock
+        self._next_at = 0.0
+
+    def check(self, now: float) -> None:
+        """Must be called regularly."""
+        version = self._state.version
+        if now < self._next_at or version < SET_BACK_VERSION:
+            return
+        self._next_at = now + PERIOD_S
+        if self._consensus.status.role is Role.LEADER and (ahead_s := self._clock.stamps_ahead_s):
+            log.warning("the time of writes was ahead, and is set back", seconds=round(ahead_s))
+            self._consensus.propose(encode_bundle([], self._clock.now_ms()), version)

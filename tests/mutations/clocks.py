@@ -1,0 +1,57 @@
+"""Mutations: no single wall clock is trusted, and the time of the state recovers."""
+
+from __future__ import annotations
+
+from tests.mutations.mutation import Mutation
+
+CLOCK = "coordinator/node/health/clock.py"
+STAMPS = "coordinator/state/stamp_time.py"
+JUMPS = "tests/simulation/test_wall_clocks.py"
+STATE = "tests/unit/state/test_stamp_time.py"
+
+MUTATIONS = [
+    Mutation(
+        "a-wrong-clock-is-outvoted",
+        CLOCK,
+        "wall_s if abs(self._own_s - self._base_s) <= TOLERANCE_S else loop_s + self._base_s",
+        "wall_s",
+        JUMPS,
+    ),
+    Mutation(
+        "of-two-clocks-the-steady-one-counts",
+        CLOCK,
+        "min(middle, key=lambda base: abs(base - last_s))",
+        "middle[0]",
+        JUMPS,
+    ),
+    Mutation("a-jump-adds-nothing-to-ages", CLOCK, " - int(skipped_s * 1000)", "", JUMPS),
+    Mutation(
+        "the-time-is-set-back-without-a-write",
+        "coordinator/node/member.py",
+        "        self._time_correction.check(now)\n",
+        "",
+        JUMPS,
+    ),
+    Mutation("old-logs-keep-their-time", STAMPS, "version >= SET_BACK_VERSION and ", "", STATE),
+    Mutation(
+        "a-future-stamp-counts-from-the-correction",
+        STAMPS,
+        "return back.time_ms",
+        "return stamped_ms",
+        STATE,
+    ),
+    Mutation(
+        "a-jump-ends-no-lock-delay",
+        "coordinator/state/consul/sessions.py",
+        "return late_ms < 0 or jumped",
+        "return late_ms < 0",
+        STATE,
+    ),
+    Mutation(
+        "a-jump-removes-no-token",
+        "coordinator/gateways/consul/acl/sweeping.py",
+        "return lived and ",
+        "return ",
+        "tests/unit/gateways/consul/test_acl.py",
+    ),
+]

@@ -1,0 +1,142 @@
+"""No single wall clock is trusted, and the time recovers when all of them were wrong."""
+
+from __future__ import annotations
+
+import asyncio
+from dataclasses import replace
+
+import pytest
+
+from coordinator.state.commands import CreateZnode, MountZnodes, Put, Write, WriteZnodes
+from coordinator.state.model import Acl
+from tests.simulation.hosts import Host
+from tests.simulation.loop import EPOCH_S
+from tests.simulation.profile import Profile
+from tests.simulation.wall_clocks import HOUR_S, YEAR_S
+from tests.simulation.world import World, run
+from tests.simulation.writers import propose
+
+WRONG = pytest.mark.parametrize("error_s", [YEAR_S, -YEAR_S, 3 * HOUR_S, -3 * HOUR_S])
+TTL_S = 4
+
+
+@pytest.fixture(autouse=True)
+def quick_sweeps(monkeypatch):
+    timing = Profile.timing.fget
+    monkeypatch.setattr(
+        Profile, "timing", property(lambda self: replace(timing(self), znode_sweep_ms=200))
+    )
+
+
+def set_clocks(world: World, error_s: float, *hosts: Host) -> None:
+    for host in hosts or world.hosts.all.values():
+        world.scenario.loop.wall_errors_s[host.peer.id] = error_s
+
+
+async def error_of_stamp_s(world: World, host: Host) -> float:
+    await host.life.spawn(propose(host.node, Write(Put(b"k", b""))))
+    return host.node.state.get(b"k").stamp.time_ms / 1000 - EPOCH_S - world.scenario.loop.now
+
+
+async def create_ttl_znode(host: Host) -> None:
+    create = CreateZnode(b"/ttl", b"", (Acl(31, "world", "anyone"),), 5, TTL_S * 1000)
+    for command in (MountZnodes(b"/zk"), WriteZnodes((create,))):
+        await host.life.spawn(propose(host.node, command))
+
+
+async def expect_expiry(world: World, late_s: float = 3.0) -> None:
+    """The znode lasts for its TTL from now on, and not much longer."""
+    machine = world.scenario.oracle.machine
+    await asyncio.sleep(TTL_S - 0.5)
+    assert machine.get(b"/zk/ttl")
+    await world.until(lambda: machine.get(b"/zk/ttl") is None, 0.5 + late_s)
+
+
+@WRONG
+@pytest.mark.parametrize("members", [2, 3])
+def test_the_leaders_clock_is_outvoted_from_the_moment_it_jumps(members, error_s):
+    async def work(world: World) -> None:
+        leader = await world.start()
+        await create_ttl_znode(leader)
+        set_clocks(world, error_s, leader)
+        assert abs(await error_of_stamp_s(world, leader)) < 0.1
+        await expect_expiry(world)
+        for host in world.hosts.running():
+            offset_s = host.life.context.run(getattr, host.node.clock, "offset_s")
+            assert offset_s == pytest.approx(error_s if host is leader else 0, abs=0.1)
+
+    run(1, members, work)
+
+
+@WRONG
+def test_a_member_that_starts_with_a_wrong_clock_while_another_is_down(error_s):
+    async def work(world: World) -> None:
+        leader = await world.start()
+        await error_of_stamp_s(world, leader)
+        wrong, down = (world.hosts.all[each] for each in world.followers(leader))
+        for host in (wrong, down):
+            world.hosts.kill(host, power=False)
+        set_clocks(world, error_s, wrong)
+        await asyncio.sleep(0.1)
+        world.hosts.boot(wrong)
+        await world.until(lambda: wrong.up and wrong.node.state.get(b"k") is not None)
+        assert await leader.life.spawn(leader.node.hand_over(5))
+        await world.until(lambda: world.hosts.leader() is wrong)
+        assert abs(await error_of_stamp_s(world, wrong)) < 0.1
+
+    run(2, 3, work)
+
+
+@pytest.mark.parametrize("members", [1, 3])
+@pytest.mark.parametrize("restart", [False, True])
+def test_the_time_recovers_without_a_write_after_all_clocks_were_ahead(members, restart):
+    async def work(world: World) -> None:
+        set_clocks(world, YEAR_S)
+        leader = await world.start()
+        await create_ttl_znode(leader)
+        set_clocks(world, 0)
+        for host in world.hosts.running() if restart else ():
+            world.hosts.kill(host, power=False)
+            world.hosts.boot(host)
+        await expect_expiry(world, late_s=7)
+        assert abs(await error_of_stamp_s(world, world.hosts.leader())) < 0.1
+
+    run(3, members, work)
+
+
+@WRONG
+def test_a_jump_of_the_only_clock_and_back_ends_no_ttl(error_s):
+    async def work(world: World) -> None:
+        node = await world.start()
+        await create_ttl_znode(node)
+        for each_s in (error_s, 0):
+            set_clocks(world, each_s)
+            assert await error_of_stamp_s(world, node) == pytest.approx(each_s, abs=0.1)
+            await asyncio.sleep(1.5)
+        machine = world.scenario.oracle.machine
+        assert machine.get(b"/zk/ttl")
+        await world.until(lambda: machine.get(b"/zk/ttl") is None, 4)
+
+    run(4, 1, work)
+
+
+def test_what_was_written_while_the_only_clock_was_behind_keeps_its_ttl():
+    async def work(world: World) -> None:
+        set_clocks(world, -YEAR_S)
+        await create_ttl_znode(await world.start())
+        set_clocks(world, 0)
+        await expect_expiry(world)
+
+    run(5, 1, work)
+
+
+def test_a_member_that_has_heard_no_majority_does_not_know_the_time():
+    async def work(world: World) -> None:
+        first, second, _ = world.hosts.all.values()
+        world.hosts.boot(first)
+        await asyncio.sleep(3)
+        assert not first.life.context.run(getattr, first.node.clock, "known")
+        world.hosts.boot(second)
+        await world.until(lambda: first.life.context.run(getattr, first.node.clock, "known"), 2)
+
+    run(6, 3, work)

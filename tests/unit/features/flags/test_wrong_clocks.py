@@ -1,0 +1,45 @@
+"""Flags follow the cluster's time, and don't wait for a stamp in the future."""
+
+from __future__ import annotations
+
+import time
+
+import pytest
+
+from coordinator.node.health.clock import ClusterClock
+from coordinator.settings.core import Limits
+from coordinator.state.commands import encode_bundle
+from tests.unit.features.flags.conftest import Stage, open_stage
+from tests.unit.features.flags.test_rollouts import history, rollout
+from tests.waiting import idle
+
+YEAR_S = 365 * 86_400
+
+
+async def test_a_step_is_taken_although_its_flag_is_stamped_in_the_future(tmp_path, monkeypatch):
+    # As before the upgrade is finalized.
+    monkeypatch.setattr("coordinator.state.stamp_time.SET_BACK_VERSION", 99)
+    monkeypatch.setattr("coordinator.node.upkeep.time_correction.SET_BACK_VERSION", 99)
+    async with open_stage(tmp_path, Limits(), "abc", rollouts=True) as stage:
+        stage.bus.append(encode_bundle([], int((time.time() + YEAR_S) * 1000)))
+        await stage.write("a", rollout=rollout(1, 10))
+        await stage.wait_rollout("a", 10)
+        assert stage.bus.nodes[0].clock.stamps_ahead_s > YEAR_S - 600
+
+
+async def test_no_step_is_taken_by_a_node_that_does_not_know_the_time(tmp_path, monkeypatch):
+    async with open_stage(tmp_path, Limits(), "abc", rollouts=True) as stage:
+        with monkeypatch.context() as patch:
+            patch.setattr(ClusterClock, "known", False)
+            await stage.write("a", rollout=rollout(1, 10))
+            await idle(0.15)
+            assert history(stage, "a") == [(1, False)]
+        await stage.wait_rollout("a", 10)
+
+
+@pytest.mark.parametrize(("now_s", "value"), [(999, False), (1_001, True)])
+async def test_rules_read_the_time_of_the_cluster(stage: Stage, monkeypatch, now_s, value):
+    later = {">": [{"var": "$flagd.timestamp"}, 1_000]}
+    await stage.write("a", targeting={"if": [later, "on", "off"]})
+    monkeypatch.setattr(stage.bus.nodes[0].clock, "now_s", lambda: now_s)
+    assert (await stage.evaluate("a")).json["value"] is value
