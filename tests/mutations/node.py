@@ -603,6 +603,13 @@ UPKEEP = [
         "pass",
         "compaction",
     ),
+    of_node(
+        "one-delete-frees-a-full-store",
+        "upkeep/compaction",
+        " and not self._last_revision_blocks_writes():",
+        ":",
+        "compaction",
+    ),
 ]
 
 ARCHIVE = [

@@ -10,6 +10,7 @@ from collections import deque
 
 from coordinator.consensus.interface import Consensus, Role
 from coordinator.node.upkeep.internal_proposer import InternalProposer, Offer
+from coordinator.node.writes import space
 from coordinator.settings.core import Limits, Timing
 from coordinator.state.commands import Compact
 from coordinator.state.machine import StateMachine
@@ -21,7 +22,7 @@ NOTES_MAX = 100
 CROWDED_SHARE, EASED_SHARE, LEAST_SHARE = 0.9, 0.8, 0.05
 """Shares of the quota. Above the first, history is compacted until the state is down to the second.
 
-But history of up to the third share is always kept.
+But history of up to the third share is kept, as far as whole revisions fit into it.
 """
 
 
@@ -55,10 +56,21 @@ class Compaction:
             self._notes.clear()
         too_old = self._note(now)
         if not self._proposer.busy:
-            # The last revision is kept: etcd's clients start a watch at the revision that they have read.
-            revision = min(max(too_old, self._beyond_limits() or 0), self._state.revision - 1)
+            revision = max(too_old, self._beyond_limits() or 0)
+            if revision == self._state.revision and not self._last_revision_blocks_writes():
+                # The last revision is kept: etcd's clients start a watch at the revision that they have read.
+                revision -= 1
             if revision > self._state.compacted_revision:
                 self._proposer.propose(Compact(revision))
+
+    def _last_revision_blocks_writes(self) -> bool:
+        """Returns whether it is all that is left of history, and members may refuse writes only because of it.
+
+        It holds all values that it deleted or replaced, and no other follows while writes are refused.
+        """
+        state, eased = self._state, space.EASED_SHARE * self._limits.state_size_bytes_max
+        alone = state.compacted_revision == state.revision - 1
+        return alone and state.size_bytes - state.history_size_bytes <= eased < state.size_bytes
 
     def _note(self, now: float) -> int:
         """Notes the current revision; returns the last one that is too old to keep, or 0."""

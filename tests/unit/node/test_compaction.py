@@ -8,9 +8,10 @@ import pytest
 
 from coordinator.node.upkeep.compaction import NOTES_MAX, Compaction
 from coordinator.settings.core import Limits, Timing
-from coordinator.state.commands import Command, Compact, Put, Write
+from coordinator.state.commands import Command, Compact, DeleteRange, Put, Write
 from coordinator.state.machine import StateMachine
 from coordinator.state.results import Done, Outcome
+from coordinator.state.view import with_prefix
 from tests.bus import Bus
 from tests.unit.state.workload import bundle
 from tests.waiting import until
@@ -185,6 +186,32 @@ async def test_some_history_is_kept_even_near_the_quota() -> None:
     leader.put(200, size=1)
     await leader.at(0)
     assert 0.04 * quota < leader.state.history_size_bytes <= 0.05 * quota
+
+
+@pytest.mark.parametrize(
+    ("share", "kept"), [(0.5, True), (0.92, True), (0.97, False), (1.1, False)]
+)
+async def test_a_large_delete_is_compacted_at_once_only_if_it_blocks_writes(share, kept) -> None:
+    quota = 10_000_000
+    leader = Leader(Limits(state_size_bytes_max=quota), NEVER)
+    state = leader.state
+    while state.size_bytes - state.history_size_bytes < share * quota:
+        leader.put(size=100_000, distinct=True)
+    state.apply(bundle([Write(DeleteRange(with_prefix(b"/")))]))
+    for now in range(3):
+        await leader.at(now)
+    assert (state.compacted_revision < state.revision) == kept
+    assert state.size_bytes < 0.95 * quota
+
+
+async def test_the_last_revision_is_kept_if_dropping_it_would_not_help() -> None:
+    leader = Leader(Limits(state_size_bytes_max=1_000_000), NEVER)
+    leader.put(100, size=10_000, distinct=True)
+    leader.put(size=200_000)
+    leader.put()
+    await leader.at(0)
+    await leader.at(1)
+    assert leader.state.compacted_revision == leader.state.revision - 1
 
 
 @pytest.mark.parametrize("members", ["a", "abc"])

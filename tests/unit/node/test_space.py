@@ -123,6 +123,22 @@ async def test_a_full_state_accepts_deletes_and_then_writes_again(bus: Bus) -> N
         assert not alarms(bus, node)
 
 
+@pytest.mark.parametrize("session", [0, 7])
+async def test_one_delete_or_the_end_of_a_session_frees_a_full_state(session: int) -> None:
+    async with Bus("abc", Limits(state_size_bytes_max=QUOTA)) as bus:
+        node = bus.nodes[1]
+        await node.propose(SessionOpen(7, 600_000, None, ()), soon())
+        with pytest.raises(RequestError, match="delete keys"):
+            for number in range(1_000):
+                await node.propose(Write(Put(b"/%d" % number, bytes(9_000), session)), soon())
+        await refused(bus, 3)
+        everything = Write(DeleteRange(Selector(b"/", b"0")))
+        await node.propose(SessionClose(session) if session else everything, soon())
+        await until(lambda: not any(each.alarms() for each in bus.nodes))
+        for each in bus.nodes:
+            await each.propose(put("/after"), soon())
+
+
 async def test_writes_stay_refused_until_enough_space_is_free(bus: Bus) -> None:
     node, state = bus.nodes[0], bus.nodes[0].state
     await fill(bus)
