@@ -253,13 +253,14 @@ PACKAGES = {
     ),
     "tools.migration": allow(
         "errors net.naming gateways.etcd.pb gateways.zookeeper.protocol gateways.zookeeper.requests state.model "
-        "gateways.consul.rules state.digest state.znodes.acls state.znodes.paths tools.marks tools.tls_options",
+        "gateways.consul.rules state.digest state.znodes.acls state.znodes.paths tools.marks tools.tls_options "
+        "catalog.interface tools.cluster_identity",
         "click grpc kazoo msgspec coordinator_client._shared.prefixes "
         "coordinator_client._shared.tls coordinator_client.errors coordinator_client._shared.printing",
     ),
     "tools.tls_options": allow("", "click coordinator_client._shared.tls"),
     "tools.bridge": allow(
-        "errors net.naming catalog.interface tools.marks tools.tls_options",
+        "errors net.naming catalog.interface tools.cluster_identity tools.marks tools.tls_options",
         "aiohttp click yarl coordinator_client._shared.printing coordinator_client._shared.service_rules "
         "coordinator_client._shared.tls coordinator_client.errors",
     ),

@@ -12,6 +12,8 @@ from coordinator.catalog.subscriptions import Subscription
 
 PARTIAL_VIEW = "X-Coordinator-Partial-View"
 """In the APIs of Consul and Eureka, this header is `true` in the lists of a user who may not see every service."""
+CLUSTER_ID = "X-Coordinator-Cluster-Id"
+"""These APIs have no id of the cluster, so `status/peers` and Eureka's lists send it in this header."""
 
 
 class Services(Protocol):

@@ -1,4 +1,4 @@
-"""Both bridges between two nodes, each with an authority, client certificates and users of its own."""
+"""Both bridges, and an import, between two nodes, each with an authority, client certificates and users of its own."""
 
 from __future__ import annotations
 
@@ -11,6 +11,7 @@ from coordinator_client import Tls, connect
 from tests.bridging import TIMEOUT_S, Library, bridging
 from tests.certificates import Authority, needs_openssl
 from tests.cluster.harness import Cluster
+from tests.imports import run
 
 pytestmark = [pytest.mark.full, needs_openssl]
 
@@ -80,3 +81,19 @@ def test_credentials_and_tls(system: str, tmp_path: Path) -> None:
         with bridging(tmp_path / "log", *command, **secrets) as bridge:
             bridge.wait(lambda: Library(theirs).ports("new") and Library(ours).ports("old"))
             assert bridge.stop() == 0, bridge.said()
+
+
+def test_ensembles_are_told_apart_with_credentials_and_tls(tmp_path: Path) -> None:
+    with (
+        guarded(tmp_path / "theirs", "theirs") as (old, their_tls, theirs, _),
+        guarded(tmp_path / "ours", "ours") as (new, our_tls, ours, _),
+    ):
+        theirs.put("/zk/app", "1")
+        source, target = (f"https://{node.gateways['zookeeper']}" for node in (old, new))
+        command = ["import-zookeeper", "--once", "--from", source, "--user", "root"]
+        command += [*files("zookeeper-", their_tls), "--zookeeper-digest", "root:theirs"]
+        same = ("--to", source, *files("", their_tls))
+        done = run(*command, *same, status=1, COORDINATOR_PASSWORD="theirs")
+        assert "the same cluster" in done.errors
+        run(*command, "--to", target, *files("", our_tls), COORDINATOR_PASSWORD="ours")
+        assert ours.get("/zk/app").value == b"1"

@@ -7,7 +7,6 @@ import json
 import os
 import shutil
 import subprocess
-import sys
 import time
 from collections.abc import Iterator
 from dataclasses import dataclass
@@ -17,6 +16,7 @@ import pytest
 
 from coordinator.tools.localcluster.layout import plan_next_node
 from coordinator_client import Tls, Unavailable, aio, connect
+from tests import imports
 from tests.certificates import Authority, needs_openssl
 from tests.cluster.conftest import run_cluster
 from tests.cluster.harness import Cluster
@@ -117,18 +117,24 @@ def test_etcdctl(guarded: Guarded) -> None:
 
 
 @pytest.mark.full
-def test_a_store_is_copied_over_tls(guarded: Guarded) -> None:
+def test_a_store_is_copied_over_tls(guarded: Guarded, tmp_path: Path) -> None:
     # The cluster supports etcd's API, so it can be source and target.
     endpoint = guarded.cluster.endpoints[0]
     with connect(endpoint, tls=guarded.tls) as client:
         client.put("/copied", "1")
     flags = guarded.flags
     theirs = [word.replace("--", "--etcd-", 1) if word.startswith("--") else word for word in flags]
-    command = ("import-etcd", "--from", f"https://{endpoint}", "--to", endpoint, *flags, *theirs)
-    output = run(
-        sys.executable, "-m", "coordinator", *command, "--prefix=/copied", "--once", "--overwrite"
-    )
-    assert "copied 1 keys; compared 1" in output and "no differences" in output
+    command = ("import-etcd", "--prefix=/copied", "--once", "--overwrite")
+    with pytest.MonkeyPatch.context() as patch:
+        for name in [name for name in os.environ if name.startswith("COORDINATOR_")]:
+            patch.delenv(name)
+        with imports.nodes(tmp_path) as plain:
+            for sides in (
+                ("--from", f"https://{endpoint}", *theirs, "--to", plain.endpoints[0]),
+                ("--from", plain.endpoints[0], "--to", endpoint, *flags),
+            ):
+                done = imports.run(*command, *sides)
+                assert done.output.endswith(": no differences\n") and "compared 1" in done.output
 
 
 @pytest.mark.skipif(HOST != "front", reason="grpcio's server only supports HTTP/2")

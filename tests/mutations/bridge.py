@@ -34,6 +34,20 @@ MUTATIONS = [
         "copying",
     ),
     of_bridge(
+        "a-bridge-adopts-no-expired-copy",
+        "copying",
+        "if not await self._target.registry.has_expired(listed):",
+        "if True:",
+        "copying",
+    ),
+    of_bridge(
+        "a-bridge-renews-no-expired-copy",
+        "copying",
+        "began >= copy.expires_at",
+        "False",
+        "copying",
+    ),
+    of_bridge(
         "a-bridge-waits-for-forgotten-instances",
         "copying",
         "now + HOLD_S * forgotten",

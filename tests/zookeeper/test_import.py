@@ -196,9 +196,30 @@ def test_changes_are_followed_while_the_leader_is_killed(tmp_path, monkeypatch) 
             theirs.delete("/gone", recursive=True)
             theirs.create("/new/child", b"2", makepath=True)
             wait_until(lambda: exists("/new/child") and not exists("/gone"), 60)
-            theirs.set_acls("/new", [make_acl("world", "anyone", read=True)])
+            theirs.set_acls("/new", acl := [make_acl("world", "anyone", read=True)])
+            wait_until(lambda: ours.retry(ours.get_acls, "/new")[0] == acl, 60)
         ours.sync("/")
         assert tree(ours) == tree(theirs) and not exists("/alive")
+
+
+def test_chroots_and_wrong_addresses(tmp_path, monkeypatch) -> None:
+    monkeypatch.setenv("COORDINATOR_ZOOKEEPER_IMPORT", "true")
+    with (
+        nodes(tmp_path) as cluster,
+        real_zookeeper(tmp_path, class_path("debian")) as (source, _),
+        client_of(source) as theirs,
+        client_of(target := cluster.nodes[0].gateways["zookeeper"]) as ours,
+    ):
+        theirs.create("/kafka/brokers/ids", b"1", makepath=True)
+        theirs.create("/other")
+        alias = source.replace("127.0.0.1", "localhost")
+        importing = ("import-zookeeper", "--once", "--to", target, "--from")
+        assert "different clusters" in run(*importing, f"{source},{target}", status=1).errors
+        exporting = ("export-zookeeper", "--once", "--overwrite", "--from")
+        run(*importing, f"{source},{alias}/kafka")
+        assert set(tree(ours)) == {"/brokers", "/brokers/ids"}
+        run(*exporting, target, "--to", f"{source}/back/again")
+        assert theirs.get("/back/again/brokers/ids")[0] == b"1" and theirs.exists("/other")
 
 
 def test_only_a_super_user_may_import(tmp_path) -> None:
@@ -210,7 +231,13 @@ def test_only_a_super_user_may_import(tmp_path) -> None:
             client.add_user("root", "secret")
             client.grant_role("root", "root")
             client.add_user("shop", "secret")
+            client.put("/zk/a", "1")
             client.enable_auth()
         command += ("--zookeeper-digest", "root:secret", "--user")
         assert "role root" in run(*command, "shop", status=1, COORDINATOR_PASSWORD="secret").errors
-        run(*command, "root", COORDINATOR_PASSWORD="secret")
+        done = run(*command, "root", status=1, COORDINATOR_PASSWORD="secret")
+        assert "the same cluster" in done.errors
+        # Two endpoints are one cluster also if sessions need a log-in.
+        both = f"{address},{address.replace('127.0.0.1', 'localhost')}/elsewhere"
+        done = run(*command, "root", "--to", both, "--path", "/a", COORDINATOR_PASSWORD="secret")
+        assert done.lines("would copy znode '/elsewhere/a'")

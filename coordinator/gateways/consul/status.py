@@ -7,6 +7,7 @@ import uuid
 from aiohttp import web
 
 from coordinator.catalog.instances import NODES
+from coordinator.catalog.interface import CLUSTER_ID
 from coordinator.consensus.interface import Remove
 from coordinator.gateways.consul.blocking import Answer
 from coordinator.gateways.consul.calls import Call, Route, reply
@@ -22,7 +23,10 @@ async def leader(call: Call) -> web.Response:
 
 
 async def peers(call: Call) -> web.Response:
-    return reply([member.peer.address for member in call.node.members() if member.peer.voter])
+    response = reply([member.peer.address for member in call.node.members() if member.peer.voter])
+    if cluster_id := call.node.state.cluster_id:
+        response.headers[CLUSTER_ID] = f"{cluster_id:x}"
+    return response
 
 
 async def raft_configuration(call: Call) -> web.Response:

@@ -10,7 +10,7 @@ from aiohttp import hdrs, web
 
 from coordinator.access.user_catalog import keys_of
 from coordinator.catalog.instances import portable_service
-from coordinator.catalog.interface import PARTIAL_VIEW
+from coordinator.catalog.interface import CLUSTER_ID, PARTIAL_VIEW
 from coordinator.catalog.subscriptions import EVERY
 from coordinator.errors import RequestError, Status, invalid, too_many_bytes
 from coordinator.gateways.eureka import leases
@@ -107,6 +107,8 @@ class EurekaApi:
         if body is None:
             raise RequestError(Status.NOT_FOUND, "NOT_FOUND", f"no such {question.kind}")
         headers = {"Content-Type": format.media_type, "Vary": "Accept, Accept-Encoding"}
+        if cluster_id := caller.node.state.cluster_id:
+            headers[CLUSTER_ID] = f"{cluster_id:x}"
         if hides:
             headers[PARTIAL_VIEW] = "true"
         if compressed:

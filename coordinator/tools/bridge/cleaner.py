@@ -8,8 +8,7 @@ import os
 import signal
 from collections.abc import Callable
 
-from coordinator.tools.bridge.copying import MALFORMED
-from coordinator.tools.bridge.registry import OURS, Refused, Registry, Unavailable
+from coordinator.tools.bridge.registry import MALFORMED, OURS, Refused, Registry, Unavailable
 
 CACHE_S = 35.0
 """Eureka's lists may lack the copies of the last 30 seconds."""

@@ -20,7 +20,7 @@ from coordinator.tools.bridge.cleaner import Cleaner, clean
 from coordinator.tools.bridge.consul import Consul
 from coordinator.tools.bridge.copying import bridge
 from coordinator.tools.bridge.eureka import Eureka
-from coordinator.tools.bridge.registry import OURS, Registry, Unavailable
+from coordinator.tools.bridge.registry import OURS, Mixed, Registry, Unavailable
 from coordinator.tools.bridge.servers import Server, Servers
 from coordinator.tools.tls_options import Command, tls_of, tls_options
 from coordinator_client._shared.printing import visible
@@ -223,7 +223,7 @@ def run(kind: type[Consul | Eureka], theirs: Access, ours: Access, ttl_s: int) -
         say(f"process {cleaner.pid} removes the copies from {theirs.name} if this one crashes")
     try:
         problems = asyncio.run(until_stopped())
-    except Unavailable as error:
+    except (Unavailable, Mixed) as error:
         problems = [str(error)]
     if cleaner is not None:
         cleaner.dismiss()

@@ -7,6 +7,7 @@ catalog keeps its status for ever, and on the node of an agent, anti-entropy rem
 from __future__ import annotations
 
 import asyncio
+import math
 import re
 from collections import defaultdict
 from collections.abc import Iterable, Mapping
@@ -14,8 +15,19 @@ from itertools import islice
 from typing import Any, NamedTuple
 from urllib.parse import quote
 
-from coordinator.tools.bridge.registry import Instance, Refused, Registry, Unavailable, for_each
-from coordinator.tools.bridge.servers import Servers
+from coordinator.catalog.interface import CLUSTER_ID
+from coordinator.tools.bridge.registry import (
+    MALFORMED,
+    Hiding,
+    Instance,
+    Refused,
+    Registry,
+    Unavailable,
+    for_each,
+    why_unreadable,
+)
+from coordinator.tools.bridge.servers import ITEM_REFUSALS, Answer, Servers
+from coordinator.tools.cluster_identity import Identity, consul_identity
 from coordinator.tools.marks import IMPORTED
 
 SERVERS = "consul"
@@ -37,6 +49,8 @@ class _Service(NamedTuple):
     list_index: str
     """That of the list of services, which rises with each registration."""
     read_at: float
+    failing_since: float = math.inf
+    """Since when it can't be read, although the other services can."""
 
 
 class Consul(Registry):
@@ -50,6 +64,14 @@ class Consul(Registry):
         self._services: dict[str, _Service] = {}
         self._imported: dict[tuple[str, str, int], Json] = {}
         """Bodies for `catalog/deregister`, by service, address and port."""
+        self._mesh: set[str] = set()
+        """The services of the mesh that were named."""
+
+    async def identify(self) -> Identity:
+        def parse(answer: Answer) -> Identity:
+            return consul_identity(answer.headers.get(CLUSTER_ID, ""), answer.document)
+
+        return await self._servers.identify(self.name, "status/peers", parse)
 
     async def read(self) -> list[Instance]:
         """Reads the lists of services and of checks, and then only the services in which these show a change."""
@@ -64,6 +86,7 @@ class Consul(Registry):
             return _worst(checks[node, ""] + checks[node, id]) == _worst(entry["Checks"])
 
         services: dict[str, _Service] = {}
+        unreadable: dict[str, str] = {}
 
         async def update(name: str) -> None:
             known = self._services.get(name)
@@ -73,21 +96,38 @@ class Consul(Registry):
                 or known.read_at < now - REREAD_S
                 or not all(map(is_current, known.entries))
             ):
-                known = _Service(await self._entries(name), index, now)
+                try:
+                    known = _Service(await self._entries(name, ITEM_REFUSALS), index, now)
+                except Hiding:
+                    raise
+                except (Unavailable, Refused, *MALFORMED) as error:
+                    if isinstance(error, Unavailable):
+                        # This fails, too, unless the service is the cause.
+                        await self._entries(SERVERS)
+                    unreadable[name] = why_unreadable(error)
+                    since = min(now, known.failing_since) if known else now
+                    # A short failure ends no copy, unless the health of its original has changed.
+                    kept = known.entries if known and now < since + self._ttl_s else []
+                    known = _Service([*filter(is_current, kept)], "", now, since)
             services[name] = known
 
         await for_each(names.keys() - {SERVERS}, update)
         # Older versions have no header for what ACLs hide, and newer ones send none to a caller without a token.
         if SERVERS not in names or not await self._entries(SERVERS):
             raise Unavailable("it hides services or nodes: allow the bridge to read all")
-        for name in self._services:
+        for name in self._services.keys() - unreadable.keys():
             if name not in services or not services[name].entries:
                 await self._require_readable(name)
-        self._services = services
+        self._services, self.unreadable = services, unreadable
         return self._instances(e for name in sorted(services) for e in services[name].entries)
 
-    async def _entries(self, name: str) -> list[Json]:
-        return list((await self._servers.read(f"health/service/{quote(name, safe='')}")).document)
+    async def _entries(self, name: str, refusals: range = range(0)) -> list[Json]:
+        answer = await self._servers.read(f"health/service/{quote(name, safe='')}", refusals)
+        entries = list(answer.document)
+        for entry in entries:
+            # What is malformed shows here, where it only affects this service.
+            _instance(entry)
+        return entries
 
     async def _require_readable(self, name: str) -> None:
         """Unlike the lists, this endpoint tells a hidden service from one that is gone."""
@@ -96,23 +136,21 @@ class Consul(Registry):
         except Refused as error:
             if error.status == 403:
                 raise Unavailable(f"it hides {name}: allow the bridge to read all") from None
+        except UnicodeError:
+            return
 
     def _instances(self, entries: Iterable[Json]) -> list[Instance]:
         found, imported = [], {}
         for entry in entries:
             node, service = entry["Node"], entry["Service"]
-            fields = {
-                "Address": service["Address"] or node["Address"],
-                "Port": service.get("Port", 0),
-                "Tags": service["Tags"] or [],
-                **{n: service[n] for n in ("Weights", "TaggedAddresses") if service.get(n)},
-            }
-            name, id, status = service["Service"], service["ID"], _worst(entry["Checks"])
-            instance = Instance(name, id, status, service["Meta"] or {}, fields, node["Node"])
+            instance = _instance(entry)
             if not self._real and IMPORTED in (node["Meta"] or {}):
-                imported[_place(instance)] = {"Node": node["Node"], "ServiceID": id}
+                imported[_place(instance)] = {"Node": node["Node"], "ServiceID": instance.id}
             elif not service.get("Kind"):
                 found.append(instance)
+            elif instance.service not in self._mesh:
+                self._mesh.add(instance.service)
+                self.say(f"{instance.service} belongs to the service mesh, which is not copied")
         self._imported = imported
         return found
 
@@ -146,6 +184,13 @@ class Consul(Registry):
         if (imported := self._imported.pop(_place(copy), None)) is not None:
             # It would keep the status that it had at the end of the import.
             await self._servers.ask("PUT", "catalog/deregister", imported)
+            self.say(
+                f"removed the imported {copy.service}/{imported['ServiceID']}, which a copy replaces"
+            )
+
+    async def has_expired(self, copy: Instance) -> bool:
+        """A list does not tell such a copy from that of a critical original, which no client misses."""
+        return copy.status == "critical"
 
     async def remove(self, copy: Instance) -> None:
         try:
@@ -153,6 +198,18 @@ class Consul(Registry):
         except Refused as error:
             if error.status != 404:
                 raise
+
+
+def _instance(entry: Json) -> Instance:
+    node, service = entry["Node"], entry["Service"]
+    fields = {
+        "Address": service["Address"] or node["Address"],
+        "Port": service.get("Port", 0),
+        "Tags": service["Tags"] or [],
+        **{n: service[n] for n in ("Weights", "TaggedAddresses") if service.get(n)},
+    }
+    name, id, status = service["Service"], service["ID"], _worst(entry["Checks"])
+    return Instance(name, id, status, service["Meta"] or {}, fields, node["Node"])
 
 
 def _worst(checks: Iterable[Json]) -> str:

@@ -4,26 +4,33 @@ Each side is read by one task and written by another, so a side that hangs delay
 id of its own, which is the same for all bridges: it never replaces an original, and a program that moves never takes
 it over. A bridge removes only the copies that it has kept itself; others end because nobody renews them.
 
-A copy is written only while its original is seen; otherwise it is only renewed, which can't bring it back. A copy that
-the target has lost looks like one that another bridge has removed, so neither returns while the source is down.
+A copy is written only while its original is seen; otherwise it is only renewed, and only within its TTL. A copy
+that the target has lost looks like one that another bridge has removed, so neither returns while the source is down.
 """
 
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import math
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, replace
+from functools import partial
 from itertools import takewhile
 from typing import NoReturn
 
 from coordinator.tools.bridge.registry import (
+    MALFORMED,
     Instance,
+    Mixed,
     Refused,
     Registry,
+    Say,
     Unavailable,
     for_each,
+    why_unreadable,
 )
+from coordinator.tools.cluster_identity import SAME
 from coordinator.tools.marks import BRIDGED
 from coordinator_client._shared.service_rules import portable_id
 
@@ -35,10 +42,6 @@ HOLD_S = 90.0
 """How long copies outlast originals that their registry has probably forgotten: three of Eureka's renewals."""
 MASS_MIN = 10
 """Losing more than half of the instances at once, and at least this many, counts as forgetting them."""
-MALFORMED = (KeyError, TypeError, AttributeError, ValueError)
-"""What an answer causes that is not one of the protocol."""
-
-Say = Callable[[str], None]
 
 
 class Side:
@@ -70,10 +73,21 @@ class Side:
             self.recoveries += bool(self.failure)
             self.failure, self.read_at = "", began
 
+    def problems(self) -> list[str]:
+        """Returns what can't be read now."""
+        lacking = self.registry.unreadable.items()
+        return [
+            f"{self.name} can't show {name}, which is not copied: {why}" for name, why in lacking
+        ]
+
     async def follow(self, say: Say) -> NoReturn:
         """Reads the registry again and again, and says when that begins to fail and to work."""
-        failed = False
+        failed, named = False, set[str]()
         while True:
+            for name, problem in zip(self.registry.unreadable, self.problems(), strict=True):
+                if name not in named:
+                    say(problem)
+            named = set(self.registry.unreadable)
             if failed != bool(self.failure):
                 failed = not failed
                 kept = f"{self.failure}; the copies of its instances stay as they are"
@@ -90,10 +104,12 @@ class _Copy:
     written: Instance | None = None
     due_at: float = -math.inf
     """When it is to be renewed, or tried again."""
+    expires_at: float = -math.inf
+    """When its TTL runs out."""
     ends_at: float | None = None
     """When it is to be removed; None while its original exists."""
     missed_at: float = math.inf
-    """When a renewal found that it is gone. It is written again once its original has been seen since."""
+    """When it was found gone or expired. It is written again once its original has been seen since."""
     elsewhere: bool = False
     """Whether it was adopted just now from a node, which may not be the one that this bridge writes to."""
     refusal: str = ""
@@ -116,27 +132,41 @@ class Direction:
         self._complete_at = asyncio.get_running_loop().time()
         """When no new or changed copy was waiting."""
         self._delay = ""
+        self._malformed: dict[str, str] = {}
+        """The messages about originals that no copy can be made of, by their names."""
 
     def listed(self) -> dict[str, Instance]:
         """Returns the copies that the target lists, whichever bridge has written them, by their ids."""
         found = self._target.instances or ()
         return {i.id: i for i in found if i.is_copy_from(self._source.name)}
 
-    def adopt(self) -> bool:
-        """Keeps the copies of an earlier bridge until the source can be read; returns whether there are any."""
-        for id, listed in self.listed().items():
-            copy = replace(listed, node="")
-            self._copies[id] = _Copy(str(copy), copy, copy, elsewhere=bool(listed.node))
+    async def adopt(self) -> bool:
+        """Keeps an earlier bridge's unexpired copies until the source can be read; returns whether there are any."""
+        # Copies may have expired while the source was waited for.
+        await self._target.read()
+        expires_at = self._target.read_at + self._ttl_s
+
+        async def adopt(listed: Instance) -> None:
+            with contextlib.suppress(Unavailable, Refused, *MALFORMED):
+                if not await self._target.registry.has_expired(listed):
+                    copy = replace(listed, node="")
+                    self._copies[copy.id] = _Copy(
+                        str(copy), copy, copy, expires_at=expires_at, elsewhere=bool(listed.node)
+                    )
+
+        found = self._target.instances or ()
+        await for_each((each for each in found if each.is_copy_from(self._source.name)), adopt)
         return bool(self._copies)
 
     def problems(self) -> Iterator[str]:
         """Yields what is left undone now."""
-        found = (self._failure, self._delay, *(copy.refusal for copy in self._copies.values()))
+        refusals = (copy.refusal for copy in self._copies.values())
+        found = (self._failure, self._delay, *self._malformed.values(), *refusals)
         yield from (f"{self._name}: {text}" for text in found if text)
 
     async def keep(self) -> NoReturn:
         """Writes, renews and removes copies."""
-        clock = asyncio.get_running_loop().time
+        clock, failed_at = asyncio.get_running_loop().time, -math.inf
         while True:
             if (instances := self._source.instances) is not self._planned:
                 self._plan(instances or [], clock())
@@ -145,9 +175,10 @@ class Direction:
             try:
                 await self._do_what_is_due(clock)
             except Unavailable as error:
-                if not self._failure:
+                # Other copies may succeed in between, which does not make it news.
+                if not self._failure and clock() > failed_at + self._ttl_s:
                     self._say(f"can't write: {error}")
-                self._failure = f"can't write: {error}"
+                self._failure, failed_at = f"can't write: {error}", clock()
                 await asyncio.sleep(READ_INTERVAL_S)
             await asyncio.sleep(WRITE_INTERVAL_S)
 
@@ -169,7 +200,17 @@ class Direction:
 
     def _plan(self, instances: list[Instance], now: float) -> None:
         sides = {self._source.name, self._target.name}
-        present = {self._want(each) for each in instances if sides.isdisjoint(each.via)}
+        present, named, self._malformed = set(), self._malformed, {}
+        for each in instances:
+            try:
+                if sides.isdisjoint(each.via):
+                    present.add(self._want(each))
+            except MALFORMED as error:
+                problem = self._malformed[str(each)] = (
+                    f"{each} is not copied: {why_unreadable(error)}"
+                )
+                if str(each) not in named:
+                    self._say(problem)
         gone = [c for id, c in self._copies.items() if id not in present and c.ends_at is None]
         restarted = self._source.registry.forgets and self._source.recoveries != self._recoveries
         self._recoveries = self._source.recoveries
@@ -223,8 +264,15 @@ class Direction:
             try:
                 if ended(copy):
                     await self._target.registry.remove(copy.wanted)
+                    self._say(f"removed the copy of {copy.label}")
                 else:
                     await self._refresh(copy, listed.get(copy.wanted.id))
+            except Unavailable as error:
+                # If this copy is the cause, the others get their turn first.
+                copy.due_at = clock() + 2 * READ_INTERVAL_S
+                if not self._target.failure:
+                    copy.refusal = f"can't write {copy.label}: {error}"
+                raise Unavailable(f"{copy.label}: {error}") from None
             except (Refused, *MALFORMED) as error:
                 refusal = f"{self._target.name} refuses {copy.label}: {error}"
                 copy.written = None
@@ -251,7 +299,16 @@ class Direction:
 
     async def _refresh(self, copy: _Copy, listed: Instance | None) -> None:
         registry, wanted = self._target.registry, copy.wanted
+        began = asyncio.get_running_loop().time()
         if not self._is_to_be_written(copy, listed):
+            if (
+                began >= copy.expires_at
+                or copy.written is None
+                or copy.written.status != wanted.status
+            ):
+                # A renewal would revive it, or prolong a status that its original no longer has.
+                copy.missed_at = min(copy.missed_at, began)
+                return
             try:
                 await registry.renew(wanted)
             except Refused:
@@ -261,14 +318,18 @@ class Direction:
                     return
             else:
                 copy.missed_at, copy.elsewhere = math.inf, False
+                copy.expires_at = began + self._ttl_s
                 return
         copy.missed_at = math.inf
         await registry.write(wanted)
-        copy.written, copy.elsewhere = wanted, False
+        copy.written, copy.elsewhere, copy.expires_at = wanted, False, began + self._ttl_s
 
     def _is_to_be_written(self, copy: _Copy, listed: Instance | None) -> bool:
         if copy.missed_at < math.inf:
             return self._is_seen(copy, copy.missed_at)
+        if self._read_at < copy.expires_at <= asyncio.get_running_loop().time():
+            # The bridge was held up, and the original may have ended meanwhile.
+            return False
         # Another bridge may have written something else. A list may be old, so a copy that it lacks is renewed, too.
         current = copy.written == copy.wanted and (listed is None or _agrees(listed, copy.wanted))
         return not current and self._is_seen(copy)
@@ -284,18 +345,28 @@ def _agrees(listed: Instance, wanted: Instance) -> bool:
     return replace(listed, fields=fields, node="") == wanted
 
 
+def _say_of(say: Say, name: str, text: str) -> None:
+    say(f"in {name}: {text}")
+
+
 async def bridge(
     theirs: Registry, ours: Registry, ttl_s: int, say: Say, stop: asyncio.Event
 ) -> list[str]:
     """Runs a bridge until `stop` is set; returns what it left undone.
 
     Raises Unavailable if a side can't be read at the start, unless there are copies of its instances to keep.
+    Raises Mixed.
     """
+    one, other = await asyncio.gather(theirs.identify(), ours.identify())
+    if one.is_same(other):
+        raise Mixed(SAME)
+    for registry in (theirs, ours):
+        registry.say = partial(_say_of, say, registry.name)
     sides = Side(theirs), Side(ours)
     directions = Direction(*sides, ttl_s, say), Direction(*sides[::-1], ttl_s, say)
     await for_each(sides, Side.read)
     for side, direction in zip(sides, directions, strict=True):
-        if side.failure and not direction.adopt():
+        if side.failure and not await direction.adopt():
             raise Unavailable(side.failure)
     async with asyncio.TaskGroup() as group:
         tasks = [group.create_task(side.follow(say)) for side in sides]
@@ -307,7 +378,7 @@ async def bridge(
     say("stopping; the copies end unless another bridge keeps them")
     problems = [side.failure for side in sides if side.failure]
     for side, direction in zip(sides[::-1], directions, strict=True):
-        problems += direction.problems()
+        problems += [*side.problems(), *direction.problems()]
         try:
             await direction.leave()
         except (Unavailable, Refused, *MALFORMED) as error:

@@ -6,11 +6,21 @@ import asyncio
 import re
 from collections.abc import Collection, Mapping
 from dataclasses import replace
+from email.utils import parsedate_to_datetime
 from typing import Any
 from urllib.parse import quote
 
-from coordinator.tools.bridge.registry import Instance, Refused, Registry, for_each
-from coordinator.tools.bridge.servers import Servers
+from coordinator.catalog.interface import CLUSTER_ID
+from coordinator.tools.bridge.registry import (
+    MALFORMED,
+    Instance,
+    Refused,
+    Registry,
+    for_each,
+    why_unreadable,
+)
+from coordinator.tools.bridge.servers import Answer, Servers
+from coordinator.tools.cluster_identity import Identity
 
 FIELDS = (
     "hostName",
@@ -47,13 +57,18 @@ class Eureka(Registry):
         self._ttl_s = ttl_s
         self._real = real
 
+    async def identify(self) -> Identity:
+        def parse(answer: Answer) -> Identity:
+            return _identity(answer, _instances(answer, {}))
+
+        return await self._servers.identify(self.name, "apps", parse)
+
     async def read(self) -> list[Instance]:
-        applications = (await self._servers.read("apps")).document["applications"]
-        return [
-            _instance(application["name"], fields)
-            for application in _list(applications.get("application"))
-            for fields in _list(application["instance"])
-        ]
+        answer = await self._servers.read("apps")
+        unreadable: dict[str, str] = {}
+        found = _instances(answer, unreadable)
+        self.unreadable, self._servers.identity = unreadable, _identity(answer, found)
+        return found
 
     def accepted(self, metadata: Mapping[str, str]) -> Mapping[str, str]:
         """Eureka takes any pair, but then has no valid XML for the clients that ask for that."""
@@ -80,6 +95,15 @@ class Eureka(Registry):
     async def renew(self, copy: Instance) -> None:
         await self._servers.ask("PUT", _path(copy))
 
+    async def has_expired(self, copy: Instance) -> bool:
+        """Eureka's self-preservation keeps such copies as they were. Our nodes remove them, or show them as down."""
+        if not self._real:
+            return False
+        answer = await self._servers.ask("GET", _path(copy))
+        lease = answer.document["instance"]["leaseInfo"]
+        now_s = parsedate_to_datetime(answer.headers["Date"]).timestamp()
+        return bool(lease["lastRenewalTimestamp"] / 1000 + lease["durationInSecs"] < now_s)
+
     async def remove(self, copy: Instance) -> None:
         await self._if_present("DELETE", copy)
 
@@ -88,14 +112,22 @@ class Eureka(Registry):
         if not self._real:
             return
         leases: dict[str, Json] = {}
+        refusals: list[Refused] = []
 
         async def note(copy: Instance) -> None:
-            if (found := await self._find(copy)) is not None:
-                leases[copy.id] = found["leaseInfo"]
+            try:
+                if (found := await self._find(copy)) is not None:
+                    leases[copy.id] = found["leaseInfo"]
+            except Refused as error:
+                refusals.append(error)
 
         async def remove_unless_renewed(copy: Instance) -> None:
-            if (found := await self._find(copy)) and found["leaseInfo"] == leases[copy.id]:
-                await self.remove(copy)
+            try:
+                if (found := await self._find(copy)) and found["leaseInfo"] == leases[copy.id]:
+                    await self.remove(copy)
+                    self.say(f"removed the copy {copy}, which no bridge renews")
+            except Refused as error:
+                refusals.append(error)
 
         await for_each(copies, note)
         if leases:
@@ -103,6 +135,8 @@ class Eureka(Registry):
                 1.5 * max(each["renewalIntervalInSecs"] for each in leases.values())
             )
             await for_each((copy for copy in copies if copy.id in leases), remove_unless_renewed)
+        if refusals:
+            raise refusals[0]
 
     async def _find(self, copy: Instance) -> Json | None:
         """Unlike lists, this answer does not come from Eureka's cache."""
@@ -116,6 +150,21 @@ class Eureka(Registry):
             if error.status != 404:
                 raise
             return None
+
+
+def _instances(answer: Answer, unreadable: dict[str, str]) -> list[Instance]:
+    found = []
+    for application in _list(answer.document["applications"].get("application")):
+        for fields in _list(application.get("instance")):
+            try:
+                found.append(_instance(application["name"], fields))
+            except MALFORMED as error:
+                unreadable[f"an instance of {application.get('name')}"] = why_unreadable(error)
+    return found
+
+
+def _identity(answer: Answer, instances: list[Instance]) -> Identity:
+    return Identity(answer.headers.get(CLUSTER_ID, ""), instances=frozenset(map(str, instances)))
 
 
 def _instance(app: str, fields: Json) -> Instance:

@@ -6,9 +6,11 @@ import asyncio
 from abc import ABC, abstractmethod
 from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping
 from dataclasses import dataclass
+from types import MappingProxyType
 from typing import Any, TypeVar
 
 from coordinator.errors import CoordinatorError
+from coordinator.tools.cluster_identity import Identity
 from coordinator.tools.marks import BRIDGED
 
 OURS = "coordinator"
@@ -16,11 +18,23 @@ OURS = "coordinator"
 CALLS_MAX = 8
 """Of one task at a time."""
 
+MALFORMED = (KeyError, TypeError, AttributeError, ValueError)
+"""What an answer causes that is not one of the protocol."""
+
 Item = TypeVar("Item")
+Say = Callable[[str], None]
 
 
 class Unavailable(CoordinatorError):
     """A registry does not answer, or does not show all that it has."""
+
+
+class Hiding(Unavailable):
+    """A registry says that a list lacks what the bridge may not read."""
+
+
+class Mixed(CoordinatorError):
+    """The servers of one side belong to several registries, or both sides are the same one."""
 
 
 class Refused(CoordinatorError):
@@ -48,7 +62,7 @@ class Instance:
     @property
     def via(self) -> list[str]:
         """The registries that it came through; none for an original."""
-        return self.metadata[BRIDGED].split(",") if self.metadata.get(BRIDGED) else []
+        return str(self.metadata[BRIDGED]).split(",") if self.metadata.get(BRIDGED) else []
 
     def is_copy_from(self, name: str) -> bool:
         """Returns whether a bridge has copied it straight from this registry."""
@@ -64,6 +78,14 @@ class Registry(ABC):
     name: str
     forgets = False
     """Whether it is empty after a restart, until its instances have registered again."""
+    unreadable: Mapping[str, str] = MappingProxyType({})
+    """Why the last read lacks a service or an instance, by its name."""
+    say: Say = staticmethod(lambda text: None)
+    """Tells the user what the registry removes or passes over by itself."""
+
+    async def identify(self) -> Identity:
+        """Returns what its servers show of their cluster, as far as they answer. Raises Mixed."""
+        return Identity()
 
     @abstractmethod
     async def read(self) -> list[Instance]:
@@ -75,7 +97,11 @@ class Registry(ABC):
 
     @abstractmethod
     async def renew(self, copy: Instance) -> None:
-        """Begins the TTL of a copy anew. Raises Refused if it has to be written again."""
+        """Begins the TTL of a copy anew, even of one that has expired. Raises Refused if it has to be written again."""
+
+    async def has_expired(self, copy: Instance) -> bool:
+        """Returns whether a copy that is listed may have outlasted its TTL."""
+        return False
 
     @abstractmethod
     async def remove(self, copy: Instance) -> None:
@@ -88,6 +114,11 @@ class Registry(ABC):
     async def sweep(self, copies: Collection[Instance]) -> None:
         """Removes those of these copies that no bridge renews, unless they end by themselves here."""
         return
+
+
+def why_unreadable(error: Exception) -> str:
+    """Describes an error of a registry, or one of MALFORMED."""
+    return str(error) if isinstance(error, CoordinatorError) else f"it is malformed: {error!r}"
 
 
 async def for_each(items: Iterable[Item], call: Callable[[Item], Awaitable[None]]) -> None:

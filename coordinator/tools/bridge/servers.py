@@ -2,15 +2,19 @@
 
 from __future__ import annotations
 
+import asyncio
+import contextlib
 import json
-from collections.abc import Mapping, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
+from functools import partial
 from typing import Any, NamedTuple
 
 import aiohttp
 from yarl import URL
 
 from coordinator.catalog.interface import PARTIAL_VIEW
-from coordinator.tools.bridge.registry import Refused, Unavailable
+from coordinator.tools.bridge.registry import MALFORMED, Hiding, Mixed, Refused, Unavailable
+from coordinator.tools.cluster_identity import Identity, mixed, strangers
 from coordinator_client._shared.tls import CurrentContext
 
 READ = aiohttp.ClientTimeout(sock_connect=2, sock_read=10)
@@ -18,6 +22,8 @@ WRITE = aiohttp.ClientTimeout(sock_connect=2, sock_read=3)
 """Short, so that copies are renewed through another server before they expire."""
 HIDING = (PARTIAL_VIEW, "X-Consul-Results-Filtered-By-ACLs")
 """The headers of a list that may be incomplete."""
+ITEM_REFUSALS = range(300, 501)
+"""Consul and Eureka answer 500 to much that is wrong with a request, and Consul redirects the paths of odd names."""
 
 
 class Server(NamedTuple):
@@ -45,6 +51,10 @@ class Servers:
         self._servers = servers
         self._tls = tls
         self._current = 0
+        self._unchecked: dict[str, Callable[[], Awaitable[Identity]]] = {}
+        """What asks each server for its cluster, by the URLs of those that have not answered that yet."""
+        self.identity = Identity()
+        """What is known of the cluster."""
 
     async def __aenter__(self) -> Servers:
         return self
@@ -52,37 +62,72 @@ class Servers:
     async def __aexit__(self, *_: object) -> None:
         await self._session.close()
 
-    async def read(self, path: str) -> Answer:
-        """Returns a complete list. Raises Unavailable."""
-        answer = await self._ask_any("GET", path, None, refusals=range(0))
+    async def identify(self, name: str, path: str, parse: Callable[[Answer], Identity]) -> Identity:
+        """Asks each server for a path that shows its cluster; one that is down, before it is used. Raises Mixed."""
+        found: dict[str, Identity] = {}
+
+        async def probe(server: Server) -> Identity:
+            try:
+                return parse(await self._ask(server, "GET", path, None))
+            except Refused as error:
+                if error.status >= 500:
+                    raise
+            except MALFORMED:
+                pass
+            return Identity()
+
+        async def note(server: Server) -> None:
+            self._unchecked[server.url] = partial(probe, server)
+            with contextlib.suppress(Refused, aiohttp.ClientError, OSError):
+                found[server.url] = await probe(server)
+                self._unchecked.pop(server.url, None)
+
+        await asyncio.gather(*map(note, self._servers))
+        if pair := strangers(dict(sorted(found.items()))):
+            raise Mixed(mixed(name, *pair))
+        self.identity = max(found.values(), key=any, default=Identity())
+        return self.identity
+
+    async def _check(self, server: Server) -> None:
+        if (probe := self._unchecked.get(server.url)) is not None:
+            if (found := await probe()).is_another(self.identity):
+                raise Mixed("it belongs to another cluster than the other servers")
+            self._unchecked.pop(server.url, None)
+            self.identity = max(self.identity, found, key=any)
+
+    async def read(self, path: str, refusals: range = range(0)) -> Answer:
+        """Returns a complete list. Raises Unavailable, and Refused for the statuses of `refusals`."""
+        answer = await self._ask_any("GET", path, None, refusals)
         if any(answer.headers.get(name) == "true" for name in HIDING):
-            raise Unavailable("it hides services: allow the bridge to read all")
+            raise Hiding("it hides services: allow the bridge to read all")
         return answer
 
     async def ask(self, method: str, path: str, body: object = None) -> Answer:
         """Makes a request about one instance. Raises Refused and Unavailable."""
-        # Consul and Eureka answer 500 to much that is wrong with a request.
-        return await self._ask_any(method, path, body, refusals=range(400, 501))
+        return await self._ask_any(method, path, body, ITEM_REFUSALS)
 
     async def _ask_any(self, method: str, path: str, body: object, refusals: range) -> Answer:
         first, count = self._current, len(self._servers)
+        failures = []
         for number in range(first, first + count):
             server = self._servers[number % count]
             try:
+                await self._check(server)
                 answer = await self._ask(server, method, path, body)
             except Refused as error:
-                if error.status in refusals:
+                if error.status in refusals and server.url not in self._unchecked:
                     raise
                 why = str(error)
-            except (aiohttp.ClientError, OSError) as error:
+            except (Mixed, aiohttp.ClientError, OSError) as error:
                 why = str(error) or type(error).__name__
             except ValueError:
                 why = "the answer is not JSON"
             else:
                 return answer
+            failures.append(f"{server.url}: {why}")
             if self._current == number % count:
                 self._current = (number + 1) % count
-        raise Unavailable(f"{server.url}: {why}")
+        raise Unavailable("; ".join(failures))
 
     async def _ask(self, server: Server, method: str, path: str, body: object) -> Answer:
         context = self._tls and self._tls.get()

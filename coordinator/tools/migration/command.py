@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import os
+import re
 import sys
 from collections.abc import Callable, Iterator
 from typing import Any, NamedTuple
@@ -11,6 +12,7 @@ from typing import Any, NamedTuple
 import click
 
 from coordinator.net.naming import split_address
+from coordinator.tools.cluster_identity import SAME
 from coordinator.tools.migration.report import Report
 from coordinator.tools.migration.systems import StoreError, Systems
 from coordinator.tools.migration.transfer import Options, Transfer
@@ -31,15 +33,21 @@ class Side(NamedTuple):
     encryption: Secured | None
     files: Tls | None
     """Both are None without TLS."""
+    chroot: str = ""
+    """ZooKeeper's."""
 
 
-def side(name: str, option: str, text: str, tls: Tls) -> Side:
+def side(name: str, option: str, text: str, tls: Tls, *, chroots: bool = False) -> Side:
     """Returns the source or the target. Raises click.UsageError.
 
     `text`: addresses or URLs, separated by commas. Connections are encrypted if one of them begins with https, or if
-    `tls` is not empty.
+    `tls` is not empty. `chroots`: a path may follow them, as in ZooKeeper's connection strings.
     """
-    found = []
+    found, chroot = [], ""
+    if chroots and (match := re.fullmatch(r"((?:https?://|[^/]|/\s*,)++)(/.*)", text, re.DOTALL)):
+        text, chroot = match[1], match[2].strip()
+        if re.search(r",[^/]*:\d", chroot):
+            raise click.UsageError(f"{option}: give the chroot once, after the last address")
     encrypted = tls != Tls()
     for each in text.split(","):
         address = each.strip().rstrip("/")
@@ -51,7 +59,8 @@ def side(name: str, option: str, text: str, tls: Tls) -> Side:
             raise click.UsageError(f"{option}: {error}") from None
         found.append(address)
     try:
-        return Side(name, found, secured(tls), tls) if encrypted else Side(name, found, None, None)
+        encryption = secured(tls) if encrypted else None
+        return Side(name, found, encryption, tls if encrypted else None, chroot)
     except InvalidArgument as error:
         raise click.UsageError(f"{name}: {error}") from None
 
@@ -69,7 +78,8 @@ def options(system: str, *own: Callable[[Command], Command]) -> Callable[[Comman
             click.option(
                 "--overwrite",
                 is_flag=True,
-                help="Replace the keys in the target, and delete those that the source does not have.",
+                help="Replace the keys in the target, and delete those that the source does not have. Without it, "
+                "only this run's own copies are changed and deleted.",
             ),
             click.option(
                 "--allow-deletions",
@@ -112,9 +122,13 @@ ETCD = options(
         help="A user of the etcd; the password may be in $ETCDCTL_PASSWORD instead.  [default: $ETCDCTL_USER]",
     ),
 )
+ZOOKEEPER_SERVERS = "Servers of the ZooKeeper, host:port,...[/chroot]"
+ZOOKEEPER_NODES = "The `zookeeper_address` of nodes, host:port,...[/chroot]"
 ZOOKEEPER = options(
     "ZooKeeper",
-    click.option("--path", default="/", show_default=True, help="Copy only this subtree."),
+    click.option(
+        "--path", default="/", show_default=True, help="Copy only this subtree of the chroots."
+    ),
     USER,
     click.option(
         "--zookeeper-digest",
@@ -178,8 +192,8 @@ def export_etcd(**given: Any) -> None:
 
 
 @click.command("import-zookeeper")
-@click.option("--from", "theirs", required=True, help="Servers of the ZooKeeper, host:port,...")
-@click.option("--to", "ours", required=True, help="The `zookeeper_address` of nodes, host:port,...")
+@click.option("--from", "theirs", required=True, help=ZOOKEEPER_SERVERS)
+@click.option("--to", "ours", required=True, help=ZOOKEEPER_NODES)
 @ZOOKEEPER
 def import_zookeeper(**given: Any) -> None:
     """Copies a running ZooKeeper into Coordinator. Then applies further changes until it is interrupted.
@@ -191,10 +205,8 @@ def import_zookeeper(**given: Any) -> None:
 
 
 @click.command("export-zookeeper")
-@click.option(
-    "--from", "ours", required=True, help="The `zookeeper_address` of nodes, host:port,..."
-)
-@click.option("--to", "theirs", required=True, help="Servers of the ZooKeeper, host:port,...")
+@click.option("--from", "ours", required=True, help=ZOOKEEPER_NODES)
+@click.option("--to", "theirs", required=True, help=ZOOKEEPER_SERVERS)
 @ZOOKEEPER
 def export_zookeeper(**given: Any) -> None:
     """Copies the znodes into a running ZooKeeper. Then applies further changes until it is interrupted.
@@ -239,8 +251,9 @@ def run(opener: Opener, system: str, given: dict[str, Any], *, importing: bool) 
     """Runs a command; exits with 1 unless the copy is complete."""
     our_tls, their_tls = tls_of(given)
     our_option, their_option = ("--to", "--from") if importing else ("--from", "--to")
-    theirs = side(f"the {system}", their_option, given["theirs"], their_tls)
-    ours = side("coordinator", our_option, given["ours"], our_tls)
+    chroots = opener is zookeeper
+    theirs = side(f"the {system}", their_option, given["theirs"], their_tls, chroots=chroots)
+    ours = side("coordinator", our_option, given["ours"], our_tls, chroots=chroots)
     wanted = Options(given["once"], given["overwrite"], given["dry_run"], given["allow_deletions"])
     report = Report()
     try:
@@ -269,6 +282,7 @@ def etcd(ours: Side, theirs: Side, given: dict[str, Any], importing: bool) -> It
     source, target = (old, new) if importing else (new, old)
     stores = Stores(source, target, os.fsencode(given["prefix"]), importing=importing)
     with contextlib.closing(stores):
+        stores.check_clusters()
         yield stores
 
 
@@ -277,26 +291,39 @@ def zookeeper(
     ours: Side, theirs: Side, given: dict[str, Any], importing: bool
 ) -> Iterator[Systems]:
     from coordinator.gateways.zookeeper.protocol import IMPORT_SCHEME
-    from coordinator.tools.migration.ensemble import BUILT_IN, connected
+    from coordinator.tools.migration.ensemble import BUILT_IN, connected, is_within
+    from coordinator.tools.migration.ensemble_identity import Servers
     from coordinator.tools.migration.znode_export import Exporter
     from coordinator.tools.migration.znode_import import Restorer
     from coordinator.tools.migration.znodes import Trees
 
-    path = "/" + "/".join(filter(None, given["path"].split("/")))
-    if f"{path}/".startswith(f"{BUILT_IN}/") or {".", ".."} & set(path.split("/")):
-        raise click.UsageError(f"--path: {path} can't be copied")
+    def root_of(side: Side) -> str:
+        names = [name for name in f"{side.chroot}/{given['path']}".split("/") if name]
+        path = "/" + "/".join(names)
+        if is_within(path, BUILT_IN) or {".", ".."} & set(names):
+            raise click.UsageError(
+                f"{'the chroot' if side.chroot else '--path'}: {path!r} can't be copied"
+            )
+        return path
+
+    our_root, their_root = root_of(ours), root_of(theirs)
     user = login(given["user"], "COORDINATOR_PASSWORD")
     our_auth = [("digest", ":".join(user)) if user else (IMPORT_SCHEME, "")]
     their_auth = [("digest", each) for each in given["digests"]]
-    follows = not (given["once"] or given["dry_run"])
-    with (
-        connected(theirs.name, theirs.endpoints, theirs.files, their_auth) as old,
-        connected(ours.name, ours.endpoints, ours.files, our_auth) as new,
-    ):
+    their_servers, our_servers = (
+        Servers(each.name, each.endpoints, each.files, auth).of_one_cluster(Report().warn)
+        for each, auth in ((theirs, their_auth), (ours, our_auth))
+    )
+    how = {"follows": not (given["once"] or given["dry_run"]), "overwrites": given["overwrite"]}
+    with connected(*their_servers) as old, connected(*our_servers) as new:
         if importing:
-            yield Trees(old, new, Restorer(new), path, follows=follows)
+            trees = Trees(old, new, Restorer(new), (their_root, our_root), **how)
         else:
-            yield Trees(new, old, Exporter(old), path, follows=follows)
+            trees = Trees(new, old, Exporter(old), (our_root, their_root), **how)
+        overlap = is_within(our_root, their_root) or is_within(their_root, our_root)
+        if overlap and our_servers.is_same(their_servers):
+            raise StoreError(SAME)
+        yield trees
 
 
 @contextlib.contextmanager
@@ -317,4 +344,5 @@ def consul(ours: Side, theirs: Side, given: dict[str, Any], importing: bool) -> 
     services, vouched = not given["keys_only"], given["vouched"]
     consuls = Consuls(source, target, given["prefix"], services=services, vouched=vouched)
     with contextlib.closing(consuls):
+        consuls.check_clusters()
         yield consuls

@@ -11,6 +11,7 @@ import time
 from collections.abc import Callable, Iterator, Sequence
 from urllib.parse import quote
 
+from coordinator.tools.cluster_identity import SAME
 from coordinator.tools.migration.consul_api import Api
 from coordinator.tools.migration.consul_instances import Instances
 from coordinator.tools.migration.consul_keys import Keys
@@ -52,6 +53,11 @@ class Consuls:
         self._noticing = False
         self._closed = threading.Event()
 
+    def check_clusters(self) -> None:
+        """Raises StoreError unless each side is one cluster, and not the other's."""
+        if self._source.identify().is_same(self._target.identify()):
+            raise StoreError(SAME)
+
     def close(self) -> None:
         self._closed.set()
 
@@ -79,6 +85,9 @@ class Consuls:
             if instances:
                 self._instances.plan(survey)
             advance(len(survey.steps) - count)
+        for step in survey.steps if survey.doubts else ():
+            # What is hidden looks as if it had ended.
+            step.expected = False
         return survey
 
     def survey(self, advance: Callable[[int], None]) -> Survey:

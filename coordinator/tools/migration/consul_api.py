@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import http.client
 import json
 import ssl
@@ -11,9 +12,12 @@ from urllib.parse import quote
 
 import msgspec
 
+from coordinator.catalog.interface import CLUSTER_ID
+from coordinator.tools.cluster_identity import Identity, consul_identity, mixed, strangers
 from coordinator.tools.migration.systems import Interrupted, Refused, StoreError
 
 CALL_S = 60.0
+IDENTIFY_S = 5.0
 SERVERS = "consul"
 """The service that every catalog has."""
 _BUSY = ("leader", "try again", "rpc error", "too many", "rate limit")
@@ -72,6 +76,33 @@ class Api:
         """`name`: for messages."""
         self.name, self._endpoints, self._tls, self._token = name, list(endpoints), tls, token
         self._reached = False
+        self._identities: dict[str, Identity] = {}
+        """Of the endpoints that have answered."""
+
+    def identify(self) -> Identity:
+        """Returns what is known of the cluster. Raises StoreError if the endpoints belong to several."""
+        for endpoint in self._endpoints:
+            with contextlib.suppress(OSError, http.client.HTTPException):
+                self._check(endpoint)
+        return max(self._identities.values(), key=any, default=Identity())
+
+    def _check(self, endpoint: str) -> None:
+        """Asks an endpoint for its cluster before it gets any other request. Raises what `_exchange` does, too."""
+        if endpoint in self._identities:
+            return
+        response, content = self._exchange(endpoint, "GET", "status/peers", None, IDENTIFY_S)
+        if response.status >= 500:
+            # An agent without servers.
+            raise http.client.HTTPException(f"status {response.status}: {content[:300]!r}")
+        peers = None
+        with contextlib.suppress(ValueError):
+            peers = json.loads(content)
+        found = self._identities | {
+            endpoint: consul_identity(response.getheader(CLUSTER_ID, ""), peers)
+        }
+        if pair := strangers(found):
+            raise StoreError(mixed(self.name, *pair))
+        self._identities = found
 
     def ask(self, method: str, path: str, body: object = None) -> Answer:
         """Sends a request for a path below `/v1/`. Raises Rejected, Interrupted or StoreError."""
@@ -79,7 +110,9 @@ class Api:
         request = f"{method} {path.partition('?')[0][:100]}"
         for endpoint in self._endpoints:
             try:
-                response, content = self._exchange(endpoint, method, path, data)
+                if len(self._endpoints) > 1:
+                    self._check(endpoint)
+                response, content = self._exchange(endpoint, method, path, data, CALL_S)
             except (OSError, http.client.HTTPException) as error:
                 why = str(error) or type(error).__name__
                 continue
@@ -102,12 +135,12 @@ class Api:
         )
 
     def _exchange(
-        self, endpoint: str, method: str, path: str, data: bytes | None
+        self, endpoint: str, method: str, path: str, data: bytes | None, timeout_s: float
     ) -> tuple[http.client.HTTPResponse, bytes]:
         connection = (
-            http.client.HTTPConnection(endpoint, timeout=CALL_S)
+            http.client.HTTPConnection(endpoint, timeout=timeout_s)
             if self._tls is None
-            else http.client.HTTPSConnection(endpoint, timeout=CALL_S, context=self._tls)
+            else http.client.HTTPSConnection(endpoint, timeout=timeout_s, context=self._tls)
         )
         try:
             connection.request(method, f"/v1/{path}", data, {"X-Consul-Token": self._token})
@@ -157,16 +190,27 @@ class Api:
                 if not (b"/" + (longer := prefix + bytes([byte]))).endswith(b"//"):
                     yield from self.keys(longer, doubts)
 
-    def instances(self, doubts: list[str]) -> Iterator[dict[str, Any]]:
-        """Yields the items of `health/service`, except for the servers."""
+    def _entries(self, name: str, doubts: list[str]) -> Any:
+        """Raises Refused if only this service can't be read."""
+        for last in (False, True):
+            try:
+                return self._get(
+                    f"health/service/{quote(name, safe='')}", list[_Entry] | None, doubts
+                )
+            except StoreError as error:
+                # This fails, too, if the side is down.
+                self.services(doubts)
+                if last:
+                    raise Refused(str(error)) from None
+
+    def instances(self, doubts: list[str], unread: dict[str, str]) -> Iterator[dict[str, Any]]:
+        """Yields the items of `health/service`, except for the servers. Adds to `unread` why a service has none."""
         empty = set()
         for name in self.services(doubts) - {SERVERS}:
             try:
-                found = self._get(
-                    f"health/service/{quote(name, safe='')}", list[_Entry] | None, doubts
-                )
-            except Rejected as refusal:
-                doubts.append(f"the service {name!r} can't be read: {refusal}")
+                found = self._entries(name, doubts)
+            except Refused as refusal:
+                unread[name] = str(refusal)
                 continue
             if not found:
                 empty.add(name)

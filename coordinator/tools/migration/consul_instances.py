@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import json
 from collections.abc import Iterator, Mapping, Sequence
-from typing import Any
+from typing import Any, NamedTuple
+from urllib.parse import quote
 
 from coordinator.tools.marks import BRIDGED, IMPORTED
 from coordinator.tools.migration.consul_api import Api, Rejected
@@ -14,6 +15,7 @@ from coordinator.tools.migration.systems import (
     Refused,
     Step,
     Survey,
+    Unseen,
     View,
     action_for,
     write_in_groups,
@@ -45,6 +47,21 @@ Place = tuple[str, str]
 """The node in the target, in small letters, and the id."""
 
 
+class _Change(NamedTuple):
+    """The content of a step."""
+
+    requests: list[tuple[str, dict[str, Any]]]
+    """Paths with their bodies."""
+    otherwise: dict[str, Any] | None = None
+    """If they are refused, the copy to deregister, as it would look healthier than its original."""
+
+
+def _ill(entry: Entry) -> int:
+    """Returns 0 for an instance that is passing, 1 for a warning, and 2 for all else."""
+    levels = {"passing": 0, "warning": 1}
+    return max((levels.get(check.get("Status"), 2) for check in entry["Checks"] or ()), default=0)
+
+
 def _node_name(name: str) -> str:
     # Such names stand for callers here. A copy must not share its node with a program that has moved.
     return f"{name}-imported" if name.lower().startswith("ip-") else name
@@ -62,6 +79,10 @@ def _endpoint(entry: Entry) -> tuple[object, ...]:
 
 def _label(place: Place, entry: Entry) -> str:
     return f"{place[1]!r} of {entry['Service']['Service']!r} on {place[0]!r}"
+
+
+def _instance(place: Place) -> dict[str, Any]:
+    return {"Node": place[0], "ServiceID": place[1]}
 
 
 def _registration(entry: Entry, *, original: bool) -> dict[str, Any]:
@@ -115,29 +136,40 @@ class Instances:
         """Those that were seen in the source."""
         self._bridged: set[tuple[object, ...]] = set()
         """The endpoints of a bridge's copies in the target. It would remove a second copy."""
+        self._unread: dict[str, str] = {}
+        """Why services can't be read, by their names."""
 
     def _both(self, doubts: list[str]) -> tuple[dict[Place, Entry], dict[Place, Entry], set[str]]:
         """Returns originals and copies, and the nodes of the target's other instances."""
+        unread = self._unread = {}
         originals = {
             (_node_name(entry["Node"]["Node"]).lower(), entry["Service"]["ID"]): entry
-            for entry in self._source.instances(doubts)
+            for entry in self._source.instances(doubts, unread)
             if BRIDGED not in (entry["Service"].get("Meta") or {})
         }
         copies, taken, self._bridged = {}, set(), set()
-        for entry in self._target.instances(doubts):
+        unread_here: dict[str, str] = {}
+        for entry in self._target.instances(doubts, unread_here):
             if BRIDGED in (entry["Service"].get("Meta") or {}):
                 self._bridged.add(_endpoint(entry))
             if IMPORTED in (entry["Node"].get("Meta") or {}):
                 copies[entry["Node"]["Node"].lower(), entry["Service"]["ID"]] = entry
             else:
                 taken.add(entry["Node"]["Node"].lower())
+        # Without its copies, it is not known what a write would replace.
+        unread |= unread_here
+        originals = {p: e for p, e in originals.items() if e["Service"]["Service"] not in unread}
+        copies = {p: e for p, e in copies.items() if e["Service"]["Service"] not in unread}
         return originals, copies, taken
 
     def plan(self, survey: Survey) -> None:
-        """Adds their steps to a survey. The content of each is a list of paths with their bodies."""
+        """Adds their steps to a survey."""
         originals, copies, taken = self._both(survey.doubts)
         for place, entry in sorted(originals.items()):
             step = self._step(place, entry, copies.get(place))
+            if place in self._known and _label(place, copies.get(place, entry)) != step.label:
+                # Its id has moved to another service, in which it is new.
+                step.action = Action.COPY
             if entry["Service"].get("Kind") not in (None, "", "typical"):
                 step.refusal = Refused("it belongs to the service mesh")
             elif _endpoint(entry) in self._bridged:
@@ -145,16 +177,14 @@ class Instances:
             elif place[0] in taken:
                 step.refusal = Refused(f"{self._target.name} has instances of its own on this node")
             survey.steps.append(step)
-        staying = {node for node, _ in originals}
-        gone = sorted(copies.keys() - originals.keys())
-        last = dict(gone)
-        for node, id in gone:
-            # With its last instance, the node goes, too.
-            whole = node not in staying and last[node] == id
-            body = {"Node": node} if whole else {"Node": node, "ServiceID": id}
-            step = Step("instance", _label((node, id), copies[node, id]), Action.DELETE)
-            step.content, step.expected = [("catalog/deregister", body)], (node, id) in self._known
+        for name, why in sorted(self._unread.items()):
+            survey.steps.append(Step("service", repr(name), Action.COPY, refusal=Refused(why)))
+        for place in sorted(copies.keys() - originals.keys()):
+            step = Step("instance", _label(place, copies[place]), Action.DELETE)
+            step.expected = place in self._known
+            step.content = _Change([("catalog/deregister", _instance(place))])
             survey.steps.append(step)
+            survey.occupied += 1
         self._known = {*originals, *self._known.intersection(copies)}
 
     def _step(self, place: Place, entry: Entry, copy: Entry | None) -> Step:
@@ -170,23 +200,42 @@ class Instances:
         for check in body["Checks"]:
             check["Output"] = outputs[check["CheckID"]]
         # Old checks go last, or the copy could be passing for a moment.
-        step.content = [("catalog/register", body)] + [
+        requests = [("catalog/register", body)] + [
             ("catalog/deregister", {"Node": place[0], "CheckID": check["CheckID"]})
             for check in (old["Checks"] if old else ())
             if check["CheckID"] not in outputs
         ]
+        worse = copy is not None and _ill(entry) > _ill(copy)
+        step.content = _Change(requests, _instance(place) if worse else None)
         step.size_bytes = 0 if old else len(json.dumps(body))
         return step
 
     def write(self, steps: Sequence[Step], *, trial: bool) -> Outcomes:
         def write(group: Sequence[Step]) -> None:
-            for path, body in group[0].content:
-                if not trial:
-                    self._target.ask("PUT", path, body)
-                elif path == "catalog/register":
-                    self._try_out(body)
+            (step,) = group
+            if not trial:
+                self._write(step.content)
+            elif step.action is not Action.DELETE:
+                self._try_out(step.content.requests[0][1])
 
         return write_in_groups(([step] for step in steps), write)
+
+    def _write(self, change: _Change) -> None:
+        try:
+            for path, body in change.requests:
+                self._target.ask("PUT", path, body)
+                if "ServiceID" in body:
+                    self._remove_if_empty(body["Node"])
+        except Refused as refusal:
+            if change.otherwise is None:
+                raise
+            self._write(_Change([("catalog/deregister", change.otherwise)]))
+            raise Refused(f"{refusal}; its healthier copy was deleted") from None
+
+    def _remove_if_empty(self, node: str) -> None:
+        found = self._target.optional(f"catalog/node/{quote(node, safe='')}")
+        if isinstance(found, dict) and not found.get("Services"):
+            self._target.ask("PUT", "catalog/deregister", {"Node": node})
 
     def _try_out(self, body: object) -> None:
         try:
@@ -198,8 +247,10 @@ class Instances:
                 ) from None
             raise
 
-    def views(self, doubts: list[str]) -> Iterator[View]:
+    def views(self, doubts: list[str]) -> Iterator[View | Unseen]:
         originals, copies, _ = self._both(doubts)
+        for name, why in sorted(self._unread.items()):
+            yield Unseen(f"can't be read: {why}", f"service {name!r}")
         for place, entry in sorted((copies | originals).items()):
             one = _fields(originals.get(place), original=True)
             yield View(

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import base64
+import functools
 import json
 import re
 from collections.abc import Iterator, Sequence
@@ -58,7 +59,8 @@ class Keys:
 
     def plan(self, survey: Survey, value_size_bytes_max: int | None) -> None:
         """Adds their steps to a survey."""
-        locked = 0
+        locked, originals = 0, 0
+        is_ephemeral = functools.cache(self._deletes_its_keys)
         for key, wanted, found in self._both(survey.doubts):
             survey.occupied += found is not None
             if wanted is None:
@@ -66,7 +68,9 @@ class Keys:
                     Step("key", repr(key), Action.DELETE, {"Verb": "delete", "Key": key})
                 )
                 continue
-            locked += bool(wanted.get("Session"))
+            originals += 1
+            ephemeral = bool(wanted.get("Session")) and is_ephemeral(wanted["Session"])
+            locked += bool(wanted.get("Session")) and not ephemeral
             flags, value, size = wanted["Flags"], wanted["Value"] or "", _value_size(wanted)
             equal = found is not None and (found["Flags"], found["Value"] or "") == (flags, value)
             step = Step("key", repr(key), action_for(exists=found is not None, equal=equal))
@@ -75,13 +79,23 @@ class Keys:
                 continue
             step.content = {"Verb": "set", "Key": key, "Flags": flags, "Value": value}
             step.size_bytes = size + (len(key) if found is None else -_value_size(found))
-            if value_size_bytes_max is not None and size > value_size_bytes_max:
+            if ephemeral:
+                step.refusal = Refused("it ends with its session, and a copy would stay for ever")
+            elif value_size_bytes_max is not None and size > value_size_bytes_max:
                 limit = f"{self._target.name} takes {size_text(value_size_bytes_max)} through Consul's API"
                 step.refusal = Refused(f"its value has {size_text(size)}, and {limit}")
             elif "\ufffd" in key and not self._source.optional(f"kv/{quote(key)}"):
                 step.refusal = Refused("its name is not UTF-8, so listings don't show it as it is")
         if locked:
             survey.notes.append(f"{locked} keys are locked, and their copies are not")
+        if self._prefix and not originals:
+            survey.lacking["key"] = (
+                f"{self._source.name} has no keys that begin with {self._prefix!r}"
+            )
+
+    def _deletes_its_keys(self, session: str) -> bool:
+        found = self._source.optional(f"session/info/{quote(session)}") or ()
+        return any(each.get("Behavior") == "delete" for each in found)
 
     def write(self, steps: Sequence[Step], *, trial: bool) -> Outcomes:
         groups = groups_of(steps, _size, OPS_MAX, SIZE_BYTES_MAX)

@@ -69,6 +69,11 @@ class Ensemble:
         self._too_large_bytes = math.inf
         """The smallest request at which a server has closed the connection."""
 
+    @property
+    def session(self) -> int:
+        """The id of the session; -1 while there is none."""
+        return int((self.client.client_id or (-1,))[0])
+
     def result(self, answer: Any) -> Any:
         """Waits for the result of a request. Raises StoreError; the cause of a Refused is kazoo's error."""
         try:
@@ -129,6 +134,15 @@ class Ensemble:
         ]
         return [self._znode(path, *answers) for path, answers in zip(paths, asked, strict=True)]
 
+    def acl_versions(self, paths: Sequence[str]) -> Iterator[int | None]:
+        """Yields the `aversion` of znodes; None for those that are missing or hidden. Raises StoreError."""
+        for answer in [self.client.exists_async(path) for path in paths]:
+            try:
+                stat = self.result(answer)
+            except Refused:
+                stat = None
+            yield None if stat is None else stat.aversion
+
     def _znode(self, path: str, *answers: Any) -> Znode | Hidden | None:
         hidden = Hidden(f"its ACL in {self.name} does not allow reading all of it")
         try:
@@ -143,6 +157,17 @@ class Ensemble:
             return hidden
         children = (f"{path.rstrip('/')}/{name}" for name in names)
         return Znode(data, acl, stat, [child for child in children if child != BUILT_IN])
+
+
+def is_within(path: str, top: str) -> bool:
+    """Returns whether a path is `top` or below it."""
+    return f"{path}/".startswith(f"{top.rstrip('/')}/")
+
+
+def login_refused(name: str, auth: Sequence[tuple[str, str]]) -> StoreError:
+    """Returns the error for credentials that a side does not accept."""
+    importing = any(scheme == IMPORT_SCHEME for scheme, _ in auth)
+    return StoreError(f"{name} {_NO_IMPORT if importing else 'refuses the name or the password'}")
 
 
 @contextlib.contextmanager
@@ -169,9 +194,7 @@ def connected(
         except KazooTimeoutError:
             raise StoreError(f"{name} does not answer at {','.join(endpoints)}") from None
         except exceptions.KazooException:
-            importing = any(scheme == IMPORT_SCHEME for scheme, _ in auth)
-            why = _NO_IMPORT if importing else "refuses the name or the password"
-            raise StoreError(f"{name} {why}") from None
+            raise login_refused(name, auth) from None
         yield Ensemble(name, client)
     finally:
         client.stop()

@@ -9,6 +9,7 @@ from collections.abc import Callable, Iterator, Sequence
 from functools import partial
 
 from coordinator.gateways.etcd.pb import kv_pb2, mvcc_pb2
+from coordinator.tools.cluster_identity import SAME
 from coordinator.tools.migration.etcd_leases import Leases
 from coordinator.tools.migration.etcd_store import Store, TooLarge
 from coordinator.tools.migration.systems import (
@@ -83,12 +84,18 @@ class Stores:
         """`importing`: the target is Coordinator."""
         self._source, self._target, self._importing = source, target, importing
         self.source, self.target = source.name, target.name
-        self._bounds = bounds(prefix)
+        self._prefix, self._bounds = prefix, bounds(prefix)
         self._spares_own = importing and not prefix.startswith(OWN_KEYS)
         self._leases = Leases(source, target)
         self._events: queue.Queue[list[mvcc_pb2.Event] | StoreError] | None = None
         """Of the present watch."""
         self.revision = 0
+
+    def check_clusters(self) -> None:
+        """Raises StoreError unless each side is one cluster, and not the other's."""
+        cluster_id = self._source.identify(*self._bounds)
+        if cluster_id == self._target.identify(*self._bounds) and cluster_id:
+            raise StoreError(SAME)
 
     def close(self) -> None:
         self._events = None
@@ -112,7 +119,8 @@ class Stores:
             other = other if found is None else next(target, None)
 
     def survey(self, advance: Callable[[int], None]) -> Survey:
-        self._events, self._leases.following = None, False
+        self._events = None
+        self._leases.start_over()
         self._target.revision(*self._bounds)
         self.revision = self._source.revision(*self._bounds)
         survey, leased = Survey(), 0
@@ -122,6 +130,10 @@ class Stores:
             survey.occupied += found is not None
             leased += wanted is not None and bool(wanted.lease)
             advance(1)
+        if self._prefix and all(step.action is Action.DELETE for step in survey.steps):
+            survey.lacking["key"] = (
+                f"{self.source} has no keys that begin with {_label(self._prefix)}"
+            )
         if leased:
             survey.notes.append(
                 f"{leased} keys have leases, and end unless their owners renew them"
@@ -141,14 +153,18 @@ class Stores:
         if isinstance(events, StoreError):
             raise events
         self.revision = events[-1].kv.mod_revision
-        return Survey(
-            [
-                _put(event.kv, None)
-                if event.type == mvcc_pb2.Event.PUT
-                else _delete(event.kv.key, expected=True)
-                for event in events
-            ]
-        )
+        puts = [event.kv for event in events if event.type == mvcc_pb2.Event.PUT]
+        deleted = (event.kv.key for event in events if event.type != mvcc_pb2.Event.PUT)
+        # Someone else may have written one of these keys.
+        steps = [_put(kv, self._found(kv.key)) for kv in puts]
+        return Survey(steps + [_delete(key, expected=True) for key in deleted])
+
+    def _found(self, key: bytes) -> Key | None:
+        try:
+            return next(self._target.keys(key, b""), None)
+        except Refused:
+            # The write is refused, too, and that is reported.
+            return None
 
     def _watch(self, out: queue.Queue[list[mvcc_pb2.Event] | StoreError], revision: int) -> None:
         def passed_on(item: list[mvcc_pb2.Event] | StoreError) -> bool:
@@ -190,7 +206,7 @@ class Stores:
                 if last or "lease not found" not in str(refusal):
                     raise
                 for lease in leases:
-                    self._leases.forget(lease)
+                    self._leases.renew(lease)
 
     def _needs(self, put: kv_pb2.PutRequest) -> dict[str, int]:
         """Finds out which settings a key exceeds, as etcd's API has one error for both."""

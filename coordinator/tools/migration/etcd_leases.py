@@ -4,24 +4,38 @@ from __future__ import annotations
 
 import threading
 import time
+from typing import NamedTuple
 
 from coordinator.tools.migration.etcd_store import Store
-from coordinator.tools.migration.systems import StoreError
+from coordinator.tools.migration.systems import Interrupted, StoreError
 
 PERIOD_S = 0.5
 TTL_S_MIN = 5
 """The shortest TTL in the target."""
+MARGIN_S = 6.0
+"""A copy with less time left is renewed as long as it is needed, whatever its original has left."""
+
+
+class _Copy(NamedTuple):
+    due_at: float
+    """When it is to be compared with its original."""
+    ends_at: float
+    """It does not expire before."""
 
 
 class Leases:
-    """Grants the source's leases in the target, and renews them in a thread until `close`."""
+    """Grants the source's leases in the target, and renews them in a thread until `close`.
+
+    A renewal gives a copy its whole TTL, so there is none unless the original would outlive the copy.
+    """
 
     def __init__(self, source: Store, target: Store) -> None:
         self._source, self._target = source, target
-        self._due: dict[int, float] = {}
-        """When each lease is to be renewed."""
+        self._copies: dict[int, _Copy] = {}
         self._closed = threading.Event()
         self._failure: StoreError | None = None
+        self._lost = False
+        """Whether a copy has ended with its keys, although they are needed."""
         self.following = False
         """Whether leases end with their originals. Otherwise, the keys of a past revision must stay to be compared."""
         threading.Thread(target=self._keep, daemon=True).start()
@@ -29,27 +43,41 @@ class Leases:
     def close(self) -> None:
         self._closed.set()
 
+    def start_over(self) -> None:
+        """To be called before all keys are read and written again."""
+        self.following = self._lost = False
+
     def check(self) -> None:
-        """Raises the StoreError that has ended the renewals."""
+        """Raises the StoreError that has ended the renewals, or Interrupted if keys must be written again."""
         if self._failure is not None:
             raise self._failure
-
-    def forget(self, lease: int) -> None:
-        """Makes the next `grant` ask the target again."""
-        self._due.pop(lease, None)
+        if self._lost:
+            raise Interrupted(f"a lease has ended in {self._target.name} before its original")
 
     def grant(self, lease: int) -> None:
         """Grants a lease with its remaining TTL; also one that has ended, or its keys would stay for ever."""
-        if lease and lease not in self._due:
-            ttl_s = self._target.grant(lease, max(self._source.remaining_ttl(lease), TTL_S_MIN))
-            self._due[lease] = time.monotonic() + ttl_s / 3
+        if lease and lease not in self._copies:
+            ttl_s, began = max(self._source.remaining_ttl(lease), TTL_S_MIN), time.monotonic()
+            self._note(lease, began + self._target.grant(lease, ttl_s))
+
+    def renew(self, lease: int) -> None:
+        """Renews a copy. If it has ended, the next `grant` creates it again."""
+        began = time.monotonic()
+        if lease and (ttl_s := self._target.renew(lease)):
+            self._note(lease, began + ttl_s)
+        elif self._copies.pop(lease, None) is not None:
+            self._lost = True
+
+    def _note(self, lease: int, ends_at: float) -> None:
+        now = time.monotonic()
+        self._copies[lease] = _Copy(now + (ends_at - now) / 3, ends_at)
 
     def _keep(self) -> None:
         try:
             while not self._closed.wait(PERIOD_S):
-                for lease, due in self._due.copy().items():
-                    if due <= time.monotonic():
-                        self._renew(lease)
+                for lease, copy in self._copies.copy().items():
+                    if copy.due_at <= time.monotonic():
+                        self._attend(lease, copy)
         except StoreError as error:
             self._failure = error
         except ValueError:
@@ -57,9 +85,13 @@ class Leases:
             if not self._closed.is_set():
                 raise
 
-    def _renew(self, lease: int) -> None:
-        ended = self.following and self._source.remaining_ttl(lease) < 0
-        if not ended and (ttl_s := self._target.renew(lease)):
-            self._due[lease] = time.monotonic() + ttl_s / 3
+    def _attend(self, lease: int, copy: _Copy) -> None:
+        original_s = self._source.remaining_ttl(lease)
+        left_s = copy.ends_at - time.monotonic()
+        if self.following and original_s < 0:
+            self._copies.pop(lease, None)
+        # Stores round a TTL to whole seconds.
+        elif left_s < MARGIN_S or original_s > left_s + 2:
+            self.renew(lease)
         else:
-            self.forget(lease)
+            self._note(lease, copy.ends_at)

@@ -18,13 +18,15 @@ from coordinator.gateways.etcd.pb import (
     mvcc_pb2,
     watch_pb2,
 )
+from coordinator.tools.cluster_identity import mixed
 from coordinator.tools.migration.systems import Interrupted, Refused, Space, StoreError
 from coordinator_client._shared.grpc_channel import open_channel
 from coordinator_client._shared.tls import Secured, explain
 
 CALL_S = 10.0
+IDENTIFY_S = 3.0
 RETRY_TIMEOUT_S = 30.0
-"""How long a call is retried, at one endpoint after the other."""
+"""How long a call is retried after its first failure, at one endpoint after the other."""
 RETRY_S = 0.5
 PAGE_KEYS = 500
 PAGE_SIZE_BYTES_MAX = 256 * 1024 * 1024
@@ -66,7 +68,12 @@ class Store:
         self._login = login
         self._token: tuple[tuple[str, str], ...] | None = None if login else ()
         """The metadata of calls; None: a log-in is due."""
+        self._endpoints = endpoints
         self._at = 0
+        self._unchecked: set[int] = set()
+        """The endpoints that did not answer `identify`."""
+        self._readable = b""
+        """A key that may be read."""
         self._cluster_id = 0
         self._revision = 0
         """The highest revision that the store has reported."""
@@ -99,15 +106,48 @@ class Store:
             self._token = token
         return token
 
+    def identify(self, start: bytes, end: bytes) -> int:
+        """Returns the id of the cluster. Raises StoreError if the endpoints belong to several, or refuse the range."""
+        self._readable = start
+        found: dict[int, str] = {}
+        usable = None
+        for at, endpoint in enumerate(self._endpoints if len(self._endpoints) > 1 else ()):
+            self._at, self._token = at, None if self._login else ()
+            try:
+                found.setdefault(self._header().cluster_id, endpoint)
+                usable = at if usable is None else usable
+            except grpc.RpcError as error:
+                if error.code() not in _TEMPORARY:
+                    why = explain(error.details() or error.code().name)
+                    raise StoreError(f"{self.name} refuses reads at {endpoint}: {why}") from None
+                self._unchecked.add(at)
+        found.pop(0, None)
+        if len(found) > 1:
+            raise StoreError(mixed(self.name, *list(found.values())[:2]))
+        self._at, self._token = usable or 0, None if self._login else ()
+        self.revision(start, end)
+        return self._cluster_id
+
+    def _header(self) -> Any:
+        """Asks the present endpoint alone. Raises grpc.RpcError."""
+        request = kv_pb2.RangeRequest(key=self._readable, count_only=True, serializable=True)
+        stub = self._stub("unary_unary", "KV/Range", type(request))
+        return stub(request, timeout=IDENTIFY_S, metadata=self._metadata()).header
+
     def _call(self, method: str, request: Any) -> Any:
-        deadline = time.monotonic() + RETRY_TIMEOUT_S
+        deadline = 0.0
         while True:
             try:
+                if (at := self._at) in self._unchecked:
+                    # Before it gets a write.
+                    self._check(self._header())
+                    self._unchecked.discard(at)
                 stub = self._stub("unary_unary", method, type(request))
                 answer = stub(request, timeout=CALL_S, metadata=self._metadata())
                 self._check(answer.header)
                 return answer
             except grpc.RpcError as error:
+                deadline = deadline or time.monotonic() + RETRY_TIMEOUT_S
                 self._recover(method, error, deadline)
 
     def _recover(self, method: str, error: Any, deadline: float) -> None:
@@ -214,13 +254,14 @@ class Store:
     def renew(self, lease: int) -> int:
         """Renews a lease. Returns its TTL in seconds; 0: it has ended."""
         method, request = "Lease/LeaseKeepAlive", lease_pb2.LeaseKeepAliveRequest(ID=lease)
-        deadline = time.monotonic() + RETRY_TIMEOUT_S
+        deadline = 0.0
         while True:
             try:
                 stub = self._stub("stream_stream", method, type(request))
                 answers = stub(iter([request]), timeout=CALL_S, metadata=self._metadata())
                 return max([0, *(int(answer.TTL) for answer in answers)])
             except grpc.RpcError as error:
+                deadline = deadline or time.monotonic() + RETRY_TIMEOUT_S
                 self._recover(method, error, deadline)
 
     # --- events ---------------------------------------------------------------------------------------

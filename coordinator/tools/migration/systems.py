@@ -54,7 +54,7 @@ class Step:
     loss: str = ""
     """What the copy will lack."""
     expected: bool = False
-    """Whether this deletion is known to repeat one in the source. Others only follow from an absence."""
+    """Whether this deletion is known to repeat one in the source. Others may be held back."""
 
     @property
     def name(self) -> str:
@@ -77,6 +77,8 @@ class Survey:
     """Why there may be items that were not seen."""
     notes: list[str] = field(default_factory=list)
     """What users should know of this data."""
+    lacking: dict[str, str] = field(default_factory=dict)
+    """The kinds of items that the user has selected, but of which the source has none, each with a message."""
 
 
 class View(NamedTuple):

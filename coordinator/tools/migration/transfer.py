@@ -32,6 +32,8 @@ DELETIONS_FEW = 10
 """More need one if they are most of the target."""
 DIFFERENCES_MAX = 50
 """Differences that are printed; all are counted."""
+SPARED_MAX = 5
+"""Items of others that are named."""
 T = TypeVar("T")
 
 
@@ -99,7 +101,11 @@ class Transfer:
         self._needs: dict[str, int] = {}
         self._doubts: list[str] = []
         """Those of the last complete survey."""
-        self._followed = 0
+        self._lacking: dict[str, str] = {}
+        """That of the first survey, until such an item is copied or deleted."""
+        self._own: set[str] = set()
+        """Without `overwrite`, the names of the items that this run may change and delete in the target."""
+        self._followed = self._deleted = 0
 
     def run(self, stopper: Callable[[], threading.Event] = stop_on_signals) -> bool:
         """Returns whether the target is a complete copy; in a dry run, whether it would be. Raises StoreError.
@@ -107,10 +113,13 @@ class Transfer:
         `stopper` returns the event that ends the following of changes.
         """
         survey = self._patiently(lambda again: self._survey())
+        self._lacking = survey.lacking
         if self._options.dry_run:
             return self._rehearse(survey)
         if obstacle := next(self._obstacles(survey), None):
             raise StoreError(f"{obstacle}. Nothing was changed")
+        if not self._options.overwrite:
+            self._own = {step.name for step in survey.steps if step.action is not Action.DELETE}
         stop = None if self._options.once else stopper()
         copied = self._patiently(lambda again: self._copy(self._survey() if again else survey))
         self._deletions_max = self._options.allow_deletions
@@ -118,6 +127,8 @@ class Transfer:
         summary = f"copied {copied} {self._systems.things}"
         self._report.status(summary)
         if stop is not None:
+            for lack in self._lacking.values():
+                self._report.warn(f"{lack} so far")
             self._follow(stop)
             # Not every change causes an event, and the last ones may not have arrived.
             self._patiently(lambda again: self._catch_up(self._survey()))
@@ -170,11 +181,28 @@ class Transfer:
     def _too_small(self, setting: str, needed: int) -> str:
         return f"the setting {setting} of {self._systems.target} is too small: it must be at least {needed}"
 
-    def _may_delete(self, survey: Survey) -> bool:
-        if survey.doubts:
-            self._report.warn("nothing is deleted, because not everything can be read")
+    def _permitted(self, steps: Sequence[Step]) -> Iterator[Step]:
+        """Keeps a run without `overwrite` from deleting and replacing what others have written since it began."""
+        for step in steps:
+            name = step.name
+            if step.action is Action.COPY:
+                # Before the write, which may be applied although it is interrupted.
+                self._own.add(name)
+            elif name not in self._own:
+                if step.action is Action.DELETE:
+                    continue
+                step.content = None
+                if step.action is Action.CHANGE and step.refusal is None:
+                    step.refusal = Refused(
+                        f"someone else has written it in {self._systems.target}; --overwrite replaces it"
+                    )
+            yield step
+
+    def _may_delete(self, steps: Sequence[Step], doubts: Sequence[str]) -> bool:
+        if doubts:
+            self._report.warn("deletions are held back, because not everything can be read")
             return False
-        if (count := mass_deletion(survey.steps)) > self._deletions_max:
+        if (count := mass_deletion(steps)) > self._deletions_max:
             self._report.warn(
                 f"held back without --allow-deletions {count}: {self._deletes(count)}"
             )
@@ -189,13 +217,20 @@ class Transfer:
         due = [step for step in steps if step.refusal is None and step.content is not None]
         for step, refusal in self._systems.write(due, trial=trial) if due else ():
             step.refusal = refusal
+            if step.action is Action.DELETE and refusal is None and not trial:
+                self._report.result(f"deleted {step.name}")
+                self._own.discard(step.name)
+                self._deleted += 1
             advance(1)
         advance(len(steps) - len(due))
         for step in steps:
+            self._lacking.pop(step.kind, None)
             if step.refusal is None:
                 self._left_out.pop(step.name, None)
                 done.append(step)
             else:
+                if step.action is Action.COPY:
+                    self._own.discard(step.name)
                 self._leave_out(step, step.refusal)
         return done
 
@@ -211,12 +246,15 @@ class Transfer:
         """Returns the steps that were carried out."""
         for doubt in () if self._options.dry_run else survey.doubts:
             self._report.warn(doubt)
-        steps = [step for step in survey.steps if step.action is not Action.DELETE]
-        deletions = [step for step in survey.steps if step.action is Action.DELETE]
+        unlimited = self._options.overwrite or self._options.dry_run
+        steps = survey.steps if unlimited else list(self._permitted(survey.steps))
+        writes = [step for step in steps if step.action is not Action.DELETE]
+        deletions = [step for step in steps if step.action is Action.DELETE]
+        expected = [step for step in deletions if step.expected]
+        if len(expected) < len(deletions) and not self._may_delete(steps, survey.doubts):
+            deletions = expected
         # Deletions come last, so that a run that is killed has destroyed as little as possible.
-        if deletions and self._may_delete(survey):
-            steps += deletions
-        return self._write(steps, advance)
+        return self._write(writes + deletions, advance)
 
     def _copy(self, survey: Survey) -> int:
         """Returns the number of items of the source that the target now has."""
@@ -263,7 +301,8 @@ class Transfer:
         result(
             f"dry run: would {planned}, and leave out {len(self._left_out)} {self._systems.things}"
         )
-        return not (obstacles or survey.doubts or self._left_out or any(step.loss for step in done))
+        faults = obstacles or survey.doubts or self._left_out or self._lacking
+        return not (faults or any(step.loss for step in done))
 
     def _conclude(self, notes: Sequence[str], doubts: Sequence[str]) -> None:
         result = self._report.result
@@ -272,8 +311,13 @@ class Transfer:
         result(f"neither copied nor compared: {self._systems.blind_spots}")
         for doubt in doubts:
             result(f"not seen: {doubt}")
+        for lack in self._lacking.values():
+            result(f"{lack}: check --prefix and --from")
         for setting, least in sorted(self._needs.items()):
             result(self._too_small(setting, least))
+
+    def _is_of_others(self, view: View) -> bool:
+        return view.source is None and not (self._options.overwrite or view.name in self._own)
 
     def _compare(self, summary: str, notes: Sequence[str], again: bool) -> bool:
         if again:
@@ -281,6 +325,7 @@ class Transfer:
         compared, differences = 0, 0
         shown: list[str] = []
         left_out: list[str] = []
+        spared: list[str] = []
         doubts = dict.fromkeys(self._doubts)
         with self._report.progress(f"comparing {self._systems.things}") as advance:
             for view in self._systems.views():
@@ -288,6 +333,9 @@ class Transfer:
                     doubts[view.why] = None
                     continue
                 advance(1)
+                if isinstance(view, View) and self._is_of_others(view):
+                    spared.append(view.name)
+                    continue
                 compared += 1
                 what = view.why if isinstance(view, Unseen) else difference_of(view)
                 if what and view.name in self._left_out:
@@ -297,10 +345,16 @@ class Transfer:
                     shown += [f"{view.name} {what}"] * (differences <= DIFFERENCES_MAX)
         for line in (*left_out, *shown):
             self._report.result(line)
+        if spared:
+            names = ", ".join([*spared[:SPARED_MAX], *["..."] * (len(spared) > SPARED_MAX)])
+            others = f"others have written {len(spared)} {self._systems.things}, which stay"
+            notes = [*notes, f"{others}: {names}"]
         self._conclude(notes, list(doubts))
         faults = [f"{differences} differences"] * bool(differences)
         faults += [f"{len(left_out)} left out"] * bool(left_out)
         faults += ["not everything could be read"] * bool(doubts)
+        faults += ["nothing was found to copy"] * bool(self._lacking)
+        summary += f", deleted {self._deleted}" * bool(self._deleted)
         revision = f" at revision {self._systems.revision}" if self._systems.revision else ""
         verdict = ", ".join(faults) or "no differences"
         self._report.result(f"{summary}; compared {compared}{revision}: {verdict}")

@@ -6,6 +6,8 @@ import secrets
 from collections.abc import Callable, Iterator, Sequence
 from functools import partial
 
+from kazoo.security import ANYONE_ID_UNSAFE, Permissions
+
 from coordinator.tools.migration.ensemble import Ensemble, Hidden, Znode
 from coordinator.tools.migration.systems import Refused, Step
 from coordinator.tools.migration.znodes import created_below
@@ -32,8 +34,8 @@ class Exporter:
         return None
 
     def _same_owner(self, wanted: Znode, found: Znode) -> bool:
-        session = (self._target.client.client_id or (0,))[0]
-        return bool(found.stat.ephemeralOwner == (session if wanted.stat.ephemeralOwner else 0))
+        owner = self._target.session if wanted.stat.ephemeralOwner else 0
+        return bool(found.stat.ephemeralOwner == owner)
 
     def plan(self, step: Step, path: str, wanted: Znode, found: Znode | None) -> bool:
         gap = created_below(wanted.stat) - (0 if found is None else created_below(found.stat))
@@ -63,9 +65,14 @@ class Exporter:
             ephemeral = bool(wanted.stat.ephemeralOwner)
             send(partial(client.create_async, path, wanted.data, wanted.acl, ephemeral))
             return
+        # No request sets both. Whoever loses the right to read must not see the new data.
+        readers = _readers(wanted)
+        narrows = ANYONE_ID_UNSAFE not in readers and not _readers(found) <= readers
+        if narrows:
+            target.result(client.set_acls_async(path, wanted.acl))
         if not _same_data(path, wanted, found):
             send(partial(client.set_async, path, wanted.data))
-        if found.acl != wanted.acl:
+        if found.acl != wanted.acl and not narrows:
             target.result(client.set_acls_async(path, wanted.acl))
 
     def _raise_sequence(self, path: str, wanted: Znode) -> None:
@@ -90,6 +97,10 @@ def _refusal_of(work: Callable[[str, Znode], None], path: str, znode: Znode) -> 
     except Refused as refusal:
         return refusal
     return None
+
+
+def _readers(znode: Znode) -> set[object]:
+    return {each.id for each in znode.acl if each.perms & Permissions.READ}
 
 
 def _same_data(path: str, one: Znode, other: Znode) -> bool:

@@ -61,7 +61,7 @@ class Restorer:
             step.loss = f"not its {' and '.join(lost)}, for which the target has no such value"
         if found is not None and _request(path, found) == request:
             # The ephemeral znodes of an earlier run end with its session.
-            return found.stat.ephemeralOwner in (0, (self._target.client.client_id or (0,))[0])
+            return found.stat.ephemeralOwner in (0, self._target.session)
         if not is_path(request.path):
             raise Refused(
                 f"its path has more than {DEPTH_MAX} levels, or a character that is not allowed"

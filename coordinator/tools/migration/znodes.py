@@ -1,19 +1,24 @@
 """Two trees of znodes as source and target.
 
 ZooKeeper has no snapshots for clients, and its events only name a path. So a znode is read on both sides, and written
-if it differs. That can be repeated in any order, which is all that a lost connection requires.
+if it differs. That can be repeated in any order, which is all that a lost connection requires. A change of an ACL
+causes no event, so the versions of ACLs are polled.
+
+Paths are those of the target, unless they are sent to the source.
 """
 
 from __future__ import annotations
 
 import queue
+import time
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import Any, Protocol
 
 from kazoo import exceptions
+from kazoo.security import OPEN_ACL_UNSAFE
 
 from coordinator.state.znodes.paths import BUILT_IN as ALWAYS_THERE
-from coordinator.tools.migration.ensemble import BUILT_IN, Ensemble, Hidden, Znode
+from coordinator.tools.migration.ensemble import BUILT_IN, Ensemble, Hidden, Znode, is_within
 from coordinator.tools.migration.systems import (
     Action,
     Interrupted,
@@ -30,6 +35,8 @@ from coordinator.tools.migration.systems import (
 TOGETHER = 200
 """Znodes that are read or written at a time."""
 IDLE_S = 0.1
+POLL_S = 0.2
+"""The time between two polls, each for the ACLs of TOGETHER znodes."""
 NOT_COMPARED = ("czxid", "mzxid", "pzxid", "ephemeralOwner")
 
 Found = Znode | Hidden | None
@@ -44,13 +51,19 @@ def created_below(stat: Any) -> int:
     return count
 
 
+def _counting_on(wanted: Znode, found: Znode) -> Znode:
+    """Returns `wanted` with the higher of both sequence numbers, so that none is given out twice."""
+    stat = max(wanted.stat, found.stat, key=created_below)
+    counts = {"cversion": stat.cversion, "numChildren": stat.numChildren}
+    return wanted._replace(stat=wanted.stat._replace(**counts))
+
+
 def parent_of(path: str) -> str:
     return path.rpartition("/")[0] or "/"
 
 
-def _kind(path: str) -> str:
-    # The root always exists, and so is no sign that the source has anything.
-    return "root" if path == "/" else "znode"
+def _moved(path: str, old_top: str, new_top: str) -> str:
+    return (new_top.rstrip("/") + path[len(old_top.rstrip("/")) :]).rstrip("/") or "/"
 
 
 class Writer(Protocol):
@@ -78,21 +91,53 @@ class Trees:
     revision = 0
 
     def __init__(
-        self, source: Ensemble, target: Ensemble, writer: Writer, root: str, *, follows: bool
+        self,
+        source: Ensemble,
+        target: Ensemble,
+        writer: Writer,
+        roots: tuple[str, str],
+        *,
+        follows: bool,
+        overwrites: bool,
     ) -> None:
-        self._source, self._target, self._writer, self._root = source, target, writer, root
+        """`roots`: the top of the subtree in the source, and in the target."""
+        self._source, self._target, self._writer = source, target, writer
+        self._source_root, self._root = roots
+        self._overwrites = overwrites
         self.source, self.target, self.blind_spots = source.name, target.name, writer.blind_spots
         self._changed: queue.SimpleQueue[str | Ensemble] = queue.SimpleQueue()
         """Paths from events, or the side that has lost its connection, and with it watches or ephemeral znodes."""
         self._watch = self._notice if follows else None
         self._known: set[str] = set()
         """The znodes that were seen in the source."""
+        self._acl_versions: dict[str, int | None] = {}
+        """Of these, and of those that are hidden."""
+        self._unpolled: list[str] = []
+        self._poll_at = 0.0
         for side in (source, target):
             side.client.add_listener(lambda state, side=side: self._changed.put(side))
 
     def _notice(self, event: Any) -> None:
         if event.path:
-            self._changed.put(event.path)
+            self._changed.put(_moved(event.path, self._source_root, self._root))
+
+    def _kind(self, path: str) -> str:
+        # The root always exists, and so is no sign that the source has anything.
+        return "root" if path == self._root and "/" in (path, self._source_root) else "znode"
+
+    def _in_source(self, paths: Iterable[str]) -> list[str]:
+        return [_moved(path, self._root, self._source_root) for path in paths]
+
+    def _originals(self, paths: Sequence[str], watch: Any) -> Iterator[Found]:
+        theirs = self._in_source(paths)
+        for path, each in zip(theirs, self._source.read(theirs, watch), strict=True):
+            if is_within(path, BUILT_IN):
+                yield None
+            elif isinstance(each, Znode):
+                children = [_moved(child, self._source_root, self._root) for child in each.children]
+                yield each._replace(children=children)
+            else:
+                yield each
 
     def _walk(
         self, paths: Iterable[str], watch: Any, enters: Callable[[str, bool, bool], bool]
@@ -103,8 +148,11 @@ class Trees:
         while waiting:
             batch = waiting[-TOGETHER:]
             del waiting[-TOGETHER:]
-            both = self._source.read(batch, watch), self._target.read(batch)
+            both = list(self._originals(batch, watch)), self._target.read(batch)
             for path, wanted, found in zip(batch, *both, strict=True):
+                if path == BUILT_IN:
+                    yield path, wanted, Hidden(f"{self.target} uses this path itself")
+                    continue
                 if not isinstance(wanted, Hidden):
                     one, other = (
                         set(z.children if isinstance(z, Znode) else ()) for z in (wanted, found)
@@ -123,16 +171,19 @@ class Trees:
         while not self._changed.empty():
             self._changed.get()
         self._known.clear()
+        self._acl_versions.clear()
         pairs = []
         for pair in self._everything(self._watch):
             pairs.append(pair)
             advance(1)
         _, wanted, found = pairs[0]
         if wanted is None:
-            raise StoreError(f"{self.source} has no znode {self._root}")
+            raise StoreError(f"{self.source} has no znode {self._source_root}")
         survey = self._plan(pairs)
         survey.occupied = sum(each is not None for _, _, each in pairs)
-        survey.occupied -= isinstance(found, Znode) and not found.data
+        if isinstance(found, Znode) and not found.data:
+            # An empty top is no reason to refuse, unless it would lose its protection.
+            survey.occupied -= found.acl in (OPEN_ACL_UNSAFE, getattr(wanted, "acl", None))
         survey.notes = list(self._notes([each for _, each, _ in pairs if isinstance(each, Znode)]))
         return survey
 
@@ -140,13 +191,28 @@ class Trees:
         if count := sum(bool(each.stat.ephemeralOwner) for each in znodes):
             yield f"{count} znodes are ephemeral, and their copies end with this command"
         if (parent := parent_of(self._root)) != "/" and self._target.read([parent]) == [None]:
-            yield f"{parent} is outside of --path, and is created without its data and its ACL"
+            yield f"{parent} is above what is copied, and is created without its data and its ACL"
+        if self._source_root != self._root:
+            yield f"{self._source_root} of {self.source} is {self._root} in {self.target}"
         for each in self._source.read([BUILT_IN, f"{BUILT_IN}/quota"]):
             for path in each.children if isinstance(each, Znode) else ():
                 if path.encode() not in ALWAYS_THERE:
                     yield f"{path} is not copied, like all below {BUILT_IN}"
 
+    def _poll_acls(self) -> None:
+        self._unpolled = self._unpolled or list(self._acl_versions)
+        batch = [path for path in self._unpolled[-TOGETHER:] if path in self._acl_versions]
+        del self._unpolled[-TOGETHER:]
+        versions = self._source.acl_versions(self._in_source(batch))
+        for path, version in zip(batch, versions, strict=True):
+            if version != self._acl_versions[path]:
+                self._acl_versions[path] = version
+                self._changed.put(path)
+        self._poll_at = time.monotonic() + POLL_S
+
     def changes(self) -> Survey:
+        if self._poll_at <= time.monotonic():
+            self._poll_acls()
         try:
             changed = {self._changed.get(timeout=IDLE_S)}
         except queue.Empty:
@@ -166,12 +232,17 @@ class Trees:
     def _plan(self, pairs: list[tuple[str, Found, Found]]) -> Survey:
         survey, absent, unread = Survey(), set(), 0
         for path, wanted, found in sorted(pairs, key=lambda pair: pair[0]):
-            step = Step(_kind(path), repr(path), Action.COPY if found is None else Action.CHANGE)
+            action = Action.COPY if found is None else Action.CHANGE
+            step = Step(self._kind(path), repr(path), action)
             if hidden := next((each for each in (wanted, found) if isinstance(each, Hidden)), None):
-                unread += 1
+                unread += path != BUILT_IN
+                self._acl_versions.setdefault(path, None)
                 step.refusal = Refused(f"{hidden.why}, so all below it is left out, too")
             elif isinstance(wanted, Znode) and not isinstance(found, Hidden):
                 self._known.add(path)
+                self._acl_versions[path] = wanted.stat.aversion
+                if found is not None and self._is_shared(wanted, found):
+                    wanted = _counting_on(wanted, found)
                 try:
                     if parent_of(path) in absent:
                         raise Refused("its parent is left out")
@@ -186,15 +257,25 @@ class Trees:
             else:
                 step.action, step.content, step.expected = Action.DELETE, path, path in self._known
                 self._known.discard(path)
-                if found is None:
+                self._acl_versions.pop(path, None)
+                if not isinstance(found, Znode):
                     continue
+                # The original of an ephemeral copy may have ended while the connection was lost.
+                step.expected |= found.stat.ephemeralOwner == self._target.session
             if step.refusal is not None and found is None:
                 absent.add(path)
+            elif step.refusal is not None and isinstance(found, Znode):
+                kept = f"{step.refusal}; {self.target} keeps its earlier data and ACL"
+                step.refusal = Refused(kept, step.refusal.needs)
             survey.steps.append(step)
         if unread:
             hint = "give their owners or the super user with --zookeeper-digest"
             survey.doubts.append(f"{unread} znodes can't be read: {hint}")
         return survey
+
+    def _is_shared(self, wanted: Znode, found: Znode) -> bool:
+        """Returns whether a copy may have children of others, which stay."""
+        return not (self._overwrites or set(found.children) <= set(wanted.children))
 
     def space(self) -> Space | None:
         return self._writer.space()
@@ -223,16 +304,22 @@ class Trees:
 
     def views(self) -> Iterator[View | Unseen]:
         for path, wanted, found in self._everything(None):
-            name = f"{_kind(path)} {path!r}"
+            name = f"{self._kind(path)} {path!r}"
             if isinstance(wanted, Hidden) or isinstance(found, Hidden):
                 why = next(each.why for each in (wanted, found) if isinstance(each, Hidden))
                 yield Unseen(f"can't be compared: {why}", name)
                 continue
             one, other = self._fields(path, wanted), self._fields(path, found)
-            if wanted and found and one and other and "cversion" in self._writer.lost:
-                # A higher number does no harm.
-                least = created_below(wanted.stat)
-                one["sequence"], other["sequence"] = least, min(least, created_below(found.stat))
+            if wanted and found and one and other:
+                # Only the root has the child BUILT_IN.
+                uneven = self._kind(path) == "root" and self._source_root != self._root
+                if uneven or self._is_shared(wanted, found):
+                    for fields in (one, other):
+                        fields["cversion"] = fields["numChildren"] = None
+                if one.get("cversion") is None:
+                    # A higher number does no harm.
+                    one["sequence"] = least = created_below(wanted.stat)
+                    other["sequence"] = min(least, created_below(found.stat))
             yield View(name, one, other)
 
     def _fields(self, path: str, znode: Znode | None) -> dict[str, object] | None:
@@ -241,7 +328,7 @@ class Trees:
         skipped = (*NOT_COMPARED, *self._writer.lost)
         return {
             **{name: value for name, value in znode.stat._asdict().items() if name not in skipped},
-            "data": (znode.data or None) if path == "/" else znode.data,
+            "data": (znode.data or None) if self._kind(path) == "root" else znode.data,
             "acl": [(each.perms, each.id.scheme, each.id.id) for each in znode.acl],
             "ephemeral": bool(znode.stat.ephemeralOwner),
         }

@@ -73,6 +73,26 @@ class Memory(Registry):
         self.copies.pop(copy.id, None)
 
 
+class Reviving(Memory):
+    """As Consul does, it lists an expired copy as down, and a renewal brings it back."""
+
+    def all(self) -> list[Instance]:
+        copies = (
+            c if end > now() else replace(c, status="down") for c, end in self.copies.values()
+        )
+        return [*self.originals.values(), *copies]
+
+    def healthy(self) -> list[str]:
+        return sorted(each.service for each in self.all() if each.status == "up")
+
+    async def renew(self, copy):
+        await self.answer()
+        self.copies[copy.id] = self.copies[copy.id][0], now() + TTL_S
+
+    async def has_expired(self, copy):
+        return copy.status == "down"
+
+
 @contextlib.asynccontextmanager
 async def running(theirs: Memory, ours: Memory):
     """Yields the lines that a bridge says; at the end, what it left undone is added."""
@@ -208,6 +228,68 @@ async def test_a_bridge_that_starts_during_an_outage_keeps_the_copies() -> None:
         del theirs.originals["b"]
         await asyncio.sleep(SOON_S)
         assert theirs.services() == ours.services() == ["a", "c"]
+
+
+async def test_a_bridge_that_starts_during_an_outage_revives_no_copy() -> None:
+    theirs, ours = Memory("old", "a", "b"), Reviving(OURS)
+    async with running(theirs, ours):
+        del theirs.originals["a"]
+        ours.remove = lambda copy: asyncio.sleep(0)
+        await asyncio.sleep(2 * TTL_S)
+        theirs.trouble = "is down"
+    async with running(theirs, ours):
+        await asyncio.sleep(2 * TTL_S)
+        assert ours.services() == ["a", "b"] and ours.healthy() == ["b"]
+
+
+async def test_a_copy_that_has_expired_returns_only_when_its_original_is_seen() -> None:
+    theirs, ours = Memory("old", "a", "b"), Reviving(OURS)
+    async with running(theirs, ours):
+        theirs.trouble = ours.trouble = "is down"
+        await asyncio.sleep(2 * TTL_S)
+        ours.trouble = ""
+        await asyncio.sleep(TTL_S)
+        assert ours.healthy() == []
+        del theirs.originals["a"]
+        theirs.trouble = ""
+        await asyncio.sleep(SOON_S)
+        assert ours.healthy() == ["b"]
+
+
+async def test_a_status_that_is_known_to_be_outdated_is_not_renewed() -> None:
+    theirs, ours = Memory("old", "a"), Reviving(OURS)
+    async with running(theirs, ours):
+        ours.refuses = "a"
+        theirs.originals["a"] = replace(theirs.originals["a"], status="down")
+        await asyncio.sleep(SOON_S)
+        theirs.trouble = "is down"
+        await asyncio.sleep(TTL_S)
+        assert ours.healthy() == []
+
+
+async def test_copies_that_break_their_requests_do_not_stop_the_others() -> None:
+    theirs, ours = Memory("old", "odd", *map(str, range(30))), Memory(OURS)
+    theirs.originals["bad"] = Instance("bad", "1", "up", {"k": "\ud800"}, {})
+    ours.accepted = lambda pairs: {name: value for name, value in pairs.items() if value.encode()}
+    write, ours.call_s = ours.write, 0.01
+
+    async def write_or_break(copy):
+        if copy.service == "odd":
+            raise Unavailable("the connection was reset")
+        await write(copy)
+
+    ours.write = write_or_break
+    async with running(theirs, ours) as said:
+        await asyncio.sleep(3 * TTL_S)
+        assert len(ours.all()) == 30 and not ours.lapses
+        del theirs.originals["7"]
+        await asyncio.sleep(2 * SOON_S)
+    assert f"from old to {OURS}: removed the copy of 7/1" in said
+    for name in ("odd/1", "bad/1"):
+        lines = [line for line in said if name in line]
+        assert (
+            len(lines) <= 3 and not lines[0].startswith("undone") and lines[-1].startswith("undone")
+        )
 
 
 async def test_it_does_not_start_without_a_side() -> None:

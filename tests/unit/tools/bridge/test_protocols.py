@@ -12,8 +12,9 @@ from coordinator.state.commands import GrantRole, RevokeRole
 from coordinator.tools.bridge import command, copying
 from coordinator.tools.bridge.consul import Consul
 from coordinator.tools.bridge.eureka import Eureka
-from coordinator.tools.bridge.registry import OURS, Unavailable
-from coordinator.tools.bridge.servers import Server, Servers
+from coordinator.tools.bridge.registry import OURS, Instance, Mixed, Refused, Unavailable
+from coordinator.tools.bridge.servers import Answer, Server, Servers
+from coordinator.tools.cluster_identity import Identity
 from coordinator.tools.marks import BRIDGED
 from tests.eureka.api import instances_in, registration
 from tests.ports import NOWHERE
@@ -176,6 +177,111 @@ async def test_a_list_that_rights_have_cut_is_not_believed(members, kind) -> Non
         await ours.consul.change(RevokeRole("bridge", "all"))
         with pytest.raises(Unavailable, match="hides services"):
             await registry.read()
+
+
+@pytest.mark.parametrize("kind", [Consul, Eureka])
+async def test_clusters_are_told_apart(members, kind) -> None:
+    one, other = (Server(each.urls[kind], {}) for each in members)
+
+    async def start(theirs: list[Server], ours: list[Server]) -> None:
+        async with Servers(theirs, None) as old, Servers(ours, None) as new:
+            sides = kind("old", old, 15, real=True), kind(OURS, new, 15, real=False)
+            await copying.bridge(*sides, 15, print, asyncio.Event())
+
+    with pytest.raises(Mixed, match="the same cluster"):
+        await start([one], [one])
+    with pytest.raises(Mixed, match="different clusters: give old only"):
+        await start([one, other], [Server(f"http://{NOWHERE}", {})])
+
+
+async def test_a_server_of_another_cluster_that_was_down_at_the_start_is_not_used(members) -> None:
+    one, other = (Server(each.urls[Consul], {}) for each in members)
+    async with Servers([one, other], None) as servers:
+        ask, down = servers._ask, other
+
+        async def unless_down(server, *request):
+            if server is down:
+                raise OSError("it is down")
+            return await ask(server, *request)
+
+        servers._ask = unless_down
+        registry = Consul("old", servers, 15, real=True)
+        await registry.identify()
+        down = one
+        with pytest.raises(Unavailable, match="belongs to another cluster"):
+            await registry.read()
+
+
+def test_registries_without_an_id_are_told_apart_by_what_they_share() -> None:
+    a, ab, b = (frozenset(each) for each in ("a", "ab", "b"))
+    assert Identity(peers=a).is_same(Identity("1", peers=ab))
+    assert Identity(peers=a).is_another(Identity(peers=b))
+    assert not Identity("1", peers=a).is_same(Identity("2", peers=a))
+    assert Identity(instances=a).is_another(Identity(instances=b))
+    assert not Identity(instances=a).is_same(Identity(instances=a))
+    assert not Identity(instances=a).is_another(Identity())
+
+
+@pytest.mark.parametrize("status", [301, 500, 502])
+async def test_a_service_that_cannot_be_read_does_not_hide_the_others(members, status) -> None:
+    theirs = members[0]
+    for name in ("odd", "web"):
+        await theirs.register(name, Check={"TTL": "10m", "CheckID": name, "Status": "passing"})
+    async with Servers([Server(theirs.urls[Consul], {})], None) as servers:
+        registry, ask = Consul("old", servers, 600, real=True), servers._ask
+
+        async def refusing(server, method, path, body):
+            if path.endswith("/odd"):
+                raise Refused(status, "no")
+            return await ask(server, method, path, body)
+
+        async def services() -> list[str]:
+            return [each.service for each in await registry.read()]
+
+        assert await services() == ["odd", "web"]
+        servers._ask = refusing
+        await theirs.register("new")
+        assert await services() == ["new", "odd", "web"]
+        assert (
+            list(registry.unreadable) == ["odd"]
+            and f"status {status}" in registry.unreadable["odd"]
+        )
+        await theirs.consul.put("agent/check/fail/odd")
+        assert await services() == ["new", "web"]
+
+
+class Canned(Servers):
+    """A real Eureka with one document, which refuses the application ODD."""
+
+    def __init__(self, document) -> None:
+        self.document, self.deleted = document, []
+
+    async def _ask_any(self, method, path, body, refusals) -> Answer:
+        if "ODD" in path:
+            raise Refused(400, "bad path")
+        self.deleted += [path] * (method == "DELETE")
+        return Answer(self.document, {"Date": "Thu, 01 Jan 1970 00:01:40 GMT"})
+
+
+async def test_eureka_goes_on_beside_what_is_malformed_or_refused() -> None:
+    listed = [{"instanceId": "1"}, {"instanceId": "2", "status": "UP"}]
+    servers = Canned({"applications": {"application": {"name": "A", "instance": listed}}})
+    registry = Eureka("old", servers, 15, real=True)
+    (good,) = await registry.read()
+    assert good.id == "2" and list(registry.unreadable) == ["an instance of A"]
+    servers.document = {"instance": {"leaseInfo": {"renewalIntervalInSecs": 0}}}
+    with pytest.raises(Refused):
+        await registry.sweep([Instance("ODD", "1", "UP", {}, {}), good])
+    assert servers.deleted == ["apps/A/2"]
+
+
+@pytest.mark.parametrize(("renewed_s", "expired"), [(80, True), (90, False)])
+async def test_copies_that_are_listed_after_their_ttl_are_known(renewed_s, expired) -> None:
+    lease = {"lastRenewalTimestamp": renewed_s * 1000, "durationInSecs": 15}
+    servers = Canned({"instance": {"leaseInfo": lease}})
+    copy = Instance("A", "1", "critical" if expired else "passing", {}, {})
+    for kind in (Consul, Eureka):
+        assert await kind("old", servers, 15, real=True).has_expired(copy) == expired
 
 
 @pytest.mark.parametrize(

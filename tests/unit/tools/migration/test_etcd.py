@@ -5,14 +5,18 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import threading
+import time
+from unittest.mock import Mock
 
 import pytest
 
 from coordinator.gateways.etcd.pb import kv_pb2, lease_pb2
+from coordinator.tools.migration import etcd_leases
 from coordinator.tools.migration.etcd import Stores, bounds
 from coordinator.tools.migration.etcd_store import Store
 from coordinator.tools.migration.systems import StoreError
 from coordinator.tools.migration.transfer import Options, Transfer
+from tests.ports import NOWHERE
 from tests.unit.gateways.etcd.conftest import Etcd
 from tests.unit.gateways.etcd.test_lock import grant
 from tests.unit.tools.migration.conftest import Lines
@@ -82,6 +86,84 @@ async def test_a_key_whose_lease_ends_during_the_copy_does_not_stay_for_ever(sto
     assert await keys(other) == {b"leased": (b"x", 5)}
 
 
+async def test_keys_return_whose_lease_has_ended_only_in_the_target(stores, monkeypatch) -> None:
+    monkeypatch.setattr(etcd_leases, "PERIOD_S", 0.01)
+    monkeypatch.setattr(etcd_leases.Leases, "_note", note_as_due)
+    one, other = stores
+    await grant(one, 5)
+    await one.put(b"leased", b"x", lease=5)
+    async with following(stores) as equal:
+        await equal()
+        await other.ask("etcdserverpb.Lease/LeaseRevoke", lease_pb2.LeaseRevokeRequest(ID=5))
+        await equal()
+
+
+def note_as_due(leases, lease: int, ends_at: float) -> None:
+    """Makes a copy look as it does after a long pause."""
+    leases._copies[lease] = etcd_leases._Copy(0, 0)
+
+
+@pytest.mark.parametrize(
+    ("original_s", "copy_s", "renewed"),
+    [(400, 400, False), (590, 400, True), (3, 3, True), (-1, 3, False)],
+)
+def test_a_lease_is_only_renewed_if_its_original_needs_that(original_s, copy_s, renewed) -> None:
+    source, target = Mock(remaining_ttl=lambda lease: original_s), Mock()
+    target.renew.return_value = 600
+    with contextlib.closing(etcd_leases.Leases(source, target)) as leases:
+        leases.following = True
+        leases._attend(1, etcd_leases._Copy(0, time.monotonic() + copy_s))
+    assert target.renew.called == renewed
+
+
+async def test_keys_of_others_are_neither_deleted_nor_replaced(stores) -> None:
+    one, other = stores
+    await one.put(b"a", b"1")
+    stop = threading.Event()
+    moving = asyncio.create_task(copy(stores, stop=stop))
+    try:
+        await until(lambda: other.node.state.key_count == 1)
+        for key in (b"both", b"theirs"):
+            await other.put(key, b"own")
+        await one.put(b"both", b"2")
+        await one.kv("DeleteRange", kv_pb2.DeleteRangeRequest(key=b"both"))
+        await one.put(b"last", b"3")
+        await until(lambda: other.node.state.key_count == 4)
+    finally:
+        stop.set()
+        await moving
+    assert await keys(other) == await keys(one) | dict.fromkeys((b"both", b"theirs"), (b"own", 0))
+
+
+@pytest.mark.parametrize("dry_run", [False, True])
+async def test_a_prefix_without_keys_is_no_success(stores, dry_run) -> None:
+    await stores[0].put(b"/registry/a")
+    with contextlib.closing(between(stores[:1], stores[1:], b"/regsitry/")) as both:
+        transfer = Transfer(both, Options(once=True, dry_run=dry_run), told := Lines())
+        assert not await asyncio.to_thread(transfer.run)
+    assert told.lines[-2].startswith("source has no keys that begin with '/regsitry/'")
+
+
+def between(source, target, prefix: bytes = b"") -> Stores:
+    one, other = ([NOWHERE, *(etcd.address for etcd in each)] for each in (source, target))
+    return Stores(Store("source", one), Store("target", other), prefix, importing=True)
+
+
+async def test_clusters_are_told_apart(stores) -> None:
+    one, other = stores
+    for source, target, message in (
+        ([one], [one], "the same cluster"),
+        ([one], [other, one], f"{other.address} and {one.address} belong to different clusters"),
+    ):
+        with (
+            contextlib.closing(between(source, target)) as both,
+            pytest.raises(StoreError, match=message),
+        ):
+            await asyncio.to_thread(both.check_clusters)
+    with contextlib.closing(between([one, one], [other])) as both:
+        await asyncio.to_thread(both.check_clusters)
+
+
 async def test_existing_keys_are_only_replaced_on_request(stores) -> None:
     one, other = stores
     await one.put(b"a/1", b"1")
@@ -123,7 +205,7 @@ async def test_differences_are_found(stores) -> None:
         await other.put(b"k33\xff", b"2")
         await other.kv("DeleteRange", kv_pb2.DeleteRangeRequest(key=b"k7"))
 
-    assert (await copy(stores, before=("views", meddle())))[:3] == [
+    assert (await copy(stores, before=("views", meddle()), overwrite=True))[:3] == [
         "key 'k1' differs in lease, value",
         r"key b'k33\xff' should not be there",
         "key 'k7' is missing",

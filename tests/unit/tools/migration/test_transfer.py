@@ -149,6 +149,49 @@ def test_a_source_that_goes_empty_while_it_is_followed_does_not_empty_the_target
     assert not Transfer(both, Options(), Lines()).run(lambda: stop) and both.new == many(3)
 
 
+def follow(both: Dictionaries, *rounds, **options) -> tuple[bool, list[str]]:
+    """Each round is a function that changes the sides."""
+    left, stop, told = list(rounds), threading.Event(), Lines()
+
+    def changes() -> Survey:
+        left.pop(0)()
+        if not left:
+            stop.set()
+        return both.survey(None)
+
+    both.changes = changes
+    return Transfer(both, Options(**options), told).run(lambda: stop), told.lines
+
+
+def test_without_overwrite_only_its_own_copies_are_deleted() -> None:
+    both = Dictionaries({"a": 1, "b": 1, "c": 1}, {})
+    complete, lines = follow(
+        both,
+        lambda: both.new.update(x=1),
+        lambda: both.old.pop("a"),
+        lambda: both.new.update(a=7),
+    )
+    assert complete and both.new == {"a": 7, "b": 1, "c": 1, "x": 1}
+    assert lines[:2] == [
+        "deleted key a",
+        "note: others have written 2 keys, which stay: key a, key x",
+    ]
+    assert lines[-1].endswith("deleted 1; compared 2: no differences")
+
+
+def test_without_overwrite_a_key_of_someone_else_is_not_replaced() -> None:
+    both = Dictionaries({"a": 1}, {})
+    complete, lines = follow(both, lambda: both.new.update(x=1), lambda: both.old.update(x=2))
+    assert not complete and both.new == {"a": 1, "x": 1}
+    assert lines[0].startswith("left out key x: someone else has written it")
+
+
+def test_with_overwrite_each_deletion_is_named() -> None:
+    both = Dictionaries({"a": 1}, {"x": 1})
+    complete, lines = follow(both, lambda: both.new.update(y=1), overwrite=True)
+    assert complete and lines[:2] == ["deleted key x", "deleted key y"]
+
+
 def test_a_copy_does_not_begin_without_room() -> None:
     with pytest.raises(StoreError, match=r"state_size_bytes_max of new .* at least 612"):
         run(Dictionaries(many(2), {}, room=Space(100, 600)))

@@ -1,0 +1,51 @@
+"""Tells clusters apart that speak Consul's or Eureka's API, neither of which has an id for them."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from itertools import combinations
+from typing import NamedTuple
+
+
+class Identity(NamedTuple):
+    """What one server shows of its cluster. Each field is empty if it is unknown."""
+
+    cluster_id: str = ""
+    """Only Coordinator sends one."""
+    peers: frozenset[str] = frozenset()
+    """The addresses of the servers in Raft."""
+    instances: frozenset[str] = frozenset()
+    """What is registered. The servers of a cluster share it, but a program may register with several clusters."""
+
+    def is_same(self, other: Identity) -> bool:
+        """Returns whether both are known to be one cluster."""
+        if self.cluster_id and other.cluster_id:
+            return self.cluster_id == other.cluster_id
+        return not self.peers.isdisjoint(other.peers)
+
+    def is_another(self, other: Identity) -> bool:
+        """Returns whether they are known to be two clusters."""
+        if self.cluster_id and other.cluster_id:
+            return self.cluster_id != other.cluster_id
+        pairs = (self.peers, other.peers), (self.instances, other.instances)
+        return any(ours and theirs and ours.isdisjoint(theirs) for ours, theirs in pairs)
+
+
+def consul_identity(cluster_id: str, peers: object) -> Identity:
+    """`peers`: the answer of `status/peers`, which needs no token."""
+    listed = peers if isinstance(peers, list) else ()
+    return Identity(cluster_id, frozenset(each for each in listed if isinstance(each, str)))
+
+
+def strangers(identities: Mapping[str, Identity]) -> tuple[str, str] | None:
+    """Returns two of these endpoints that belong to different clusters."""
+    pairs = combinations(identities, 2)
+    return next(((a, b) for a, b in pairs if identities[a].is_another(identities[b])), None)
+
+
+def mixed(name: str, one: str, other: str) -> str:
+    """Returns the message for two endpoints of a side that belong to different clusters."""
+    return f"{one} and {other} belong to different clusters: give {name} only the endpoints of one"
+
+
+SAME = "--from and --to are the same cluster"

@@ -1,0 +1,244 @@
+"""The commands for ZooKeeper and Consul between two of our own clusters, of which one stands for the other system."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import threading
+from asyncio import to_thread
+
+import click
+import pytest
+from kazoo.security import OPEN_ACL_UNSAFE, make_acl
+
+from coordinator.gateways.zookeeper.protocol import IMPORT_SCHEME
+from coordinator.tools.migration import command, consul, znodes
+from coordinator.tools.migration.consul_api import Api, Rejected
+from coordinator.tools.migration.ensemble import connected
+from coordinator.tools.migration.systems import StoreError
+from coordinator.tools.migration.transfer import Options, Transfer
+from coordinator_client._shared.tls import Tls
+from tests.ports import NOWHERE
+from tests.unit.gateways.consul import conftest as consuls
+from tests.unit.gateways.zookeeper import conftest as zookeepers
+from tests.unit.tools.migration.conftest import Lines
+from tests.waiting import until
+
+DEFAULTS = {"path": "/", "user": None, "digests": (), "once": False, "dry_run": False}
+DEFAULTS |= {"overwrite": False, "prefix": "", "token": "", "consul_token": ""}
+DEFAULTS |= {"keys_only": False, "vouched": False}
+READ_ONLY = [make_acl("world", "anyone", read=True)]
+
+
+def copy(opener, ours: str, theirs: str, stop=None, importing=True, **given):
+    """Returns whether the copy is complete, and the results."""
+    sides = (command.side("it", "--to", each, Tls(), chroots=True) for each in (ours, theirs))
+    given, told = DEFAULTS | given | {"once": stop is None}, Lines()
+    with opener(*sides, given, importing) as systems:
+        options = Options(given["once"], given["overwrite"])
+        return Transfer(systems, options, told).run(lambda: stop), told.lines
+
+
+@contextlib.asynccontextmanager
+async def following(opener, ours: str, theirs: str):
+    """Yields a list, which gets whether the copy is complete, and the results."""
+    stop, outcome = threading.Event(), []
+    task = asyncio.create_task(to_thread(copy, opener, ours, theirs, stop))
+    try:
+        yield outcome
+    finally:
+        stop.set()
+        outcome += await task
+
+
+@pytest.mark.parametrize(
+    ("text", "endpoints", "chroot"),
+    [
+        ("a:1,b:2/kafka/prod", ["a:1", "b:2"], "/kafka/prod"),
+        ("https://a:1/, https://[::1]:2/x", ["a:1", "[::1]:2"], "/x"),
+        ("http://a:1", ["a:1"], ""),
+        ("a:1/", ["a:1"], "/"),
+    ],
+)
+def test_a_chroot_follows_the_last_address(text, endpoints, chroot) -> None:
+    side = command.side("it", "--from", text, Tls(), chroots=True)
+    assert (side.endpoints, side.chroot) == (endpoints, chroot)
+    with pytest.raises(click.UsageError, match="give the chroot once"):
+        command.side("it", "--from", "a:1/x,b:2/x", Tls(), chroots=True)
+
+
+class Tree:
+    """A cluster of two members, and a super user's client."""
+
+    def __init__(self, endpoints: list[str], client) -> None:
+        self.endpoints, self.address, self.client = endpoints, ",".join(endpoints), client
+
+    async def do(self, method: str, *arguments, **more):
+        return await to_thread(getattr(self.client, method), *arguments, **more)
+
+    async def shows(self, path: str, acl=OPEN_ACL_UNSAFE) -> None:
+        async def holds() -> bool:
+            return await self.do("exists", path) and (await self.do("get_acls", path))[0] == acl
+
+        await until(holds)
+
+
+@pytest.fixture
+async def trees(monkeypatch):
+    monkeypatch.setattr(znodes, "POLL_S", 0)
+    async with contextlib.AsyncExitStack() as stack:
+        found = []
+        for _ in range(2):
+            members = await stack.enter_async_context(zookeepers.serving(zookeeper_import=True))
+            endpoints = [f"127.0.0.1:{port}" for port in members.ports]
+            session = connected("it", endpoints, None, [(IMPORT_SCHEME, "")])
+            found.append(Tree(endpoints, (await to_thread(session.__enter__)).client))
+            stack.push_async_callback(to_thread, session.__exit__, None, None, None)
+        yield found
+
+
+async def test_acls_are_followed_and_znodes_of_others_stay(trees) -> None:
+    old, new = trees
+    await old.do("create", "/kafka/a/b", makepath=True)
+    async with following(
+        command.zookeeper, f"{new.address}/x/y", f"{old.address}/kafka"
+    ) as outcome:
+        await new.shows("/x/y/a/b")
+        theirs = await new.do("create", "/x/y/a/theirs-", sequence=True)
+        await old.do("set_acls", "/kafka/a/b", READ_ONLY)
+        await new.shows("/x/y/a/b", READ_ONLY)
+        await old.do("delete", "/kafka/a/b")
+        await old.do("create", "/kafka/c")
+        await new.shows("/x/y/c")
+    complete, lines = outcome
+    assert complete and "deleted znode '/x/y/a/b'" in lines, lines
+    assert await new.do("exists", theirs)
+    assert await new.do("create", "/x/y/a/", sequence=True) == "/x/y/a/0000000002"
+
+
+@pytest.mark.parametrize("importing", [True, False])
+@pytest.mark.parametrize(("source", "target"), [("/app", ""), ("", "/app")])
+async def test_only_one_side_has_a_chroot(trees, importing, source, target) -> None:
+    old, new = trees
+    await old.do("create", f"{source}/a/b", b"1", makepath=True)
+    sides = (new.address + target, old.address + source)[:: 1 if importing else -1]
+    complete, lines = await to_thread(copy, command.zookeeper, *sides, importing=importing)
+    assert complete, lines
+    await new.shows(f"{target}/a/b")
+    assert set(await new.do("get_children", target or "/")) == {"a", "a" if target else "zookeeper"}
+
+
+async def test_a_chroot_does_not_reach_the_built_in_znodes(trees) -> None:
+    old, new = trees
+    await old.do("create", "/app/zookeeper/x", makepath=True)
+    sides = new.address, f"{old.address}/app"
+    complete, lines = await to_thread(copy, command.zookeeper, *sides, overwrite=True)
+    assert not complete and lines[0].startswith("left out znode '/zookeeper': it uses this path")
+
+
+async def test_an_empty_top_keeps_its_protection(trees) -> None:
+    old, new = trees
+    await old.do("create", "/app")
+    await new.do("create", "/app", acl=READ_ONLY)
+    with pytest.raises(StoreError, match="--overwrite"):
+        await to_thread(copy, command.zookeeper, new.address, old.address, path="/app")
+
+
+async def test_ensembles_are_told_apart(trees) -> None:
+    old, new = trees
+    await old.do("create", "/a/b", makepath=True)
+    one, other = old.endpoints
+    for ours, theirs, message in (
+        (one, other, "the same cluster"),
+        (f"{one}/a/b", f"{other}/a", "the same cluster"),
+        (new.address, f"{NOWHERE},{one},{new.endpoints[0]}", "belong to different clusters"),
+        (new.address, f"{one}/mistyped", "has no znode /mistyped"),
+    ):
+        with pytest.raises(StoreError, match=message):
+            await to_thread(copy, command.zookeeper, ours, theirs)
+    assert (await to_thread(copy, command.zookeeper, f"{one}/c", f"{other}/a"))[0]
+
+
+@pytest.fixture
+async def registries(monkeypatch):
+    monkeypatch.setattr(consul, "PAUSE_S", 0.01)
+    async with consuls.serving() as old, consuls.serving() as new:
+        for each in (old, new):
+            each.address = f"127.0.0.1:{each.port}"
+        yield old, new
+
+
+async def register(registry, name: str, status: str = "passing") -> None:
+    check = {"Name": name, "Status": status, "ServiceID": name}
+    body = {"Node": "n", "Address": "127.0.0.7", "Service": {"Service": name}, "Check": check}
+    assert (await registry.put("catalog/register", body)).status == 200
+
+
+async def lists(registry, *names: str) -> None:
+    async def holds() -> bool:
+        return set((await registry.get("catalog/services")).json) == {"consul", *names}
+
+    await until(holds)
+
+
+async def test_consuls_are_told_apart_and_an_empty_prefix_is_no_success(registries) -> None:
+    old, new = registries
+    await register(old, "web")
+    for theirs, message in (
+        (new.address, "the same cluster"),
+        (f"{NOWHERE},{old.address},{new.address}", "belong to different clusters"),
+    ):
+        with pytest.raises(StoreError, match=message):
+            await to_thread(copy, command.consul, new.address, theirs)
+    complete, lines = await to_thread(copy, command.consul, new.address, old.address, prefix="x/")
+    assert not complete and lines[-1].endswith("nothing was found to copy")
+
+
+async def test_one_bad_instance_neither_stops_others_nor_stays_healthy(registries, monkeypatch):
+    old, new = registries
+    ask = Api.ask
+
+    def refusing(api, method, path, body=None):
+        if path == "health/service/odd" or "'critical'" in str(body):
+            raise Rejected("it refuses", 301, "")
+        return ask(api, method, path, body)
+
+    monkeypatch.setattr(Api, "ask", refusing)
+    for name in ("odd", "ends", "fails"):
+        await register(old, name)
+    async with following(command.consul, new.address, old.address) as outcome:
+        await lists(new, "ends", "fails")
+        await new.put("kv/theirs", b"x")
+        await old.put("catalog/deregister", {"Node": "n", "ServiceID": "ends"})
+        await lists(new, "fails")
+        await register(old, "fails", "critical")
+        await lists(new)
+    complete, lines = outcome
+    assert not complete and "left out service 'odd': it refuses" in lines
+    assert (await new.get("kv/theirs")).status == 200
+    assert (await new.get("catalog/node/n")).json is None
+
+
+async def test_the_instances_of_an_earlier_import_are_only_deleted_on_request(registries) -> None:
+    old, new = registries
+    for name in ("a", "b"):
+        await register(old, name)
+    assert (await to_thread(copy, command.consul, new.address, old.address))[0]
+    await old.put("catalog/deregister", {"Node": "n", "ServiceID": "a"})
+    with pytest.raises(StoreError, match="--overwrite"):
+        await to_thread(copy, command.consul, new.address, old.address)
+    complete, lines = await to_thread(
+        copy, command.consul, new.address, old.address, overwrite=True
+    )
+    assert complete and lines[0] == "deleted instance 'a' of 'a' on 'n'"
+    await lists(new, "b")
+
+
+async def test_a_key_that_ends_with_its_session_gets_no_lasting_copy(registries) -> None:
+    old, new = registries
+    for behaviour in ("delete", "release"):
+        session = (await old.put("session/create", {"Behavior": behaviour})).json["ID"]
+        await old.put(f"kv/{behaviour}?acquire={session}", b"x")
+    complete, lines = await to_thread(copy, command.consul, new.address, old.address)
+    assert not complete and lines[0].startswith("left out key 'delete': it ends with its session")
+    assert (await new.get("kv/?keys")).json == ["release"]
