@@ -14,6 +14,7 @@ from types import TracebackType
 from typing import Any, Self
 
 from coordinator_client import errors
+from coordinator_client._async.blocks import Loss
 from coordinator_client._async.deadline import Deadline
 from coordinator_client._async.keepalive import CLUSTER_REPLACED
 from coordinator_client._async.keys import KeySpace
@@ -56,7 +57,7 @@ class BaseLock(io.LoopBound):
         self._acquiring = False
         self._contender: Contender | None = None
         """The contender that holds it; None while it is not held."""
-        self.lost = io.Flag()
+        self.lost = Loss()
         """Set at once when it was held and is not any more: `is_set()`, `wait(timeout_s)`. Cleared when it is acquired
         again.
         """

@@ -8,7 +8,7 @@ from collections.abc import Callable, Mapping
 from typing import Self
 
 from coordinator_client import errors
-from coordinator_client._async.blocks import Opening
+from coordinator_client._async.blocks import Loss, Opening
 from coordinator_client._async.connection import Connection
 from coordinator_client._async.keepalive import CLOCK_JUMPED, COPIED, UNCONFIRMED, KeepAlive
 from coordinator_client._async.writes import Writes
@@ -70,7 +70,7 @@ class Session(Opening):
         self._keep_alive: KeepAlive | None = None
         self._unconfirmed = False
         """Whether it was lost only because no node answered in time. Then the cluster may still have it."""
-        self.lost = io.Flag()
+        self.lost = Loss()
         """Set when the session has ended without `close`: `is_set()`, `wait(timeout_s)`."""
         self.lost_reason = ""
         """Why the session was lost, as a sentence, once `lost` is set."""
@@ -121,8 +121,10 @@ class Session(Opening):
     @property
     def remaining_s(self) -> float:
         """How long the session certainly lives if no more keep-alives reach the cluster, in seconds."""
-        over = self._id == 0 or self._stop.is_set() or self.lost.is_set()
-        return 0.0 if over or self._outdated() else self._life.remaining_s(io.now_s())
+        keep_alive = self._keep_alive  # Only while it is open and not lost.
+        if keep_alive is None or self._stop.is_set() or keep_alive.outdated():
+            return 0.0
+        return self._life.remaining_s(io.now_s())
 
     def _outdated(self) -> bool:
         """Whether it is about to be lost; see `KeepAlive.outdated`."""

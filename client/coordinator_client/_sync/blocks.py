@@ -6,6 +6,7 @@ from __future__ import annotations
 from typing import Generic, Self, TypeVar
 
 from coordinator_client import errors
+from coordinator_client._process import forks
 from coordinator_client._transport import io_sync as io
 
 Item = TypeVar("Item")
@@ -48,3 +49,18 @@ class Iterating(Generic[Item]):
             return self.next()
         except errors.Closed:
             raise StopIteration from None
+
+
+class Loss(io.Flag):
+    """The flag `lost` of a session or a lock. Looking at it may be a child's first use of the client after a fork."""
+
+    def is_set(self) -> bool:
+        forks.check()
+        return super().is_set()
+
+    def __bool__(self) -> bool:
+        return self.is_set()
+
+    def wait(self, timeout_s: float | None = None) -> bool:
+        forks.check()
+        return super().wait(timeout_s)

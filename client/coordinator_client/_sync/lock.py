@@ -22,6 +22,7 @@ from coordinator_client._model.values import KeyValue, RangeResult
 from coordinator_client._process import forks
 from coordinator_client._recipes.lock_rules import Rule, Wait, describe_program, make_key
 from coordinator_client._shared import validation
+from coordinator_client._sync.blocks import Loss
 from coordinator_client._sync.deadline import Deadline
 from coordinator_client._sync.keepalive import CLUSTER_REPLACED
 from coordinator_client._sync.keys import KeySpace
@@ -57,7 +58,7 @@ class BaseLock(io.LoopBound):
         self._acquiring = False
         self._contender: Contender | None = None
         """The contender that holds it; None while it is not held."""
-        self.lost = io.Flag()
+        self.lost = Loss()
         """Set at once when it was held and is not any more: `is_set()`, `wait(timeout_s)`. Cleared when it is acquired
         again.
         """

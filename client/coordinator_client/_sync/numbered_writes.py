@@ -36,6 +36,9 @@ CLOSE_TIMEOUT_S_MAX = 1.0
 """How long `close` waits until the request session is closed."""
 NO_SESSION = "no session to number the write could be opened in time"
 
+RANDOM_NS = 1_000_000
+"""For how long nonces are made from one random number, which costs a system call. Copying a process takes longer."""
+
 WINDOW_MAX = 1024
 """How many results the cluster keeps for one session. With no more numbers in use, a client is never refused."""
 
@@ -98,6 +101,7 @@ class _Numbering:
     """The session that writes are numbered under, and their numbers."""
 
     session: Session
+    session_id: int
     numbers: Numbers
     shared: bool = False
     """Whether another process is known to use it, too."""
@@ -122,11 +126,10 @@ class _Write:
         "uncertain",
     )
 
-    def __init__(self, timeout_s: float, deadline_s: float) -> None:
+    def __init__(self, timeout_s: float, deadline_s: float, nonce: int) -> None:
         self.timeout_s = timeout_s
         self.deadline_s = deadline_s
-        # Copies of a process differ in nothing that it has in memory. Cloned machines may even draw the same numbers.
-        self.nonce = int.from_bytes(os.urandom(8)) ^ time.perf_counter_ns()
+        self.nonce = nonce
         self.attempts = 0
         self.uncertain = False
         """Whether an attempt may have been applied, or may still be."""
@@ -194,6 +197,7 @@ class NumberedWrites(Writes):
         """In the order in which they started to wait."""
         self._opening = SingleFlight()
         self._closed = False
+        self._random = self._random_until_ns = 0
         forks.register(self)
 
     def restart_in_child(self) -> None:
@@ -208,7 +212,7 @@ class NumberedWrites(Writes):
         connection.check_open()
         connection.check_size(request)
         timeout_s = connection.timeout_s if timeout_s is None else validation.timeout(timeout_s)
-        write = _Write(timeout_s, io.now_s() + timeout_s)
+        write = _Write(timeout_s, io.now_s() + timeout_s, self._draw_nonce())
         while True:
             numbering, number = self._take_free_number() or self._wait_for_number(write.deadline_s)
             try:
@@ -304,6 +308,17 @@ class NumberedWrites(Writes):
             ) or not self._pause(write, write.pause_s(len(connection.endpoints))):
                 raise failures.error_of_numbered(failure, uncertain=write.uncertain)
 
+    def _draw_nonce(self) -> int:
+        """Returns a number that no copy of this process draws. What it has in memory is the same in all of them.
+
+        The kernel's random numbers differ, except in some cloned machines, and so does the time in nanoseconds.
+        """
+        now_ns = time.perf_counter_ns()
+        if now_ns >= self._random_until_ns:
+            self._random = int.from_bytes(os.urandom(8))
+            self._random_until_ns = now_ns + RANDOM_NS
+        return self._random ^ now_ns
+
     def _note_shared_connection(self) -> Failure:
         """Called with the answer to another write, which only a fork can cause. Returns what became of the attempt."""
         self._connection.reconnect()
@@ -336,7 +351,7 @@ class NumberedWrites(Writes):
     def _mark(self, request: Request, numbering: _Numbering, number: int, nonce: int) -> None:
         """Puts the number into the request, and which results the cluster may forget."""
         mark: common_pb2.RequestId = request.request  # type: ignore[attr-defined]  # every write has the field
-        mark.session = numbering.session.id
+        mark.session = numbering.session_id
         mark.sequence = number
         mark.nonce = nonce
         # Without the mutex: the number only grows, and an earlier one is true, too.
@@ -470,7 +485,7 @@ class NumberedWrites(Writes):
             session.open(timeout_s=left_s)
         except errors.DeadlineExceeded as error:
             raise errors.Unavailable(f"{NO_SESSION}: {error.message}") from error
-        new = _Numbering(session, Numbers(self._window))
+        new = _Numbering(session, session.id, Numbers(self._window))
         with self._mutex:
             closed = self._closed
             if not closed:

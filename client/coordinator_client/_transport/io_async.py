@@ -151,11 +151,9 @@ class Flag:
 
     def is_set(self) -> bool:
         """Whether it is set."""
-        forks.check()
         return self._set
 
     def __bool__(self) -> bool:
-        forks.check()
         return self._set
 
     def set(self) -> None:

@@ -115,11 +115,10 @@ class Flag:
 
     def is_set(self) -> bool:
         """Whether it is set."""
-        forks.check()
         return self._event.is_set()
 
     def __bool__(self) -> bool:
-        return self.is_set()
+        return self._event.is_set()
 
     def set(self) -> None:
         """Sets it, which wakes all that wait for it."""
@@ -131,7 +130,6 @@ class Flag:
 
     def wait(self, timeout_s: float | None = None) -> bool:
         """Waits until it is set, at most `timeout_s` seconds; returns whether it is."""
-        forks.check()
         return self._event.wait(None if timeout_s is None else validation.wait(timeout_s))
 
     def restart_in_child(self) -> None:
