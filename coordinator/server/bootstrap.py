@@ -10,6 +10,7 @@ from __future__ import annotations
 import asyncio
 import hashlib
 import itertools
+from collections.abc import Iterable
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -19,7 +20,7 @@ import structlog
 from coordinator.consensus.folder import Identity, read_identity
 from coordinator.consensus.interface import Peer
 from coordinator.errors import ConfigError, NotYet
-from coordinator.settings.core import Settings
+from coordinator.settings.core import Member, Settings, cluster_text
 from coordinator.settings.fields import addresses, parse_address
 from coordinator_client._shared.grpc_channel import open_channel
 from coordinator_client._shared.mixed_clusters import mixed_clusters
@@ -140,6 +141,18 @@ def initial_cluster_of(identity: Identity, settings: Settings) -> InitialCluster
             data_dir=folder,
         )
     return initial
+
+
+def warn_if_stale(settings: Settings, members: Iterable[Peer]) -> None:
+    """Logs a warning if this node, without its data, would found a cluster that lacks some of the present voters."""
+    voters = tuple(Member(each.name, each.address) for each in members if each.voter)
+    named = {each.name for each in settings.first_members}
+    if not settings.join_addresses and any(each.name not in named for each in voters):
+        log.warning(
+            "the setting cluster lacks members, so this node would found another cluster if it lost its data; "
+            "correct it",
+            cluster=cluster_text(voters),
+        )
 
 
 async def join(settings: Settings) -> InitialCluster:

@@ -44,7 +44,12 @@ from coordinator.node.member import MemberNode
 from coordinator.schemas.prover import Prover
 from coordinator.server import readiness
 from coordinator.server.agreed_settings import agreed_settings
-from coordinator.server.bootstrap import InitialCluster, await_own_names, find_initial_cluster
+from coordinator.server.bootstrap import (
+    InitialCluster,
+    await_own_names,
+    find_initial_cluster,
+    warn_if_stale,
+)
 from coordinator.server.capped_settings import report_capped
 from coordinator.server.first_steps import promote_itself, turn_authentication_on
 from coordinator.server.garbage_collection import GcFreezer
@@ -315,6 +320,7 @@ class Server:
         self._health.start()
         self._stalls.start()
         readiness.notify(readiness.READY)
+        warn_if_stale(self.settings, self._engine.members)
         log.info(
             "serving",
             name=self.settings.name,

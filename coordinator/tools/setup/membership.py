@@ -252,7 +252,7 @@ class Setup:
         with contextlib.suppress(OSError):
             folder.rmdir()
         return (
-            f"Deleted its settings and key in {folder}. Its certificate is valid until "
+            f"Deleted the settings and key in {folder}. Its certificate is valid until "
             f"`coordctl cert revoke {shlex.quote(str(kept))}`."
         )
 

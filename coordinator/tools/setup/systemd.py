@@ -140,7 +140,7 @@ class Service:
             if rejoin:
                 change.put(self._drop_in("rejoin"), _REJOIN, 0o644)
                 lines += _replace_data(change, settings)[1]
-            elif force and checks.member_in(settings) is None:
+            elif _is_alone(settings) or (force and checks.member_in(settings) is None):
                 change.remove(self._drop_in("rejoin"))
             self._apply(change, restart=restart, in_cluster=in_cluster, enable=True)
         if before is not None and Members(before).are(settings.first_members) is False:
@@ -241,6 +241,8 @@ class Service:
                 content = with_cluster(file.read_bytes(), cluster)
                 with checks.staged({SETTINGS: content}, self.settings_dir) as (settings, _):
                     change.put(file, content, 0o640, _owner(file, account))
+            if _is_alone(settings):
+                change.remove(self._drop_in("rejoin"))
             data_dir, backup_dir = Path(settings.data_dir), settings.of(BackupSettings).backup_dir
             own = isinstance(snapshot, Path) and snapshot.absolute().parent == Path(backup_dir)
             data_dir.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
@@ -386,6 +388,11 @@ def _with_present_members(installed: bytes, given: bytes, before: Settings) -> b
         if named and set(cluster) != set(before.cluster) and members.are(cluster, ask_others=True):
             return with_cluster(installed, cluster)
     return installed
+
+
+def _is_alone(settings: Settings) -> bool:
+    """Returns whether the settings name no other node. With `rejoin`, such a node would not start."""
+    return len(settings.first_members) == 1 and not settings.join
 
 
 def _prepare_restart(settings: Settings, *, allow_outage: bool) -> bool:

@@ -20,6 +20,7 @@ from coordinator.server.bootstrap import (
     first_members,
     join,
     member_id,
+    warn_if_stale,
 )
 from coordinator.settings.core import Member, Settings, Timing
 from tests.ports import find_free_ports
@@ -180,3 +181,12 @@ async def test_a_node_does_not_join_one_of_two_clusters(stage: Stage, tmp_path: 
     async with Stage() as other:
         with pytest.raises(ConfigError, match=f"different clusters.*{other.endpoints[0]}"):
             await join(config(tmp_path, join=(*stage.endpoints, other.endpoints[0])))
+
+
+def test_a_setting_that_lacks_voters_is_logged(tmp_path: Path) -> None:
+    both = config(tmp_path, cluster=(Member("n1", "n1:1"), Member("n9", "n9:1")))
+    members = first_members(both).peers
+    with structlog.testing.capture_logs() as lines:
+        for settings in (both, config(tmp_path, join=("n1:2",)), config(tmp_path)):
+            warn_if_stale(settings, members)
+    assert [line["cluster"] for line in lines] == ["n1=n1:1,n9=n9:1"]

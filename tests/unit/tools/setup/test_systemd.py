@@ -339,3 +339,13 @@ def test_only_a_removed_node_is_uninstalled(machine):
     machine.numbers.remove(1)
     kept = machine.service.uninstall()[0].rpartition(" ")[2]
     assert list(machine.files()) == [Path(kept, "identity.json")] and not machine.running
+
+
+def test_the_last_member_no_longer_rejoins(machine):
+    machine.running, machine.learners = False, {1}
+    machine.install(rejoin=True)
+    assert any(file.name == "rejoin.conf" for file in machine.files())
+    machine.numbers, machine.learners, machine.leader = [1], set(), 1
+    machine.edit(",n2=127.0.0.2:2380,n3=127.0.0.3:2380", "")
+    assert machine.install() == ["n1 runs"]
+    assert not any(file.name == "rejoin.conf" for file in machine.files())
