@@ -46,3 +46,11 @@ GIVE_WAY_ELECTIONS = 2
 
 STALE_ELECTIONS = 3
 """A member is stale once it has not been current for so long."""
+BEHIND_ELECTIONS = 1
+"""A stale member is behind once it has known for so long of entries that it lacks. After each break, it lacks some for
+a moment."""
+PATIENCE_S = 7.0
+"""For so long, a stale member that is not behind keeps the clients to whom an error would do harm, as Consul does with
+its `rpc_hold_timeout`."""
+PROMISE_SHARE = 2 / 3
+"""It keeps none for more than this share of a TTL or a lock delay, so that a holder has the rest to move or to stop."""

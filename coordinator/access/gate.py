@@ -58,10 +58,12 @@ class Gate:
         self,
         build: Callable[[UserNode], Sequence[Service]],
         translate: Translate = lambda error, call: error,
+        patient: Callable[[Call], bool] = lambda call: False,
     ) -> tuple[Service, ...]:
         """Returns services for a server, which pass each call to those that `build` makes for its user.
 
         `translate`: for the refusals that are made here, if the interface has errors of its own.
+        `patient`: see `Host.grpc`.
         """
 
         def identify(call: Call) -> str:
@@ -76,5 +78,6 @@ class Gate:
             self.streams,
             self._node.freshness,
             translate,
+            patient,
         )
         return found.services()

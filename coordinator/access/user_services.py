@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable, Mapping, Sequence
-from contextlib import nullcontext
+from contextlib import AbstractContextManager, nullcontext
 from dataclasses import dataclass, field, replace
 from typing import Any, Generic, TypeVar
 
@@ -108,13 +108,15 @@ class UserServices:
         streams: UserStreams,
         freshness: Freshness,
         translate: Translate,
+        patient: Callable[[Call], bool],
     ) -> None:
         """`identify` returns the user of a call, or raises RequestError. `build` makes the services for a user.
 
-        `translate`: for the error of a stale member.
+        `translate`: for the error of a stale member. `patient`: see `Host.grpc`.
         """
         self._freshness = freshness
         self._translate = translate
+        self._patient = patient
         self._identify = identify
         self._streams = streams
         self._anonymous = tuple(build(""))
@@ -135,6 +137,9 @@ class UserServices:
             for service in self._anonymous
         )
 
+    def _required(self, call: Call) -> AbstractContextManager[None]:
+        return self._freshness.required(self._freshness.patience_s if self._patient(call) else None)
+
     def _method(self, name: _Name, method: Unary | Bidi) -> Unary | Bidi:
         if isinstance(method, Unary):
 
@@ -146,7 +151,7 @@ class UserServices:
             async def wait(call: Call, request: Any) -> Any:
                 CLIENT.set(call.peer)
                 try:
-                    with self._streams.checked(call, self._identify), self._freshness.required():
+                    with self._streams.checked(call, self._identify), self._required(call):
                         return await self._find(call).unary[name](call, request)
                 except NotCurrent as error:
                     raise self._translate(error, call) from None
@@ -165,7 +170,7 @@ class UserServices:
             try:
                 with (
                     self._streams.checked(stream, self._identify, end),
-                    nullcontext() if method.checks_staleness else self._freshness.required(),
+                    nullcontext() if method.checks_staleness else self._required(stream),
                 ):
                     await self._find(stream).streams[name](stream)
             except NotCurrent as error:

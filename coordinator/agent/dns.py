@@ -10,6 +10,7 @@ from coordinator.agent.memory import LastAnswers
 from coordinator.gateways.consul.errors import ConsulError
 from coordinator.gateways.consul.services.host_protocol import DNS
 from coordinator.gateways.dns.forwarding import Address, Forwarder
+from coordinator.gateways.dns.messages import STALE_ANSWER
 from coordinator.gateways.dns.names import read_domain
 from coordinator.gateways.dns.queries import (
     AA,
@@ -31,8 +32,6 @@ QUESTIONS_MAX = 256
 REMEMBERED_SIZE_BYTES_MAX = 2 * 1024 * 1024
 
 _EMPTY_OPTIONS = struct.Struct(">BH6xH")
-_STALE_ANSWER = struct.pack(">4H", 6, 15, 2, 3)
-"""The length of the options, and the extended error 3 (RFC 8914)."""
 
 
 class Answers(Forwarder):
@@ -96,7 +95,7 @@ def _with_flags(answer: bytes, add: int = 0, remove: int = 0) -> bytes:
 def _marked(answer: bytes, query: Query, stream: bool) -> bytes:
     """Returns an answer as one that may be outdated: not authoritative, and with an extended error if that fits."""
     room = 65_535 if stream else query.udp_size
-    marked = answer[:-2] + _STALE_ANSWER
+    marked = answer[:-2] + STALE_ANSWER
     ends_with_options = _EMPTY_OPTIONS.unpack(answer[-_EMPTY_OPTIONS.size :]) == (0, OPT, 0)
     fits = query.edns and ends_with_options and len(marked) <= room
     return _with_flags(marked if fits else answer, remove=AA)

@@ -15,6 +15,7 @@ from coordinator.agent.own_cluster import OwnCluster
 from coordinator.gateways.consul.calls import JITTER
 from coordinator.gateways.consul.errors import (
     LEADERSHIP_LOST,
+    NO_HOLD,
     NO_LEADER,
     NOT_APPLIED,
     UNKNOWN_TOKEN,
@@ -28,6 +29,8 @@ ANONYMOUS = "anonymous"
 PATIENCE_S = 7.0
 """How long a request waits for a node that can serve it, as with Consul's `rpc_hold_timeout`."""
 ATTEMPT_S = 15.0
+SERVED_S = 2.5
+"""A node that ends a blocking query later than this was current when it began."""
 CONNECT_S = 2.0
 FIND_S = 1.0
 """How long a node may take to name its cluster."""
@@ -66,10 +69,12 @@ class Unavailable(ConsulError):
 
 
 class _Failed(Exception):
-    def __init__(self, reason: str, *, sent: bool) -> None:
+    def __init__(self, reason: str, *, sent: bool, answered: bool = False) -> None:
         super().__init__(reason)
         self.sent = sent
         """Whether the node may have applied the request."""
+        self.answered = answered
+        """Whether the node itself has said that it can't serve it."""
 
 
 async def _once(
@@ -96,12 +101,15 @@ class Nodes:
         self._context = None if tls is None else CurrentContext(tls)
         self._server_name = None if tls is None else tls.server_name
         self._current = 0
+        self._left_answered = False
+        """`_Failed.answered` of the last move."""
         self._movable: set[asyncio.Timeout] = set()
         """The deadlines of the requests at the current node that may be repeated."""
         self._session = aiohttp.ClientSession(
             connector=aiohttp.TCPConnector(limit=0, keepalive_timeout=IDLE_S),
             cookie_jar=aiohttp.DummyCookieJar(),
             timeout=aiohttp.ClientTimeout(total=None, connect=CONNECT_S),
+            headers={NO_HOLD: "yes"},
             skip_auto_headers=("Accept-Encoding", "Content-Type"),
             middlewares=(_once,),
         )
@@ -151,11 +159,15 @@ class Nodes:
                     raise _Failed("the node belongs to another cluster", sent=False)
                 return await self._send(method, url, body, headers, limit_s, repeatable, sink)
             except _Failed as failed:
-                self._leave(number, str(failed))
+                # The blocking queries that move along share the reason of the request that left.
+                answered = failed.answered or (number != self._current and self._left_answered)
+                self._leave(number, failed)
                 if failed.sent and not repeatable:
                     text = f"rpc error: the request may or may not have been applied: {failed}"
                     raise ConsulError(500, text) from None
-                if not failures or (wait_s and clock() - began > attempt_s):
+                # A blocking query that a node has served in between has met another outage.
+                served_s = SERVED_S if answered else attempt_s
+                if not failures or (wait_s and clock() - began > served_s):
                     failures, ends_at = 0, clock() + patience_s
                 failures += 1
                 rounds, rest = divmod(failures, len(self._urls))
@@ -208,18 +220,18 @@ class Nodes:
         if reply.status == 500 and reply.body.startswith(_SICK):
             # The parts of a body can be sent only once.
             sent = NOT_APPLIED not in reply.headers or not isinstance(body, bytes)
-            raise _Failed(reply.body.decode(errors="replace"), sent=sent)
+            raise _Failed(reply.body.decode(errors="replace"), sent=sent, answered=True)
         if headers.get("X-Consul-Token") == ANONYMOUS and reply.body == UNKNOWN_TOKEN.encode():
             return reply._replace(body=b"Permission denied") if reply.status == 403 else reply
         return reply
 
-    def _leave(self, number: int, reason: str) -> None:
+    def _leave(self, number: int, failed: _Failed) -> None:
         """Moves to the next node, together with the blocking queries: a node that hangs would never end them."""
         if number != self._current or len(self._urls) == 1:
             return
-        self._current = (number + 1) % len(self._urls)
+        self._current, self._left_answered = (number + 1) % len(self._urls), failed.answered
         if not self.down:
-            log.info("moving to another node", failed=self._urls[number], reason=reason)
+            log.info("moving to another node", failed=self._urls[number], reason=str(failed))
         for deadline in self._movable:
             if not deadline.expired():
                 deadline.reschedule(0)

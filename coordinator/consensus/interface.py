@@ -106,7 +106,7 @@ class Condition(msgspec.Struct, frozen=True, gc=False):
     staleness_s: float | None = None
     """How long ago it last had applied everything that the cluster had committed; None: not since it started."""
     behind: bool = False
-    """Whether it knows of committed entries that it has not applied."""
+    """Whether it has known for an election timeout of committed entries that it has not applied."""
     sync_running_s: float = 0.0
     """For how long the running sync of its journal has lasted; 0: there is none."""
     overtaken: bool = False

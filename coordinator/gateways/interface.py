@@ -5,9 +5,10 @@ metrics with the host. The host binds addresses, encrypts, limits connections, i
 stops everything in order, so a gateway can't forget any of it. A gateway never gets the node itself, only a `UserNode`,
 which checks the rights of one user.
 
-The host also sends clients away while the member is *stale* (`node/health/freshness.py`). Then waits, streams and
-connections end, and new ones are refused. Single requests may still get the last state, marked, unless the member is
-*behind*: it knows that the others go on.
+The host also sends clients away while the member is *stale* (`node/health/freshness.py`). If it is *behind*, which
+means that it knows that the others go on, waits, streams and connections end at once. Otherwise they end with its
+*patience*, and single requests may still get the last state, marked. Writes and linearizable reads fail on a stale
+member, unless their deadline is `Patient`.
 
 `coordinator serve --help` needs this module, so it imports the rest only for type checks.
 """
@@ -34,6 +35,7 @@ if TYPE_CHECKING:
     from coordinator.errors import RequestError
     from coordinator.metrics.measures import Measures
     from coordinator.net.rpc import Call, Service
+    from coordinator.node.health.freshness import Patience
     from coordinator.settings.core import Settings
     from coordinator.state import model
     from coordinator.work.workers import Workers
@@ -196,12 +198,15 @@ class Site(Protocol):
         """
         ...
 
-    def waiting(self, caller: Caller, *, for_state: bool = True) -> AbstractContextManager[None]:
+    def waiting(
+        self, caller: Caller, *, for_state: bool = True, patience: Patience | None = None
+    ) -> AbstractContextManager[None]:
         """Returns a context for a long poll or a stream. Their number is limited, so that connections are left.
 
         Raises RequestError in the block when the caller's credentials become invalid; includes `until_stopped`.
-        If it waits `for_state`, it also raises NotCurrent when the member becomes stale. On a member that is stale
-        already, only a caller who asked for stale data may begin to wait.
+        If it waits `for_state`, it also raises NotCurrent once the member is out of patience. For a caller who asked
+        for stale data, that happens as soon as the member becomes stale, and it may begin to wait again.
+        `patience`: for a protocol that promises to end the wait earlier.
         """
         ...
 
@@ -296,8 +301,8 @@ class Host(Background, Protocol):
         node stops, connections are closed early, so that clients go to another node. With `drain`, they are closed
         last, after it was called with the seconds that are left to finish requests.
 
-        All connections are closed when the member becomes stale, and new ones while it is. With `last_state`, new ones
-        are served unless it is behind.
+        A stale member closes new connections, and all once it is out of patience. With `last_state`, it only does
+        both if it is behind, so the protocol must mark or hold back what it reads meanwhile.
 
         The protocol reads the state linearizably, as it gets a client's bytes only after a majority has confirmed the
         state. With `last_state` or `own_reads` it gets them at once, and calls `node.read` where it needs that.
@@ -338,11 +343,12 @@ class Host(Background, Protocol):
         self,
         build: Callable[[User], Sequence[Service]],
         errors: Callable[[RequestError, Call], RequestError],
+        patient: Callable[[Call], bool] = lambda call: False,
     ) -> Sequence[Service]:
         """Adds services to the client port; `build` makes them for each user, and `errors` translates refusals.
 
         Returns the services as clients reach them, which identify the user of each call, and end streams and waiting
-        calls on a stale member.
+        calls on a stale member: at once, or, where `patient` returns True, once it is out of patience.
         """
         ...
 

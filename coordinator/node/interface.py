@@ -336,6 +336,13 @@ class Node(Protocol):
         """
         ...
 
+    def patience_s(self, *ids: int) -> float:
+        """Returns the staleness up to which the clients of these sessions may be kept waiting.
+
+        That leaves them a third of the TTL to renew elsewhere, or to stop. See `freshness.Patience`.
+        """
+        ...
+
     def connection_lost(self, attachments: Mapping[int, int]) -> None:
         """Reports that the stream of a client broke; `attachments` has the newest number of each session on it.
 

@@ -29,7 +29,7 @@ from coordinator.node.channels.subscriber import Refuses, Subscriber
 from coordinator.node.health.clock import ClusterClock
 from coordinator.node.health.disk_watch import DiskWatch
 from coordinator.node.health.examination import examine, vitals_of
-from coordinator.node.health.freshness import Freshness, NotCurrent
+from coordinator.node.health.freshness import Freshness, NotCurrent, Patient
 from coordinator.node.health.integrity import Integrity
 from coordinator.node.health.load import Load
 from coordinator.node.health.progress import ProgressReports
@@ -230,7 +230,7 @@ class MemberNode:
         me, state, limits, timing = self.member.id, self.state, self.limits, self.timing
         self.clock = clock = ClusterClock(consensus, state, me)
         self._time_correction = TimeCorrection(consensus, state, clock)
-        self._barriers = Barriers(consensus, state, self.measures, self._require_use)
+        self._barriers = Barriers(consensus, state, self.measures, self._refusal)
         self._space = Space(consensus, state, me, limits, self._disk_free, self.freshness.update)
         self._proposals = Proposals(
             consensus,
@@ -333,24 +333,22 @@ class MemberNode:
     def _refuses_growth(self) -> str:
         return self._space.refuses() or self._raised_alarms.refuses_growth()
 
-    def _is_useless(self) -> bool:
-        """Returns whether writes and linearizable reads would wait in vain here, while another member may serve them.
+    def _refusal(self, deadline: float) -> NotCurrent | None:
+        """Returns an error if a write or linearizable read would wait in vain here, while another member may serve it.
 
         While a new cluster waits for its members, no other one does.
         """
-        if not self.freshness.is_stale():
-            return False
+        if not self.freshness.stale.is_set():
+            return None
         leaderless = self._consensus.status.leader is None and self.state.cluster_id != 0
-        return leaderless or self.freshness.behind
-
-    def _require_use(self) -> None:
-        if self._is_useless():
-            raise self.freshness.error()
+        if self.freshness.is_behind() or (leaderless and not isinstance(deadline, Patient)):
+            return self.freshness.error()
+        return None
 
     def _freshness_changed(self) -> None:
-        if self._is_useless():
+        if self.freshness.stale.is_set():
             self._proposals.abandon(
-                self.freshness.error,
+                self._refusal,
                 "this member lost touch with its cluster; the write may yet be applied",
             )
 
@@ -551,8 +549,8 @@ class MemberNode:
         if self.resting:
             self._wake()
         try:
-            if self.freshness.stale.is_set():
-                self._require_use()
+            if (refusal := self._refusal(deadline)) is not None:
+                raise refusal
             return self._gate.offer(self._proposals, command, deadline, denied)
         except RequestError as error:
             self.measures.proposals_failed[error.reason] += 1
@@ -612,9 +610,10 @@ class MemberNode:
         if self.load.just_stalled(self._loop.time()):
             # The client may have moved on meanwhile, and its old stream must not take the session back.
             sent = [NOT_ATTACHED if number > 0 else number for number in attachments]
+        patient = isinstance(deadline, Patient)
         try:
             # A stale member could not tell the owners what happens to their locks.
-            with self.freshness.required():
+            with self.freshness.required(partial(self.patience_s, *ids) if patient else None):
                 renewals = await self._keep_alives.keep_alive(ids, sent, deadline, periodic)
         except (asyncio.CancelledError, NotCurrent):
             # A live client may have given up on this member for lack of a leader: the next one must not hear of it.
@@ -631,6 +630,10 @@ class MemberNode:
             if number != ONLY_LOOK
         )
         return renewals
+
+    def patience_s(self, *ids: int) -> float:
+        age_s = self.freshness.age_s_min
+        return min((self._attachments.patience_s(id, age_s) for id in ids), default=0.0)
 
     def connection_lost(self, attachments: Mapping[int, int]) -> None:
         # If this member ended the stream, because it stops, the client is alive and connects to another one.

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable, Iterator, Sequence
+from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
 from aiohttp import web
@@ -32,6 +33,15 @@ if TYPE_CHECKING:
     from coordinator.gateways.interface import ErrorFormat
 
 HTTP_ADDRESS = "http_address"
+
+
+@dataclass
+class _Closing:
+    """A port whose connections end on a stale member."""
+
+    port: TcpPort
+    last_state: bool
+    closed: bool = False
 
 
 class NodeHost:
@@ -82,8 +92,7 @@ class NodeHost:
         self._shared: dict[object, Any] = {}
         self._revocation_check: asyncio.TimerHandle | None = None
         self.node.on_accounts_change(self._accounts_changed)
-        self._refusing = (False, False)
-        """Whether the member was stale, and behind, at the last change."""
+        self._closing: list[_Closing] = []
         self.node.freshness.on_change(self._freshness_changed)
         if settings.http_address:
             # It has no encryption, so with TLS it only serves metrics and probes.
@@ -125,6 +134,8 @@ class NodeHost:
             self._purpose, where, serve, most, limit, refusal, log_in, drain, closed=closed
         )
         self._add_tcp(address, endpoint, tls=tls)
+        if address in self._tcp:
+            self._closing.append(_Closing(self._tcp[address], last_state))
 
     def _add_tcp(self, name: str, endpoint: TcpEndpoint, *, tls: bool) -> None:
         if name in self._tcp:
@@ -174,8 +185,9 @@ class NodeHost:
         self,
         build: Callable[[User], Sequence[Service]],
         errors: Callable[[RequestError, Call], RequestError],
+        patient: Callable[[Call], bool] = lambda call: False,
     ) -> Sequence[Service]:
-        services = self._gate.services(lambda node: build(self._user(node)), errors)
+        services = self._gate.services(lambda node: build(self._user(node)), errors, patient)
         self.services += services
         return services
 
@@ -277,13 +289,13 @@ class NodeHost:
                 port.credentials_changed(concerned.credentials)
 
     def _freshness_changed(self) -> None:
-        freshness, (was_stale, was_behind) = self.node.freshness, self._refusing
-        stale, behind = self._refusing = freshness.stale.is_set(), freshness.behind
-        if stale > was_stale or behind > was_behind:
-            for port in self._tcp.values():
-                if port.endpoint.closed is not None:
-                    for transport in port.transports():
-                        transport.abort()
+        freshness = self.node.freshness
+        for each in self._closing:
+            closes = freshness.behind if each.last_state else freshness.out_of_patience
+            closed_before, each.closed = each.closed, closes
+            if closes and not closed_before:
+                for transport in each.port.transports():
+                    transport.abort()
 
     def _check_files(self, encryption: Encryption, seen: int) -> None:
         """Takes changed certificate files into use; repeats itself. `seen`: see `Encryption.renewals`."""

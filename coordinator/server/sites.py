@@ -18,6 +18,7 @@ from coordinator.gateways.interface import STALE, STRANGER_SIZE_BYTES_MAX, Calle
 from coordinator.net.http.listener import REFUSAL, HttpListener, Route, Stopping
 from coordinator.net.http.statuses import HTTP_STATUS
 from coordinator.net.rpc import CLIENT, stopping
+from coordinator.node.health.freshness import Patience
 from coordinator.server.callers import Client
 from coordinator.server.ports import TcpEndpoint
 from coordinator.settings.core import Settings
@@ -233,7 +234,9 @@ class HttpSite:
         return content
 
     @contextmanager
-    def waiting(self, caller: Caller, *, for_state: bool = True) -> Iterator[None]:
+    def waiting(
+        self, caller: Caller, *, for_state: bool = True, patience: Patience | None = None
+    ) -> Iterator[None]:
         assert isinstance(caller, Client)
         server = self._server
         if server.waiting.full:
@@ -244,12 +247,14 @@ class HttpSite:
                 {"limit": str(server.waiting.limit), "applied": "no"},
             )
         user = caller.node.user if caller.known else ""
+        # Who accepts stale data gets it at once, as only a new response can be marked.
+        patience = None if caller.accepts_stale else patience or self._freshness.patience_s
         server.waiting.take(user)
         try:
             with (
                 self.until_stopped(),
                 server.gate.streams.checked(caller, caller.user_of),
-                self._freshness.required(may_begin_stale=caller.accepts_stale)
+                self._freshness.required(patience, may_begin_stale=caller.accepts_stale)
                 if for_state
                 else nullcontext(),
             ):

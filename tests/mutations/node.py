@@ -85,8 +85,8 @@ PROPOSALS = [
     of_node(
         "unknown-outcomes-at-the-end",
         "writes/proposals",
-        "if pending.sent_term else error()",
-        "if False else error()",
+        "if pending.sent_term else error",
+        "if False else error",
         "proposals",
     ),
     of_node(

@@ -149,7 +149,7 @@ MUTATIONS = [
         "a-stale-member-returns-only-when-nearly-current",
         "health/freshness",
         "age_s < recovered_s",
-        "age_s < self._limit_s",
+        "age_s < self.limit_s",
         "freshness",
     ),
     simulated(
@@ -169,7 +169,7 @@ MUTATIONS = [
     of_host(
         "a-stale-member-closes-connections",
         "host",
-        "if stale > was_stale or behind > was_behind:",
+        "if closes and not closed_before:",
         "if False:",
         STALE,
     ),

@@ -50,7 +50,7 @@ def plan(commit: str, left_s: int = RUN_S_MAX) -> dict[str, list[Command]]:
             )
         ],
         "faults": [pytest("tests/faults/test_rounds.py::test_a_round")],
-        "sick": [pytest("tests/sick", "-k", "disk-hangs-leader")],
+        "sick": [pytest("tests/sick", "-k", "disk-hangs-leader or (short_break and follower)")],
         "forks": [pytest("tests/clients/test_forking_servers.py", "-k", "http2")],
         "wheel": [make("try-install")],
         "grpcio": [

@@ -17,6 +17,7 @@ from typing import Any
 
 import aiohttp
 import dns.asyncquery
+import dns.edns
 import dns.exception
 import dns.message
 import grpc
@@ -69,6 +70,7 @@ class Scene:
     """Path and body of its POST requests."""
     backups: Path
     values: dict[str, int] = field(default_factory=dict)
+    ttl_s: int = TTL_S
 
 
 Holds = Callable[[], bool]
@@ -86,6 +88,10 @@ class Row:
     """Whether its client accepts old data, so that every node must answer."""
     serves_last_state = False
     """Whether a node that knows no leader answers from its last state."""
+    marks = True
+    """Whether a stale node marks the last state within the seconds of a short break."""
+    reconnects = False
+    """Whether a stale node ends its stream at once, as its client continues by itself, or learns that it is stale."""
 
     def __init__(self, scene: Scene) -> None:
         self.scene = scene
@@ -123,6 +129,8 @@ def is_marked(headers: Any) -> bool:
 
 
 class Native(Row):
+    reconnects = True
+
     async def read(self, node: Node) -> Answer:
         async with aio.connect(node.client, timeout_s=3) as client:
             return Answer(int((await client.get("/native")).value))
@@ -136,7 +144,7 @@ class Native(Row):
     @asynccontextmanager
     async def lock(self, node: Node) -> AsyncIterator[Holds]:
         async with aio.connect(node.client, timeout_s=3) as client:
-            lock = client.lock("native", ttl=TTL_S)
+            lock = client.lock("native", ttl=self.scene.ttl_s)
             await lock.acquire()
             yield lambda: lock.held
 
@@ -195,13 +203,13 @@ class Etcd(Row):
             lock = self.method(unary, "/v3lockpb.Lock/Lock", concurrency_pb2.LockResponse)
             path = "/etcdserverpb.Lease/LeaseKeepAlive"
             keep_alive = self.method(channel.stream_stream, path, pb.LeaseKeepAliveResponse)
-            lease = (await grant(pb.LeaseGrantRequest(TTL=TTL_S))).ID
+            lease = (await grant(pb.LeaseGrantRequest(TTL=self.scene.ttl_s))).ID
 
             async def renew() -> bool:
                 call = keep_alive([pb.LeaseKeepAliveRequest(ID=lease)], timeout=REQUEST_S)
                 return all([response.TTL > 0 async for response in call])
 
-            async with renewing(renew, TTL_S) as alive:
+            async with renewing(renew, self.scene.ttl_s) as alive:
                 await lock(concurrency_pb2.LockRequest(name=b"/etcd-lock", lease=lease))
                 yield alive
 
@@ -221,7 +229,7 @@ class Http(Row):
 class Dashboard(Row):
     """Its page always loads, and it asks for stale data."""
 
-    asks_for_stale = True
+    asks_for_stale = reconnects = True
     linearizable = False
     asked = (("X-Coordinator-Stale", "allow"),)
 
@@ -294,7 +302,7 @@ class Consul(Row):
     async def lock(self, node: Node) -> AsyncIterator[Holds]:
         """As `consul lock`, the holder stops when a blocking query fails or shows another holder."""
         address = node.gateways["consul"]
-        wanted = {"TTL": f"{TTL_S // 2}s", "LockDelay": "0s"}
+        wanted = {"TTL": f"{self.scene.ttl_s // 2}s", "LockDelay": "0s"}
         created, _ = await self.fetch(address, "/v1/session/create", "PUT", json=wanted)
         session = json.loads(created)["ID"]
 
@@ -309,7 +317,7 @@ class Consul(Row):
                     text, headers = await self.fetch(address, path, timeout_s=None)
                     index, holder = headers["X-Consul-Index"], json.loads(text)[0].get("Session")
 
-        async with renewing(renew, TTL_S):
+        async with renewing(renew, self.scene.ttl_s):
             while (await self.fetch(address, f"/v1/kv/lock?acquire={session}", "PUT"))[0] != "true":
                 await asyncio.sleep(RETRY_S)
             monitoring = asyncio.create_task(monitor())
@@ -321,17 +329,18 @@ class Consul(Row):
 
 class StaleConsul(Consul):
     query, linearizable, lock = "stale", False, None
-    asks_for_stale = True
+    asks_for_stale = reconnects = True
 
 
 class ZooKeeper(Row):
     linearizable = False
 
-    @staticmethod
     @asynccontextmanager
-    async def connect(node: Node) -> AsyncIterator[KazooClient]:
+    async def connect(self, node: Node) -> AsyncIterator[KazooClient]:
         retry = KazooRetry(-1, max_delay=0.5)
-        client = KazooClient(node.gateways["zookeeper"], timeout=TTL_S, connection_retry=retry)
+        client = KazooClient(
+            node.gateways["zookeeper"], timeout=self.scene.ttl_s, connection_retry=retry
+        )
         try:
             await asyncio.to_thread(client.start, 3)
             yield client
@@ -376,18 +385,28 @@ class Eureka(Row):
 
     async def read(self, node: Node) -> Answer:
         accept = {"Accept": "application/json"}
-        text, _ = await self.fetch(node.gateways["eureka"], "/eureka/apps/EUREKA", headers=accept)
-        return Answer(json.loads(text)["application"]["instance"][0]["port"]["$"])
+        text, headers = await self.fetch(
+            node.gateways["eureka"], "/eureka/apps/EUREKA", headers=accept
+        )
+        return Answer(
+            json.loads(text)["application"]["instance"][0]["port"]["$"], is_marked(headers)
+        )
 
 
 class Dns(Eureka):
     async def read(self, node: Node) -> Answer:
         host, port = node.gateways["dns"].split(":")
-        query = dns.message.make_query("dns.service.coordinator.", "SRV")
+        query = dns.message.make_query("dns.service.coordinator.", "SRV", use_edns=0)
         reply = await dns.asyncquery.udp(query, host, REQUEST_S, int(port))
         if not reply.answer:
             raise aiohttp.ClientError(f"DNS answers with {reply.rcode()!r}")
-        return Answer(reply.answer[0][0].port)
+        return Answer(
+            reply.answer[0][0].port,
+            any(
+                getattr(each, "code", None) == dns.edns.EDECode.STALE_ANSWER
+                for each in reply.options
+            ),
+        )
 
 
 class Spring(Row):
@@ -438,7 +457,7 @@ class Checks(Row):
 class Doctor(Row):
     """Every node answers, and `test_troubles.py` checks the findings. The value is that of the node's own row."""
 
-    asks_for_stale = True
+    asks_for_stale, marks = True, False
     linearizable = False
 
     async def read(self, node: Node) -> Answer:
@@ -450,6 +469,8 @@ class Doctor(Row):
 
 class Backups(Metrics):
     """The value is whether a backup has the write, whichever node took it."""
+
+    marks = False
 
     async def read(self, node: Node) -> Answer:
         names = (path.stem for path in self.scene.backups.glob("*.snapshot"))
@@ -490,8 +511,8 @@ class Flags(Row):
 
     async def read(self, node: Node) -> Answer:
         path = "/ofrep/v1/evaluate/flags/flag"
-        text, _ = await self.fetch(node.client, path, "POST", json={"context": {}})
-        return Answer(json.loads(text)["value"])
+        text, headers = await self.fetch(node.client, path, "POST", json={"context": {}})
+        return Answer(json.loads(text)["value"], is_marked(headers))
 
     async def follow(self, node: Node) -> AsyncIterator[int]:
         async for _ in self.events(node, "/ofrep/v1/events"):

@@ -9,6 +9,7 @@
 from __future__ import annotations
 
 import asyncio
+import itertools
 import json
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
 from contextlib import AsyncExitStack, aclosing, asynccontextmanager, suppress
@@ -23,11 +24,26 @@ from coordinator.server.gateways import GATEWAYS
 from coordinator.tools.localcluster.layout import Node
 from coordinator_client import aio
 from tests.faults.fleet import Fleet
-from tests.sick.rows import REFUSALS, RETRY_S, ROWS, TTL_S, Answer, Holds, Native, Row, Scene
+from tests.sick.rows import (
+    REFUSALS,
+    RETRY_S,
+    ROWS,
+    TTL_S,
+    Answer,
+    Holds,
+    Metrics,
+    Native,
+    Row,
+    Scene,
+)
 from tests.sick.troubles import TROUBLES, Trouble
 
 PATIENCE_S = 90.0
 """Far more than anything takes: the simulation and `make bench` check how quick it is."""
+
+BREAK_S = 5.0
+BREAK_TTL_S = 30
+"""A client may lose up to two thirds of its TTL, depending on when its last keep-alive was."""
 
 ENVIRONMENT = {
     "COORDINATOR_WEBHOOK_NETWORKS": "127.0.0.0/8",
@@ -130,6 +146,25 @@ class Client:
     @property
     def holders(self) -> list[str]:
         return [name for name, holds in self._holds.items() if holds()]
+
+    async def gets_stale_data(self, value: int) -> None:
+        """Checks that the sick node, which is stale, serves those who accept that, and tells them."""
+        row = self.row
+        if row.asks_for_stale or row.serves_last_state:
+            answer = await row.read(self.sick)
+            assert answer.value == value and (answer.marked or not row.marks), (
+                f"{row.name} reads {answer}"
+            )
+
+    async def kept_following(self, value: int) -> None:
+        """Checks that the stream from before delivers a value."""
+
+        async def informed() -> bool:
+            assert not self._following.done(), f"{self.row.name}: the stream has ended"
+            return value in self._followed
+
+        if self.row.follow and not self.row.reconnects:
+            await eventually(f"{self.row.name}: the change", informed)
 
     async def is_told(self, trouble: Trouble) -> None:
         """Checks what the sick node says after the value has become 2."""
@@ -264,6 +299,57 @@ async def test_a_sick_node_is_no_worse_than_a_dead_one(
         await fleet.wait_digests_equal()
         assert not fleet.ended
         assert not [n for n in fleet.numbers if "Traceback" in fleet.log_path(n).read_text()]
+
+
+@pytest.mark.full
+@pytest.mark.timeout(400)
+@pytest.mark.parametrize("role", ["leader", "follower"])
+async def test_nobody_loses_anything_in_a_short_break(tmp_path: Path, role: str) -> None:
+    """No node reaches another for five seconds. The clients use one node, and others wait for their locks."""
+    tasks = set[asyncio.Task[None]]()
+    async with AsyncExitStack() as stack:
+        fleet = await stack.enter_async_context(Fleet(tmp_path, 3, True, ENVIRONMENT))
+        scene = await stack.enter_async_context(scene_of(fleet))
+        scene.ttl_s = BREAK_TTL_S
+        leader = await fleet.wait_leader()
+        number = leader if role == "leader" else leader % 3 + 1
+        node, other = fleet.nodes[number - 1], fleet.nodes[(leader + 1) % 3]
+        writer = await stack.enter_async_context(aio.connect(other.client))
+        stack.push_async_callback(end, tasks)
+        kinds = (Native, *(kind for kinds in ROWS.values() for kind in kinds))
+        clients = [Client(kind(scene), node, other, tasks) for kind in kinds]
+        await for_all(each.write(writer, 1) for each in clients)
+        await for_all(each.sees(node, 1) for each in clients)
+        for each in clients:
+            each.contend(node)
+        await for_all(check for each in clients for check in (each.follow(), each.locked(node)))
+        for each in clients:
+            each.contend(other)
+        lost: set[str] = set()
+        tasks.update(map(asyncio.ensure_future, (watch_locks(clients, lost), keep_writing(writer))))
+
+        async def is_stale() -> bool:
+            return (await Metrics(scene).read(node)).marked
+
+        fleet.links.stall(itertools.permutations(fleet.numbers, 2))
+        healing = asyncio.get_running_loop().call_later(BREAK_S, fleet.links.heal)
+        stack.callback(healing.cancel)
+        await eventually("the node is stale", is_stale)
+        await for_all(each.gets_stale_data(1) for each in clients)
+
+        await for_all(each.write(writer, 2) for each in clients)
+        await for_all(each.sees(node, 2) for each in clients)
+        await for_all(each.kept_following(2) for each in clients)
+        assert not lost
+        assert not [task.exception() for task in tasks if task.done() and task.exception()]
+        assert not [n for n in fleet.numbers if "Traceback" in fleet.log_path(n).read_text()]
+
+
+async def watch_locks(clients: list[Client], lost: set[str]) -> None:
+    """Notes the locks that their first holder does not hold, or not alone, if only for a moment."""
+    while True:
+        lost |= {c.row.name for c in clients if c.row.lock and c.holders != [c.sick.name]}
+        await asyncio.sleep(0.02)
 
 
 async def leads_not(fleet: Fleet, number: int) -> bool:

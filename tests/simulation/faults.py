@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import itertools
 import math
 from collections.abc import Callable
 
@@ -118,6 +119,14 @@ class Faults:
                 self._network.block(two, one)
                 if loud:
                     self._network.reset(one, two)
+
+    def total_break(self) -> None:
+        """No member reaches another for a few seconds."""
+        seconds = self._sick_s()
+        self._note(f"the network stands still for {seconds:.1f} s")
+        for one, two in itertools.permutations(self._ids(), 2):
+            self._network.block(one, two)
+        self._loop.after(seconds, None, self._mend_paths)
 
     def _mend_paths(self) -> None:
         self._note("mend paths")

@@ -40,6 +40,7 @@ SICKNESSES = {
     "disk_low": 1.5,
     "starve": 1.5,
     "all_disks_crawl": 1.0,
+    "total_break": 1.0,
 }
 """Further kinds. They last long enough for a member to become stale, or for a leader to give way."""
 

@@ -16,6 +16,7 @@ from typing import NamedTuple
 from coordinator.consensus.engine.core import Core
 from coordinator.consensus.engine.reads import Reads, Waiter
 from coordinator.consensus.settings import EngineSettings
+from coordinator.thresholds import BEHIND_ELECTIONS
 
 SAMPLES_MAX = 256
 """A member that lags by more of them looks staler than it is."""
@@ -41,6 +42,9 @@ class Staleness:
         self._verifying = False
         self._current_at: float | None = None
         self._leader_commit_index = 0
+        self._lacking_since = 0.0
+        """When it last learned of commits while it had applied all earlier ones."""
+        self._behind_s = BEHIND_ELECTIONS * settings.election_timeout_ms_max / 1_000
 
     @property
     def current_at(self) -> float | None:
@@ -50,13 +54,22 @@ class Staleness:
 
     @property
     def behind(self) -> bool:
-        """Whether the last leader has committed entries that are not applied here."""
+        """Whether the last leader has committed entries that are not applied here, and that has been so for a while."""
+        return self._lacks_entries and self._core.now() - self._lacking_since >= self._behind_s
+
+    @property
+    def _lacks_entries(self) -> bool:
         return self._leader_commit_index > self._core.applied_index
+
+    def _learn(self, commit_index: int, now: float) -> None:
+        if not self._lacks_entries:
+            self._lacking_since = now
+        self._leader_commit_index = commit_index
 
     def note_commit(self, commit_index: int) -> None:
         """Records the commit index of this term's leader."""
-        self._leader_commit_index = commit_index
         now = self._core.now()
+        self._learn(commit_index, now)
         since_s = now - self._sampled_at
         if since_s < self._period_s:
             return
@@ -71,7 +84,7 @@ class Staleness:
 
     def note_snapshot_needed(self) -> None:
         """Records that the leader no longer has the next entry of this member."""
-        self._leader_commit_index = self._core.applied_index + 1
+        self._learn(self._core.applied_index + 1, self._core.now())
 
     def _take_applied(self) -> None:
         core, samples = self._core, self._samples

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import itertools
+import math
 from collections.abc import AsyncIterator, Callable, Hashable, Iterator, Sequence
 from functools import partial
 from typing import Any, NamedTuple
@@ -16,6 +17,7 @@ import msgspec
 from aiohttp import hdrs, web
 
 from coordinator.errors import RequestError
+from coordinator.gateways.consul.holders import Holders
 from coordinator.gateways.interface import User
 from coordinator.gateways.kit.bodies import PART_SIZE_BYTES, Body
 from coordinator.node.reads.watches import Filter, Watcher
@@ -80,6 +82,7 @@ class Answer:
         "content_type",
         "grown",
         "hash",
+        "holders",
         "index",
         "keys",
         "size_bytes",
@@ -97,11 +100,13 @@ class Answer:
         content_type: str = "application/json",
         changed: int = 0,
         items: int = 0,
+        holders: Holders | None = None,
     ) -> None:
         """`document`: see `encoded`. `keys`: those whose changes can change the answer.
 
         `hash`: for endpoints that block by it instead of the index. `changed`: the revision after which the answer has
         stayed the same, if the index also rises with other changes. `items`: how many `Pieces` are made from.
+        `holders`: of the locks that it shows.
         """
         self._before = b""
         """What comes before the next member."""
@@ -126,6 +131,7 @@ class Answer:
         self.keys = keys
         self.status = status
         self.hash = hash
+        self.holders = holders
         self.content_type = content_type
 
     async def finish(self, user: str) -> web.Response:
@@ -252,6 +258,10 @@ class Queries:
             del query.waiters[waiter]
             if not query.waiters and self._queries.get(identity) is query:
                 self._rest(query)
+
+    def patience_s(self, answer: Answer) -> float:
+        """Returns the staleness up to which a client that has this answer may wait for the next."""
+        return math.inf if answer.holders is None else answer.holders.patience_s(self._node)
 
     async def run(self) -> None:
         """Evaluates the queries whose keys have changed, for ever."""

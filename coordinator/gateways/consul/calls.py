@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import random
 from collections.abc import Awaitable, Callable, Hashable
+from contextlib import nullcontext
 from dataclasses import dataclass
 from typing import NamedTuple
 from urllib.parse import unquote, unquote_to_bytes
@@ -12,14 +13,15 @@ import msgspec
 from aiohttp import hdrs, web
 
 from coordinator.access.user_catalog import UserCatalog
+from coordinator.errors import RequestError
 from coordinator.gateways.consul.blocking import Answer, Identity, Look, Queries, encoded
 from coordinator.gateways.consul.callers import Proxies, is_loopback
 from coordinator.gateways.consul.documents import DocumentT, decode
 from coordinator.gateways.consul.durations import parse_duration
-from coordinator.gateways.consul.errors import ConsulError
+from coordinator.gateways.consul.errors import NO_HOLD, ConsulError
 from coordinator.gateways.consul.settings import ConsulSettings
 from coordinator.gateways.interface import Caller, Site
-from coordinator.node.health.freshness import NotCurrent
+from coordinator.node.health.freshness import NotCurrent, Patience, Patient
 from coordinator.node.serving.failures import error_of
 from coordinator.state.commands import ClientCommand
 from coordinator.state.results import Failure, Outcome
@@ -90,8 +92,11 @@ class Call:
 
     @property
     def deadline(self) -> float:
-        """For a read or write that begins now."""
-        return self.node.timing.deadline()
+        """For a read or write that begins now. As in Consul, it is held for a while if there is no leader."""
+        deadline = self.node.timing.deadline()
+        return (
+            deadline if NO_HOLD in self.request.headers else self.node.freshness.patient(deadline)
+        )
 
     # --- parameters and the body ----------------------------------------------------------------------
 
@@ -183,7 +188,21 @@ class Call:
         """
         index, hash = self.number("index") if self.text("index") else 0, self.text("hash")
         wait_s = self._wait_s()
-        revision = await self.read(catalog=catalog, local=local)
+        answer: Answer | None = None
+
+        def patience_s() -> float:
+            try:
+                return self._frame.queries.patience_s(answer or look())
+            except RequestError:
+                return 0.0
+
+        async def read() -> int:
+            # Only a deadline that is patient lets the read go on while this member is stale.
+            held = not (local or self.has("stale")) and isinstance(self.deadline, Patient)
+            with self.node.freshness.required(patience_s) if held else nullcontext():
+                return await self.read(catalog=catalog, local=local)
+
+        revision = await read()
         if not (index or hash or cached):
             return await self.respond(look())
         queries = self._frame.queries
@@ -197,9 +216,11 @@ class Call:
         # A restore has changed every answer, also those whose index it took back.
         restored = self.node.state.restored_revision if index and not exact_index else 0
         if answer.hash == hash if answer.hash else max(answer.changed, restored) <= (index or 0):
-            changed = await self._change(identity, wait_s)
+            changed = await self._change(
+                identity, wait_s, (lambda: 0.0) if NO_HOLD in self.request.headers else patience_s
+            )
             if changed is None:
-                revision = await self.read(catalog=catalog, local=local)
+                revision = await read()
                 changed = queries.answer(identity, look, revision)
                 if changed.status == 404:
                     # The index of what is absent rises with changes that are not watched.
@@ -207,10 +228,10 @@ class Call:
             answer = changed
         return await self.respond(answer, restored)
 
-    async def _change(self, identity: Identity, wait_s: float) -> Answer | None:
+    async def _change(self, identity: Identity, wait_s: float, patience: Patience) -> Answer | None:
         """See `Queries.change`. A client that allows stale answers gets one as soon as this member becomes stale."""
         try:
-            with self._frame.site.waiting(self.caller):
+            with self._frame.site.waiting(self.caller, patience=patience):
                 return await self._frame.queries.change(identity, wait_s)
         except NotCurrent:
             if not self.has("stale"):

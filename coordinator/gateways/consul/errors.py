@@ -8,6 +8,8 @@ from coordinator.errors import OutcomeUnknown, RequestError, Status
 
 NOT_APPLIED = "X-Coordinator-Not-Applied"
 """The header of a node that can't serve a request, and has changed nothing: an agent may repeat it at another."""
+NO_HOLD = "X-Coordinator-No-Hold"
+"""The header of an agent's requests. A stale node refuses them at once, as the agent waits itself, at all nodes."""
 NO_LEADER = "No cluster leader"
 LEADERSHIP_LOST = "leadership lost while committing log"
 UNKNOWN_TOKEN = "ACL not found"

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from functools import partial
 from operator import attrgetter
 from urllib.parse import quote, urlencode
 
@@ -19,6 +20,7 @@ from coordinator.gateways.consul.entries import (
     read,
 )
 from coordinator.gateways.consul.errors import ConsulError
+from coordinator.gateways.consul.holders import Holders
 from coordinator.gateways.consul.session_ids import session_in
 from coordinator.state.commands import (
     EntryDelete,
@@ -35,6 +37,7 @@ from coordinator.state.results import EntriesResult, Problem
 from coordinator.state.view import child_of, with_prefix
 
 _mod_revision = attrgetter("mod_revision")
+_session = attrgetter("session")
 
 
 async def get(call: Call) -> web.Response:
@@ -51,9 +54,11 @@ async def get(call: Call) -> web.Response:
         if kv is None:
             changed = last_deletion(state, keys[0]) or max(state.compacted_revision, 1)
             return Answer(None, index=state.revision, changed=changed, keys=keys, status=404)
+        holders = Holders([kv.session], delayed=True) if kv.session else None
+        found = partial(Answer, index=kv.mod_revision, keys=keys, holders=holders)
         if call.has("raw"):
-            return Answer(kv.value, index=kv.mod_revision, keys=keys, content_type="text/plain")
-        return Answer([entries.entry_of(kv)], index=kv.mod_revision, keys=keys)
+            return found(kv.value, content_type="text/plain")
+        return found([entries.entry_of(kv)])
 
     return await call.query(look)
 
@@ -120,7 +125,11 @@ class _Listing:
             # As in Consul, a write of any entry ends the wait for a prefix that was never used. Spring waits for its
             # prefixes one after the other, and would otherwise notice a change of a later one minutes late.
             index, parts = state.revision, self._readable(with_prefix(self._entries.prefix))
-        return Answer(document, index=index, keys=parts, status=404 if document is None else 200)
+        status, holders = (
+            404 if document is None else 200,
+            Holders(map(_session, kvs), delayed=False),
+        )
+        return Answer(document, index=index, keys=parts, status=status, holders=holders)
 
 
 def _too_many() -> ConsulError:

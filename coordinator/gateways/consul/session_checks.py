@@ -12,6 +12,7 @@ from coordinator.catalog.ownership import is_owned, may_change
 from coordinator.errors import RequestError
 from coordinator.gateways.consul.calls import Call
 from coordinator.gateways.consul.errors import ConsulError
+from coordinator.gateways.consul.holders import HOSTED
 from coordinator.gateways.consul.services.records import own_of
 from coordinator.gateways.consul.services.replies import NODE_ALIVE, checks_of
 from coordinator.gateways.interface import User
@@ -27,8 +28,6 @@ PERIOD_S = 0.25
 """How often the leader looks for changes of the catalog, while any session depends on a check."""
 SERVICES = "checks_of"
 """In the metadata of a session: the services that had its checks when it began. Other teams may use the same ids."""
-HOSTED = ("ends_with", "its host")
-"""In the metadata of a session: it depends on `serfHealth`, and its node had an agent when it began."""
 
 
 def _checks(record: Record) -> list[str]:

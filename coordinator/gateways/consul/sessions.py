@@ -15,6 +15,7 @@ from coordinator.gateways.consul.documents import Document, decode
 from coordinator.gateways.consul.durations import SECOND, Duration, format_duration, parse_duration
 from coordinator.gateways.consul.entries import last_deletion, read
 from coordinator.gateways.consul.errors import ConsulError
+from coordinator.gateways.consul.holders import Holders
 from coordinator.gateways.consul.services.replies import NODE_ALIVE
 from coordinator.gateways.consul.session_checks import bind_checks, bind_host
 from coordinator.gateways.consul.session_ids import malformed, session_in, uuid_of
@@ -111,8 +112,14 @@ class Sessions:
 
     async def info(self, call: Call) -> web.Response:
         # Every user who knows the id may ask: that is how the contenders for a lock find its holder.
-        selector = Selector(record_key(_named_session(call)))
-        return await call.query(lambda: self._answer(selector, self._records(selector)))
+        id = _named_session(call)
+        selector, holders = Selector(record_key(id)), Holders([id], delayed=True)
+
+        def look() -> Answer:
+            records = self._records(selector)
+            return self._answer(selector, records, holders if records else None)
+
+        return await call.query(look)
 
     async def list_of_node(self, call: Call) -> web.Response:
         if not call.name:
@@ -145,12 +152,14 @@ class Sessions:
     def _records(self, selector: Selector) -> Sequence[KeyValue]:
         return read(self._node.state, Range(selector)).kvs
 
-    def _answer(self, selector: Selector, records: Sequence[KeyValue]) -> Answer:
+    def _answer(
+        self, selector: Selector, records: Sequence[KeyValue], holders: Holders | None = None
+    ) -> Answer:
         state = self._node.state
         deleted = last_deletion(state, selector) or (0 if records else state.compacted_revision)
         index = max(deleted, max([kv.mod_revision for kv in records], default=0))
         document = LongList(records, _document_of, DOCUMENT_SIZE_BYTES * len(records))
-        return Answer(document, index=index, keys=(selector,))
+        return Answer(document, index=index, keys=(selector,), holders=holders)
 
 
 def _named_session(call: Call) -> int:

@@ -34,7 +34,7 @@ def setup(host: Host) -> None:
     timeout_s, concurrent_max = own.dns_forward_ms / 1000, own.dns_forwards_max
     responder = Responder(
         zone,
-        ServerInfo(own.dns_udp_size_bytes_max, recursive=bool(resolvers)),
+        ServerInfo(own.dns_udp_size_bytes_max, bool(resolvers), host.node.freshness.is_stale),
         ResponseRateLimit(own.dns_large_answers_per_s_max),
         looks_up_hosts=True,
     )

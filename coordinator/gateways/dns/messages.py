@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import random
 import struct
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 
 from coordinator.gateways.dns.queries import (
@@ -30,6 +30,8 @@ _RECORD_SIZE_BYTES_MIN = 12
 _ANNOUNCED_SIZE_BYTES_MAX = 1_232
 """The OPT record of an answer says how large queries may be. This size crosses networks unfragmented."""
 _OPTIONS = struct.Struct(">BHHIH")
+STALE_ANSWER = struct.pack(">4H", 6, 15, 2, 3)
+"""The end of an OPT record: the length of its options, and the extended error 3 (RFC 8914)."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -58,6 +60,8 @@ class ServerInfo:
     udp_size: int
     recursive: bool = False
     """Whether it forwards queries."""
+    stale: Callable[[], bool] = bool
+    """Returns whether its own data may be outdated."""
 
 
 @dataclass(slots=True)
@@ -86,6 +90,8 @@ def write_answer(
     """
     stream = room == MESSAGE_SIZE_BYTES_MAX
     options = write_options(query, answer.code, info)
+    if options and answer.own and info.stale():
+        options = options[:-2] + STALE_ANSWER
     message = Message(bytearray(HEADER.size), room - len(options))
     message.content += query.question
     taken: list[tuple[int, Record]] = []

@@ -7,7 +7,7 @@ from coordinator.access.user_node import UserNode
 from coordinator.gateways.etcd.auth import AuthService
 from coordinator.gateways.etcd.cluster import ClusterService
 from coordinator.gateways.etcd.election import ElectionService
-from coordinator.gateways.etcd.interceptor import Interceptor, translate_refusal
+from coordinator.gateways.etcd.interceptor import Interceptor, is_patient, translate_refusal
 from coordinator.gateways.etcd.json_gateway import JsonGateway
 from coordinator.gateways.etcd.kv import KVService
 from coordinator.gateways.etcd.lease import LeaseService
@@ -23,7 +23,7 @@ from coordinator.node.interface import Node
 def setup(host: Host) -> None:
     """Serves etcd's API: over gRPC on the client port, and as JSON over HTTP."""
     etcd = EtcdGateway(host.node, host.logins, encrypted=host.encrypted_only)
-    services = host.grpc(lambda user: etcd.services(user.node), translate_refusal)
+    services = host.grpc(lambda user: etcd.services(user.node), translate_refusal, is_patient)
     as_json = JsonGateway(
         host.node, services, host.require_user, encrypted_only=host.encrypted_only
     )

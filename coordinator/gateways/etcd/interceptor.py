@@ -29,6 +29,11 @@ def _requires_leader(call: Call) -> bool:
     return call.metadata.get(REQUIRE_LEADER) == "true"
 
 
+def is_patient(call: Call) -> bool:
+    """Returns whether a stream or a wait goes on without a leader. In etcd it does, so many clients don't repeat it."""
+    return not _requires_leader(call)
+
+
 def translate_refusal(error: RequestError, call: Call) -> RequestError:
     """Returns etcd's error for a call that the host refuses or ends."""
     if not isinstance(error, NotCurrent):

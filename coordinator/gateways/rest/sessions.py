@@ -16,6 +16,7 @@ from coordinator.gateways.kit.endpoints import Endpoint, Reply
 from coordinator.gateways.kit.selection import Local, Search
 from coordinator.gateways.kit.values import Entry, Id, entry, session_of, shown
 from coordinator.gateways.rest.ranges import HasNext, Limit, Next
+from coordinator.node.health.freshness import Patient
 from coordinator.node.messages import ONLY_LOOK
 from coordinator.node.serving import client_sessions
 from coordinator.state import model
@@ -245,7 +246,7 @@ async def close_session(call: HttpCall, query: WhichSession) -> Closed:
 
 async def renew(call: HttpCall, session: int) -> Alive:
     """Keeps a session alive. Raises RequestError if it has ended."""
-    (renewal,) = await call.node.keep_alive([session_id(session)], call.deadline_s())
+    (renewal,) = await call.node.keep_alive([session_id(session)], Patient(call.deadline_s()))
     if not renewal.ttl_ms:
         raise _not_found(session)
     return Alive(session=str(session), ttl_s=renewal.ttl_ms / 1000)

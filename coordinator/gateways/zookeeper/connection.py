@@ -141,7 +141,7 @@ class Connection(asyncio.Protocol):
         # Its requests may not be read now, but it is alive.
         self.heard_at = now = self._loop.time()
         self._service.sessions.touch(self.client, now)
-        self._schedule()
+        self.schedule()
 
     def connection_lost(self, exc: Exception | None) -> None:
         self._closing = True
@@ -202,7 +202,8 @@ class Connection(asyncio.Protocol):
 
     # --- requests -------------------------------------------------------------------------------------
 
-    def _schedule(self) -> None:
+    def schedule(self) -> None:
+        """Goes on with the requests in a later turn."""
         if not self._scheduled:
             self._scheduled = True
             self._scheduler.turn(self.client.caller.node.user, Kind.REQUESTS).add_done_callback(
@@ -310,7 +311,7 @@ class Connection(asyncio.Protocol):
             self.abort("session_ended")
         while not self._blocked() and (self._held is not None or frames.unread_bytes):
             if self._out_size > UNSENT_BYTES or not self._has_time():
-                self._schedule()
+                self.schedule()
                 return
             if self._held is not None:
                 (xid, request, size), self._held = self._held, None
@@ -336,11 +337,15 @@ class Connection(asyncio.Protocol):
             return xid, _Refused(0, Error.MARSHALLING_ERROR, op), len(frame)
 
     def _begin(self, xid: int, request: Request, size: int) -> bool:
-        """Begins a request; returns False if it has to wait for the replies to earlier ones."""
+        """Begins a request; returns False if it has to wait for the replies to earlier ones, or for news."""
         op, client = request.op, self.client
         if op in self._service.reads:
             if op == Op.PING and self._ping_waits():
                 self._pings.append(xid)
+            elif op != Op.PING and self._service.stale.is_set() and not client.read_only:
+                # The protocol can't mark a reply as old.
+                self._service.awaiting_news[self] = None
+                return False
             elif self._turns:
                 weight = _LISTING_WEIGHT if op in _LISTINGS else 1
                 self._unmade.append(self._queue(xid, request, size, None, weight))
@@ -359,13 +364,13 @@ class Connection(asyncio.Protocol):
                 client.caller.node,
                 writes.ops_of(request, client.session),
                 client.identities,
-                self._loop.time() + client.timeout_s,
+                client.deadline(self._loop.time()),
                 partial(self._read_early, self._unmade[-1]) if self._unmade else None,
             )
             self._queue(xid, request, size, future, 0)
         elif op == Op.SYNC and is_path(cast("Read", request).path):
             body = jute.buffer(cast("Read", request).path)
-            deadline = self._loop.time() + client.timeout_s
+            deadline = client.deadline(self._loop.time())
             synced = client.caller.node.readable(body, local=False, deadline=deadline)
             self._queue(xid, request, size, synced, 0)
         elif self._turns:
@@ -454,7 +459,7 @@ class Connection(asyncio.Protocol):
             if future is None and self._full:
                 return
             if self._out_size > UNSENT_BYTES or (future is None and not self._has_time()):
-                self._schedule()
+                self.schedule()
                 return
             # A client takes a zxid as the promise that it has got the events up to there.
             self.zxid = self._early[0].zxid if self._early else revision

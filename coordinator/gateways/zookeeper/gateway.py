@@ -21,7 +21,7 @@ def setup(host: Host) -> None:
         "zookeeper_address",
         partial(Connection, service),
         limit="zookeeper_connections_max",
-        # For four-letter words and read-only clients. No other client gets a session from a stale member.
+        # A stale member only takes four-letter words and read-only clients, and keeps others by their own timeouts.
         last_state=True,
     )
     host.task("ZooKeeper: renew sessions", service.sessions.renew)

@@ -75,6 +75,16 @@ class Service:
         self._last_refusal = ""
         self._configuration = membership.configuration(node)
         node.on_accounts_change(self._accounts_changed)
+        self.stale = node.freshness.stale
+        self.awaiting_news: dict[Connection, None] = {}
+        """Connections with a read that waits while this member is stale."""
+        node.freshness.on_change(self._freshness_changed)
+
+    def _freshness_changed(self) -> None:
+        if not self.stale.is_set():
+            connections, self.awaiting_news = self.awaiting_news, {}
+            for connection in connections:
+                connection.schedule()
 
     def _accounts_changed(self, concerned: Concerned) -> None:
         if concerned.rights or concerned.credentials:
@@ -171,6 +181,7 @@ class Service:
     def forget(self, connection: Connection) -> None:
         """Takes a connection that has ended. Its session lasts until its timeout."""
         del self.connections[connection]
+        self.awaiting_news.pop(connection, None)
         self._former_traffic.add(connection.traffic)
         self.sessions.detach(connection.client)
         self.watches.forget(connection.client)

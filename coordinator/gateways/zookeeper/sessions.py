@@ -19,14 +19,13 @@ from coordinator.gateways.zookeeper.settings import ZooKeeperSettings
 from coordinator.node.serving.client_sessions import close_session, new_session_id, open_session
 from coordinator.node.serving.znode_writes import ZnodeWriter, mount
 from coordinator.state.model import session_id
+from coordinator.thresholds import PROMISE_SHARE
 
 PASSWORD_HASH = "zookeeper.password-sha256"
 """In the metadata of a session."""
 
 RENEW_AFTER = 1 / 6
 """The part of its timeout after which a session is renewed again. Idle clients ping after a third."""
-GIVE_UP_AFTER = 2 / 3
-"""The part of its timeout after which a client is disconnected if its session could not be renewed."""
 RENEWAL_PAUSE_S = 0.1
 """The time in which renewals are gathered for one message to the leader."""
 ATTEMPT_S = 2.0
@@ -133,7 +132,7 @@ class Sessions:
         """Ends the session of a client. Raises RequestError."""
         if client.writer is not None:
             self.detach(client)
-            deadline = self._loop.time() + client.timeout_s
+            deadline = client.deadline(self._loop.time())
             await close_session(client.caller.node, client.session, deadline)
         return b""
 
@@ -209,7 +208,7 @@ class Sessions:
         if (
             client.renewal_due_since
             and now - client.renewal_due_since > client.timeout_s * RENEW_AFTER
-            and now - client.renewed_at > client.timeout_s * GIVE_UP_AFTER
+            and now - client.renewed_at > client.timeout_s * PROMISE_SHARE
         ):
             return "no_leader"
         return ""

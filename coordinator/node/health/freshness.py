@@ -1,4 +1,8 @@
-"""Decides whether this member is current, for all interfaces, and ends what must not go on while it is not."""
+"""Decides whether this member is current, for all interfaces, and ends what must not go on while it is not.
+
+A stale member that is *behind* ends everything at once, as the others can serve its clients. One that only lacks news
+can't tell whether it is cut off alone or all are, so it is *patient* with the clients to whom an error would do harm.
+"""
 
 from __future__ import annotations
 
@@ -10,7 +14,12 @@ from types import TracebackType
 from coordinator.consensus.interface import Consensus, Role
 from coordinator.errors import ENDED_BY_SERVER, RequestError, Status
 from coordinator.settings.core import Timing
-from coordinator.thresholds import DISK_HANGS_ELECTIONS, STALE_ELECTIONS
+from coordinator.thresholds import (
+    BEHIND_ELECTIONS,
+    DISK_HANGS_ELECTIONS,
+    PATIENCE_S,
+    STALE_ELECTIONS,
+)
 from coordinator.work.lateness import Lateness
 
 
@@ -27,6 +36,19 @@ class NotCurrent(RequestError):
         super().__init__(Status.UNAVAILABLE, reason, message, {"applied": "no"})
 
 
+class Patient(float):
+    """A deadline until which a write or a linearizable read also waits on a stale member, unless that is behind.
+
+    A keep-alive waits as long as `Node.patience_s` allows.
+    """
+
+    __slots__ = ()
+
+
+Patience = Callable[[], float]
+"""Returns the staleness, in seconds, up to which something may go on. It is only called on a stale member."""
+
+
 class Freshness:
     """Whether the state of this member may be taken for that of the cluster."""
 
@@ -35,9 +57,12 @@ class Freshness:
         """Set while this member has not been current for longer than elections take, or has dropped out."""
         self.behind = False
         """Whether it is stale although the others go on. Then its last state is not the best that clients can get."""
+        self.out_of_patience = False
+        """Whether it is behind, or has been stale for `PATIENCE_S`."""
         self._election_s = timing.election_timeout_ms_max / 1000
         self._heartbeat_s = timing.heartbeat_ms / 1000
-        self._limit_s = STALE_ELECTIONS * self._election_s
+        self.limit_s = STALE_ELECTIONS * self._election_s
+        """The staleness from which it is stale."""
         self._hang_s = DISK_HANGS_ELECTIONS * self._election_s
         self._loop = asyncio.get_running_loop()
         self._consensus: Consensus | None = None
@@ -49,11 +74,14 @@ class Freshness:
         """When the last pause ended that was longer than an election timeout."""
         self._spared_until: float | None = None
         """After a pause of this process, it has until then to become current again; None: there was no pause."""
-        self._others_index = 0
+        self._others_index, self._others_at = 0, 0.0
+        """An index that another member has applied, and since when that is known."""
         self._problem = "it knows no leader"
         self._changed = asyncio.Event()
         self._callbacks: list[Callable[[], None]] = []
         self._requiring: dict[_Required, None] = {}
+        self._kept: dict[_Required, asyncio.TimerHandle] = {}
+        """The blocks that go on although this member is stale, and when they are judged again."""
 
     def start(self, consensus: Consensus) -> None:
         """Begins to follow a consensus that has started."""
@@ -102,14 +130,58 @@ class Freshness:
         if self.is_stale():
             raise self.error()
 
-    def required(self, *, may_begin_stale: bool = False) -> _Required:
-        """Returns a context that raises NotCurrent if this member is stale, or in its block when it becomes so."""
-        if not may_begin_stale:
-            self.require()
-        return _Required(self._requiring)
+    def patience_s(self) -> float:
+        """The `Patience` for clients whose protocol promises nothing that ends earlier."""
+        return self.limit_s + PATIENCE_S
+
+    def _left_s(self, patience: Patience | None) -> float:
+        """Returns for how long something may still go on, while this member is stale."""
+        # A member that has not been current since its start can't know how old its state is.
+        if patience is None or self.out_of_patience or (age_s := self.age_s) is None:
+            return 0.0
+        left_s = min(patience(), self.patience_s()) - age_s
+        return left_s if left_s >= self._heartbeat_s else 0.0
+
+    def patient(self, deadline: float) -> float:
+        """Returns the deadline as a `Patient` one. On a stale member, that ends with its patience."""
+        if not self.is_stale():
+            return Patient(deadline)
+        left_s = self._left_s(self.patience_s)
+        return Patient(min(deadline, self._loop.time() + left_s)) if left_s else deadline
+
+    def required(
+        self, patience: Patience | None = None, *, may_begin_stale: bool = False
+    ) -> _Required:
+        """Returns a context that raises NotCurrent if this member is stale, or in its block when it becomes so.
+
+        With `patience`, that happens later, unless this member is behind.
+        """
+        block = _Required(self, patience)
+        if not may_begin_stale and self.is_stale():
+            if not (left_s := self._left_s(patience)):
+                raise self.error()
+            self._keep(block, left_s)
+        return block
+
+    def _keep(self, block: _Required, left_s: float) -> None:
+        self._kept[block] = self._loop.call_later(left_s, self._judge, block)
+
+    def _release(self, block: _Required) -> None:
+        if (timer := self._kept.pop(block, None)) is not None:
+            timer.cancel()
+
+    def _judge(self, block: _Required) -> None:
+        self._release(block)
+        if not self.stale.is_set():
+            return
+        if left_s := self._left_s(block.patience):
+            self._keep(block, left_s)
+        else:
+            del self._requiring[block]
+            block.end(self.error())
 
     def on_change(self, callback: Callable[[], None]) -> None:
-        """Calls a function whenever `stale`, `behind` or `problem` has changed."""
+        """Calls a function whenever `stale`, `behind`, `out_of_patience` or `problem` has changed."""
         self._callbacks.append(callback)
 
     async def changed(self) -> None:
@@ -118,7 +190,11 @@ class Freshness:
 
     def others_applied(self, index: int) -> None:
         """Takes the applied index of another member."""
-        self._others_index = max(self._others_index, index)
+        if (
+            self._consensus is not None
+            and self._others_index <= self._consensus.status.applied_index
+        ):
+            self._others_index, self._others_at = index, self._loop.time()
 
     def update(self) -> None:
         """Judges this member again. Must be called when its leader changes, and when it drops out."""
@@ -135,16 +211,22 @@ class Freshness:
         recovered_s = self._election_s * (1 if condition.behind else 2)
         if status.role is Role.LEADER:
             # No member is more current, so its clients have nowhere to go.
-            recovered_s = self._limit_s
+            recovered_s = self.limit_s
         recovered = condition.staleness_s is not None and age_s < recovered_s
         stale = out or (not recovered if was_stale else self._too_old(age_s))
-        behind = out or (stale and (condition.behind or self._others_index > status.applied_index))
+        others_ahead = (
+            self._others_index > status.applied_index
+            and self._loop.time() - self._others_at >= BEHIND_ELECTIONS * self._election_s
+        )
+        behind = out or (stale and (condition.behind or others_ahead))
+        out_of_patience = behind or (stale and age_s >= self.patience_s())
         problem = "" if status.leader is not None and not stale else "it knows no leader"
         if behind or (stale and status.leader is not None):
             problem = "it is behind the others"
-        self._schedule(self._heartbeat_s if stale else min(self._limit_s - age_s, self._election_s))
-        if (stale, behind, problem) != (was_stale, self.behind, self._problem):
-            self.behind, self._problem = behind, problem
+        self._schedule(self._heartbeat_s if stale else min(self.limit_s - age_s, self._election_s))
+        before = was_stale, self.behind, self.out_of_patience, self._problem
+        if (stale, behind, out_of_patience, problem) != before:
+            self.behind, self.out_of_patience, self._problem = behind, out_of_patience, problem
             (self.stale.set if stale else self.stale.clear)()
             self._announce(became_stale=stale and not was_stale)
 
@@ -160,7 +242,7 @@ class Freshness:
             self._spared_until = None
         elif self._spared_until is None and now - self._paused_at < self._election_s:
             self._spared_until = self._paused_at + self._election_s
-        return age_s >= self._limit_s and now >= (self._spared_until or now)
+        return age_s >= self.limit_s and now >= (self._spared_until or now)
 
     def _schedule(self, delay_s: float) -> None:
         if self._timer is not None:
@@ -170,7 +252,10 @@ class Freshness:
     def _announce(self, *, became_stale: bool) -> None:
         if became_stale:
             for block in list(self._requiring):
-                block.end(self.error())
+                self._judge(block)
+        elif self.out_of_patience or not self.stale.is_set():
+            for block in list(self._kept):
+                self._judge(block)
         for callback in self._callbacks:
             callback()
         self._changed.set()
@@ -180,33 +265,34 @@ class Freshness:
 class _Required:
     """A block that ends when its member becomes stale."""
 
-    __slots__ = ("_all", "_cancelling", "_error", "_task")
+    __slots__ = ("_cancelling", "_error", "_freshness", "_left", "_task", "patience")
 
-    def __init__(self, blocks: dict[_Required, None]) -> None:
+    def __init__(self, freshness: Freshness, patience: Patience | None) -> None:
         task = asyncio.current_task()
         assert task is not None
-        self._task, self._all = task, blocks
+        self._task, self._freshness, self.patience = task, freshness, patience
         self._cancelling = task.cancelling()
         self._error: NotCurrent | None = None
+        self._left = False
 
     def __enter__(self) -> None:
-        self._all[self] = None
+        self._freshness._requiring[self] = None
 
     def end(self, error: NotCurrent) -> None:
-        del self._all[self]
         # Later, as the task may be the running one, which could leave the block without awaiting anything.
-        self._all = {self: None}
         self._task.get_loop().call_soon(self._cancel, error)
 
     def _cancel(self, error: NotCurrent) -> None:
-        if self in self._all:
+        if not self._left:
             self._error = error
             self._task.cancel(ENDED_BY_SERVER)
 
     def __exit__(
         self, kind: type[BaseException] | None, _: BaseException | None, __: TracebackType | None
     ) -> None:
-        del self._all[self]
+        self._left = True
+        self._freshness._requiring.pop(self, None)
+        self._freshness._release(self)
         if self._error is None:
             return
         if self._task.uncancel() <= self._cancelling and kind is asyncio.CancelledError:

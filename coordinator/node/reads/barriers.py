@@ -40,10 +40,10 @@ class Barriers:
         consensus: Consensus,
         state: StateMachine,
         measures: Measures | None = None,
-        require_use: Callable[[], None] = lambda: None,
+        refusal: Callable[[float], RequestError | None] = lambda deadline: None,
     ) -> None:
-        """`require_use` raises RequestError if reads should fail instead of waiting."""
-        self._require_use = require_use
+        """`refusal` returns an error if a read with this deadline should fail instead of waiting."""
+        self._refusal = refusal
         self._consensus = consensus
         self._state = state
         self._measures = measures or Measures()
@@ -91,11 +91,6 @@ class Barriers:
         began = perf_counter()
         while reads := self._waiting(reads):
             first = min(read.deadline for read in reads)
-            try:
-                self._require_use()
-            except RequestError as error:
-                self._refuse(reads, error.reason, error.message)
-                return
             self._leader_known.clear()
             confirmed = await self._consensus.read_barrier(
                 min(first - self._loop.time(), ATTEMPT_S)
@@ -115,10 +110,13 @@ class Barriers:
                     await self._leader_known.wait()
 
     def _waiting(self, reads: list[_Read]) -> list[_Read]:
-        """Returns the reads that are still waiting; ends those whose deadline has passed."""
+        """Returns the reads that are still waiting; ends those that are refused, or whose deadline has passed."""
         now = self._loop.time()
         late = [read for read in reads if read.deadline <= now]
         self._refuse(late, "NO_LEADER", "no majority confirmed the read before the deadline")
+        for read in reads:
+            if (error := self._refusal(read.deadline)) is not None:
+                self._refuse([read], error.reason, error.message)
         return [read for read in reads if not read.future.done()]
 
     def _refuse(self, reads: list[_Read], reason: str, message: str) -> None:

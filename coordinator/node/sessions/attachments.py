@@ -19,7 +19,7 @@ from coordinator.consensus.interface import Consensus, Role
 from coordinator.node.messages import ConnectionLost, encode_message
 from coordinator.node.sessions.deadlines import SessionExpirer
 from coordinator.state.machine import StateMachine
-from coordinator.thresholds import OUTAGE_S
+from coordinator.thresholds import OUTAGE_S, PROMISE_SHARE
 from coordinator.work.jobs import Job, Jobs, parts
 
 REPORT_LENGTH_MAX = 10_000
@@ -74,6 +74,17 @@ class Attachments:
         for session_id in ids:
             self._open.pop(session_id, None)
             self._renewed_at.pop(session_id, None)
+
+    def patience_s(self, session_id: int, age_s: float) -> float:
+        """See `Node.patience_s`. `age_s`: the staleness of this member."""
+        if (session := self._state.session(session_id)) is None:
+            return 0.0
+        ttl_s = session.ttl_ms / 1000
+        # How long before the last news it was renewed. Its client may use other members, at the usual rate.
+        before_s = ttl_s / 3
+        if (at := self._renewed_at.get(session_id)) is not None:
+            before_s = min(before_s, self._loop.time() - age_s - at)
+        return PROMISE_SHARE * ttl_s - before_s
 
     def broke(self, attachments: Sequence[Attachment]) -> None:
         """Reports a broken stream. If no leader gets the report, the TTL applies."""

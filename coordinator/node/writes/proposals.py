@@ -495,20 +495,23 @@ class Proposals:
         if self._queue:
             self.schedule()
 
-    def abandon(self, error: Callable[[], RequestError], unknown: str) -> None:
-        """Fails all proposals: with `error` if they were not sent. `unknown`: the message for the others."""
-        for pending in self._pending.values():
-            if not pending.future.done():
-                self._fail(pending, OutcomeUnknown(unknown) if pending.sent_term else error())
-        self._pending.clear()
-        self._pending_size_bytes = 0
-        self._queue.clear()
+    def abandon(self, refusal: Callable[[float], RequestError | None], unknown: str) -> None:
+        """Fails the proposals for whose deadline `refusal` returns an error: with that, if they were not sent.
+
+        `unknown`: the message for the others.
+        """
+        for pending in list(self._pending.values()):
+            if (error := refusal(pending.deadline)) is not None:
+                self._remove(pending.number)
+                if not pending.future.done():
+                    self._fail(pending, OutcomeUnknown(unknown) if pending.sent_term else error)
+        self._queue = deque(each for each in self._queue if each.number in self._pending)
 
     def stop(self) -> None:
         """Fails all proposals, and refuses new ones. Idempotent."""
         self._stopped = True
         self.abandon(
-            lambda: _unavailable("STOPPING", "this member is stopping"),
+            lambda _: _unavailable("STOPPING", "this member is stopping"),
             "this member stopped before the write was applied here",
         )
         for task in self._proving:

@@ -7,7 +7,7 @@ import pytest
 from aiohttp import web
 
 from coordinator.agent.nodes import Nodes, Unavailable
-from coordinator.gateways.consul.errors import NOT_APPLIED, ConsulError
+from coordinator.gateways.consul.errors import NO_HOLD, NOT_APPLIED, ConsulError
 from tests.ports import find_free_ports
 from tests.waiting import forever, until
 
@@ -64,6 +64,13 @@ async def test_a_refused_write_goes_to_the_next_node():
     async with scripted("refuses", "works") as (nodes, seen):
         assert (await write(nodes)).body == b"true"
         assert seen[0].host != seen[1].host
+
+
+async def test_a_blocking_query_has_new_patience_for_each_break(monkeypatch):
+    monkeypatch.setattr("coordinator.agent.nodes.SERVED_S", 0)
+    async with scripted("refuses", "refuses", "works") as (nodes, seen):
+        reply = await nodes.ask("GET", "kv/a?", token="", repeatable=True, wait_s=60, patience_s=0)
+        assert reply.body == b"true" and all(NO_HOLD in each.headers for each in seen)
 
 
 async def test_without_a_node_a_request_fails():

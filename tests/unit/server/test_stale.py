@@ -16,7 +16,7 @@ from coordinator.settings.fields import Section, address, limit
 from tests.bus import Bus
 from tests.hosting import Hosted, trial
 from tests.ports import find_free_ports
-from tests.waiting import forever
+from tests.waiting import forever, until
 
 
 @dataclass(frozen=True)
@@ -130,6 +130,16 @@ async def test_a_wait_ends(stage: Stage, query: str) -> None:
     assert await waiting == (503, False)
 
 
+async def test_a_wait_outlasts_a_short_break_unless_it_can_be_marked(stage: Stage) -> None:
+    plain, marked = (asyncio.create_task(stage.get(query)) for query in ("wait", "wait&stale"))
+    await until(lambda: stage.hosted.host._http["http_address"].waiting.total == 2)
+    stage.bus.make_stale(2, age_s=5)
+    assert await marked == (503, False)
+    assert await stage.get() == (200, True) and not plain.done()
+    stage.bus.make_stale(2, age_s=5, behind=True)
+    assert await plain == (503, False)
+
+
 async def test_only_who_asks_for_stale_data_may_begin_to_wait(stage: Stage) -> None:
     stage.bus.make_stale(2)
     assert await stage.get("wait") == (503, False)
@@ -139,11 +149,15 @@ async def test_only_who_asks_for_stale_data_may_begin_to_wait(stage: Stage) -> N
 
 
 async def test_connections_end_and_new_ones_are_refused(stage: Stage) -> None:
-    before = [await stage.connect(stage.echo), await stage.connect(stage.last)]
+    first, last = await stage.connect(stage.echo), await stage.connect(stage.last)
+    stage.bus.make_stale(2, age_s=5)
+    assert not await stage.connect(stage.echo) and await stage.connect(stage.last)
+    stage.writers[0].write(b"x")
+    assert not await is_closed(first)
     stage.bus.make_stale(2)
-    assert all([await is_closed(each) for each in before])
-    assert not await stage.connect(stage.echo)
-    last = await stage.connect(stage.last)
+    assert await is_closed(first)
+    stage.writers[1].write(b"x")
+    assert not await is_closed(last)
     stage.bus.make_stale(2, behind=True)
     assert await is_closed(last) and not await stage.connect(stage.last)
     stage.bus.make_current(2)

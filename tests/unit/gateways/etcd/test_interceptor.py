@@ -77,6 +77,18 @@ async def test_streams_end_on_a_stale_member(
         assert await ended(watch) == (grpc.StatusCode.UNAVAILABLE, TIMED_OUT)
 
 
+async def test_only_streams_that_require_a_leader_end_in_a_short_break(hosted: Etcd) -> None:
+    wanting, plain = Watch(hosted, **WANTS), Watch(hosted)
+    for watch in (wanting, plain):
+        await watch.create(b"a")
+        await watch.next()
+    hosted.bus.make_stale(2, age_s=5)
+    assert await ended(wanting) == (grpc.StatusCode.UNAVAILABLE, NO_LEADER)
+    hosted.bus.make_current(2)
+    await hosted.put(b"a")
+    assert (await plain.next()).events[0].kv.key == b"a"
+
+
 async def test_the_wait_for_a_lock_ends_on_a_stale_member(hosted: Etcd) -> None:
     async def lock(lease: int) -> None:
         await hosted.ask(

@@ -121,3 +121,19 @@ async def test_read_only_mode(quick):
     quick.bus.elect(1)
     assert await reader.read() is None
     assert (await quick.connect(1, talk, read_only=True)).session == talk.session
+
+
+async def test_requests_wait_while_a_node_lacks_news(members):
+    bus, reader, writer = members.bus, await members.connect(1), await members.connect(1)
+    bus.elect(None)
+    bus.make_stale(2)
+    reader.send(EXISTS)
+    writer.send(create(b"/b"), (Op.SYNC, b"\0\0\0\1/"))
+    await until(lambda: bus.nodes[1]._proposals.open_count)
+    assert (await members.connect(1)).greeting is None
+    bus.elect(1)
+    await (await members.connect()).do(create(b"/a"))
+    bus.make_current(2)
+    assert [(await talk.read()).error for talk in (reader, writer, writer)] == [Error.OK] * 3
+    bus.make_stale(2, behind=True)
+    assert await reader.read() is None

@@ -1,0 +1,65 @@
+"""Breakages of what keeps clients through a short break, and of what ends that in time."""
+
+from __future__ import annotations
+
+from tests.mutations.mutation import Mutation
+
+SIMULATED = "tests/simulation/test_short_breaks.py"
+CONSUL = "tests/unit/gateways/consul/test_holders.py"
+
+
+def of(name: str, module: str, old: str, new: str, tests: str) -> Mutation:
+    return Mutation(name, f"coordinator/{module}.py", old, new, tests)
+
+
+MUTATIONS = [
+    of(
+        "patient-calls-outlast-a-break",
+        "node/member",
+        " and not isinstance(deadline, Patient)",
+        "",
+        SIMULATED,
+    ),
+    of(
+        "catching-up-after-a-break-is-not-behind",
+        "consensus/engine/staleness",
+        " and self._core.now() - self._lacking_since >= self._behind_s",
+        "",
+        SIMULATED,
+    ),
+    of(
+        "a-member-that-is-behind-has-no-patience",
+        "node/health/freshness",
+        " or self.out_of_patience or (age_s",
+        " or (age_s",
+        SIMULATED,
+    ),
+    of(
+        "keep-alives-end-before-their-session",
+        "node/sessions/attachments",
+        "PROMISE_SHARE * ttl_s - before_s",
+        "2 * ttl_s",
+        SIMULATED,
+    ),
+    of(
+        "queries-end-within-the-lock-delay",
+        "gateways/consul/holders",
+        "min(until_expiry_s, PROMISE_SHARE * delay_s)",
+        "until_expiry_s",
+        CONSUL,
+    ),
+    of(
+        "a-check-may-end-a-session-at-once",
+        "gateways/consul/holders",
+        "0.0 if checked else until_expiry_s",
+        "until_expiry_s",
+        CONSUL,
+    ),
+    of(
+        "zookeeper-reads-wait-for-news",
+        "gateways/zookeeper/connection",
+        " and self._service.stale.is_set() and ",
+        " and False and ",
+        "tests/unit/gateways/zookeeper/test_sessions.py",
+    ),
+]
