@@ -244,3 +244,16 @@ def test_the_target_names_what_its_token_may_not_write(real, tmp_path) -> None:
         assert done.lines("left out key 'teams/bank/port': coordinator refuses")
         assert done.lines("not seen: the token for coordinator")
         assert run(*command, "teams/shop/").output.endswith("compared 1: no differences\n")
+
+
+def test_a_service_with_an_odd_name_is_named_and_stops_nothing(real, ours) -> None:
+    for name in ("/api", "web"):
+        service = {"Service": name, "Port": 1}
+        put(real, "catalog/register", {"Node": "n", "Address": "127.0.0.2", "Service": service})
+    put(real, "kv/kept")
+    put(ours, "kv/stale")
+    command = ("import-consul", "--once", "--overwrite", "--to", ours.address, "--from")
+    done = run(*command, real.address, status=1)
+    assert done.lines("left out service '/api'") and done.lines("deleted key 'stale'")
+    assert ours.get("health/service/web").json
+    assert "different clusters" in run(*command, f"{real.address},{ours.address}", status=1).errors
