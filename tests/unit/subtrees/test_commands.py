@@ -176,7 +176,7 @@ async def test_an_interrupted_run_opens_nothing_and_the_next_one_goes_on(
 
     before_writes(monkeypatch, interrupt)
     for stop[0] in (2, 5, 8):
-        await here.ctl(*words, code=4)
+        assert "run it again" in (await here.ctl(*words, code=5)).stderr
         assert all(found[1] == before[path][1] for path, found in target.tree("/b").items() if path)
         assert target.acl("/b") == ANNS
     await here.ctl(*words)

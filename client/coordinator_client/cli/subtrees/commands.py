@@ -16,7 +16,7 @@ from coordinator_client._shared.files import private
 from coordinator_client._shared.standard_streams import drop_output
 from coordinator_client._shared.subtrees.formats import ExportWriter
 from coordinator_client._shared.subtrees.items import Item
-from coordinator_client.cli import arguments
+from coordinator_client.cli import arguments, completion
 from coordinator_client.cli.options import (
     EXIT_FAILED,
     CommandT,
@@ -43,7 +43,10 @@ _revision = click.option(
     "--revision", type=arguments.number, default=0, help="Read the keys at this revision."
 )
 _from_file = click.option(
-    "--from-file", metavar="FILE", help="Read the keys from an export or a backup."
+    "--from-file",
+    type=click.Path(readable=False),
+    metavar="FILE",
+    help="Read the keys from an export or a backup.",
 )
 _overwrite = click.option("--overwrite", is_flag=True, help="Replace keys that exist and differ.")
 _skip_existing = click.option(
@@ -55,7 +58,11 @@ _delete = click.option(
     help="Also delete the keys at the destination that the source lacks, and name them.",
 )
 _to = click.option(
-    "--to", type=arguments.key, metavar="PREFIX", help="Replace the prefix of the keys by this one."
+    "--to",
+    type=arguments.key,
+    shell_complete=completion.keys,
+    metavar="PREFIX",
+    help="Replace the prefix of the keys by this one.",
 )
 
 
@@ -140,8 +147,8 @@ def _check_delete(source: Source, delete: bool) -> None:
 
 
 @click.command()
-@click.argument("prefix", type=arguments.key)
-@click.argument("file", default="-")
+@click.argument("prefix", type=arguments.key, shell_complete=completion.keys)
+@click.argument("file", type=click.Path(readable=False), default="-")
 @_revision
 @_from_file
 @_to
@@ -177,7 +184,7 @@ def export(
     left_out = report.counts["of_sessions_left_out"]
     text = f"{writer.keys} exported" + (f", {left_out} of sessions left out" if left_out else "")
     if file != "-":
-        report.printer.result({"exported": writer.keys, "of_sessions_left_out": left_out}, text)
+        report.result({"exported": writer.keys, "of_sessions_left_out": left_out}, text)
     elif left_out:
         report.tell(text)
     report.exit_if_failed()
@@ -200,8 +207,13 @@ def _written(name: str) -> Iterator[BinaryIO]:
 
 
 @click.command("import")
-@click.argument("file")
-@click.option("--prefix", type=arguments.key, help="Import only the keys that start with this.")
+@click.argument("file", type=click.Path(readable=False))
+@click.option(
+    "--prefix",
+    type=arguments.key,
+    shell_complete=completion.keys,
+    help="Import only the keys that start with this.",
+)
 @_to
 @_skip_existing
 @_delete
@@ -247,8 +259,8 @@ def _refuse_overlap(source: Source, cluster: Cluster, target: Selection) -> None
 
 
 @click.command()
-@click.argument("old", metavar="FROM", type=arguments.key)
-@click.argument("new", metavar="TO", type=arguments.key)
+@click.argument("old", metavar="FROM", type=arguments.key, shell_complete=completion.keys)
+@click.argument("new", metavar="TO", type=arguments.key, shell_complete=completion.keys)
 @_revision
 @_from_file
 @_other_cluster
@@ -293,8 +305,8 @@ def cp(
 
 
 @click.command()
-@click.argument("old", metavar="FROM", type=arguments.key)
-@click.argument("new", metavar="TO", type=arguments.key)
+@click.argument("old", metavar="FROM", type=arguments.key, shell_complete=completion.keys)
+@click.argument("new", metavar="TO", type=arguments.key, shell_complete=completion.keys)
 @_other_cluster
 @_overwrite
 @_dry_run
@@ -326,12 +338,24 @@ def mv(
 
 
 @click.command()
-@click.argument("old", metavar="FROM", type=arguments.key)
-@click.argument("new", metavar="[TO]", type=arguments.key, required=False)
+@click.argument("old", metavar="FROM", type=arguments.key, shell_complete=completion.keys)
+@click.argument(
+    "new", metavar="[TO]", type=arguments.key, shell_complete=completion.keys, required=False
+)
 @click.option("--revision", type=arguments.number, default=0, help="Read FROM at this revision.")
-@click.option("--from-file", metavar="FILE", help="Read FROM from an export or a backup.")
+@click.option(
+    "--from-file",
+    type=click.Path(readable=False),
+    metavar="FILE",
+    help="Read FROM from an export or a backup.",
+)
 @click.option("--to-revision", type=arguments.number, default=0, help="Read TO at this revision.")
-@click.option("--to-file", metavar="FILE", help="Read TO from an export or a backup.")
+@click.option(
+    "--to-file",
+    type=click.Path(readable=False),
+    metavar="FILE",
+    help="Read TO from an export or a backup.",
+)
 @_other_cluster
 @shared_options
 def diff(

@@ -5,10 +5,13 @@ from __future__ import annotations
 import sys
 import time
 from collections import Counter
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
+from contextlib import contextmanager, suppress
 
 import click
 
+from coordinator_client import errors
+from coordinator_client._shared.standard_streams import drop_output
 from coordinator_client._shared.subtrees.items import Item
 from coordinator_client.cli import output
 from coordinator_client.cli.options import EXIT_FAILED, print_error, printer
@@ -36,7 +39,7 @@ class Report:
 
     def __init__(self, *, dry_run: bool = False) -> None:
         self._dry_run = dry_run
-        self.printer = printer()
+        self._printer = printer()
         self.counts = Counter[str]()
         self.failed = 0
         self._terminal = sys.stderr.isatty()
@@ -49,9 +52,8 @@ class Report:
         if now_s - self._shown_at_s >= (TERMINAL_PERIOD_S if self._terminal else LOG_PERIOD_S):
             self._shown_at_s, self._shown = now_s, self._terminal
             text = f"{verb}{done:,}{f' of {source.count:,}' if source.count >= done else ''} keys"
-            click.echo(
-                f"\r{text}\x1b[K" if self._terminal else text, err=True, nl=not self._terminal
-            )
+            with suppress(BrokenPipeError):
+                click.echo(f"\r{text}\x1b[K" if self._terminal else f"{text}\n", err=True, nl=False)
 
     def clear(self) -> None:
         """Removes the progress from a terminal."""
@@ -69,12 +71,20 @@ class Report:
         }
         notes = ["folder"] * item.is_folder + names
         text = f"{action} {output.key(item.key)}" + (f"  ({', '.join(notes)})" if notes else "")
-        self.printer.result(document | ({"differs": names} if names else {}), text)
+        self.result(document | ({"differs": names} if names else {}), text)
+
+    def result(self, document: output.Json, text: str) -> None:
+        """Prints a line. The command goes on if nobody reads it, so that its exit code stays true."""
+        try:
+            self._printer.result(document, text)
+        except BrokenPipeError:
+            drop_output()
 
     def tell(self, message: str) -> None:
         """Prints a message to standard error."""
         self.clear()
-        print_error(message)
+        with suppress(BrokenPipeError):
+            print_error(message)
 
     def fail(self, key: bytes, why: str) -> None:
         """Names a key for which the command is not done."""
@@ -95,15 +105,38 @@ class Report:
             if outcome == mover.DELETED or (self._dry_run and outcome != mover.SAME):
                 self.name((_PLANNED if self._dry_run else _DONE)[outcome], item)
 
+    @contextmanager
+    def writing(self) -> Iterator[None]:
+        """For the block that writes. If that ends early, it says how far it came."""
+        try:
+            yield
+        except (errors.CoordinatorError, KeyboardInterrupt) as error:
+            if self._dry_run:
+                raise
+            self.tell(
+                f"stopped ({self._summary() or 'no key is confirmed'}): run it again to finish"
+            )
+            if isinstance(error, errors.Unavailable | errors.DeadlineExceeded):
+                # Their exit code would say that nothing was changed.
+                raise errors.OutcomeUnknown(str(error)) from error
+            raise
+
+    def _summary(self) -> str:
+        return ", ".join(
+            f"{count} {name.replace('_', ' ')}"
+            for name, count in self._all_counts().items()
+            if count
+        )
+
+    def _all_counts(self) -> dict[str, int]:
+        return {name: self.counts[name] for name in _DONE.values()} | dict(self.counts)
+
     def finish(self, **more: int) -> None:
         """Prints the numbers of keys. Exits with 1 if something is left undone."""
-        counts = {name: self.counts[name] for name in _DONE.values()} | dict(self.counts)
-        shown = [f"{count} {name.replace('_', ' ')}" for name, count in counts.items() if count]
-        text = ("dry run: " if self._dry_run else "") + (", ".join(shown) or "nothing changed")
+        counts = self._all_counts()
+        text = ("dry run: " if self._dry_run else "") + (self._summary() or "nothing changed")
         self.clear()
-        self.printer.result(
-            {**counts, "failed": self.failed, "dry_run": self._dry_run, **more}, text
-        )
+        self.result({**counts, "failed": self.failed, "dry_run": self._dry_run, **more}, text)
         self.exit_if_failed()
 
     def exit_if_failed(self) -> None:

@@ -61,11 +61,12 @@ class Transfer:
         if present:
             self._refuse_conflicts()
         writer = self._mover()
-        for results in writer.run(self._copies(self.report)):
-            self._add(results)
-        if delete and not self.report.failed:
-            for results in writer.run(self._extras(began)):
-                self.report.add(results)
+        with self.report.writing():
+            for results in writer.run(self._copies(self.report)):
+                self._add(results)
+            if delete and not self.report.failed:
+                for results in writer.run(self._extras(began)):
+                    self.report.add(results)
         self.report.finish()
 
     def move(self) -> None:
@@ -77,14 +78,15 @@ class Transfer:
         # Within a cluster, a page is written and deleted in one revision.
         writer = replace(self._mover(), move=self._is_local, origin_revision=0)
         remover = Mover(source.cluster)
-        for results in writer.run(self._moves(source)):
-            report.add(results)
-            if not self._is_local and not self.dry_run:
-                self._remove(remover, results)
-        if not report.failed and not self.dry_run:
-            for item in source.items():
-                if not item.is_folder:
-                    report.fail(item.key, "it was written meanwhile")
+        with report.writing():
+            for results in writer.run(self._moves(source)):
+                report.add(results)
+                if not self._is_local and not self.dry_run:
+                    self._remove(remover, results)
+            if not report.failed and not self.dry_run:
+                for item in source.items():
+                    if not item.is_folder:
+                        report.fail(item.key, "it was written meanwhile")
         report.finish()
 
     @property
