@@ -34,7 +34,7 @@ import msgspec
 
 from coordinator.consensus.disk import Disk
 from coordinator.consensus.journal_end import EndFile, JournalEnd
-from coordinator.consensus.landmarks import Fingerprint, Landmarks, fingerprint
+from coordinator.consensus.landmarks import Landmarks
 from coordinator.consensus.segments import (
     FORMAT_VERSIONS,
     PREFIX,
@@ -238,13 +238,6 @@ class Journal:
         if not entries or not entries[0].index <= index <= entries[-1].index:
             return None
         return entries[index - entries[0].index]
-
-    def fingerprint(self, index: int) -> Fingerprint | None:
-        """Returns what is known of an entry up to the last one, which may have been dropped."""
-        if (entry := self.entry(index)) is not None:
-            return fingerprint(index, entry.term, entry.content)
-        mark = self.landmarks.before(index)
-        return mark if mark is None or mark.index == index else Fingerprint(index, mark.term, None)
 
     def append(self, content: bytes, index: int, term: int) -> None:
         """Appends the next entry."""

@@ -6,15 +6,24 @@ copy of its folder, because then a term can be used twice. So entries are also c
 
 from __future__ import annotations
 
+import contextlib
+import struct
 import zlib
 from collections import deque
+from collections.abc import Callable, Iterator
+from functools import partial
+from itertools import chain, groupby, islice
 from typing import Annotated
 
 import msgspec
 
 from coordinator.consensus.codec import Count
+from coordinator.consensus.disk import Disk, replace_file
 
-LANDMARKS_MAX = 4_096
+FILE = "journal.landmarks"
+LANDMARKS_MAX = 2_048
+_SEAL = struct.Struct("<QI")
+"""Begins the file: the id of the folder, and a checksum of the rest."""
 
 
 class Fingerprint(msgspec.Struct, frozen=True, gc=False, array_like=True):
@@ -26,7 +35,9 @@ class Fingerprint(msgspec.Struct, frozen=True, gc=False, array_like=True):
     """None: not known."""
 
     def contradicts(self, other: Fingerprint) -> bool:
-        """Whether the two are certainly different entries. They must have the same index."""
+        """Whether no log can have both entries. Terms never go down in a log."""
+        if self.index != other.index:
+            return (self.index - other.index) * (self.term - other.term) < 0
         known = self.checksum is not None and other.checksum is not None
         return self.term != other.term or (known and self.checksum != other.checksum)
 
@@ -37,10 +48,16 @@ def fingerprint(index: int, term: int, content: bytes) -> Fingerprint:
 
 
 class Landmarks:
-    """The first two entries of each term that this process has seen: usually a no-op, and one with a unique content."""
+    """The first two entries of each term that a member has had: usually a no-op, and one with a unique content."""
 
     def __init__(self) -> None:
         self._marks: deque[Fingerprint] = deque(maxlen=LANDMARKS_MAX)
+        self._stored: list[Fingerprint] = []
+        """Those in the file, which are all committed."""
+        self._place: tuple[Disk, int] | None = None
+
+    def __iter__(self) -> Iterator[Fingerprint]:
+        return chain(self._stored, self._marks)
 
     def note(self, index: int, term: int, content: bytes) -> None:
         """Must be called for each entry that is appended."""
@@ -52,6 +69,32 @@ class Landmarks:
         while self._marks and self._marks[-1].index >= index:
             self._marks.pop()
 
-    def before(self, index: int) -> Fingerprint | None:
-        """Returns the last landmark up to an index. An entry at that index has the same term."""
-        return next((mark for mark in reversed(self._marks) if mark.index <= index), None)
+    def up_to(self, index: int) -> list[Fingerprint]:
+        """Returns those up to an index, in ascending order."""
+        found = {mark.index: mark for mark in self if mark.index <= index}
+        # After a start, the first entries in the journal are usually not the first of their term.
+        terms = groupby(map(found.__getitem__, sorted(found)), key=lambda mark: mark.term)
+        return [mark for _, marks in terms for mark in islice(marks, 2)][-LANDMARKS_MAX:]
+
+    def load(self, disk: Disk, folder_id: int) -> None:
+        """Reads the file, unless it is damaged or of an earlier member. Raises OSError."""
+        self._place = disk, folder_id
+        if FILE in disk.names():
+            content = disk.read(FILE)
+            with contextlib.suppress(ValueError, RecursionError):
+                marks = msgspec.msgpack.decode(content[_SEAL.size :], type=list[Fingerprint])
+                if content == _encode(marks, folder_id):
+                    self._stored = marks
+
+    def storing(self, commit_index: int) -> Callable[[], None] | None:
+        """Returns a call, for any thread, that stores the committed ones and may raise OSError; None: none is new."""
+        marks = self.up_to(commit_index)
+        if self._place is None or marks == self._stored:
+            return None
+        (disk, folder_id), self._stored = self._place, marks
+        return partial(replace_file, disk, FILE, _encode(marks, folder_id))
+
+
+def _encode(marks: list[Fingerprint], folder_id: int) -> bytes:
+    content = msgspec.msgpack.encode(marks)
+    return _SEAL.pack(folder_id, zlib.crc32(content)) + content

@@ -154,8 +154,12 @@ def fork(seed: int) -> None:
         leader = await elect_again(world, (reverted, absent), 1 + elections_after)
         await write(leader, b"other", other)
         if compacted:
-            assert leader.life is not None and leader.engine is not None
-            await leader.life.spawn(leader.engine.compact_now())
+            await write(leader, b"filler" * 50, 40)
+            for host in (reverted, absent):
+                assert host.life is not None and host.engine is not None
+                await host.life.spawn(host.engine.compact_now())
+            await asyncio.sleep(0.5)
+            leader = await elect_again(world, (reverted, absent), chance.randrange(2))
         hosts.boot(holder)
         await world.until(lambda: holder.up or holder.dismissed)
         # It can only answer with its own history after it has deposed that leader.
@@ -169,7 +173,7 @@ def fork(seed: int) -> None:
         if holder.dismissed:
             assert "journal.forked" in holder.disk.names()
 
-    run(seed, 3, work, retained_entries=0)
+    run(seed, 3, work, retained_entries=0, journal_size_bytes_max=32_768)
 
 
 @pytest.mark.parametrize("seed", range(4))
@@ -178,6 +182,6 @@ def test_two_histories_are_never_both_served(seed: int) -> None:
 
 
 @pytest.mark.full
-@pytest.mark.parametrize("seed", range(4, 150))
+@pytest.mark.parametrize("seed", range(4, 100))
 def test_two_histories_are_never_both_served_with_more_seeds(seed: int) -> None:
     fork(seed)

@@ -18,7 +18,7 @@ from coordinator.consensus.codec import Send
 from coordinator.consensus.engine.core import Core
 from coordinator.consensus.interface import Incident, IncidentKind, Peer
 from coordinator.consensus.journal import Journal
-from coordinator.consensus.landmarks import Fingerprint
+from coordinator.consensus.landmarks import Fingerprint, fingerprint
 from coordinator.consensus.notices import (
     Forked,
     Greeting,
@@ -33,6 +33,7 @@ SHRUNK_S = 900.0
 """For how long a shrunken log is reported. Its member catches up at once, but an operator must still hear of it."""
 CLONE_S = 60.0
 """For how long a clone is reported after its last sign of life."""
+LANDMARKS_SENT = 8
 PROCESSES_MAX = 8
 """Earlier processes that are remembered of each member."""
 
@@ -108,8 +109,8 @@ class HistoryCheck:
         core, journal = self._core, self._journal
         if self._checked == (leader, core.term):
             return
-        found = journal.fingerprint(core.commit_index), journal.landmarks.before(core.commit_index)
-        committed = tuple(each for each in found if each is not None)
+        last = core.commit_index
+        committed = (*self._fingerprint(last), *journal.landmarks.up_to(last)[-LANDMARKS_SENT:])
         check = LogCheck(core.term, core.last_index, committed, self._catching_up())
         if self._send(leader, encode_notice(check)):
             self._checked = (leader, core.term)
@@ -155,10 +156,13 @@ class HistoryCheck:
         journal = self._journal
         if theirs.index > journal.last_index:
             return True
-        mine = journal.fingerprint(theirs.index)
-        if mine is None:
-            return theirs.term > journal.entries[0].term  # Terms never go down in a log.
-        return mine.contradicts(theirs)
+        nearest = self._fingerprint(max(theirs.index, journal.first_index))
+        return any(mine.contradicts(theirs) for mine in (*nearest, *journal.landmarks))
+
+    def _fingerprint(self, index: int) -> list[Fingerprint]:
+        """Returns that of an entry, if it is in memory."""
+        entry = self._journal.entry(index)
+        return [] if entry is None else [fingerprint(index, entry.term, entry.content)]
 
     # Every member.
 

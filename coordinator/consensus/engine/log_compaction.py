@@ -284,6 +284,8 @@ class LogCompaction:
             if snapshot.index >= self.newest_index:
                 self.newest = snapshot
                 self._history.snapshot_taken(snapshot.index)
+                if (store := self._journal.landmarks.storing(snapshot.index)) is not None:
+                    await self._on_thread(store)
                 share = RETAINED_SHARE_QUIET if quiet and self._all_current() else RETAINED_SHARE
                 await self._shorten_journal(snapshot.index, share)
             in_use = [sent.name for sent in self._in_use()]

@@ -60,7 +60,9 @@ async def test_a_follower_describes_its_log_once_for_each_connection(tmp_path: P
         stage.transport.notices.clear()
         stage.append(2, 1, (4, 1), 4)
         stage.append(2, 1, (4, 1), 4)
-        committed = fingerprint(4, 1, REGULAR + b"c"), fingerprint(3, 1, REGULAR + b"b")
+        last = fingerprint(4, 1, REGULAR + b"c")
+        first = fingerprint(2, 1, REGULAR + b"a"), fingerprint(3, 1, REGULAR + b"b")
+        committed = (last, Fingerprint(1, 0, None), *first)
         assert notices(stage) == [(2, LogCheck(1, 4, committed, False))]
 
 

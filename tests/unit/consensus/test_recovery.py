@@ -203,6 +203,20 @@ def test_a_journal_that_ends_before_a_bad_snapshot_does_not_make_up_for_it() -> 
         start(disk)
 
 
+def test_landmarks_outlast_the_files_of_their_entries() -> None:
+    disk, storage = used()
+    before = storage.journal.landmarks.up_to(31)
+    store = storage.journal.landmarks.storing(snapshot(storage, 31).index)
+    assert store is not None and storage.journal.landmarks.storing(31) is None
+    store()
+    storage.journal.drop_before(31)
+    storage.journal.sync()
+    assert [mark.index for mark in before] == [1, 2, 3]
+    assert start(disk).journal.landmarks.up_to(31) == before
+    disk.flip("journal.landmarks", 20)
+    assert start(disk).journal.landmarks.up_to(3) == []
+
+
 def test_a_member_that_has_stopped_for_a_fork_does_not_start_again() -> None:
     disk, storage = used(count=1)
     storage.note_fork("its leader lacks entry 2")
