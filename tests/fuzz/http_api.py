@@ -39,6 +39,8 @@ _SEEDS = [
         b"",
         b'key,key_base64,value,value_base64\r\n/a,,"1\n",\r\n,YQ==,,/w==',
     ),
+    (b"POST", b"/import", b"", b"", b'{"folder": "/zk/a/", "details": {"znode": {"sequence": 1}}}'),
+    (b"POST", b"/restore", b"", b"", b'{"key": "/a", "revision": 2, "replaces": 0}'),
     (b"POST", b"/sessions", b"Authorization", b"Basic YTpi", b'{"ttl_s": 1.5, "metadata": {}}'),
     (b"POST", b"/login", b"Origin", b"null", b'{"user": "a", "password": "b"}'),
     (

@@ -113,7 +113,9 @@ def load(file: BinaryIO, start: bytes, includes: Callable[[Item], bool], spool: 
         checked.read(about_size)
         stream = zstandard.ZstdDecompressor().stream_reader(checked)  # type: ignore[arg-type]  # it only reads
         _Loader(start, includes, spool).run(_frames(_slices(stream.read)))
-    except (zstandard.ZstdError, msgspec.MsgspecError, struct.error, RecursionError):
+    except InvalidDocument:
+        raise
+    except (zstandard.ZstdError, msgspec.MsgspecError, struct.error, ValueError, RecursionError):
         raise _damaged() from None
     checked.finish()
 

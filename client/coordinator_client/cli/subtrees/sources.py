@@ -196,7 +196,10 @@ class FileKeys:
         return row and Item(key, row[0], decode_details(row[1]), row[2])
 
     def put(self, item: Item, verb: str = "REPLACE") -> None:
-        row = item.key, item.is_folder, item.value, encode_details(item.details), item.session
+        details = encode_details(item.details)
+        if self.is_backup:
+            decode_details(details)  # Checks the bounds of its numbers, before any key is used.
+        row = item.key, item.is_folder, item.value, details, item.session
         self._spool.execute(f"{verb} INTO items VALUES (?, ?, ?, ?, ?)", row)
 
     def remove(self, key: bytes) -> None:

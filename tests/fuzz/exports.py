@@ -1,0 +1,57 @@
+"""Fuzz target: the exports and backups that `coordctl import` reads."""
+
+from __future__ import annotations
+
+import contextlib
+import hashlib
+import struct
+import tempfile
+
+import zstandard
+
+from coordinator.state.commands import CreateZnode, MountZnodes, Put, UseVersion, Write, WriteZnodes
+from coordinator.state.machine import StateMachine
+from coordinator.state.model import VERSION, Acl
+from coordinator_client.cli.subtrees import backups
+from coordinator_client.cli.subtrees.sources import FileKeys, Selection
+from coordinator_client.errors import CoordinatorError
+from tests.fuzz.target import Target
+from tests.unit.state.workload import PROLOGUE, bundle
+
+
+def check(content: bytes) -> None:
+    """A file is refused with a message, or all its items can be read, in order."""
+    if content.startswith(b"CSTATE"):
+        # With the right checksum, so that mutations reach the records.
+        content = zstandard.compress(struct.pack("<I", len(content)) + content)
+        content = backups.MAGIC + struct.pack("<HI", backups.FORMAT_VERSION, 0) + content
+        content += b"\xc0End" + hashlib.blake2b(content, digest_size=16).digest()
+    with tempfile.NamedTemporaryFile() as file, contextlib.ExitStack() as stack:
+        file.write(content)
+        file.flush()
+        try:
+            keys = stack.enter_context(FileKeys(file.name, Selection(b"")))
+        except CoordinatorError:
+            return
+        places = [item.place for item in keys.items()]
+        assert places == sorted(set(places))
+
+
+def seeds() -> list[bytes]:
+    machine = StateMachine()
+    znodes = [CreateZnode(path, b"v", (Acl(5, "world", "anyone"),)) for path in (b"/a", b"/a/b")]
+    commands = (
+        MountZnodes(b"/zk"),
+        WriteZnodes(tuple(znodes)),
+        Write(Put(b"/q/", b"", sequence=True)),
+    )
+    machine.apply(bundle([*PROLOGUE, UseVersion(VERSION), *commands]))
+    return [
+        b"".join(machine.capture().encode()),
+        b'{"folder":"/a/","details":{"sequence":3}}\n{"key":"/a/b","value_base64":"/w==",'
+        b'"details":{"flags":1,"znode":{"acl":[{"perms":1,"scheme":"ip","id":"::1"}]}}}\n{"total":1}',
+        'sep=;\nkey;value;folder;details\n;;/a/;"{""sequence"":1}"\n/a;"1\n";;'.encode("utf-16"),
+    ]
+
+
+TARGETS = [Target("export_file", check, seeds)]
