@@ -684,6 +684,10 @@ class UserState:
         self._user.require(Range(selector))
         return self._node.state.deletions(selector, limit)
 
+    def last_change_of(self, key: bytes) -> int:
+        self._require_key(key)
+        return self._node.state.last_change_of(key)
+
     def sizes(self, selector: Selector, after_revision: int, changes_max: int) -> Iterator[KeySize]:
         self._user.require(Range(selector))
         return self._node.state.sizes(selector, after_revision, changes_max)

@@ -351,6 +351,13 @@ class StateMachine:
         past = self._past()
         return [(kv, past.cause_of(kv)) for kv in found]
 
+    def last_change_of(self, key: bytes) -> int:
+        """Returns the revision of the last write or delete of a key; 0 if that was a delete, and is compacted."""
+        if (kv := self._keyspace.get(key)) is not None:
+            return kv.mod_revision
+        old = self._keyspace.old_versions(key)
+        return old[-1].mod_revision if old and old[-1].mod_revision > self.compacted_revision else 0
+
     def sizes(self, selector: Selector, after_revision: int, changes_max: int) -> Iterator[KeySize]:
         """See `sizes_of`."""
         return sizes_of(self._keyspace, self.archive, selector, after_revision, changes_max)

@@ -35,4 +35,25 @@ MUTATIONS = [
         "Put(old.key, value)",
         "tests/unit/cli/test_editor.py",
     ),
+    Mutation(
+        "undo-only-what-is-unchanged",
+        f"{CLI}/subtrees/undo.py",
+        'Change(Item(each.key, b""), True, revision)',
+        'Change(Item(each.key, b""), True)',
+        "tests/unit/subtrees/test_undo.py",
+    ),
+    Mutation(
+        "undo-leaves-what-was-deleted-again",
+        f"{CLI}/subtrees/undo.py",
+        "key.last_revision > revision and not key.exists",
+        "False",
+        "tests/unit/subtrees/test_undo.py",
+    ),
+    Mutation(
+        "undo-names-only-readable-keys",
+        "coordinator/gateways/subtrees/revisions.py",
+        "            page.partial = True\n            continue\n",
+        "            page.partial = True\n",
+        "tests/unit/subtrees/test_undo.py",
+    ),
 ]

@@ -281,6 +281,7 @@ class KeySpace(io.LoopBound):
         prev: bool = False,
         in_parts: bool = False,
         progress: Callable[[int], None] | None = None,
+        on_part: Callable[[model.DeleteResult], None] | None = None,
         timeout_s: float | None = None,
     ) -> model.DeleteResult:
         """Deletes a key, all keys that start with it (`prefix`), or those in [key, range_end), in one revision.
@@ -288,13 +289,14 @@ class KeySpace(io.LoopBound):
         The cluster deletes at most 100,000 keys in one revision, and raises LimitExceeded for more. `in_parts` deletes
         any number of keys, some thousand at a time, in ascending order. Other programs then see the parts disappear one
         after the other, `timeout_s` applies to each part, and `progress` is called after each with the number of keys
-        deleted so far. If a part fails after others succeeded, it raises PartlyDeleted.
+        deleted so far, and `on_part` with the result of that part. If a part fails after others succeeded, it raises
+        PartlyDeleted.
         """
         request = Delete(key, prefix, range_end, prev).message()
         if validation.flag(in_parts, "in_parts"):
-            return self._delete_in_parts(request, progress, timeout_s)
-        if progress is not None:
-            raise errors.InvalidArgument("progress is only called with in_parts=True")
+            return self._delete_in_parts(request, progress, on_part, timeout_s)
+        if progress is not None or on_part is not None:
+            raise errors.InvalidArgument("progress and on_part are only called with in_parts=True")
         try:
             return self._delete(request, timeout_s)
         except errors.LimitExceeded as error:
@@ -317,6 +319,7 @@ class KeySpace(io.LoopBound):
         self,
         whole: kv_pb2.DeleteRangeRequest,
         progress: Callable[[int], None] | None,
+        on_part: Callable[[model.DeleteResult], None] | None,
         timeout_s: float | None,
     ) -> model.DeleteResult:
         # Each part reads the current keys, not those of one revision, which the deletes themselves could get compacted.
@@ -340,6 +343,8 @@ class KeySpace(io.LoopBound):
                 deleted, revision = deleted + done.deleted, done.revision
                 prevs += done.prevs
                 read.start_after = page.last
+                if on_part is not None:
+                    on_part(done)
                 if progress is not None:
                     progress(deleted)
         except errors.CoordinatorError as error:

@@ -18,6 +18,7 @@ COMMANDS = {
     "get": "keys:get",
     "ls": "keys:ls",
     "del": "keys:delete",
+    "undo": "subtrees.undo:undo",
     "edit": "editor:edit",
     "du": "sizes:du",
     "watch": "keys:watch",

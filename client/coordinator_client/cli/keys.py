@@ -5,12 +5,14 @@ from __future__ import annotations
 import shlex
 import sys
 from collections.abc import Iterable, Iterator
-from typing import Any, BinaryIO
+from typing import BinaryIO
 
 import click
 
 from coordinator_client import (
     Client,
+    CoordinatorError,
+    DeleteResult,
     EventBatch,
     KeyValue,
     KeyVersion,
@@ -25,11 +27,12 @@ from coordinator_client.cli.edits import commit_with_warnings, put_keeping_sessi
 from coordinator_client.cli.options import (
     EXIT_NOT_FOUND,
     LOCAL_HELP,
+    connection_words,
     options,
     print_error,
     shared_options,
 )
-from coordinator_client.cli.signals import closing_on_interrupt
+from coordinator_client.cli.signals import closing_on_interrupt, postponing_interrupt
 from coordinator_client.cli.transaction import TransactionError, parse
 
 PAGE_KEYS_MIN = 256
@@ -300,26 +303,17 @@ def confirm_deleting_everything(client: Client, prefix: bytes) -> None:
 def delete(key: bytes, prefix: bool, prev: bool, in_parts: bool, yes: bool) -> None:
     """Deletes a key. Exits with 3 if there was nothing to delete.
 
-    On a terminal, it asks before it deletes the prefix '' or /.
+    On a terminal, it asks before it deletes the prefix '' or /. With --prefix, it prints the command that undoes it to
+    standard error.
     """
-    request: dict[str, Any] = {"prefix": prefix, "prev": prev}
-    deleted_count = 0
-
-    def progress(deleted: int) -> None:
-        nonlocal deleted_count
-        deleted_count = deleted
-
-    if in_parts:
-        request |= {"in_parts": True, "progress": progress}
     with options().connect() as client:
         if prefix and key in EVERYTHING and not yes and on_terminal():
             confirm_deleting_everything(client, key)
-        try:
-            result = client.delete(key, **request)
-        except KeyboardInterrupt:
-            if in_parts:
-                print_error(f"interrupted after {deleted_count:,} keys were deleted")
-            raise
+        if in_parts:
+            result, revisions = delete_in_parts(client, key, prefix, prev)
+        else:
+            result = client.delete(key, prefix=prefix, prev=prev)
+            revisions = [result.revision]
     printer = options().printer
     if printer.as_json:
         printer.json(output.delete_json(result))
@@ -329,6 +323,40 @@ def delete(key: bytes, prefix: bool, prev: bool, in_parts: bool, yes: bool) -> N
             show_kvs(result.prevs)
     if not result.deleted:
         fail_not_found(f"no key {'starts with ' if prefix else ''}{output.key(key)}")
+    if prefix:
+        show_undo(revisions)
+
+
+def delete_in_parts(
+    client: Client, key: bytes, prefix: bool, prev: bool
+) -> tuple[DeleteResult, list[int]]:
+    """Returns the result, and the revisions of the parts. If it can't finish, it says how to undo those."""
+    revisions, deleted = list[int](), 0
+    try:
+        # Only the reply tells the revision of a part, so Ctrl-C waits for it.
+        with postponing_interrupt() as raise_if_interrupted:
+
+            def on_part(part: DeleteResult) -> None:
+                nonlocal deleted
+                deleted += part.deleted
+                if part:
+                    revisions.append(part.revision)
+                raise_if_interrupted()
+
+            result = client.delete(key, prefix=prefix, prev=prev, in_parts=True, on_part=on_part)
+    except (KeyboardInterrupt, CoordinatorError) as error:
+        if isinstance(error, KeyboardInterrupt):
+            print_error(f"interrupted after {deleted:,} keys were deleted")
+        if revisions:
+            show_undo(revisions)
+        raise
+    return result, revisions
+
+
+def show_undo(revisions: list[int]) -> None:
+    """Prints the command that undoes revisions; to standard error, as scripts read the output."""
+    words = ["coordctl", "undo", *map(str, revisions), *connection_words()]
+    click.echo(visible(f"to undo this: {shlex.join(words)}"), err=True)
 
 
 @click.command()

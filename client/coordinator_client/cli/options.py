@@ -213,6 +213,16 @@ def given_options() -> dict[str, Any]:
     return given
 
 
+def connection_words() -> list[str]:
+    """Returns the options on the command line by which another command reaches the same cluster, without a password."""
+    given = given_options() | (
+        {"user": options().credentials[0]} if "user" in given_options() else {}
+    )
+    flags = {name: f"--{name}" for name in ("context", "endpoints", "user")}
+    flags |= {name: option for name, (option, _) in TLS_OPTIONS.items()}
+    return [word for name in flags if given.get(name) for word in (flags[name], given[name])]
+
+
 def printer() -> Printer:
     """Returns the printer for commands that need no cluster, and so no valid context."""
     return Printer(as_json=given_options().get("output") == "json")

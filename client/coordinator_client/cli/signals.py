@@ -81,6 +81,30 @@ def left_to_child() -> Iterator[None]:
             signal.signal(number, action)
 
 
+@contextlib.contextmanager
+def postponing_interrupt() -> Iterator[Callable[[], None]]:
+    """Gives a function that raises KeyboardInterrupt if SIGINT has arrived. A second SIGINT raises it at once."""
+    before, interrupted = signal.getsignal(signal.SIGINT), False
+
+    def note(number: int, frame: FrameType | None) -> None:
+        nonlocal interrupted
+        check()
+        interrupted = True
+
+    def check() -> None:
+        if interrupted:
+            raise KeyboardInterrupt
+
+    if before is signal.SIG_IGN or threading.current_thread() is not threading.main_thread():
+        yield check
+        return
+    signal.signal(signal.SIGINT, note)
+    try:
+        yield check
+    finally:
+        signal.signal(signal.SIGINT, before)
+
+
 EXIT_AT_ONCE = 130
 _OVER = b"\0"
 

@@ -106,3 +106,43 @@ class WriteSubtreeResponse(_message.Message):
     outcomes: _containers.RepeatedScalarFieldContainer[WriteSubtreeResponse.Outcome]
     notes: _containers.ScalarMap[int, str]
     def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., outcomes: _Optional[_Iterable[_Union[WriteSubtreeResponse.Outcome, str]]] = ..., notes: _Optional[_Mapping[int, str]] = ...) -> None: ...
+
+class ListChangesRequest(_message.Message):
+    __slots__ = ("revision", "prefix", "start")
+    REVISION_FIELD_NUMBER: _ClassVar[int]
+    PREFIX_FIELD_NUMBER: _ClassVar[int]
+    START_FIELD_NUMBER: _ClassVar[int]
+    revision: int
+    prefix: bytes
+    start: int
+    def __init__(self, revision: _Optional[int] = ..., prefix: _Optional[bytes] = ..., start: _Optional[int] = ...) -> None: ...
+
+class ListChangesResponse(_message.Message):
+    __slots__ = ("header", "keys", "next", "partial")
+    HEADER_FIELD_NUMBER: _ClassVar[int]
+    KEYS_FIELD_NUMBER: _ClassVar[int]
+    NEXT_FIELD_NUMBER: _ClassVar[int]
+    PARTIAL_FIELD_NUMBER: _ClassVar[int]
+    header: _common_pb2.ResponseHeader
+    keys: _containers.RepeatedCompositeFieldContainer[ChangedKey]
+    next: int
+    partial: bool
+    def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., keys: _Optional[_Iterable[_Union[ChangedKey, _Mapping]]] = ..., next: _Optional[int] = ..., partial: bool = ...) -> None: ...
+
+class ChangedKey(_message.Message):
+    __slots__ = ("key", "created", "deleted", "last_revision", "exists", "session_ended", "writable")
+    KEY_FIELD_NUMBER: _ClassVar[int]
+    CREATED_FIELD_NUMBER: _ClassVar[int]
+    DELETED_FIELD_NUMBER: _ClassVar[int]
+    LAST_REVISION_FIELD_NUMBER: _ClassVar[int]
+    EXISTS_FIELD_NUMBER: _ClassVar[int]
+    SESSION_ENDED_FIELD_NUMBER: _ClassVar[int]
+    WRITABLE_FIELD_NUMBER: _ClassVar[int]
+    key: bytes
+    created: bool
+    deleted: bool
+    last_revision: int
+    exists: bool
+    session_ended: bool
+    writable: bool
+    def __init__(self, key: _Optional[bytes] = ..., created: bool = ..., deleted: bool = ..., last_revision: _Optional[int] = ..., exists: bool = ..., session_ended: bool = ..., writable: bool = ...) -> None: ...

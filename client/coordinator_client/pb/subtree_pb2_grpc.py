@@ -45,6 +45,11 @@ class SubtreesStub(object):
                 request_serializer=coordinator__client_dot_pb_dot_subtree__pb2.WriteSubtreeRequest.SerializeToString,
                 response_deserializer=coordinator__client_dot_pb_dot_subtree__pb2.WriteSubtreeResponse.FromString,
                 _registered_method=True)
+        self.ListChanges = channel.unary_unary(
+                '/coordinator.v1.Subtrees/ListChanges',
+                request_serializer=coordinator__client_dot_pb_dot_subtree__pb2.ListChangesRequest.SerializeToString,
+                response_deserializer=coordinator__client_dot_pb_dot_subtree__pb2.ListChangesResponse.FromString,
+                _registered_method=True)
 
 
 class SubtreesServicer(object):
@@ -66,6 +71,13 @@ class SubtreesServicer(object):
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def ListChanges(self, request, context):
+        """Returns the next keys that one revision has changed. Fails with OUT_OF_RANGE unless history has the revision.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
 
 def add_SubtreesServicer_to_server(servicer, server):
     rpc_method_handlers = {
@@ -78,6 +90,11 @@ def add_SubtreesServicer_to_server(servicer, server):
                     servicer.WriteSubtree,
                     request_deserializer=coordinator__client_dot_pb_dot_subtree__pb2.WriteSubtreeRequest.FromString,
                     response_serializer=coordinator__client_dot_pb_dot_subtree__pb2.WriteSubtreeResponse.SerializeToString,
+            ),
+            'ListChanges': grpc.unary_unary_rpc_method_handler(
+                    servicer.ListChanges,
+                    request_deserializer=coordinator__client_dot_pb_dot_subtree__pb2.ListChangesRequest.FromString,
+                    response_serializer=coordinator__client_dot_pb_dot_subtree__pb2.ListChangesResponse.SerializeToString,
             ),
     }
     generic_handler = grpc.method_handlers_generic_handler(
@@ -135,6 +152,33 @@ class Subtrees(object):
             '/coordinator.v1.Subtrees/WriteSubtree',
             coordinator__client_dot_pb_dot_subtree__pb2.WriteSubtreeRequest.SerializeToString,
             coordinator__client_dot_pb_dot_subtree__pb2.WriteSubtreeResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def ListChanges(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/coordinator.v1.Subtrees/ListChanges',
+            coordinator__client_dot_pb_dot_subtree__pb2.ListChangesRequest.SerializeToString,
+            coordinator__client_dot_pb_dot_subtree__pb2.ListChangesResponse.FromString,
             options,
             channel_credentials,
             insecure,

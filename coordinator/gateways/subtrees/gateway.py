@@ -11,19 +11,22 @@ from coordinator.errors import invalid, too_large
 from coordinator.gateways.interface import Host
 from coordinator.gateways.kit.many_keys import ATTEMPTS_MAX, keys_changed
 from coordinator.gateways.subtrees.reading import Reader
+from coordinator.gateways.subtrees.revisions import list_changes
 from coordinator.gateways.subtrees.store import Store
 from coordinator.gateways.subtrees.writing import Change, Mode, Plan
 from coordinator.net.rpc import Call, Service, Unary, deadline_of
 from coordinator.node.serving.requests import check_key, check_key_size
 from coordinator.state.commands import Range
+from coordinator.state.model import Access
 from coordinator.state.results import RangeResult
+from coordinator.state.view import with_prefix
 from coordinator.work.steps import Pace
 from coordinator_client._shared.subtrees.messages import item_of, message_of
 from coordinator_client.pb import subtree_pb2 as pb
 
 
 def setup(host: Host) -> None:
-    """Serves `coordctl export`, `import`, `cp`, `mv` and `diff`."""
+    """Serves `coordctl export`, `import`, `cp`, `mv`, `diff` and `undo`."""
     store = host.shared(Store)
     host.grpc(lambda user: [SubtreeService(store, user.node).service()], lambda error, call: error)
 
@@ -42,6 +45,7 @@ class SubtreeService:
             (
                 Unary("ReadSubtree", pb.ReadSubtreeRequest, pb.ReadSubtreeResponse, self.read),
                 Unary("WriteSubtree", pb.WriteSubtreeRequest, pb.WriteSubtreeResponse, self.write),
+                Unary("ListChanges", pb.ListChangesRequest, pb.ListChangesResponse, self.changes),
             ),
         )
 
@@ -105,6 +109,19 @@ class SubtreeService:
                 header = render.header(node, revision)
                 return pb.WriteSubtreeResponse(header=header, outcomes=outcomes, notes=plan.notes)
         raise keys_changed()
+
+    async def changes(self, call: Call, request: pb.ListChangesRequest) -> pb.ListChangesResponse:
+        """Returns a page of the keys that a revision has changed."""
+        node = self._node
+        node.require_user()
+        check_key_size(node.limits, "prefix", request.prefix)
+        if request.revision <= 0:
+            raise invalid("revision", "must be positive")
+        await self._confirm(call)
+        node.require_some(Access.READ, with_prefix(request.prefix))
+        page = await list_changes(self._store, node, request)
+        page.header.CopyFrom(render.header(node))
+        return page
 
     def _change(self, message: pb.SubtreeChange) -> Change:
         try:

@@ -46,7 +46,7 @@ ROUNDS = 4
 READING = {
     *("PUT coordinator/rights/*", "PUT coordinator/dns", "PUT coordinator/try-register", "LIMITS"),
     *("Range", "RangeStream", "History", "Watch", "List", "Get", "Subscribe", "Leader", "Observe"),
-    *("LeaseTimeToLive", "LeaseLeases", "ListMachines", "Sizes", "ReadSubtree"),
+    *("LeaseTimeToLive", "LeaseLeases", "ListMachines", "Sizes", "ListChanges", "ReadSubtree"),
     *("EXISTS", "GET_DATA", "GET_ACL", "GET_CHILDREN", "GET_CHILDREN2", "SYNC", "PING", "CHECK"),
     *("CHECK_WATCHES", "REMOVE_WATCHES", "MULTI_READ", "AUTH", "SET_WATCHES", "SET_WATCHES2"),
     *("SASL", "GET_EPHEMERALS", "GET_ALL_CHILDREN_NUMBER", "ADD_WATCH", "WHO_AM_I"),

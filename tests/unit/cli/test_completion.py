@@ -39,7 +39,8 @@ def test_keys_are_completed_up_to_the_next_slash(live, monkeypatch):
         live.client.put(key)
     at = live.stage.addresses
     assert offered(at, "get ") == ["/shop/", "/top"]
-    assert offered(at, "edit /t") == ["/top"]
+    assert offered(at, "edit /t") == offered(at, "cp /a /t") == ["/top"]
+    assert offered(at, "export / a") == ["file,a"]
     assert offered(at, "del --prefix /s") == ["/shop/", "/shop/a"], "no space after a folder"
     monkeypatch.setattr(completion, "KEYS_MAX", 3)
     assert offered(at, "du /shop/") == ["/shop/a", "/shop/b/", "/shop/c"]

@@ -1,6 +1,9 @@
 from __future__ import annotations
 
 import os
+import signal
+import subprocess
+import sys
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -228,14 +231,20 @@ def test_printed_names_are_valid_arguments(coordctl):
 
 
 def test_an_interrupted_delete_in_parts_prints_its_progress(coordctl):
-    def delete(key, *, progress, **options):
+    def delete(key, *, on_part, **options):
         assert options == {"prefix": True, "prev": False, "in_parts": True}
-        progress(8000)
-        raise KeyboardInterrupt
+        on_part(DeleteResult(5000, 7))
+        on_part(DeleteResult(0, 8))
+        signal.raise_signal(signal.SIGINT)
+        on_part(DeleteResult(3000, 9))
+        pytest.fail("it goes on")
 
     coordctl.client.answers["delete"] = delete
     stderr = coordctl.run("del", "/", "--prefix", "--in-parts", code=130).stderr
-    assert stderr == "coordctl: interrupted after 8,000 keys were deleted\n"
+    assert (
+        stderr
+        == "coordctl: interrupted after 8,000 keys were deleted\nto undo this: coordctl undo 7 9\n"
+    )
     coordctl.client.answers["delete"] = LimitExceeded("too many; in_parts=True deletes them")
     stderr = coordctl.run("del", "/", "--prefix", code=1).stderr
     assert stderr == "coordctl: too many; --in-parts deletes them\n"
@@ -262,3 +271,20 @@ def test_only_a_terminal_is_asked_before_everything_is_deleted(
     done = live.run("del", "--prefix", *arguments, input=answer, code=0 if deletes else 1)
     assert ("Delete ALL 1 keys" in done.stderr) == asks
     assert bool(live.values()) != deletes
+
+
+@pytest.mark.ci
+def test_a_real_terminal_is_asked(live) -> None:
+    live.client.put("/a")
+    ours, theirs = os.openpty()
+    with open(ours, "r+b", 0) as terminal, open(theirs, "r+b", 0) as streams:
+        terminal.write(b"n\n")
+        words = ["--endpoints", live.stage.addresses, "--timeout", "60", "del", "", "--prefix"]
+        command = [sys.executable, "-m", "coordinator_client.cli", *words]
+        assert subprocess.call(command, stdin=streams, stdout=streams, stderr=streams) == 1
+        shown = b""
+        while b"nothing was deleted" not in shown:
+            shown += terminal.read(1000)
+        assert b"Delete ALL 1 keys" in shown and live.values()
+        assert subprocess.run(command, stdin=streams, capture_output=True, check=True).stdout
+    assert not live.values()

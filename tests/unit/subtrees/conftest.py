@@ -153,7 +153,7 @@ class Place:
 
 @contextlib.asynccontextmanager
 async def serving(limits=None, version=VERSION):
-    async with Bus("a", limits, version=version) as bus:
+    async with Bus("a", limits, version=version, holding="a" * (version < VERSION)) as bus:
         place = Place(bus)
         async with place.hosted, aiohttp.ClientSession() as place.client:
             services = *native_services_for_users(place.hosted.gate), *place.hosted.host.services

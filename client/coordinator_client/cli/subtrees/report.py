@@ -16,7 +16,6 @@ from coordinator_client._shared.subtrees.items import Item
 from coordinator_client.cli import output
 from coordinator_client.cli.options import EXIT_FAILED, print_error, printer
 from coordinator_client.cli.subtrees import mover
-from coordinator_client.cli.subtrees.sources import Source
 
 TERMINAL_PERIOD_S = 0.5
 LOG_PERIOD_S = 5.0
@@ -46,12 +45,12 @@ class Report:
         self._shown_at_s = time.monotonic()
         self._shown = False
 
-    def advance(self, done: int, source: Source, verb: str = "") -> None:
-        """Shows from time to time how many keys of a source are done."""
+    def advance(self, done: int, total: int, verb: str = "") -> None:
+        """Shows from time to time how many keys are done. `total` may be too low."""
         now_s = time.monotonic()
         if now_s - self._shown_at_s >= (TERMINAL_PERIOD_S if self._terminal else LOG_PERIOD_S):
             self._shown_at_s, self._shown = now_s, self._terminal
-            text = f"{verb}{done:,}{f' of {source.count:,}' if source.count >= done else ''} keys"
+            text = f"{verb}{done:,}{f' of {total:,}' if total >= done else ''} keys"
             with suppress(BrokenPipeError):
                 click.echo(f"\r{text}\x1b[K" if self._terminal else f"{text}\n", err=True, nl=False)
 

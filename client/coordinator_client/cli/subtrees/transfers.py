@@ -26,7 +26,7 @@ def lasting(
     for item in source.items():
         done += not item.is_folder
         if report is not None:
-            report.advance(done, source, verb)
+            report.advance(done, source.count, verb)
         if not item.session:
             yield (
                 item
@@ -141,7 +141,7 @@ class Transfer:
         done = 0
         for item in source.items():
             done += not item.is_folder
-            self.report.advance(done, source)
+            self.report.advance(done, source.count)
             if item.revision > source.revision:
                 self.report.fail(item.key, "it was changed meanwhile")
             elif item.session and not self._is_local:

@@ -1,0 +1,64 @@
+"""Lists the keys that one revision has changed, and what has become of them."""
+
+from __future__ import annotations
+
+from functools import cache
+
+from coordinator.access.user_node import UserNode
+from coordinator.gateways.subtrees.store import Store
+from coordinator.node.serving.failures import error_of
+from coordinator.state.accounts import Need
+from coordinator.state.commands import Range, Selector
+from coordinator.state.model import Access, Event
+from coordinator.state.results import Failure
+from coordinator.work.steps import Pace
+from coordinator_client.pb import subtree_pb2 as pb
+
+PAGE_EVENTS = 5_000
+PAGE_SIZE_BYTES = 256 * 1024
+
+
+def _events_of(store: Store, revision: int) -> tuple[Event, ...]:
+    # A range says whether the revision is in the future.
+    reached = store.state.range(Range(Selector(b"\0"), revision))
+    batches = reached if isinstance(reached, Failure) else store.state.batches(revision, 1)
+    if isinstance(batches, Failure):
+        raise error_of(batches)
+    return batches[0].events if batches and batches[0].revision == revision else ()
+
+
+async def list_changes(
+    store: Store, user: UserNode, request: pb.ListChangesRequest
+) -> pb.ListChangesResponse:
+    """Returns a page without its header. Gives way to other tasks meanwhile. Raises RequestError."""
+    events, page = _events_of(store, request.revision), pb.ListChangesResponse()
+    may_use_session = cache(user.may_use_session)
+    size, end, pace = 0, request.start, Pace(user.user)
+    for event in events[end : end + PAGE_EVENTS]:
+        if size >= PAGE_SIZE_BYTES:
+            break
+        if pace.due:
+            await pace.pause()
+        end += 1
+        key, state, rights = event.key, store.state, user.rights
+        if not key.startswith(request.prefix):
+            continue
+        if not rights.allow(Need(Access.READ, key, key + b"\0")):
+            page.partial = True
+            continue
+        session = 0 if event.prev is None else event.prev.session
+        size += len(key)
+        page.keys.add(
+            key=key,
+            created=event.prev is None,
+            deleted=event.kv is None,
+            last_revision=state.last_change_of(key),
+            exists=state.get(key) is not None,
+            session_ended=bool(session) and state.session(session) is None,
+            writable=rights.allow(Need(Access.WRITE, key, key + b"\0"))
+            and may_use_session(session),
+        )
+    page.next = end if end < len(events) else 0
+    # Memory may have been freed during a pause, and with it the last changes of keys.
+    _events_of(store, request.revision)
+    return page
