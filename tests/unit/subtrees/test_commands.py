@@ -83,6 +83,7 @@ async def test_mistakes_change_nothing_and_are_no_success(here, tmp_path):
     await here.put("/a/1")
     backup = here.save(tmp_path / "backup")
     (tmp_path / "cut").write_bytes(backup.read_bytes()[:-1])
+    (tmp_path / "damaged").write_bytes(backup.read_bytes()[:-16] + bytes(16))
     same, revision = ("--to-endpoints", here.endpoint), here.state.revision
     for code, *words in (
         (3, "export", "/b/", tmp_path / "new"),
@@ -99,6 +100,7 @@ async def test_mistakes_change_nothing_and_are_no_success(here, tmp_path):
         (2, "import", backup),
         (2, "import", backup, "--delete"),
         (2, "import", tmp_path / "cut", "--prefix", "/a/", "--to", "/b/"),
+        (2, "import", tmp_path / "damaged", "--prefix", "/a/", "--to", "/b/"),
         (2, "import", tmp_path / "none"),
         (2, "export", "/", backup, "--from-file", backup),
         (1, "export", "/a/", tmp_path / "new", "--revision", 99),
@@ -118,7 +120,7 @@ async def test_mistakes_change_nothing_and_are_no_success(here, tmp_path):
         assert told in (await here.ctl("import", "-", stdin=content, code=2)).stderr
     await here.ctl("import", "-", "--prefix", "", "--delete", stdin=b"key,value\n/k,1\n", code=2)
     assert here.state.revision == revision
-    assert {path.name for path in tmp_path.iterdir()} == {"backup", "cut"}
+    assert {path.name for path in tmp_path.iterdir()} == {"backup", "cut", "damaged"}
 
 
 async def test_a_key_that_is_refused_does_not_stop_the_others():
