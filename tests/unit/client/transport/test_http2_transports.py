@@ -330,6 +330,8 @@ def test_a_client_that_is_not_closed_ends_its_threads(stage_thread: StageThread)
     client = coordinator_client.connect(stage_thread.addresses, transport="http2")
     client.get("/a")
     assert connections() > before
+    # Until the endpoints are compared, the client is in use.
+    wait_until(lambda: all("compare-endpoints" not in each.name for each in threading.enumerate()))
     del client
     gc.collect()
     wait_until(lambda: connections() <= before)
