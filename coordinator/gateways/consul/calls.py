@@ -60,6 +60,8 @@ class Call:
         """`rest`: what the `*` of the route stands for, as it was sent."""
         self._frame = frame
         self._rest = rest
+        self._confirmed = False
+        """Whether a leader has confirmed a read. After a break, that may come before this member is current."""
         self._parameters = request.query
         self.request = request
         self.caller = caller
@@ -165,6 +167,7 @@ class Call:
             raise ConsulError(400, "Cannot specify ?stale with ?consistent, conflicting semantics.")
         if not (local or stale):
             await self.node.read(local=False, min_revision=0, deadline=self.deadline)
+            self._confirmed = True
         revision = self.node.state.revision
         if catalog:
             await self.catalog.reach(revision, self.deadline)
@@ -219,7 +222,8 @@ class Call:
             changed = await self._change(
                 identity, wait_s, (lambda: 0.0) if NO_HOLD in self.request.headers else patience_s
             )
-            if changed is None:
+            # A member that is still stale after a break may have applied only some of what it missed.
+            if changed is None or self.node.freshness.stale.is_set():
                 revision = await read()
                 changed = queries.answer(identity, look, revision)
                 if changed.status == 404:
@@ -252,7 +256,7 @@ class Call:
             headers = {"X-Consul-ContentHash": answer.hash}
         else:
             freshness = self.node.freshness
-            known = not freshness.problem
+            known = self._confirmed or not freshness.problem
             confirmed = known and not self.has("stale")
             headers = {
                 "X-Consul-Index": str(max(answer.index, index_min)),

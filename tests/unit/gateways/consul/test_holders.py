@@ -83,6 +83,23 @@ async def test_requests_are_held_and_then_served(consul: Consul) -> None:
     assert [reply.status for reply in await requests] == [200] * 3
 
 
+async def test_a_change_on_a_stale_member_is_confirmed_first(consul: Consul) -> None:
+    await consul.put("kv/a", b"1")
+    index = (await consul.get("kv/a")).headers["X-Consul-Index"]
+    waiting = asyncio.create_task(consul.get(f"kv/a?raw&index={index}"))
+    await until(lambda: consul.hosted.host._http["consul_address"].waiting.total)
+    consul.bus.make_stale(1, age_s=4)
+
+    async def catch_up() -> None:
+        consul.bus.before_barrier = None
+        await consul.put("kv/a", b"3")
+
+    consul.bus.before_barrier = catch_up
+    await consul.put("kv/a", b"2")
+    reply = await waiting
+    assert (reply.body, reply.headers["X-Consul-KnownLeader"]) == (b"3", "true")
+
+
 async def test_an_agent_is_not_held(consul: Consul) -> None:
     session, agent = await hold_lock(consul, TTL="15s"), {NO_HOLD: "yes"}
     index = (await consul.get("kv/l/lock")).headers["X-Consul-Index"]
