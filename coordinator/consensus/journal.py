@@ -357,7 +357,10 @@ class Journal:
         self._running = None
         self.synced_mark, self.synced_index = self._running_mark, self._running_last
         self._synced_first = self._running_first
-        obsolete = []
+        obsolete: list[str] = []
+        small = self.size_bytes < self._segment_size_bytes
+        if small and self._closed and self._closed[0].name == segment_name(1):
+            return obsolete  # A journal with all entries can make up for a damaged snapshot.
         while self._closed and self._closed[0].last_index < self._synced_first:
             segment = self._closed.pop(0)
             self._closed_size -= segment.size

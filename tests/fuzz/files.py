@@ -16,14 +16,18 @@ import msgspec
 from coordinator.api.audit import entry_message
 from coordinator.audit.entries import DENIED, Event, decode_entry, encode_entry
 from coordinator.audit.entries import Entry as AuditEntry
+from coordinator.consensus import landmarks
+from coordinator.consensus.codec import Payload
 from coordinator.consensus.folder import FORMAT_VERSION, IDENTITY, Identity, read_identity
 from coordinator.consensus.folder_ids import FOLDERS, FolderIds
 from coordinator.consensus.journal import Entry, Journal
+from coordinator.consensus.journal_end import END, EndFile, JournalEnd
 from coordinator.consensus.member_set import (
     decode_member_set,
     encode_member_set,
     member_set_of,
 )
+from coordinator.consensus.notices import LogCheck, encode_notice, read_notice
 from coordinator.consensus.segments import seal_frame, segment_header, segment_name
 from coordinator.consensus.snapshots import Description, SnapshotStore
 from coordinator.errors import ConfigError, DamageError
@@ -248,6 +252,34 @@ def folder_ids_seeds() -> list[bytes]:
     return [ids.encode()]
 
 
+def check_history(content: bytes) -> None:
+    """The record of the journal's end, stored landmarks, and notices: what is not valid is ignored."""
+    disk = FaultDisk()
+    for name in (END, landmarks.FILE):
+        disk.append(name, content)
+    file, marks = EndFile(disk, END, 7), landmarks.Landmarks()
+    if (end := file.read()) is not None:
+        assert content.startswith(file.encode(end))
+    marks.load(disk, 7)
+    marks.up_to(100)
+    if (notice := read_notice(Payload(content))) is not None:
+        assert read_notice(encode_notice(notice)) == notice
+
+
+def history_seeds() -> list[bytes]:
+    disk, marks = FaultDisk(), landmarks.Landmarks()
+    marks.load(disk, 7)
+    marks.note(2, 1, b"entry")
+    store = marks.storing(2)
+    assert store is not None
+    store()
+    return [
+        EndFile(disk, END, 7).encode(JournalEnd(9, 2, 1, 2, 30, 29)),
+        disk.read(landmarks.FILE),
+        encode_notice(LogCheck(2, 30, tuple(marks), False)).content,
+    ]
+
+
 def check_member_set(content: bytes) -> None:
     try:
         member_set = decode_member_set(content)
@@ -298,5 +330,6 @@ TARGETS = [
     Target("snapshot", check_snapshot, snapshot_seeds),
     Target("identity", check_identity, identity_seeds),
     Target("folder-ids", check_folder_ids, folder_ids_seeds),
+    Target("history", check_history, history_seeds),
     Target("member-set", check_member_set, member_set_seeds),
 ]

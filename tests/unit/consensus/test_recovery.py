@@ -195,6 +195,17 @@ def test_a_complete_journal_makes_up_for_a_bad_snapshot(missing: bool, older: bo
     assert (f"damaged-{bad.name}" in disk.names()) != missing
 
 
+def test_a_small_journal_keeps_its_first_file() -> None:
+    disk, _ = used(count=3)
+    storage = start(disk)
+    write(storage.journal, 3)
+    bad = snapshot(storage, 7)
+    storage.journal.drop_before(7)
+    storage.journal.sync()
+    disk.flip(bad.name, 20)
+    assert len(segments(disk)) == 2 and start(disk).journal.first_index == 1
+
+
 def test_a_journal_that_ends_before_a_bad_snapshot_does_not_make_up_for_it() -> None:
     disk, storage = used(count=8)
     bad = snapshot(storage, 50)
