@@ -32,6 +32,7 @@ from redis.backoff import NoBackoff
 from coordinator.gateways.etcd.pb import concurrency_pb2, kv_pb2, lease_pb2, watch_pb2
 from coordinator.tools.localcluster.layout import Node
 from coordinator_client import aio
+from coordinator_client.pb import subtree_pb2, subtree_pb2_grpc
 
 TTL_S = 12
 """Of locks. A busy machine must not end them."""
@@ -477,6 +478,15 @@ class Backups(Metrics):
         return Answer(1 + any(int(name.rpartition("-r")[2]) >= self.revision for name in names))
 
 
+class Subtrees(Row):
+    async def read(self, node: Node) -> Answer:
+        request = subtree_pb2.ReadSubtreeRequest(selector={"key": b"/subtrees"})
+        async with grpc.aio.insecure_channel(node.client) as channel:
+            stub = subtree_pb2_grpc.SubtreesStub(channel)
+            page = await stub.ReadSubtree(request, timeout=REQUEST_S)
+        return Answer(int(page.items[0].value))
+
+
 class Quotas(Row):
     async def write(self, node: Node, client: aio.Client, value: int) -> None:
         await client.set_quota(prefix="/limited/", keys=value)
@@ -522,6 +532,7 @@ class Flags(Row):
 ROWS: dict[str, tuple[type[Row], ...]] = {
     "etcd": (Etcd,),
     "HTTP API": (Http,),
+    "subtrees": (Subtrees,),
     "dashboard": (Dashboard,),
     "metrics": (Metrics,),
     "Redis clients": (Redis,),

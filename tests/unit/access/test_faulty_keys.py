@@ -24,7 +24,7 @@ from coordinator.gateways.etcd.pb import kv_pb2 as etcd
 from coordinator.gateways.zookeeper.jute import Reader
 from coordinator.gateways.zookeeper.protocol import Op
 from coordinator.state import commands
-from coordinator_client.pb import kv_pb2, registry_pb2, subscribers_pb2, watch_pb2
+from coordinator_client.pb import kv_pb2, registry_pb2, subscribers_pb2, subtree_pb2, watch_pb2
 from tests.thoroughness import share
 from tests.unit.access.teams import HERE, NODE, consul_definition, eureka_definition, sharing
 from tests.unit.gateways.dns import stage
@@ -282,13 +282,17 @@ async def read_others(teams) -> None:
         "coordinator.v1.Registry/Watch": registry_pb2.RegistryWatchRequest(),
         "coordinator.v1.Subscribers/List": subscribers_pb2.ListSubscribersRequest(service="shop"),
         "coordinator.v1.Subscribers/Dependencies": None,
+        "coordinator.v1.Subtrees/ListChanges": subtree_pb2.ListChangesRequest(revision=2),
+        "coordinator.v1.Subtrees/ReadSubtree": subtree_pb2.ReadSubtreeRequest(
+            selector={"prefix": True}
+        ),
         "etcdserverpb.KV/Range": etcd.RangeRequest(**every),
     }.items():
         assert await teams.call("root", method, request), method
     for service in teams.services:
         for method in service.methods:
             if re.search("List|Leases|Usage|Examine", method.name) and not service.name.endswith(
-                "Subscribers"
+                ("Subscribers", "Subtrees")
             ):
                 await teams.call("root", f"{service.name}/{method.name}")
     for name in (

@@ -59,11 +59,12 @@ def test_the_floor_of_a_session_changes_the_hash() -> None:
 
 def test_every_field_of_a_result_changes_its_hash() -> None:
     hashes = {
-        hash_of_result(*place, result)
+        hash_of_result(*place, result, nonce)
         for place in ((1, 2, 3), (2, 1, 3), (1, 3, 2))
         for result in (b"", b"\0")
+        for nonce in (0, 1)
     }
-    assert len(hashes) == 6
+    assert len(hashes) == 12
 
 
 def test_every_part_changes_the_digest() -> None:

@@ -12,8 +12,9 @@ from collections.abc import Iterator, Sequence
 from typing import Any
 
 from coordinator.gateways.zookeeper.protocol import Error, Op
-from coordinator.gateways.zookeeper.sessions import ATTEMPT_S, GIVE_UP_AFTER
+from coordinator.gateways.zookeeper.sessions import ATTEMPT_S
 from coordinator.state.results import Stat
+from coordinator.thresholds import PROMISE_SHARE
 from tests.zookeeper import messages
 from tests.zookeeper.differential.peers import SESSION_TIMEOUT_MS_MAX
 from tests.zookeeper.differential.programs import SESSIONS, Ask, Close, Expire, Leave, Step
@@ -114,7 +115,7 @@ class Run:
             received += await self._catch_up()
         except CLOSED:
             # A node disconnects a client before its session can expire.
-            if time.monotonic() - began_s > SHORT_TIMEOUT_MS / 1000 * GIVE_UP_AFTER * 0.9:
+            if time.monotonic() - began_s > SHORT_TIMEOUT_MS / 1000 * PROMISE_SHARE * 0.9:
                 raise TooSlow from None
             raise
         finally:
