@@ -6,6 +6,13 @@ from tests.mutations.mutation import of_consensus
 
 MUTATIONS = [
     of_consensus(
+        "the-only-voter-syncs-its-term-before-it-sends",
+        "engine/replication",
+        " or not self._core.vote_is_synced",
+        "",
+        "history_check",
+    ),
+    of_consensus(
         "the-end-of-the-journal-is-recorded",
         "journal",
         "            self._record_end()",

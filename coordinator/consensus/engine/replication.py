@@ -191,7 +191,8 @@ class Replication:
 
     def _feed(self, member: int, progress: Progress) -> bool:
         """Sends entries until the window is full. Returns whether anything was sent."""
-        if not self._connected(member):
+        # The only voter leads before its term is on disk. After a crash, it could use that term for other entries.
+        if not self._connected(member) or not self._core.vote_is_synced:
             return False
         if progress.next_index <= self._journal.first_index:
             progress.probing = True

@@ -5,6 +5,7 @@ from pathlib import Path
 import pytest
 
 from coordinator.consensus.codec import (
+    Append,
     AppendAck,
     PreVote,
     PreVoteGrant,
@@ -13,6 +14,7 @@ from coordinator.consensus.codec import (
     RequestVote,
     Vote,
 )
+from coordinator.consensus.interface import AddLearner, Role
 from coordinator.consensus.journal import REGULAR
 from coordinator.consensus.landmarks import Fingerprint, fingerprint
 from coordinator.consensus.notices import (
@@ -161,3 +163,24 @@ async def test_catching_up_needs_the_lost_entries_and_a_read(tmp_path: Path, las
         final()
         await stage.until(lambda: not stage.engine.condition.catching_up)
         assert stage.engine.replica.core.may_lead
+
+
+async def test_the_only_voter_sends_no_entry_before_its_term_is_on_disk(tmp_path: Path) -> None:
+    """After a crash it would use the term again, and its learner would take that for a fork."""
+    async with Stage(tmp_path, 1) as before:
+        await before.until(lambda: before.engine.status.applied_index >= 2)
+        learner = AddLearner(2, "n2", "127.0.0.1:2")
+        await before.engine.change_members(learner, force=False, timeout_s=10)
+    stage = Stage(tmp_path, 1, before.disk)
+    await stage.engine.start()
+    try:
+        stage.disk.hold_syncs()
+        stage.connect(2)
+        await stage.until(lambda: stage.role() is Role.LEADER)
+        stage.engine.propose(b"a")
+        await stage.settle()
+        assert not any(each.entries for each in stage.take(Append))
+        stage.disk.release_syncs()
+        await stage.until(lambda: any(each.entries for each in stage.kept(Append)))
+    finally:
+        await stage.stop()
