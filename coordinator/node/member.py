@@ -245,6 +245,7 @@ class MemberNode:
             self.shares,
             self._gate.needs_space,
             clock.now_s,
+            restored_start.ClockWait(state, clock).lasts,
         )
         self._roll_call = RollCall(consensus, me, self.load)
         self._expirer = SessionExpirer(
@@ -432,6 +433,8 @@ class MemberNode:
         self.clock.check(now)
         self._time_correction.check(now)
         self._proposals.expire(now)
+        if not self.state.cluster_id:
+            self._proposals.ready()
         self._expirer.check()
         self._compaction.check(now)
         self._retention.check(now)

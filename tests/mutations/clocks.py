@@ -24,6 +24,13 @@ MUTATIONS = [
         "middle[0]",
         JUMPS,
     ),
+    Mutation(
+        "a-restore-waits-for-a-third-clock",
+        "coordinator/node/upkeep/restored_start.py",
+        "return now < self._until",
+        "return False",
+        JUMPS,
+    ),
     Mutation("a-jump-adds-nothing-to-ages", CLOCK, " - int(skipped_s * 1000)", "", JUMPS),
     Mutation(
         "the-time-is-set-back-without-a-write",

@@ -7,11 +7,14 @@ from dataclasses import replace
 
 import pytest
 
+from coordinator.node.upkeep.restored_start import CLOCKS_WAIT_S
 from coordinator.state.commands import CreateZnode, MountZnodes, Put, Write, WriteZnodes
 from coordinator.state.model import Acl
+from coordinator.state.revision_jump import first_revision
 from tests.simulation.hosts import Host
 from tests.simulation.loop import EPOCH_S
 from tests.simulation.profile import Profile
+from tests.simulation.test_restores import restore
 from tests.simulation.wall_clocks import HOUR_S, YEAR_S
 from tests.simulation.world import World, run
 from tests.simulation.writers import propose
@@ -140,3 +143,52 @@ def test_a_member_that_has_heard_no_majority_does_not_know_the_time():
         await world.until(lambda: first.life.context.run(getattr, first.node.clock, "known"), 2)
 
     run(6, 3, work)
+
+
+def backup_at(error_s: float) -> list[bytes]:
+    backup: list[bytes] = []
+
+    async def work(world: World) -> None:
+        set_clocks(world, error_s)
+        await error_of_stamp_s(world, await world.start())
+        backup.extend(world.scenario.oracle.machine.capture().encode())
+
+    run(7, 1, work)
+    return backup
+
+
+async def restore_two_of_three(world: World, backup: list[bytes], error_s: float) -> Host:
+    """Starts two members, one with a wrong clock; returns the third."""
+    restore(world.scenario, backup)
+    wrong, right, last = world.hosts.all.values()
+    set_clocks(world, error_s, wrong)
+    for host in (wrong, right):
+        world.hosts.boot(host)
+    await world.until(lambda: world.hosts.leader() is not None)
+    return last
+
+
+@WRONG
+def test_a_restored_cluster_waits_for_a_third_clock_if_two_differ(error_s):
+    backup = backup_at(error_s)
+
+    async def work(world: World) -> None:
+        last = await restore_two_of_three(world, backup, error_s)
+        await asyncio.sleep(5)
+        world.hosts.boot(last)
+        machine = world.scenario.oracle.machine
+        await world.until(lambda: machine.cluster_id > 0, 3)
+        now_us = int((EPOCH_S + world.scenario.loop.now) * 1e6)
+        assert machine.revision == pytest.approx(first_revision(1, now_us), abs=100_000)
+
+    run(7, 3, work)
+
+
+def test_a_restored_cluster_does_not_wait_for_a_third_clock_for_ever():
+    backup = backup_at(0)
+
+    async def work(world: World) -> None:
+        await restore_two_of_three(world, backup, HOUR_S)
+        await world.until(lambda: world.scenario.oracle.machine.cluster_id > 0, CLOCKS_WAIT_S + 2)
+
+    run(8, 3, work)

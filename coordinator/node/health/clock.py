@@ -81,6 +81,13 @@ class ClusterClock:
         return self._known
 
     @property
+    def disputed(self) -> bool:
+        """Whether the clocks that were heard leave a tie, which that of a further voter can break."""
+        self._decide()
+        others = (p.id for p in self._consensus.members if p.voter and p.id != self._member_id)
+        return self._by_state and any(member not in self._bases for member in others)
+
+    @property
     def offset_s(self) -> float:
         """How far this machine's clock is ahead of the cluster's time."""
         self.now_s()

@@ -1,4 +1,4 @@
-"""What a member does once the first leader of a restored cluster has raised the revision."""
+"""What members do before and after the first leader of a restored cluster raises the revision."""
 
 from __future__ import annotations
 
@@ -9,11 +9,43 @@ import structlog
 
 from coordinator.consensus.interface import Consensus
 from coordinator.errors import RequestError
+from coordinator.node.health.clock import ClusterClock
+from coordinator.state.machine import StateMachine
 from coordinator.state.revision_jump import first_revision
+
+CLOCKS_WAIT_S = 30.0
+"""How long the first leader waits for a further clock, if those that it knows don't decide."""
 
 _saving: set[asyncio.Task[None]] = set()
 
 log = structlog.get_logger()
+
+
+class ClockWait:
+    """Delays the first term while the time is disputed, as the revision that comes from it can't be corrected.
+
+    Restored nodes start one after the other, so the first leader often knows only two clocks. The time of the backup
+    is too old to decide between them.
+    """
+
+    def __init__(self, state: StateMachine, clock: ClusterClock) -> None:
+        self._state = state
+        self._clock = clock
+        self._until: float | None = None
+
+    def lasts(self) -> bool:
+        """Returns whether this leader must not open its term yet."""
+        if self._state.head.cluster_id >= 0 or not self._clock.disputed:
+            return False
+        now = asyncio.get_running_loop().time()
+        if self._until is None:
+            self._until = now + CLOCKS_WAIT_S
+            log.warning(
+                "the members' clocks differ, and the restored cluster takes its revision from the time: start a "
+                "further member, or correct the clocks; otherwise the one nearer to the last write is used",
+                waits_s=CLOCKS_WAIT_S,
+            )
+        return now < self._until
 
 
 def begin(consensus: Consensus, revision_before: int, revision: int) -> None:

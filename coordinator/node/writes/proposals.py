@@ -99,13 +99,16 @@ class Proposals:
         shares: Shares | None = None,
         needs_space: Callable[[bytes], bool] = bool,
         now_s: Callable[[], float] = time.time,
+        opening_waits: Callable[[], bool] = bool,
     ) -> None:
         """`no_space` returns the reason why nothing can be added to the state now; empty if there is none.
 
         `version` returns the version of the state that the cluster uses. `prove`: None if there are no schemas.
         `needs_space` returns whether a forwarded command is refused while there is no space.
-        `now_s` returns the time since 1970 for entries.
+        `now_s` returns the time since 1970 for entries. `opening_waits` returns whether a new leader must not append
+        anything yet; `ready` asks again.
         """
+        self._opening_waits = opening_waits
         self._now_s = now_s
         self._prove = prove
         self._backlog = Backlog(shares or Shares(), limits)
@@ -212,7 +215,9 @@ class Proposals:
             return
         status = self._consensus.status
         if status.role is Role.LEADER:
-            self._held_back = self._consensus.busy
+            self._held_back = self._consensus.busy or (
+                self._opened_term != status.term and self._opening_waits()
+            )
             if not self._held_back:
                 self._append(status.term)
         elif status.leader is not None and self._queue and self._loop.time() >= self._pause_until:
