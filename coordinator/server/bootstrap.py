@@ -157,6 +157,11 @@ def warn_if_stale(settings: Settings, members: Iterable[Peer]) -> None:
 
 async def join(settings: Settings) -> InitialCluster:
     """Asks the members of a running cluster, to which this node was added. Raises ConfigError."""
+    if not settings.join and set(settings.join_addresses) == {settings.client_address}:
+        raise ConfigError(
+            "rejoin: the other members in cluster run on this host, so their client ports are not known; name their "
+            "client addresses in join, too"
+        )
     loop = asyncio.get_running_loop()
     deadline = loop.time() + settings.timing.join_ms / 1_000
     logged = False

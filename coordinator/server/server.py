@@ -310,6 +310,8 @@ class Server:
         try:
             await self._engine.caught_up()
             await self._catch_up()
+            if self._engine.failure is not None:
+                return  # It has learned from the others that it must stop, so it must not report that it is ready.
             await self._host.open()
             await self._grpc.start()
         except Exception as error:

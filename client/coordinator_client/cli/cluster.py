@@ -18,6 +18,7 @@ from coordinator_client.cli.options import (
     print_error,
     shared_options,
 )
+from coordinator_client.cli.survey import examined_members
 
 MEMBER_COLUMNS = ("name", "client", "peer", "role", "lag", "connected", "id")
 
@@ -185,6 +186,17 @@ def finalize() -> None:
     """
     with options().connect() as client:
         format = client.finalize_upgrade()
+        # A node of the earlier release knows no newer format, so it reports that there is nothing to do.
+        known = {
+            each.name: each.vitals.format_max for each in examined_members(client) if each.vitals
+        }
+    if (newest := max(known.values(), default=0)) > format:
+        older = ", ".join(name for name in sorted(known) if known[name] < newest)
+        print_error(
+            f"the cluster keeps format {format}, because not all members know format {newest}: upgrade "
+            f"{older or 'the others'}, then finalize the upgrade"
+        )
+        click.get_current_context().exit(EXIT_FAILED)
     options().printer.result({"format": format}, f"the cluster uses format {format}")
 
 

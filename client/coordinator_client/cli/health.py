@@ -166,6 +166,7 @@ def without_members(answers: list[Answer]) -> Diagnosis:
         severity="critical",
         member="",
         problem=f"No node answers: {'; '.join(failures(answers))}.",
-        advice="Start the nodes, or correct `--endpoints`.",
+        advice="Start the nodes, or correct `--endpoints`. If they run, read their logs: a node that has lost a part "
+        "of its journal answers nobody until it has caught up.",
     )
     return summarize("", [finding.check], [finding])

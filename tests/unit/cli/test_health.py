@@ -18,7 +18,7 @@ from click.testing import CliRunner, Result
 from structlog.testing import capture_logs
 
 from coordinator.api import cluster as cluster_api
-from coordinator.consensus.interface import Condition
+from coordinator.consensus.interface import Condition, Incident
 from coordinator.features.doctor import addresses, gateway
 from coordinator.metrics.measures import BackupStatus, CertificateStatus
 from coordinator.node.messages import ProgressQuestion, decode_message, encode_message
@@ -172,6 +172,34 @@ def test_a_member_whose_address_is_not_known_has_a_row(patient: Patient) -> None
 def test_no_leader(patient: Patient) -> None:
     patient.stage.elect(None)
     assert "There is no leader" in patient.finds(2, "critical majority")
+
+
+def test_no_leader_because_journals_are_shortened(patient: Patient) -> None:
+    patient.stage.elect(None)
+    for member in patient.bus.members[1:]:
+        member.sick = Condition(catching_up=True)
+    text = patient.finds(2, "critical majority", "warning troubles b", "warning troubles c")
+    assert "b and c can't vote" in text and "check the connections" not in text
+
+
+def test_a_member_that_stopped_for_a_fork_is_not_to_be_started(patient: Patient) -> None:
+    patient.kill(3)
+    fork = Incident("forked-history", 3, "c has stopped")
+    patient.bus.members[0].sick = Condition(0.0, incidents=(fork,))
+    text = patient.finds(2, "critical integrity c", "warning majority")
+    assert "Keep its data folder" in text and "member replace" not in text
+
+
+def test_a_member_that_knows_a_newer_format(patient: Patient) -> None:
+    own = patient.c._progress._vitals
+
+    def newer(*arguments: Any) -> Any:
+        return msgspec.structs.replace(own(*arguments), format_max=99)
+
+    assert patient.run("upgrade", "finalize").stdout.startswith("the cluster uses format")
+    patient.c._progress._vitals = newer
+    assert "with formats up to 99 on c" in patient.finds(1, "warning versions")
+    assert "upgrade a, b, then finalize" in patient.run("upgrade", "finalize", code=1).stderr
 
 
 def test_no_node_answers(patient: Patient) -> None:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncIterator
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
@@ -158,6 +159,14 @@ async def test_the_leader_decides_whether_a_member_ran_before(stage: Stage, tmp_
     stage.bus.addresses = {1: stage.endpoints[0], 123: "n9:2"}
     with pytest.raises(ConfigError, match="ran already"):
         await join(config(tmp_path, join=(stage.endpoints[1],)))
+
+
+async def test_a_node_that_rejoins_does_not_ask_itself(tmp_path: Path) -> None:
+    settings = config(tmp_path)
+    host = settings.client_address.rpartition(":")[0]
+    cluster = (Member(settings.name, settings.peer_address), Member("other", f"{host}:1"))
+    with pytest.raises(ConfigError, match="name their client addresses in join"):
+        await join(replace(settings, rejoin=True, cluster=cluster))
 
 
 async def test_joining_times_out(stage: Stage, tmp_path: Path) -> None:

@@ -257,6 +257,20 @@ async def test_a_node_with_a_shortened_journal_serves_only_after_it_has_caught_u
             await server.stop()
 
 
+async def test_a_node_that_must_stop_does_not_begin_to_serve(tmp_path: Path) -> None:
+    other = Member("other", f"127.0.0.1:{free_port()}")
+    settings = config(tmp_path)
+    cluster = (Member(settings.name, settings.peer_address), other)
+    server = await make(replace(settings, cluster=cluster))
+    try:
+        await server.start()
+        server._engine._fail(FatalError("the members have two histories"))
+        await server._opening
+        assert not server._serving
+    finally:
+        await server.stop()
+
+
 async def test_a_node_runs_health_checks(tmp_path: Path) -> None:
     settings = replace(config(tmp_path), limits=Limits(check_interval_ms_min=100))
     server = await make(settings)

@@ -140,6 +140,10 @@ def _majority(case: _Case) -> _Found:
     down = [each.name for each in voters if each.vitals is None]
     running, needed = len(voters) - len(down), len(voters) // 2 + 1
     count = f"{running} of {len(voters)} voters"
+    abstaining = [
+        each.name for each in voters if each.vitals and each.vitals.trouble == "journal-lost"
+    ]
+    recover = "run `coordinator force-new-cluster` on the intact member with the newest log."
     if running < needed:
         yield (
             "critical",
@@ -147,6 +151,16 @@ def _majority(case: _Case) -> _Found:
             f"There is no majority: only {count} can be reached, and writes need {needed}.",
             f"Start {_listed(down)}, or repair the network. If the data of a majority is lost for good, restore a "
             "backup, or run `coordinator force-new-cluster` on a survivor.",
+        )
+    elif not case.cluster.leader and running - len(abstaining) < needed:
+        yield (
+            "critical",
+            "",
+            f"There is no leader: {_listed(abstaining)} can't vote after a loss in the journal, and an election needs "
+            f"{needed} of {len(voters)} voters.",
+            f"Start {_listed(down)}. If that is not enough, {recover}"
+            if down
+            else f"Stop all nodes, and {recover}",
         )
     elif not case.cluster.leader:
         yield (
@@ -173,8 +187,10 @@ def _majority(case: _Case) -> _Found:
 
 
 def _members(case: _Case) -> _Found:
+    # The alarm says why they have stopped, and that they are not simply to be started or replaced.
+    forked = dict(case.alarms("forked-history"))
     for each in case.cluster.members:
-        if each.vitals is None:
+        if each.vitals is None and each.name not in forked:
             yield (
                 "warning",
                 each.name,
@@ -213,6 +229,11 @@ def _versions(case: _Case) -> _Found:
         if vitals.version:
             names[vitals.version].append(each.name)
     reports = [vitals for _, vitals in case.reporting]
+    if len(names) == 1 and len({vitals.format_max for vitals in reports}) > 1:
+        # Builds between two releases have the number of the earlier one.
+        names.clear()
+        for each, vitals in case.reporting:
+            names[f"{vitals.version} with formats up to {vitals.format_max}"].append(each.name)
     if len(names) > 1:
         versions = "; ".join(f"{version} on {_listed(names[version])}" for version in sorted(names))
         yield (
