@@ -112,14 +112,8 @@ class Sessions:
 
     async def info(self, call: Call) -> web.Response:
         # Every user who knows the id may ask: that is how the contenders for a lock find its holder.
-        id = _named_session(call)
-        selector, holders = Selector(record_key(id)), Holders([id], delayed=True)
-
-        def look() -> Answer:
-            records = self._records(selector)
-            return self._answer(selector, records, holders if records else None)
-
-        return await call.query(look)
+        selector = Selector(record_key(_named_session(call)))
+        return await call.query(lambda: self._answer(selector, self._records(selector)))
 
     async def list_of_node(self, call: Call) -> web.Response:
         if not call.name:
@@ -152,13 +146,12 @@ class Sessions:
     def _records(self, selector: Selector) -> Sequence[KeyValue]:
         return read(self._node.state, Range(selector)).kvs
 
-    def _answer(
-        self, selector: Selector, records: Sequence[KeyValue], holders: Holders | None = None
-    ) -> Answer:
+    def _answer(self, selector: Selector, records: Sequence[KeyValue]) -> Answer:
         state = self._node.state
         deleted = last_deletion(state, selector) or (0 if records else state.compacted_revision)
         index = max(deleted, max([kv.mod_revision for kv in records], default=0))
         document = LongList(records, _document_of, DOCUMENT_SIZE_BYTES * len(records))
+        holders = Holders((session_of(kv.key) for kv in records), delayed=True)
         return Answer(document, index=index, keys=(selector,), holders=holders)
 
 

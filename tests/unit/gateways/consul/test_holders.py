@@ -48,6 +48,8 @@ async def kept(consul: Consul, request: asyncio.Task) -> bool:
         ("kv/l/lock?", {"TTL": "15s", "LockDelay": "6s"}, 3.5, True),
         ("kv/l/lock?raw", {"TTL": "15s", "LockDelay": "6s"}, 4.5, False),
         ("session/info/{}?", {"TTL": "15s", "LockDelay": "6s"}, 4.5, False),
+        ("session/list?", {"TTL": "15s", "LockDelay": "6s"}, 3.5, True),
+        ("session/list?", {"TTL": "15s", "LockDelay": "6s"}, 4.5, False),
         ("kv/l/lock?", {"TTL": "10s", "LockDelay": "0s"}, 6, True),
         ("kv/l/?recurse", {"TTL": "10s"}, 6, True),
         ("kv/l/?recurse", {"TTL": "10s"}, 7, False),
