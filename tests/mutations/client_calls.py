@@ -57,6 +57,13 @@ MUTATIONS = [
         "pass",
         "tests/unit/client/process/test_fork_marks.py",
     ),
+    of_client(
+        "a-command-that-was-ended-is-no-success",
+        "cli/child",
+        "self.cut_short or not self._may_run()",
+        "not self._may_run()",
+        "tests/unit/cli/test_child.py::test_a_command_stays_cut_short",
+    ),
     Mutation(
         "a-write-of-a-copy-is-no-retry",
         "coordinator/state/sessions.py",

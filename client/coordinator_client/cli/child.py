@@ -12,6 +12,7 @@ from collections.abc import Callable, Mapping, Sequence
 
 from coordinator_client.cli import job_control, process_group
 from coordinator_client.cli.job_control import FROM_KEYBOARD, JobControl
+from coordinator_client.cli.options import warn
 from coordinator_client.cli.process_group import ProcessGroup
 from coordinator_client.cli.signals import handling
 
@@ -23,6 +24,10 @@ POLL_S = 0.1
 LINGER_S = 0.5
 """How long processes may outlive the command before they get SIGTERM: a `tee` still has to write its last lines."""
 KILL_AFTER_S = 5.0
+LEFT_BEHIND = (
+    "ending the processes that the command has left behind; run a server in the foreground, or start with setsid "
+    "what should go on"
+)
 
 
 class Child:
@@ -52,6 +57,8 @@ class Child:
         self._terminated = False
         self._terminate_at_s = math.inf
         self._kill_at_s = math.inf
+        self.cut_short = False
+        """Whether `may_run` has ever returned False."""
 
     def run(self) -> int:
         """Runs the command; returns its exit code, or 128 + n if signal n ended it."""
@@ -112,9 +119,14 @@ class Child:
         now_s = time.monotonic()
         if group.code is not None:
             self._terminate_at_s = min(self._terminate_at_s, now_s + LINGER_S)
-        if not self._may_run() or (now_s >= self._terminate_at_s and not self._terminated):
+        self.cut_short = self.cut_short or not self._may_run()
+        left_behind = now_s >= self._terminate_at_s and not self._terminated
+        if self.cut_short or left_behind:
             self._kill_at_s = min(self._kill_at_s, now_s + self._kill_after_s)
             if not self._terminated:
                 self._terminate(group)
+        if left_behind:
+            with contextlib.suppress(OSError):
+                warn(LEFT_BEHIND)
         if now_s >= self._kill_at_s:
             group.signal_all(signal.SIGKILL)

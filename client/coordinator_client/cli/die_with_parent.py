@@ -5,6 +5,7 @@ which stays in force through exec. It imports only the standard library, because
 """
 
 import ctypes
+import errno
 import os
 import signal
 import sys
@@ -34,10 +35,12 @@ def main(command: list[str]) -> int:
         signal.signal(getattr(signal, name), signal.SIG_DFL)
     try:
         os.execvp(command[0], command)
-    except FileNotFoundError:
+    except (FileNotFoundError, ValueError):  # The latter if the name is empty.
         print(f"coordctl: {command[0]}: command not found", file=sys.stderr)
         return EXIT_NOT_FOUND
     except OSError as error:
+        if error.errno == errno.ENOEXEC:  # A script without "#!", which cron and flock run, too.
+            os.execv("/bin/sh", ["sh", "-c", 'exec "$0" "$@"', *command])
         print(f"coordctl: {command[0]}: {error.strerror}", file=sys.stderr)
         return EXIT_NOT_EXECUTABLE
 

@@ -12,8 +12,8 @@ import sys
 
 if __name__ == "__main__":
     # systemd sends these to all processes of a service.
-    for number in (signal.SIGTERM, signal.SIGHUP, signal.SIGINT, signal.SIGUSR1, signal.SIGUSR2):
-        signal.signal(number, signal.SIG_IGN)
+    for name in ("SIGTERM", "SIGHUP", "SIGINT", "SIGQUIT", "SIGUSR1", "SIGUSR2"):
+        signal.signal(getattr(signal, name), signal.SIG_IGN)
     if group := sys.stdin.read():
         with contextlib.suppress(OSError):
             os.killpg(int(group), signal.SIGKILL)

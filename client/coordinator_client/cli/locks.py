@@ -63,10 +63,12 @@ def lock(
             with raising_on_signal():
                 _acquire(wanted, name, wait_s)
             variables = {FENCE_VARIABLE: str(wanted.fence), KEY_VARIABLE: wanted.key.decode()}
-            code = Child(
+            child = Child(
                 command, variables=variables, may_run=lambda: wanted.held, kill_after_s=kill_after
-            ).run()
-            held = wanted.held
+            )
+            code = child.run()
+            # A late answer to a keep-alive can make it held again, after the command was ended.
+            held = wanted.held and not child.cut_short
         except Ended as ended:
             context.exit(128 + ended.number)
         finally:

@@ -89,6 +89,8 @@ def started(command: Sequence[str], variables: Mapping[str, str]) -> Iterator[Pr
             [*PYTHON, die_with_parent.__file__, *command],
             env={**os.environ, **variables},
             process_group=0,
+            # It gets what the caller has opened for it, as with `3>log` or `<(…)`. Our own files are not inheritable.
+            close_fds=False,
         ) as leader:
             group = ProcessGroup(leader)
             try:

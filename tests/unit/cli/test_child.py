@@ -135,3 +135,22 @@ def test_all_processes_die_with_the_parent(kill) -> None:
         kill(running.pid, signal.SIGKILL)
         running.communicate(timeout=20)
         assert running.returncode == -signal.SIGKILL
+
+
+def test_the_user_is_told_of_processes_that_are_ended(capfd) -> None:
+    assert Child(["sh", "-c", "true"]).run() == 0
+    assert capfd.readouterr().err == ""
+    assert Child(["sh", "-c", "sleep 60 &"]).run() == 0
+    assert capfd.readouterr().err.count("has left behind") == 1
+
+
+def test_the_command_gets_the_files_of_the_caller(tmp_path: Path) -> None:
+    command = sys.executable, "-c", RUN, "sh", "-c", "echo written >&3"
+    subprocess.run(["sh", "-c", 'exec "$@" 3>"$0"', tmp_path / "log", *command], check=True)
+    assert (tmp_path / "log").read_text() == "written\n"
+
+
+def test_a_command_stays_cut_short() -> None:
+    answers = [False]
+    child = Child(["sleep", "60"], may_run=lambda: answers.pop() if answers else True)
+    assert child.run() == 143 and child.cut_short

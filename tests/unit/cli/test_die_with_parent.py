@@ -55,3 +55,16 @@ def test_the_command_is_killed_when_its_parent_dies() -> None:
         [sys.executable, "-c", code], stderr=subprocess.PIPE, timeout=20, check=False
     )
     assert done.returncode == 9
+
+
+def test_an_empty_name_is_not_found() -> None:
+    done = run("")
+    assert (done.returncode, done.stderr.count("\n")) == (die_with_parent.EXIT_NOT_FOUND, 1)
+
+
+def test_a_script_that_names_no_interpreter_is_run_by_the_shell(tmp_path: Path) -> None:
+    script = tmp_path / "job"
+    script.write_text('echo "$1"; exit 3')
+    script.chmod(0o700)
+    done = run(str(script), "one $word")
+    assert (done.returncode, done.stdout) == (3, "one $word\n")

@@ -9,10 +9,12 @@ import shutil
 import subprocess
 import sys
 from collections.abc import Iterator
+from pathlib import Path
 
 import pytest
 
 from tests.unit.cli.test_child import RUN
+from tests.waiting import wait_until
 
 pytestmark = [pytest.mark.ci, pytest.mark.skipif(not shutil.which("bash"), reason="needs bash")]
 
@@ -22,7 +24,10 @@ LOGIN = (
     "os.execvp('bash', ['bash', '--norc', '--noediting', '-i'])"
 )
 ECHO = 'echo "ready"; while read line; do echo "got $line"; done'
-IDLE = "import signal, time; signal.signal(signal.SIGCONT, lambda *_: print('woken')); print('ready'); time.sleep(60)"
+IDLE = (
+    "import os, signal, time; signal.signal(signal.SIGCONT, lambda *_: os.write(1, b'woken'))\n"
+    "print('ready', os.getppid()); time.sleep(60)"
+)
 CTRL_C, CTRL_Z = "\x03", "\x1a"
 PLACES = {
     "alone": "{}",
@@ -94,9 +99,12 @@ def test_a_command_that_does_not_read_leaves_the_terminal_to_its_script(terminal
     terminal.type(
         f'stty -tostop; sh -c \'"$@" & read line; echo "script got $line"; kill $!; wait\' sh {command}\n'
     )
-    terminal.expect("ready")
+    terminal.expect("ready ")
+    state = Path("/proc", terminal.expect("\r\n"), "stat")
     terminal.type(CTRL_Z)
     assert "Stopped" in terminal.expect("prompt>")
+    # The shell only waits for the script to stop.
+    wait_until(lambda: sys.platform != "linux" or ") T " in state.read_text(), 30)
     terminal.type("fg\n")
     terminal.expect("woken")
     terminal.type("one\n")

@@ -8,8 +8,10 @@ import sys
 from collections.abc import Iterator
 
 import pytest
+from click.testing import CliRunner
 
-from coordinator_client import Client, connect
+from coordinator_client import Client, Lock, connect
+from coordinator_client.cli.commands import root
 from tests.unit.client.stage import StageThread
 from tests.waiting import wait_until
 
@@ -91,3 +93,15 @@ def test_an_outage_ends_the_holder_but_not_the_waiter(stage: StageThread, client
                 stage.start_front(node)
             assert "/locks/job/" in waiter.communicate("\n", 30)[0]
             assert waiter.returncode == 7
+
+
+def test_a_command_that_was_ended_is_no_success(stage: StageThread, tmp_path, monkeypatch) -> None:
+    """Not even if the answer to a keep-alive still arrives, and the command exits with 0."""
+    ready, late = tmp_path / "ready", [False]
+    monkeypatch.setattr(
+        Lock, "held", property(lambda _: late.pop() if late and ready.exists() else True)
+    )
+    script = "trap 'exit 0' TERM; : > \"$0\"; sleep 60 & wait"
+    arguments = "--endpoints", stage.addresses, "lock", "job", "--", "sh", "-c", script, str(ready)
+    result = CliRunner().invoke(root, arguments)
+    assert result.exit_code == 1 and "lock job was lost" in result.stderr
