@@ -3,13 +3,16 @@
 
 from __future__ import annotations
 
+import contextlib
 import logging
 from collections.abc import Callable
+from inspect import iscoroutinefunction
 from types import TracebackType
 from typing import Self, TypeVar
 
 from coordinator_client import errors
 from coordinator_client._model import values as model
+from coordinator_client._model.compares import Key
 from coordinator_client._model.operations import Put
 from coordinator_client._recipes.leaders import Leader, LeaderTable, leader_of
 from coordinator_client._shared import validation
@@ -84,6 +87,10 @@ class Election(BaseLock):
         """
         if not callable(lead):
             raise errors.InvalidArgument(f"lead is {validation.shown(lead)}, not a function")
+        if iscoroutinefunction(lead) and not iscoroutinefunction(self.campaign):
+            raise errors.InvalidArgument(
+                "lead is a coroutine function, which the blocking client can't run"
+            )
         # Also between leaderships, so that a `lead` that fails at once does not flood the cluster.
         pauses = Backoff(1)
         while True:
@@ -109,6 +116,8 @@ class Election(BaseLock):
             except errors.TlsMismatch:
                 raise
             except (*OUTAGE, errors.LimitExceeded) as error:
+                if isinstance(error, errors.LimitExceeded):
+                    self._check_size(value)
                 self._pause(pauses)
                 _log.log(
                     level,
@@ -117,6 +126,11 @@ class Election(BaseLock):
                     error,
                 )
                 level = logging.DEBUG
+
+    def _check_size(self, value: str | bytes) -> None:
+        """Raises LimitExceeded if not even a read may contain the value: waiting does not help against that limit."""
+        with contextlib.suppress(*OUTAGE):
+            self._queue.keys.txn().when(Key(self._queue.prefix).value == value).commit()
 
     def _pause(self, pauses: Backoff) -> None:
         """Raises Closed if the client is closed."""

@@ -194,3 +194,28 @@ def test_the_blocking_loop_campaigns_again_until_its_client_is_closed(
             blocking.close_session(sessions[0])
             wait_until(lambda: len(sessions) > 1)
         assert isinstance(running.exception(WAIT_S), Closed)
+
+
+def test_the_blocking_loop_refuses_a_coroutine(blocking: coordinator_client.Client) -> None:
+    async def lead(_: coordinator_client.Election) -> None:
+        raise AssertionError
+
+    with pytest.raises(coordinator_client.InvalidArgument, match="coroutine function"):
+        blocking.election("a").run(lead)
+
+
+async def test_run_does_not_wait_with_a_value_that_never_fits(client: aio.Client) -> None:
+    with pytest.raises(aio.LimitExceeded):
+        await asyncio.wait_for(client.election("a").run(forever, bytes(2 << 20)), WAIT_S)
+
+
+async def test_run_waits_until_there_is_room(client: aio.Client, monkeypatch) -> None:
+    election, refusals = client.election("a"), [aio.LimitExceeded("too many sessions")]
+
+    async def campaign(value, real=election.campaign):
+        if refusals:
+            raise refusals.pop()
+        return await real(value)
+
+    monkeypatch.setattr(election, "campaign", campaign)
+    assert (await election.run(lambda _: election.leader(), "me")).text == "me"
