@@ -32,6 +32,8 @@ INHERITED = "it belongs to the process that this one was forked from"
 
 MADV_WIPEONFORK = 18
 """Since Linux 4.14: a child gets these pages filled with zeros."""
+UWSGI_OFF = (b"0", b"false", b"no", b"off")
+"""The values that turn an option of uWSGI off."""
 
 
 class _ProcessId:
@@ -116,6 +118,23 @@ def require_threads(what: str) -> None:
     if not getattr(sys.modules.get("uwsgi"), "has_threads", True):
         raise NotUsableHere(
             f"{what} needs a background thread, and uWSGI runs none here: start it with --enable-threads"
+        )
+
+
+@functools.cache
+def warn_of_unsafe_forks() -> None:
+    """Warns, once, if this is a master of uWSGI that forks without holding the GIL. Call it before starting a thread.
+
+    If another thread holds the GIL then, the worker waits for it forever, before any code of ours can run.
+    """
+    uwsgi: Any = sys.modules.get("uwsgi")
+    if not getattr(uwsgi, "has_threads", False) or uwsgi.masterpid() != os.getpid():
+        return
+    hooks = uwsgi.opt.get("py-call-uwsgi-fork-hooks", False)
+    if hooks is False or (isinstance(hooks, bytes) and hooks.lower() in UWSGI_OFF):
+        _log.warning(
+            "the client runs threads in the master of uWSGI, so workers may hang when they are forked: start uWSGI "
+            "with --py-call-uwsgi-fork-hooks or --lazy-apps"
         )
 
 

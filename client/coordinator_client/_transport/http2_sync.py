@@ -5,9 +5,11 @@ from __future__ import annotations
 import contextlib
 import logging
 import socket
+import sys
 import threading
 import time
 import weakref
+from collections.abc import Callable
 
 from coordinator_client._process import forks
 from coordinator_client._process.clock import LAST_LOOK_S, Patience, overslept
@@ -485,9 +487,10 @@ class Http2Transport:
         self._closed = False
         forks.register(self)
 
-    def __del__(self) -> None:
-        # The client was not closed. This may run anywhere, so it must not wait for a lock.
-        if not forks.unnoticed():  # A child must not end the connections of its parent.
+    def __del__(self, exiting: Callable[[], bool] = sys.is_finalizing) -> None:
+        # The client was not closed. This may run anywhere, so it must not wait for a lock. At exit, the names of this
+        # module may be gone. A child must not end the connections of its parent.
+        if not exiting() and not forks.unnoticed():
             for wire in list(self._wires):
                 wire.drop()
 

@@ -194,6 +194,7 @@ class Worker:
     """A background thread, which does not keep the program from ending."""
 
     def __init__(self, run: Callable[[], None], name: str) -> None:
+        forks.warn_of_unsafe_forks()
         self._thread = threading.Thread(target=run, name=name, daemon=True)
         self._generation = forks.generation()
         self._thread.start()

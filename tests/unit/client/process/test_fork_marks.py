@@ -5,6 +5,7 @@ from __future__ import annotations
 import inspect
 import os
 import socket
+import subprocess
 import sys
 from types import SimpleNamespace
 
@@ -69,3 +70,35 @@ def test_the_hook_for_uwsgi_keeps_that_of_the_program(monkeypatch):
     forks._hook_into_uwsgi()
     without_hooks(monkeypatch)
     assert in_child(lambda: (uwsgi.post_fork_hook(), noticed)[1]) == [True]
+
+
+@pytest.mark.parametrize(
+    ("master", "hooks", "warnings"),
+    [(True, None, 1), (True, b"False", 1), (True, True, 0), (True, b"true", 0), (False, None, 0)],
+)
+def test_a_master_of_uwsgi_that_forks_unsafely_is_warned(
+    blocking, monkeypatch, caplog, master, hooks, warnings
+):
+    options = {} if hooks is None else {"py-call-uwsgi-fork-hooks": hooks}
+    uwsgi = SimpleNamespace(has_threads=1, masterpid=os.getpid if master else int, opt=options)
+    monkeypatch.setitem(sys.modules, "uwsgi", uwsgi)
+    forks.warn_of_unsafe_forks.cache_clear()
+    with blocking.cache("/a/"), blocking.cache("/b/"):
+        assert caplog.text.count("--py-call-uwsgi-fork-hooks") == warnings
+
+
+@pytest.mark.ci
+def test_a_child_exits_without_a_traceback(stage_thread):
+    program = """
+import atexit, os, sys
+from coordinator_client import connect
+client = connect(sys.argv[1], transport="http2")
+atexit.register(client.close)
+client.put("/before")
+cache = client.cache("/c/").open()
+if os.fork():
+    os.wait()
+"""
+    command = [sys.executable, "-W", "ignore", "-c", program, stage_thread.addresses]
+    done = subprocess.run(command, capture_output=True, text=True, timeout=60, check=True)
+    assert done.stderr == ""
