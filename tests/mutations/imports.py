@@ -35,6 +35,13 @@ MUTATIONS = [
         "transfer without_overwrite_only_its_own_copies_are_deleted",
     ),
     of(
+        "creates-only-absent-keys",
+        "transfer",
+        "step.if_absent = True",
+        "pass",
+        "etcd keys_that_others_write_during_the_first_copy_stay",
+    ),
+    of(
         "restores-leased-keys",
         "etcd_leases",
         "self._lost = True",

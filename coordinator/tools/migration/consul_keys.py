@@ -20,6 +20,7 @@ from coordinator.tools.migration.systems import (
     View,
     action_for,
     groups_of,
+    taken,
     write_in_groups,
 )
 from coordinator_client._shared.sizes import size_text
@@ -32,6 +33,7 @@ NOT_COMPARED = ("CreateIndex", "ModifyIndex", "LockIndex", "Session", "Namespace
 NEVER = (1 << 63) - 1
 """An index that no key has."""
 CONFLICT = 409
+IF_ABSENT = {"Verb": "cas", "Index": 0}
 _KEY_SIZE = re.compile(r"key's size in bytes\D+(\d+)")
 
 
@@ -105,11 +107,27 @@ class Keys:
             yield step, refusal
 
     def _write(self, steps: Sequence[Step]) -> None:
-        if _size(steps[0]) > SIZE_BYTES_MAX and "Value" in (op := steps[0].content):
-            path = f"kv/{quote(op['Key'])}?flags={op['Flags']}"
-            self._target.ask("PUT", path, base64.b64decode(op["Value"]))
-        else:
-            self._target.ask("PUT", "txn", [{"KV": step.content} for step in steps])
+        first = steps[0]
+        if _size(first) > SIZE_BYTES_MAX and "Value" in (op := first.content):
+            path = f"kv/{quote(op['Key'])}?flags={op['Flags']}" + "&cas=0" * first.if_absent
+            if not self._target.ask("PUT", path, base64.b64decode(op["Value"])).document:
+                self._require_copy(op, taken(self._target.name))
+            return
+        ops = [step.content | (IF_ABSENT if step.if_absent else {}) for step in steps]
+        try:
+            self._target.ask("PUT", "txn", [{"KV": op} for op in ops])
+        except Rejected as refusal:
+            if refusal.status != CONFLICT or len(steps) > 1 or not first.if_absent:
+                raise
+            self._require_copy(first.content, refusal)
+
+    def _require_copy(self, op: dict[str, Any], otherwise: Refused) -> None:
+        """Raises Refused unless a key is as an operation sets it, as after an attempt whose answer was lost."""
+        found = self._target.optional(f"kv/{quote(op['Key'])}")
+        if not found:
+            raise otherwise
+        if (found[0]["Flags"], found[0]["Value"] or "") != (op["Flags"], op["Value"]):
+            raise taken(self._target.name)
 
     def _try_out(self, steps: Sequence[Step]) -> None:
         """Lets the target check names and permissions, in a transaction that its last operation rolls back."""

@@ -23,6 +23,7 @@ from coordinator.tools.migration.systems import (
     View,
     action_for,
     groups_of,
+    taken,
     write_in_groups,
 )
 from coordinator_client._shared.prefixes import prefix_end
@@ -66,6 +67,11 @@ def _put(kv: Key, old: Key | None) -> Step:
 def _delete(key: bytes, *, expected: bool) -> Step:
     op = kv_pb2.RequestOp(request_delete_range=kv_pb2.DeleteRangeRequest(key=key))
     return Step("key", _label(key), Action.DELETE, op, expected=expected)
+
+
+def _size(step: Step) -> int:
+    size: int = step.content.ByteSize()
+    return size + len(step.content.request_put.key) * step.if_absent
 
 
 def _fields(kv: Key | None) -> dict[str, object] | None:
@@ -186,7 +192,7 @@ class Stores:
         return self._target.space() if self._importing else None
 
     def write(self, steps: Sequence[Step], *, trial: bool) -> Outcomes:
-        groups = groups_of(steps, lambda step: step.content.ByteSize(), OPS_MAX, SIZE_BYTES_MAX)
+        groups = groups_of(steps, _size, OPS_MAX, SIZE_BYTES_MAX)
         for step, refusal in write_in_groups(groups, self._try_out if trial else self._write):
             if isinstance(refusal, TooLarge) and self._importing:
                 refusal = Refused(str(refusal), self._needs(step.content.request_put))
@@ -201,12 +207,32 @@ class Stores:
             for lease in leases:
                 self._leases.grant(lease)
             try:
-                return self._target.write([step.content for step in steps])
+                return self._send(steps)
             except Refused as refusal:
                 if last or "lease not found" not in str(refusal):
                     raise
                 for lease in leases:
                     self._leases.renew(lease)
+
+    def _send(self, steps: Sequence[Step]) -> None:
+        ops = [step.content for step in steps]
+        new = [step.content.request_put for step in steps if step.if_absent]
+        if not new:
+            return self._target.write(ops)
+        try:
+            if self._target.write_unless([put.key for put in new], ops):
+                return None
+        except TooLarge:
+            if len(steps) > 1:
+                raise
+            if self._found(new[0].key) is None:
+                # It may still fit into a request without a condition.
+                return self._target.write(ops)
+        # An attempt whose answer was lost may have written it.
+        found = self._found(new[0].key) if len(steps) == 1 else None
+        if found is None or (found.value, found.lease) != (new[0].value, new[0].lease):
+            raise taken(self.target)
+        return None
 
     def _needs(self, put: kv_pb2.PutRequest) -> dict[str, int]:
         """Finds out which settings a key exceeds, as etcd's API has one error for both."""

@@ -227,6 +227,11 @@ class Store:
         else:
             self._call("KV/Txn", kv_pb2.TxnRequest(success=ops))
 
+    def write_unless(self, keys: Sequence[bytes], ops: Sequence[kv_pb2.RequestOp]) -> bool:
+        """Applies operations in one transaction unless one of some keys exists. Returns whether it did."""
+        absent = [kv_pb2.Compare(key=key, target=kv_pb2.Compare.VERSION, version=0) for key in keys]
+        return bool(self._call("KV/Txn", kv_pb2.TxnRequest(compare=absent, success=ops)).succeeded)
+
     def try_out(self, ops: Sequence[kv_pb2.RequestOp]) -> None:
         """Lets the store check the sizes of operations and the permissions, in the branch that is not taken."""
         self._call("KV/Txn", kv_pb2.TxnRequest(failure=ops))

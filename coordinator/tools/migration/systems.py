@@ -55,10 +55,17 @@ class Step:
     """What the copy will lack."""
     expected: bool = False
     """Whether this deletion is known to repeat one in the source. Others may be held back."""
+    if_absent: bool = False
+    """Whether the write of a key must be refused if the target has got another one of that name meanwhile."""
 
     @property
     def name(self) -> str:
         return f"{self.kind} {self.label}"
+
+
+def taken(target: str) -> Refused:
+    """Returns the refusal for an item that is not this run's to replace."""
+    return Refused(f"someone else has written it in {target}; --overwrite replaces it")
 
 
 def action_for(*, exists: bool, equal: bool) -> Action:

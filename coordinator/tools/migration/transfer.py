@@ -22,6 +22,7 @@ from coordinator.tools.migration.systems import (
     Systems,
     Unseen,
     View,
+    taken,
 )
 
 ATTEMPTS_MAX = 10
@@ -105,6 +106,8 @@ class Transfer:
         """That of the first survey, until such an item is copied or deleted."""
         self._own: set[str] = set()
         """Without `overwrite`, the names of the items that this run may change and delete in the target."""
+        self._unconfirmed: set[str] = set()
+        """Those of them whose first write may not have been applied, so that they may be of others after all."""
         self._followed = self._deleted = 0
 
     def run(self, stopper: Callable[[], threading.Event] = stop_on_signals) -> bool:
@@ -185,17 +188,22 @@ class Transfer:
         """Keeps a run without `overwrite` from deleting and replacing what others have written since it began."""
         for step in steps:
             name = step.name
+            if name in self._unconfirmed:
+                self._unconfirmed.remove(name)
+                if step.action is not Action.KEEP:
+                    self._own.discard(name)
             if step.action is Action.COPY:
                 # Before the write, which may be applied although it is interrupted.
                 self._own.add(name)
+                if step.kind == "key":
+                    step.if_absent = True
+                    self._unconfirmed.add(name)
             elif name not in self._own:
                 if step.action is Action.DELETE:
                     continue
                 step.content = None
                 if step.action is Action.CHANGE and step.refusal is None:
-                    step.refusal = Refused(
-                        f"someone else has written it in {self._systems.target}; --overwrite replaces it"
-                    )
+                    step.refusal = taken(self._systems.target)
             yield step
 
     def _may_delete(self, steps: Sequence[Step], doubts: Sequence[str]) -> bool:
@@ -217,6 +225,7 @@ class Transfer:
         due = [step for step in steps if step.refusal is None and step.content is not None]
         for step, refusal in self._systems.write(due, trial=trial) if due else ():
             step.refusal = refusal
+            self._unconfirmed.discard(step.name)
             if step.action is Action.DELETE and refusal is None and not trial:
                 self._report.result(f"deleted {step.name}")
                 self._own.discard(step.name)

@@ -2,13 +2,16 @@
 
 from __future__ import annotations
 
+import asyncio
 from urllib.parse import unquote_to_bytes
 
 import pytest
 
 from coordinator.tools.migration.consul_api import Answer, Api, Rejected
+from coordinator.tools.migration.consul_keys import Keys
 from coordinator.tools.migration.consul_rights import MANAGEMENT, doubts_about, gaps_in, understood
-from coordinator.tools.migration.systems import StoreError
+from coordinator.tools.migration.systems import StoreError, Survey, taken
+from tests.unit.gateways.consul.conftest import serving
 
 READS = 'key_prefix "" { policy = "read" }\n'
 
@@ -109,3 +112,23 @@ def test_a_listing_that_is_too_large_is_read_in_parts() -> None:
 def test_an_answer_of_something_else_names_its_side() -> None:
     with pytest.raises(StoreError, match="it answers kv/ unlike Consul"):
         list(Canned(lambda path: [{"name": 1}]).keys(b"", []))
+
+
+@pytest.mark.parametrize("size", [1, 400_000], ids=["transaction", "put"])
+async def test_keys_that_others_write_during_the_first_copy_stay(size) -> None:
+    value = b"v" * size
+    async with serving() as one, serving() as other:
+        for key in ("a", "both", "same"):
+            await one.put(f"kv/{key}", value)
+        source, target = (Api("it", [f"127.0.0.1:{each.port}"], None, "") for each in (one, other))
+        keys, survey = Keys(source, target, ""), Survey()
+        await asyncio.to_thread(keys.plan, survey, None)
+        await other.put("kv/both", b"own")
+        await other.put("kv/same", value)
+        for step in survey.steps:
+            step.if_absent = True
+        outcomes = await asyncio.to_thread(list, keys.write(survey.steps, trial=False))
+        refused = {step.label: str(refusal) for step, refusal in outcomes if refusal}
+        assert refused == {"'both'": str(taken("it"))}
+        found = [other.node.state.get(b"/consul/" + key).value for key in (b"a", b"both")]
+        assert found == [value, b"own"]

@@ -135,6 +135,28 @@ async def test_keys_of_others_are_neither_deleted_nor_replaced(stores) -> None:
     assert await keys(other) == await keys(one) | dict.fromkeys((b"both", b"theirs"), (b"own", 0))
 
 
+async def test_keys_that_others_write_during_the_first_copy_stay(stores) -> None:
+    one, other = stores
+    for key in (b"a", b"both", b"same"):
+        await one.put(key, b"1")
+
+    async def meddle() -> None:
+        await other.put(b"both", b"own")
+        await other.put(b"same", b"1")
+
+    lines = await copy(stores, before=("write", meddle()))
+    assert await keys(other) == await keys(one) | {b"both": (b"own", 0)}
+    assert lines[0].startswith("left out key 'both': someone else has written it")
+    assert lines[-1].endswith(": 1 left out")
+
+
+async def test_a_value_that_only_fits_without_a_condition_is_copied(stores) -> None:
+    one, other = stores
+    await one.put(b"k", bytes(4993))
+    await copy(stores)
+    assert await keys(other) == await keys(one)
+
+
 @pytest.mark.parametrize("dry_run", [False, True])
 async def test_a_prefix_without_keys_is_no_success(stores, dry_run) -> None:
     await stores[0].put(b"/registry/a")

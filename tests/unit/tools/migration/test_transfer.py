@@ -234,3 +234,18 @@ def test_the_manual_lists_all_fields_that_are_not_compared() -> None:
         n for each in (etcd, znodes, consul_keys, consul_instances) for n in each.NOT_COMPARED
     )
     assert [name for name in names if f"`{name}`" not in page] == []
+
+
+def test_keys_that_others_write_during_an_interruption_stay() -> None:
+    systems = Dictionaries({"a": 1, "b": 1, "c": 1}, {})
+    write = systems.write
+
+    def interrupted(steps, *, trial):
+        systems.write = write
+        systems.new.update(a=1, b=7)
+        raise Interrupted("the connection to new was lost")
+
+    systems.write = interrupted
+    complete, lines = run(systems)
+    assert not complete and lines[0].startswith("left out key b: someone else has written it")
+    assert systems.new == {"a": 1, "b": 7, "c": 1}
