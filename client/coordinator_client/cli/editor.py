@@ -7,6 +7,7 @@ import os
 import re
 import shutil
 import subprocess
+import sys
 import tempfile
 from pathlib import Path
 
@@ -63,7 +64,12 @@ def _file_name(key: bytes) -> str:
 
 
 def _run_editor(file: Path) -> None:
-    editor = os.environ.get("VISUAL") or os.environ.get("EDITOR") or "vi"
+    editor = os.environ.get("VISUAL") or os.environ.get("EDITOR")
+    if not editor and not (sys.stdin and sys.stdin.isatty()):
+        raise errors.InvalidArgument(
+            "vi needs a terminal: set $VISUAL to another editor, or use `coordctl put`"
+        )
+    editor = editor or "vi"
     with left_to_child():
         # As in git, the variable is a command of the shell, such as `code --wait`.
         code = subprocess.call(

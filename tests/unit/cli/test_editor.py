@@ -84,3 +84,9 @@ def test_ctrl_c_belongs_to_the_editor(live):
     live.client.put("/a/app.json", "old")
     edit(live, 'kill -INT $PPID $$; echo new >"$1"')
     assert live.values() == {"/a/app.json": b"new"}
+
+
+def test_vi_is_not_started_without_a_terminal(live, folder):
+    live.client.put("/a/app.json", "old")
+    done = live.run("edit", "/a/app.json", env={"EDITOR": "", "PATH": ""}, code=2)
+    assert "vi needs a terminal" in done.stderr and list(folder.iterdir()) == []
