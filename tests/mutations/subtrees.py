@@ -13,6 +13,13 @@ DETAILS = "tests/unit/subtrees/test_details.py"
 MUTATIONS = [
     Mutation("only-root-exports-hashes", READING, "acl = acls.to_show(acl, ())", "pass", DETAILS),
     Mutation(
+        "an-import-confirms-no-value-to-a-writer",
+        WRITING,
+        "mode.blind and self._user.rights.missing(Range(Selector(item.key)))",
+        "False",
+        DETAILS,
+    ),
+    Mutation(
         "an-import-widens-no-acl",
         WRITING,
         "if not acls.is_within(wanted, present):",

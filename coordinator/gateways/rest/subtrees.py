@@ -187,7 +187,8 @@ class SubtreeApi:
                 raise _refused("SOURCE_CHANGED", f"the keys have changed since {body.revision}")
             if read_all(node, new):
                 raise _refused("TARGET_EXISTS", "there are keys at the target already")
-            left_out = 0 if body.move else sum(bool(kv.session) for kv in found)
+            ending = (kv for kv in found if kv.session and not self._store.outlives_session(kv))
+            left_out = 0 if body.move else sum(1 for _ in ending)
             if left_out == len(found):
                 raise _refused(
                     "SESSION_KEYS", "keys of sessions are not copied, as they end with them"
@@ -195,8 +196,8 @@ class SubtreeApi:
             changes = []
             async for items in self._pages(call, old, revision, reveal=True):
                 for item in items:
-                    if body.move or not item.session:
-                        changes.append(Change(item.renamed(source, target)))
+                    if (kept := item if body.move else item.without_session()) is not None:
+                        changes.append(Change(kept.renamed(source, target)))
                         one_key(limits, changes[-1].item.key)
             plan = await self._plan(node, changes)
             plan.compares = [
@@ -265,7 +266,7 @@ class SubtreeApi:
     ) -> AsyncGenerator[bytes]:
         begin = writer.begin()
         async for items in self._pages(call, selector, call.node.state.revision):
-            yield begin + writer.add(item for item in items if not item.session)
+            yield begin + writer.add(filter(None, map(Item.without_session, items)))
             begin = b""
         yield writer.end()
 

@@ -123,9 +123,9 @@ class Reader:
         if acts_for_author(key, kv.value):
             author = author_at(state, key, kv.mod_revision)
             author = {SYSTEM: "", DELETED: UNKNOWN_AUTHOR}.get(author, author)
-        details = NO_DETAILS
+        details, outlives = NO_DETAILS, self._store.outlives_session(kv, self._revision)
         if flags is not None or kv.lock_index or znode is not None or author:
-            details = Details(flags, kv.lock_index, 0, znode, author)
+            details = Details(flags, kv.lock_index, 0, znode, author, outlives)
         return Item(key, kv.value, details, signed_id(kv.session), kv.mod_revision)
 
     def _znode(self, kv: KeyValue) -> ZnodeDetails:

@@ -47,6 +47,12 @@ async def list_changes(
             page.partial = True
             continue
         session = 0 if event.prev is None else event.prev.session
+        if (
+            event.prev is not None
+            and store.outlives_session(event.prev, request.revision - 1)
+            and state.session(session) is None
+        ):
+            session = 0
         size += len(key)
         page.keys.add(
             key=key,

@@ -8,8 +8,9 @@ from coordinator.gateways.interface import Host
 from coordinator.gateways.zookeeper.settings import ZooKeeperSettings
 from coordinator.node.interface import State
 from coordinator.node.serving.znode_writes import mount
-from coordinator.state.commands import Range
-from coordinator.state.model import RESTORING_VERSION, SYSTEM
+from coordinator.state.commands import Range, Selector
+from coordinator.state.consul.sessions import record_in, record_key
+from coordinator.state.model import RESTORING_VERSION, SYSTEM, KeyValue
 from coordinator.state.results import RangeResult
 from coordinator.state.view import with_prefix
 from coordinator.state.znodes.paths import is_path
@@ -45,6 +46,14 @@ class Store:
         """Returns whether there were keys below a key."""
         found = self.state.range(Range(with_prefix(key + b"/"), revision, 1), counted=False)
         return isinstance(found, RangeResult) and bool(found.kvs)
+
+    def outlives_session(self, kv: KeyValue, revision: int = 0) -> bool:
+        """Returns whether a key was locked by a session of Consul that releases its keys. `revision` 0: now."""
+        if not (kv.session and kv.lock_index):
+            return False
+        found = self.state.range(Range(Selector(record_key(kv.session)), revision))
+        records = found.kvs if isinstance(found, RangeResult) else ()
+        return any(not record_in(each).deletes for each in records)
 
     async def mount(self, user: UserNode) -> None:
         """Mounts the tree, as the first client of ZooKeeper's protocol does. Raises RequestError."""

@@ -198,17 +198,25 @@ class Plan:
         item, mode, exact = change.item, self._mode, change.expected is not None
         assert item.value is not None
         details, session = item.details, session_id(item.session)
+        if details.outlives_session and self._store.state.session(session) is None:
+            session = 0
         had = (0, 0) if now is None else (now.flags, now.lock_index)
         flags = (
             (details.flags or 0, details.lock_index) if exact or details.flags is not None else had
         )
         if now is not None and now.session != session and not exact:
-            if now.session and not mode.blind:
-                raise _Refused("the existing key belongs to a session")
             flags = flags[0], had[1]
+            if now.session and not mode.blind:
+                equal = not session and (now.value, had) == (item.value, flags)
+                if not (equal and self._store.outlives_session(now)):
+                    if not mode.overwrite:
+                        return Outcome.EXISTS
+                    raise _Refused("the existing key belongs to a session")
+                session = now.session
         saved, same_znode = self._znode(change)
         same = (
             now is not None
+            and not (mode.blind and self._user.rights.missing(Range(Selector(item.key))))
             and same_znode
             and (now.value, now.session, had) == (item.value, session, flags)
         )
@@ -263,6 +271,9 @@ class Plan:
             if wanted.acl or ttl_ms:
                 raise _Refused(_NO_ZNODE_HERE)
             return None, True
+        if wanted.acl:
+            # The result depends on the present ACL.
+            self._user.require(Range(Selector(key)))
         entry = self._store.state.znodes.entry(path)
         acl = self._new_acl(change, wanted, entry)
         had = (0, False) if entry is None else (entry.znode.ttl_ms, entry.znode.null)

@@ -2,9 +2,11 @@
 
 import json
 
+import msgspec
 import pytest
 
 from coordinator.state import commands as c
+from coordinator.state.consul.sessions import Record
 from coordinator.state.model import SYSTEM, Access, Acl
 from coordinator.state.znodes.acls import OPEN
 from tests.unit.subtrees.conftest import ANNS, BOBS, serving
@@ -258,3 +260,72 @@ async def test_before_the_upgrade_is_finalized_details_are_carried_or_refused():
         txn = c.RestoringTxn((), folders=(c.SavedFolder(b"/r/", 5),))
         with pytest.raises(Exception, match="finalized"):
             await old.do(c.Write(txn, author=SYSTEM))
+
+
+async def lock_for_consul(place):
+    """Locks /consul/a/stays in session 7, which releases its keys, and /consul/a/ends in 8, which deletes them."""
+    for session, name in (7, b"stays"), (8, b"ends"):
+        record = msgspec.json.encode(Record(deletes=name == b"ends"))
+        put = c.DetailedPut(b"/consul/a/" + name, b"v", session, flags=5, lock_index=1)
+        await place.do(
+            c.ConsulSessionOpen(session, 600_000, record=record), c.Write(put, author=SYSTEM)
+        )
+
+
+@pytest.mark.parametrize("way", ["cp", "http copy", "export", "http export", "backup", "undo"])
+async def test_a_key_that_outlives_its_lock_is_copied_without_it(here, way, tmp_path):
+    await lock_for_consul(here)
+    old, new, file = "/consul/a/", "/consul/b/", tmp_path / "keys"
+    if way == "cp":
+        await here.ctl("cp", old, new)
+    elif way == "http copy":
+        copied = json.loads(await here.http("/copy", {"from": old, "to": new}))
+        assert (copied["keys"], copied["left_out"]) == (1, 1)
+    elif way == "undo":
+        await here.delete(new := old)
+        revision = here.state.revision
+        await here.do(c.SessionClose(7), c.SessionClose(8))
+        await here.ctl("undo", revision)
+    else:
+        if way == "export":
+            await here.ctl("export", old, file)
+        elif way == "backup":
+            here.save(file)
+        else:
+            file.write_bytes(await here.http(f"/export?prefix={old}"))
+        assert (await here.ctl("import", file, "--prefix", old)).stdout.startswith("1 unchanged")
+        assert here.state.get(b"/consul/a/stays").session == 7
+        await here.ctl("import", file, "--prefix", old, "--to", new)
+    assert here.keys(new) == {"stays": b"v"}
+    kv = here.state.get(new.encode() + b"stays")
+    assert (kv.session, kv.flags, kv.lock_index) == (0, 5, 1)
+
+
+async def test_an_existing_key_of_a_session_is_skipped_on_request(here):
+    await lock_for_consul(here)
+    await here.put("/b/stays", "/b/new", value=b"other")
+    await here.ctl("cp", "/b/", "/consul/a/", code=1)
+    assert "new" not in here.keys("/consul/a/")
+    assert "1 skipped" in (await here.ctl("cp", "/b/", "/consul/a/", "--skip-existing")).stdout
+    assert here.keys("/consul/a/") == {"ends": b"v", "new": b"other", "stays": b"v"}
+
+
+async def test_an_import_tells_nothing_to_a_user_who_may_only_write(here):
+    await here.fill()
+    await here.put("/k", value=b"secret")
+    await here.add_user("eve", "/", access=Access.WRITE)
+    before = here.state.revision
+    guess = {"key": "/k", "value": "secret", "details": {"author": "eve"}}
+    assert json.loads(await here.http("/import", guess, user="eve"))["revision"] > before
+    for name in ("ann", "bob"):
+        acl = [{"perms": 31, "scheme": "digest", "id": f"{name}:hash"}]
+        guess = {"key": "/zk/a", "value": "", "details": {"znode": {"acl": acl}}}
+        await here.http("/import", guess, user="eve", status=403)
+
+
+@pytest.mark.parametrize(
+    ("text", "advice"),
+    [(b'[\n\t{"key": "a"}\n]', "consul kv import"), (b"My keys\nkey,value\n", "CSV must begin")],
+)
+async def test_files_of_other_forms_get_advice(here, text, advice):
+    assert advice in (await here.ctl("import", "-", stdin=text, code=2)).stderr

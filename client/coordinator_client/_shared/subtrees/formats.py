@@ -144,6 +144,11 @@ class ExportReader:
             elif first and (header := _HEADER.match(text)):
                 self.is_csv = True
                 yield from self._read_csv(chain([text], self._lines), header[1])
+            elif first and text.lstrip().startswith("["):
+                raise InvalidDocument(
+                    "this is a JSON array, not JSON lines; `consul kv import` loads a file of `consul kv export`",
+                    self.number,
+                )
             else:
                 first = False
                 try:
@@ -152,6 +157,8 @@ class ExportReader:
                     raise InvalidDocument(str(error), self.number) from None
                 except (msgspec.DecodeError, RecursionError) as error:
                     reason = f"the body: is not valid JSON: {error}"
+                    if not text.lstrip().startswith("{"):
+                        reason += "; CSV must begin with its header, and that with `key`"
                     raise InvalidDocument(reason, self.number) from None
 
     def _read_csv(self, lines: Iterable[str], delimiter: str) -> Iterator[_Line | None]:

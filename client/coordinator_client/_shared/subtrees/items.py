@@ -61,6 +61,8 @@ class Details(Struct, frozen=True, gc=False, omit_defaults=True, forbid_unknown_
     znode: ZnodeDetails | None = None
     author: str = ""
     """Only for keys that act with the rights of their authors; see `acts_for_author`."""
+    outlives_session: bool = False
+    """The key is one of Consul's locks, which the end of its session only releases."""
 
     def __post_init__(self) -> None:
         if max(self.flags or 0, self.lock_index) >= 1 << 64:
@@ -95,6 +97,13 @@ class Item(Struct, frozen=True, gc=False):
         """Returns the item under the prefix `new` in place of `old`."""
         key = new + self.key[len(old) :]
         return Item(key, self.value, self.details, self.session, self.revision)
+
+    def without_session(self) -> Item | None:
+        """Returns what is left of the item when its session ends; None: nothing."""
+        if not self.details.outlives_session:
+            return None if self.session else self
+        details = msgspec.structs.replace(self.details, outlives_session=False)
+        return Item(self.key, self.value, details, 0, self.revision)
 
 
 def acts_for_author(key: bytes, value: bytes) -> bool:

@@ -38,6 +38,7 @@ _COUNTERS, _KEYS, _CHANGES, _END, _DETAILED_KEYS, _FOLDERS = 3, 4, 5, 6, 11, 12
 _FLOOR = b"floor"
 _CONSUL = b"/consul/"
 """Where Consul's keys usually are. A backup does not have the setting."""
+_CONSUL_SESSIONS = b"/system/consul/sessions/"
 _PIECE_BYTES = 64 * 1024
 
 
@@ -189,6 +190,10 @@ class _Loader:
         self._root = b""
         self._parent_acl: tuple[AclEntry, ...] = ()
         """Of the key just above the selection, whose folder is in it."""
+        self._locks: dict[bytes, int] = {}
+        """The sessions of the included keys that Consul's clients have locked."""
+        self._releasing: set[bytes] = set()
+        """The records of Consul's sessions whose keys outlive them."""
 
     def run(self, frames: Iterable[tuple[int, Raw]]) -> None:
         section = None
@@ -210,6 +215,10 @@ class _Loader:
                     self._folder(folder)
         if section != _END:
             raise _damaged()
+        for key, session in self._locks.items():
+            lock = self._spool.get(key)
+            if lock is not None and _CONSUL_SESSIONS + b"%016x" % session in self._releasing:
+                self._spool.put(replace(lock, session=0))
 
     def _revision(self, changes: list[Raw]) -> None:
         stamp = None
@@ -221,8 +230,14 @@ class _Loader:
     def _key(self, kv: _Key | _Change, stamp: tuple[str, int] | None) -> None:
         if kv.key + b"/" == self._start:
             self._parent_acl = (_details_of(kv.znode) or NO_ZNODE).acl
+        if kv.key.startswith(_CONSUL_SESSIONS):
+            releases = kv.value is not None and b'"deletes":true' not in kv.value
+            (self._releasing.add if releases else self._releasing.discard)(kv.key)
         if not self._includes(Item(kv.key, b"")):
             return
+        self._locks.pop(kv.key, None)
+        if kv.session and kv.lock_index:
+            self._locks[kv.key] = kv.session
         if kv.value is None:
             self._spool.remove(kv.key)
             return

@@ -21,17 +21,17 @@ NAMED_MAX = 10
 def lasting(
     source: Source, target: bytes, report: Report | None = None, verb: str = ""
 ) -> Iterator[Item]:
-    """Yields the items of a source under another prefix, without the keys of sessions, which the report counts."""
+    """Yields the items of a source under another prefix, and counts those that end with sessions instead."""
     done = 0
     for item in source.items():
         done += not item.is_folder
         if report is not None:
             report.advance(done, source.count, verb)
-        if not item.session:
+        if (kept := item.without_session()) is not None:
             yield (
-                item
+                kept
                 if target == source.selection.key
-                else item.renamed(source.selection.key, target)
+                else kept.renamed(source.selection.key, target)
             )
         elif report is not None and not verb:
             report.counts["of_sessions_left_out"] += 1
