@@ -41,6 +41,7 @@ class Child:
             warnings.simplefilter("ignore", DeprecationWarning)
             self.pid = os.fork()
         if self.pid == 0:
+            signal.signal(signal.SIGALRM, signal.SIG_DFL)  # not the handler of pytest-timeout
             signal.alarm(CHILD_S)
             try:
                 answer = repr((True, self._function()))

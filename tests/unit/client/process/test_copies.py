@@ -123,9 +123,12 @@ def test_forks_that_notice_nothing_lose_no_write_and_share_no_lock(stage_thread,
     client = coordinator_client.connect(stage_thread.addresses, transport=HTTP2, timeout_s=4)
     client.put("/before")
     without_hooks(monkeypatch)
+    start, starter = os.pipe()
 
     def work():
         forks._mark[0] = 1
+        # The answers to an earlier child wake the parent's thread, and a fork would copy the locks that it holds.
+        os.read(start, 1)
         written, tenures = [], []
         for number in range(3):
             with contextlib.suppress(CoordinatorError), client.lock("job", ttl=3) as lock:
@@ -138,7 +141,11 @@ def test_forks_that_notice_nothing_lose_no_write_and_share_no_lock(stage_thread,
 
     generation = forks.generation()
     with client:
-        results = [child.result() for child in [Child(work) for _ in range(3)]]
+        children = [Child(work) for _ in range(3)]
+        os.write(starter, bytes(100))  # Also for children that replace crashed ones.
+        results = [child.result() for child in children]
+        os.close(start)
+        os.close(starter)
         stored = {kv.key for kv in client.range("/writes/", prefix=True).kvs}
     assert all(written and stored >= set(written) for written, _ in results)
     tenures = sorted(tenure for _, found in results for tenure in found)
