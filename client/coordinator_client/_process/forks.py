@@ -23,7 +23,7 @@ from collections.abc import Callable
 from inspect import iscoroutinefunction, isfunction
 from typing import Any, Protocol
 
-from coordinator_client.errors import NotUsableHere
+from coordinator_client._process import uwsgi
 
 _log = logging.getLogger("coordinator_client")
 
@@ -32,8 +32,6 @@ INHERITED = "it belongs to the process that this one was forked from"
 
 MADV_WIPEONFORK = 18
 """Since Linux 4.14: a child gets these pages filled with zeros."""
-UWSGI_OFF = (b"0", b"false", b"no", b"off")
-"""The values that turn an option of uWSGI off."""
 
 
 class _ProcessId:
@@ -73,7 +71,7 @@ class Checked:
             if isinstance(member, property) and member.fget is not None:
                 setattr(cls, name, member.getter(_checked_getter(member.fget)))
             elif isfunction(member) and not iscoroutinefunction(member):
-                setattr(cls, name, _checked(member))
+                setattr(cls, name, uwsgi.resting(_checked(member)))
 
 
 _OPERATORS = frozenset(
@@ -111,31 +109,6 @@ def check() -> None:
 def unnoticed() -> bool:
     """Returns whether `check` has something to do. For finalizers, which must not wait."""
     return not _mark[0]
-
-
-def require_threads(what: str) -> None:
-    """Raises NotUsableHere if threads only run while a request is served, as by default in uWSGI before 2.0.27."""
-    if not getattr(sys.modules.get("uwsgi"), "has_threads", True):
-        raise NotUsableHere(
-            f"{what} needs a background thread, and uWSGI runs none here: start it with --enable-threads"
-        )
-
-
-@functools.cache
-def warn_of_unsafe_forks() -> None:
-    """Warns, once, if this is a master of uWSGI that forks without holding the GIL. Call it before starting a thread.
-
-    If another thread holds the GIL then, the worker waits for it forever, before any code of ours can run.
-    """
-    uwsgi: Any = sys.modules.get("uwsgi")
-    if not getattr(uwsgi, "has_threads", False) or uwsgi.masterpid() != os.getpid():
-        return
-    hooks = uwsgi.opt.get("py-call-uwsgi-fork-hooks", False)
-    if hooks is False or (isinstance(hooks, bytes) and hooks.lower() in UWSGI_OFF):
-        _log.warning(
-            "the client runs threads in the master of uWSGI, so workers may hang when they are forked: start uWSGI "
-            "with --py-call-uwsgi-fork-hooks or --lazy-apps"
-        )
 
 
 class Forkable(Protocol):
@@ -268,21 +241,6 @@ def _after_fork() -> None:
     check()
 
 
-def _hook_into_uwsgi() -> None:
-    """Lets views follow changes before a worker's first request. If the program replaces the hook, they start then."""
-    uwsgi: Any = sys.modules.get("uwsgi")
-    if uwsgi is None:
-        return
-    earlier = getattr(uwsgi, "post_fork_hook", None)
-
-    def hook() -> None:
-        check()
-        if earlier is not None:
-            earlier()
-
-    uwsgi.post_fork_hook = hook
-
-
 if hasattr(os, "register_at_fork"):  # not on Windows, which has no forks
     os.register_at_fork(after_in_child=_after_fork)
-    _hook_into_uwsgi()
+    uwsgi.after_fork(check)  # So views follow changes before the first request.

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any, Generic, Protocol, TypeVar
 
 from coordinator_client import errors
 from coordinator_client._model.values import EventBatch
-from coordinator_client._process import forks
+from coordinator_client._process import forks, uwsgi
 from coordinator_client._shared import lazy
 from coordinator_client._sync.blocks import Iterating, Opening
 from coordinator_client._sync.deadline import Deadline
@@ -119,7 +119,7 @@ class LiveView(Opening, Generic[Item]):
         self, watch: Watch, title: str, worker_name: str, on_error: OnError | None = None
     ) -> None:
         """`title`: what messages call it. `worker_name`: of the thread or task that reads the watch."""
-        forks.require_threads(title)
+        uwsgi.require_threads(title)
         self._watch = watch
         self._title = title
         self._worker_name = worker_name

@@ -14,7 +14,7 @@ from typing import Generic, NoReturn, TypeVar
 
 from coordinator_client import errors
 from coordinator_client._model.values import LISTING_TRUTH
-from coordinator_client._process import forks, greenlets
+from coordinator_client._process import forks, greenlets, uwsgi
 from coordinator_client._process.clock import now_s
 from coordinator_client._shared import validation
 from coordinator_client._transport.failures import CANCELED
@@ -194,7 +194,7 @@ class Worker:
     """A background thread, which does not keep the program from ending."""
 
     def __init__(self, run: Callable[[], None], name: str) -> None:
-        forks.warn_of_unsafe_forks()
+        uwsgi.note_thread()
         self._thread = threading.Thread(target=run, name=name, daemon=True)
         self._generation = forks.generation()
         self._thread.start()

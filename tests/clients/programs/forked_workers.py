@@ -17,8 +17,6 @@ client = connect(timeout_s=30)
 client.put(f"{PREFIX}started")
 cache = client.cache(PREFIX).open()
 lock_name = PREFIX.strip("/")
-# Without its hooks, uWSGI must not fork while one of these threads runs.
-time.sleep(0.5)
 
 
 def job():

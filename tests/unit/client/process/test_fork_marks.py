@@ -13,7 +13,7 @@ import pytest
 
 import coordinator_client
 from coordinator_client import NotUsableHere, aio
-from coordinator_client._process import forks
+from coordinator_client._process import forks, uwsgi
 from tests.unit.client.children import in_child, without_hooks
 
 
@@ -65,11 +65,11 @@ def test_where_threads_do_not_run_the_error_names_the_option(blocking, monkeypat
 
 def test_the_hook_for_uwsgi_keeps_that_of_the_program(monkeypatch):
     noticed = []
-    uwsgi = SimpleNamespace(post_fork_hook=lambda: noticed.append(not forks.unnoticed()))
-    monkeypatch.setitem(sys.modules, "uwsgi", uwsgi)
-    forks._hook_into_uwsgi()
+    module = SimpleNamespace(post_fork_hook=lambda: noticed.append(not forks.unnoticed()))
+    monkeypatch.setitem(sys.modules, "uwsgi", module)
+    uwsgi.after_fork(forks.check)
     without_hooks(monkeypatch)
-    assert in_child(lambda: (uwsgi.post_fork_hook(), noticed)[1]) == [True]
+    assert in_child(lambda: (module.post_fork_hook(), noticed)[1]) == [True]
 
 
 @pytest.mark.parametrize(
@@ -80,11 +80,25 @@ def test_a_master_of_uwsgi_that_forks_unsafely_is_warned(
     blocking, monkeypatch, caplog, master, hooks, warnings
 ):
     options = {} if hooks is None else {"py-call-uwsgi-fork-hooks": hooks}
-    uwsgi = SimpleNamespace(has_threads=1, masterpid=os.getpid if master else int, opt=options)
-    monkeypatch.setitem(sys.modules, "uwsgi", uwsgi)
-    forks.warn_of_unsafe_forks.cache_clear()
+    module = SimpleNamespace(
+        has_threads=1, masterpid=os.getpid if master else int, opt=options, worker_id=int
+    )
+    monkeypatch.setitem(sys.modules, "uwsgi", module)
+    monkeypatch.setattr(uwsgi, "_threads_started", False)
+    uwsgi._warn.cache_clear()
     with blocking.cache("/a/"), blocking.cache("/b/"):
         assert caplog.text.count("--py-call-uwsgi-fork-hooks") == warnings
+
+
+def test_before_uwsgi_forks_a_call_waits_until_its_threads_rest(monkeypatch):
+    module = SimpleNamespace(has_threads=1, masterpid=int, opt={}, worker_id=int)
+    monkeypatch.setitem(sys.modules, "uwsgi", module)
+    used_s, pauses = iter([0.0, 0.01, 0.01, 0.02, 0.02, 0.02]), []
+    clocks = SimpleNamespace(process_time=used_s.__next__, thread_time=float, sleep=pauses.append)
+    monkeypatch.setattr(uwsgi, "time", clocks)
+    uwsgi.resting(uwsgi.note_thread)()
+    uwsgi.resting(int)()
+    assert pauses == [uwsgi.REST_S] * 3
 
 
 @pytest.mark.ci
