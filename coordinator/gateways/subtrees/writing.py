@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import enum
+from collections import defaultdict
 from collections.abc import Sequence
 from dataclasses import dataclass
 
@@ -106,10 +107,17 @@ class Plan:
         self._closed: bytes | None = None
         """The last folder that was refused."""
         self._acl_bytes = 0
+        self._new_children: defaultdict[bytes, set[bytes]] = defaultdict(set)
+        """By the key of their parent. Only while counters can't be written: each one advances that of its parent."""
 
     async def add(self, changes: Sequence[Change]) -> None:
         """Decides on changes, which are in the order of their items. Raises RequestError for missing rights."""
         pace = Pace(self._user.user)
+        for change in changes if self._store.state.version < RESTORING_VERSION else ():
+            if pace.due:
+                await pace.pause()
+            if not change.delete and not change.item.is_folder:
+                self._note_new_znodes(change.item.key)
         for change in changes:
             if pace.due:
                 await pace.pause()
@@ -288,9 +296,17 @@ class Plan:
         saved = SavedZnode(key, acl, wanted.sequence, wanted.null, ttl_ms, *numbers)
         return saved, kept and wanted.null == had[1]
 
+    def _note_new_znodes(self, key: bytes) -> None:
+        while (path := self._store.path_of(key)) and self._store.state.znodes.entry(path) is None:
+            parent = key.rpartition(b"/")[0]
+            if key in self._new_children[parent]:
+                return
+            self._new_children[parent].add(key)
+            key = parent
+
     def _sequence_of(self, key: bytes) -> int:
-        state = self._store.state
-        return state.znodes.next_sequence(key[len(self._store.znode_prefix) :])
+        present = self._store.state.znodes.next_sequence(key[len(self._store.znode_prefix) :])
+        return present + len(self._new_children.get(key, ()))
 
     def _new_acl(
         self, change: Change, details: ZnodeDetails, entry: ZnodeWithData | None
