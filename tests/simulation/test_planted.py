@@ -191,7 +191,7 @@ PLANTS: Sequence[Plant] = (
 )
 
 
-RARE = {confirm_without_a_quorum: 20_265}
+RARE = {confirm_without_a_quorum: 1_025_692}
 """Seeds that detect a mistake which few others detect, so they are tried first."""
 
 
