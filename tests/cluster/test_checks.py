@@ -5,7 +5,6 @@ from __future__ import annotations
 import contextlib
 import socket
 import threading
-import zlib
 from collections.abc import Iterator
 from concurrent import futures
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
@@ -16,6 +15,7 @@ import grpc
 import pytest
 from grpc_health.v1 import health, health_pb2, health_pb2_grpc
 
+from coordinator.node.serving.slots import share_of, slot_key, slot_of
 from coordinator_client import (
     Cause,
     ChangeType,
@@ -176,24 +176,25 @@ def test_other_nodes_take_over_the_checks_of_a_killed_node(cluster: Cluster) -> 
         checks = {"tcp": TcpCheck(**PACE)}
         with client.register("moved", "127.0.0.1", port, id="m-1", checks=checks, ttl=30):
             wait_checks(client, "moved", {"tcp": "passing"})
-            slot = f"/system/checks/slots/{zlib.crc32(b'moved/m-1') % 64:03}"
-            owner = client.get(slot)
-            assert owner is not None
-            holders = [node.name for node in cluster.nodes]
-            cluster.kill(holders.index(owner.text) + 1)
+            number, holders = slot_of("moved", "m-1"), [node.name for node in cluster.nodes]
+            (owner,) = (name for name in holders if number in share_of(name, holders))
+            slot = slot_key(number)
+
+            def owner_holds() -> bool:
+                return (kv := client.get(slot)) is not None and kv.text == owner
+
+            # The first node that takes part holds all slots until the others do.
+            wait_until(owner_holds, WAIT_S, lambda: "the node did not get its slots")
+            cluster.kill(holders.index(owner) + 1)
             stack.close()
             wait_checks(client, "moved", {"tcp": "critical"})
             now = client.get(slot)
-            assert now is not None and now.text != owner.text
+            assert now is not None and now.text != owner
             with listening(port):
                 wait_checks(client, "moved", {"tcp": "passing"})
-                cluster.restart(holders.index(owner.text) + 1)
+                cluster.restart(holders.index(owner) + 1)
                 # It has its share again, and no other node holds the same slots.
-                wait_until(
-                    lambda: (kv := client.get(slot)) is not None and kv.text == owner.text,
-                    WAIT_S,
-                    lambda: "the restarted node did not get its slots back",
-                )
+                wait_until(owner_holds, WAIT_S, lambda: "the node did not get its slots back")
 
 
 def test_targets_outside_of_the_networks_are_not_checked(
