@@ -156,4 +156,6 @@ def test_reflection_shows_the_registry(shared_cluster: Cluster) -> None:
             "SetState",
             "List",
             "Watch",
+            "ListMachines",
+            "DrainMachine",
         ]

@@ -35,6 +35,9 @@ WAIT_S = 30
 class Site(Fleet):
     """Three nodes, each with copies of the files in its folder below `setup`."""
 
+    earlier: Path | None = None
+    """The release that n3 is started with."""
+
     def __init__(self, folder: Path) -> None:
         super().__init__(folder)
         self.setup, self.admin = folder / "setup", folder / "setup/admin"
@@ -47,6 +50,15 @@ class Site(Fleet):
             self.install(i)
             self.settings[f"n{i}"] |= self.files[i].settings("tls_", "peer_tls_")
             self.settings[f"n{i}"]["auth_from_start"] = "true"
+
+    def spawn(self, node, nodes, how):
+        with pytest.MonkeyPatch.context() as patch:
+            if self.earlier is not None and node.name == "n3":
+                patch.setattr(nursery, "spawn", launch.spawn)
+                patch.chdir(self.earlier)
+                for name, value in releases.environment(self.earlier).items():
+                    patch.setenv(name, value)
+            return super().spawn(node, nodes, how)
 
     def write_context(self) -> None:
         context = self._context | {"endpoints": ",".join(self.cluster.endpoints)}
@@ -105,6 +117,10 @@ def site(
     tmp_path: Path, request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch
 ) -> Iterator[Site]:
     site = Site(tmp_path)
+    if release := getattr(request, "param", None):
+        site.earlier = releases.unpack(release, tmp_path / "earlier")
+        if site.earlier is None:
+            pytest.skip(f"the history does not contain {release}")
     for name, file in (("CACERT", "ca.pem"), ("CERT", "user-root.pem"), ("KEY", "user-root.key")):
         monkeypatch.setenv(f"COORDINATOR_{name}", str(site.admin / file))
     with running(site, request):
@@ -236,15 +252,8 @@ def test_root_is_regained_with_a_machine_or_the_key_of_the_authority(site: Site)
 
 
 @pytest.mark.full
+@pytest.mark.parametrize("site", [releases.LAST], indirect=True)
 def test_a_member_of_the_last_release_takes_part_and_is_named(site: Site) -> None:
-    if (earlier := releases.unpack(releases.LAST, site.folder / "earlier")) is None:
-        pytest.skip(f"the history does not contain {releases.LAST}")
-    with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(nursery, "spawn", launch.spawn)
-        patch.chdir(earlier)
-        for name, value in releases.environment(earlier).items():
-            patch.setenv(name, value)
-        site.cluster.restart(3)
     site.add_user("bob")
     said = site.coordctl("cert", "revoke", site.admin / "user-bob.pem", code=1)
     assert "n3 runs a version that ignores this" in said and said.count("ignores this") == 1
@@ -253,5 +262,6 @@ def test_a_member_of_the_last_release_takes_part_and_is_named(site: Site) -> Non
     site.wait_for("were not compared with n3", "doctor")
     with connect(site.cluster.endpoints[2], tls=site.tls("root"), timeout_s=WAIT_S) as client:
         assert all(each.vitals for each in examine(client).members), "it reads the new vitals"
+    site.earlier = None
     site.cluster.restart(3)
     wait_until(lambda: not site.serves(3, site.tls("bob")), WAIT_S)
