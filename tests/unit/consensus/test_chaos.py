@@ -50,13 +50,14 @@ class Chaos:
             content = b"%d:%d:" % (name, number) + bytes(self.chance.randint(0, 300))
             application = self.cluster.applications[member]
             index = self.cluster.engines[member].propose(content)
+            if index is None:  # It is handing over.
+                await idle(0.005)
+                continue
             for _ in range(200):
-                if index is None or (application.applied and application.applied[-1][0] >= index):
+                if application.applied and application.applied[-1][0] >= index:
                     break
                 await idle(0.002)
-            if index is not None and any(
-                at == index and found == content for at, _, found in application.applied[-500:]
-            ):
+            if any(at == index and found == content for at, _, found in application.applied[-500:]):
                 self.acknowledged.append(content)
 
     async def _read(self) -> None:
