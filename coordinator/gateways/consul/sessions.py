@@ -101,7 +101,7 @@ class Sessions:
         if (stored := await self._stored(call, id)) is not None:
             (renewal,) = await call.node.keep_alive([id], call.deadline)
             if renewal.ttl_ms:
-                return reply([_document_of(stored)])
+                return reply([_document_of((session_of(stored.key), stored))])
         raise ConsulError(404, f"Session id '{call.name}' not found")
 
     async def _stored(self, call: Call, id: int) -> KeyValue | None:
@@ -150,8 +150,9 @@ class Sessions:
         state = self._node.state
         deleted = last_deletion(state, selector) or (0 if records else state.compacted_revision)
         index = max(deleted, max([kv.mod_revision for kv in records], default=0))
-        document = LongList(records, _document_of, DOCUMENT_SIZE_BYTES * len(records))
-        holders = Holders((session_of(kv.key) for kv in records), delayed=True)
+        found = [(session_of(kv.key), kv) for kv in records]
+        document = LongList(found, _document_of, DOCUMENT_SIZE_BYTES * len(records))
+        holders = Holders((id for id, _ in found), delayed=True)
         return Answer(document, index=index, keys=(selector,), holders=holders)
 
 
@@ -194,10 +195,11 @@ def _record_of(wanted: NewSession, node: str) -> Record:
     )
 
 
-def _document_of(stored: KeyValue) -> dict[str, object]:
+def _document_of(found: tuple[int, KeyValue]) -> dict[str, object]:
+    id, stored = found
     record = record_in(stored)
     return {
-        "ID": uuid_of(session_of(stored.key)),
+        "ID": uuid_of(id),
         "Name": record.name,
         "Node": record.node,
         "LockDelay": record.lock_delay_ns,

@@ -58,4 +58,4 @@ async def test_a_user_lists_its_sessions_without_a_look_at_all(consul, monkeypat
     monkeypatch.setattr(sessions, "session_of", lambda key: looks.append(key) or session_of(key))
     monkeypatch.delattr(CopyOnWriteMap, "above")
     assert [each["ID"] for each in (await consul.get("session/list", **ann)).json] == sorted(own)
-    assert len(set(looks)) <= 3
+    assert len(looks) <= 5
