@@ -13,7 +13,14 @@ from mkdocs.structure.files import File, Files
 
 ROOT = Path(__file__).resolve().parents[2]
 CONTENTS = ROOT / "docs/index.md"
-FILES = ("*.md", "docs/**/*.*", "tests/README.md", "scripts/site/*.css", "LICENSE", "proto/*.proto")
+FILES = (
+    "*.md",
+    "docs/**/*.*",
+    "tests/README.md",
+    "scripts/site/*.css",
+    "LICENSE",
+    "proto/*/pb/*.proto",
+)
 EXAMPLES = ("examples/*.py", "examples/eureka/*.*", "examples/monitoring/*", "deploy/*")
 DESIGNS = (
     "coordinator/**/DESIGN.md",

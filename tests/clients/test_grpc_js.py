@@ -21,15 +21,9 @@ PROGRAMS = Path(__file__).parent / "programs"
 
 def test_all_steps(hosted_node: Node, tmp_path: Path) -> None:
     folder = npm("@grpc/grpc-js", "@grpc/proto-loader", name="grpc-js")
-    # Node searches for packages next to the program, and the loader searches for files where others import them.
+    # Node searches for packages next to the program.
     program = Path(shutil.copy(PROGRAMS / "grpc_js.js", folder))
-    protos = tmp_path / "protos"
-    for package, source in (
-        ("coordinator_client/pb", ROOT / "proto"),
-        ("coordinator/gateways/etcd/pb", ROOT / "proto" / "etcd"),
-    ):
-        (protos / package).parent.mkdir(parents=True)
-        (protos / package).symlink_to(source)
+    protos = shutil.copytree(ROOT / "proto", tmp_path / "protos")
     shutil.copy(PROGRAMS / "services.proto", protos)
     ran = subprocess.run(
         ["node", str(program), hosted_node.client, str(protos)],

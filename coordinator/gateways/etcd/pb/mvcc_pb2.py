@@ -24,13 +24,14 @@ _sym_db = _symbol_database.Default()
 
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\'coordinator/gateways/etcd/pb/mvcc.proto\x12\x10\x63oordinator.etcd\"u\n\x08KeyValue\x12\x0b\n\x03key\x18\x01 \x01(\x0c\x12\x17\n\x0f\x63reate_revision\x18\x02 \x01(\x03\x12\x14\n\x0cmod_revision\x18\x03 \x01(\x03\x12\x0f\n\x07version\x18\x04 \x01(\x03\x12\r\n\x05value\x18\x05 \x01(\x0c\x12\r\n\x05lease\x18\x06 \x01(\x03\"\xaf\x01\n\x05\x45vent\x12/\n\x04type\x18\x01 \x01(\x0e\x32!.coordinator.etcd.Event.EventType\x12&\n\x02kv\x18\x02 \x01(\x0b\x32\x1a.coordinator.etcd.KeyValue\x12+\n\x07prev_kv\x18\x03 \x01(\x0b\x32\x1a.coordinator.etcd.KeyValue\" \n\tEventType\x12\x07\n\x03PUT\x10\x00\x12\n\n\x06\x44\x45LETE\x10\x01\"\\\n\x0eResponseHeader\x12\x12\n\ncluster_id\x18\x01 \x01(\x04\x12\x11\n\tmember_id\x18\x02 \x01(\x04\x12\x10\n\x08revision\x18\x03 \x01(\x03\x12\x11\n\traft_term\x18\x04 \x01(\x04\x62\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\'coordinator/gateways/etcd/pb/mvcc.proto\x12\x10\x63oordinator.etcd\"u\n\x08KeyValue\x12\x0b\n\x03key\x18\x01 \x01(\x0c\x12\x17\n\x0f\x63reate_revision\x18\x02 \x01(\x03\x12\x14\n\x0cmod_revision\x18\x03 \x01(\x03\x12\x0f\n\x07version\x18\x04 \x01(\x03\x12\r\n\x05value\x18\x05 \x01(\x0c\x12\r\n\x05lease\x18\x06 \x01(\x03\"\xaf\x01\n\x05\x45vent\x12/\n\x04type\x18\x01 \x01(\x0e\x32!.coordinator.etcd.Event.EventType\x12&\n\x02kv\x18\x02 \x01(\x0b\x32\x1a.coordinator.etcd.KeyValue\x12+\n\x07prev_kv\x18\x03 \x01(\x0b\x32\x1a.coordinator.etcd.KeyValue\" \n\tEventType\x12\x07\n\x03PUT\x10\x00\x12\n\n\x06\x44\x45LETE\x10\x01\"\\\n\x0eResponseHeader\x12\x12\n\ncluster_id\x18\x01 \x01(\x04\x12\x11\n\tmember_id\x18\x02 \x01(\x04\x12\x10\n\x08revision\x18\x03 \x01(\x03\x12\x11\n\traft_term\x18\x04 \x01(\x04\x42\x41\n\x10\x63oordinator.etcdB\tMvccProtoP\x01Z coordinator/etcd;coordinatoretcdb\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
 _builder.BuildTopDescriptorsAndMessages(DESCRIPTOR, 'coordinator.gateways.etcd.pb.mvcc_pb2', _globals)
 if not _descriptor._USE_C_DESCRIPTORS:
-  DESCRIPTOR._loaded_options = None
+  _globals['DESCRIPTOR']._loaded_options = None
+  _globals['DESCRIPTOR']._serialized_options = b'\n\020coordinator.etcdB\tMvccProtoP\001Z coordinator/etcd;coordinatoretcd'
   _globals['_KEYVALUE']._serialized_start=61
   _globals['_KEYVALUE']._serialized_end=178
   _globals['_EVENT']._serialized_start=181
