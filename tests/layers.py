@@ -120,11 +120,7 @@ PACKAGES = {
         f"consensus.disk consensus.snapshots gateways.consul state.consul.sessions state.machine {GATEWAY}",
         "msgspec",
     ),
-    "gateways.dns": allow(
-        f"net.outbound.resolver gateways.consul.settings gateways.consul.services.records {GATEWAY} "
-        "gateways.consul.errors gateways.consul.services.prepared_queries",
-        "msgspec structlog",
-    ),
+    "gateways.dns": allow(f"net.outbound.resolver {GATEWAY}", "msgspec structlog"),
     "gateways.consul.services": allow(
         f"gateways.consul state.consul.sessions {GATEWAY}",
         "aiohttp msgspec structlog re2 coordinator_client._shared.budget",

@@ -13,6 +13,7 @@ from coordinator.gateways.consul.autopilot import Autopilot
 from coordinator.gateways.consul.blocking import Queries
 from coordinator.gateways.consul.callers import Proxies
 from coordinator.gateways.consul.calls import Call, Frame, Route, indented
+from coordinator.gateways.consul.dns_zone import add_zone
 from coordinator.gateways.consul.errors import ConsulError, failure
 from coordinator.gateways.consul.relayed_dns import RelayedDns
 from coordinator.gateways.consul.restores import Restores
@@ -50,6 +51,7 @@ def setup(host: Host) -> None:
     sweep = partial(sweeping.sweep_for_ever, system.node)
     host.task("Consul: expired tokens", sweep, leader_only=True)
     host.task("Consul: coordinates", partial(remove_orphans, system), leader_only=True)
+    add_zone(host)
     routes = [
         *kv.ROUTES,
         *txn.ROUTES,

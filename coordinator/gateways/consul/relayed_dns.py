@@ -8,12 +8,12 @@ from coordinator.catalog.instances import pack_address
 from coordinator.gateways.consul.calls import Call, Route
 from coordinator.gateways.consul.errors import ConsulError
 from coordinator.gateways.consul.services.host_protocol import DNS
-from coordinator.gateways.dns.gateway import zone_of
 from coordinator.gateways.dns.host_lookup import HostLookup
 from coordinator.gateways.dns.listener import Listener
 from coordinator.gateways.dns.messages import ServerInfo
 from coordinator.gateways.dns.responder import Responder
 from coordinator.gateways.dns.settings import DnsSettings
+from coordinator.gateways.dns.zones import Zones
 from coordinator.gateways.interface import Host
 
 
@@ -23,7 +23,7 @@ class RelayedDns:
     def __init__(self, host: Host) -> None:
         own = host.settings.of(DnsSettings)
         info = ServerInfo(own.dns_udp_size_bytes_max)
-        responder = Responder(zone_of(host), info, None, looks_up_hosts=True)
+        responder = Responder(host.shared(Zones).first, info, None, looks_up_hosts=True)
         hosts = HostLookup(own.dns_forward_ms / 1000, own.dns_forwards_max)
         self._listener = Listener(responder, None, 0, hosts)
         host.on_stop(lambda: self._listener.drain(0))

@@ -16,8 +16,8 @@ from yarl import URL
 from coordinator.access import tokens
 from coordinator.api.services import native_services_for_users
 from coordinator.features.webhooks.settings import WebhookSettings
+from coordinator.gateways.consul.dns_zone import ConsulZone
 from coordinator.gateways.consul.settings import ConsulSettings
-from coordinator.gateways.dns.consul_zone import ConsulZone
 from coordinator.gateways.dns.messages import ServerInfo
 from coordinator.gateways.dns.rate_limit import ResponseRateLimit
 from coordinator.gateways.dns.responder import Responder

@@ -3,7 +3,7 @@
 import pytest
 
 from coordinator.catalog.instances import portable_id
-from coordinator.gateways.dns.consul_zone import ConsulZone
+from coordinator.gateways.consul.dns_zone import ConsulZone
 from coordinator.gateways.dns.messages import ServerInfo
 from coordinator.gateways.dns.rate_limit import ResponseRateLimit
 from coordinator.gateways.dns.responder import Responder

@@ -38,22 +38,44 @@ from coordinator.gateways.consul.services.records import (
     representative,
     weights_of,
 )
+from coordinator.gateways.consul.settings import ConsulSettings
 from coordinator.gateways.dns import records as render
 from coordinator.gateways.dns.messages import Answer
 from coordinator.gateways.dns.names import (
     Kind,
     Labels,
     ParsedName,
+    read_domain,
     read_name,
     write_host,
     write_name,
 )
 from coordinator.gateways.dns.queries import AAAA, NXDOMAIN, SERVFAIL, TXT, A, Query
+from coordinator.gateways.dns.settings import DnsSettings
 from coordinator.gateways.dns.zone import INSTANCES_MAX, Zone, usable
+from coordinator.gateways.dns.zones import Zones
+from coordinator.gateways.interface import Host
+from coordinator.state.model import SYSTEM
 
 _KINDS = (b"service", b"node", b"addr", b"query")
 QUERIED_INSTANCES_MAX = 10_000
 """A prepared query looks at no more, of those that have the first tag that it requires."""
+
+
+def add_zone(host: Host) -> None:
+    """Makes the node answer for `dns_consul_domain`."""
+    own, zones = host.settings.of(DnsSettings), host.shared(Zones)
+    if own.dns_consul_domain:
+        zones.first = ConsulZone(
+            zones.first,
+            zones.catalog,
+            read_domain(own.dns_consul_domain),
+            host.settings.of(ConsulSettings).consul_datacenter,
+            own.dns_ttl_s,
+            own.dns_negative_ttl_s,
+            zones.servers,
+            PreparedQueries(host.acting_as(SYSTEM)),
+        )
 
 
 class ConsulZone(Zone):

@@ -1,0 +1,42 @@
+"""The zones of a node: that of `dns_domain`, and those that other gateways add."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from functools import partial
+
+from coordinator.catalog.instances import pack_address
+from coordinator.gateways.dns.names import read_domain
+from coordinator.gateways.dns.settings import DnsSettings
+from coordinator.gateways.dns.zone import Zone
+from coordinator.gateways.interface import Host
+from coordinator.net.naming import split_address
+from coordinator.node.interface import Node
+
+DNS_USER = "dns"
+"""DNS has no log-in: while authentication is on, it answers with what this user may read."""
+
+
+class Zones:
+    """For `Host.shared`. A gateway that adds a zone comes before DNS in the list of gateways."""
+
+    def __init__(self, host: Host) -> None:
+        own = host.settings.of(DnsSettings)
+        self.catalog = host.acting_as(DNS_USER).catalog
+        self.servers = partial(_member_addresses, host.node)
+        ttls_s = own.dns_ttl_s, own.dns_negative_ttl_s
+        self.first = Zone(self.catalog, read_domain(own.dns_domain), *ttls_s, self.servers)
+        """Gets all queries. To add a zone, replace it with one that passes other names on to it."""
+        self.first.note_lookup = self.catalog.note_dns_lookup
+
+
+def _member_addresses(node: Node) -> Sequence[bytes]:
+    """Returns the client addresses of all members, which are listed as name servers."""
+    hosts = (
+        split_address(member.client_address)[0]
+        for member in node.members()
+        if member.client_address
+    )
+    packed = dict.fromkeys(map(pack_address, hosts))
+    # Clients can't connect to 0.0.0.0 or ::.
+    return [address for address in packed if any(address)]
