@@ -8,6 +8,7 @@ from contextlib import contextmanager
 
 from coordinator.access.user_node import UserNode
 from coordinator.catalog.catalog import Catalog
+from coordinator.catalog.endpoints import EndpointFollower, Wanted
 from coordinator.catalog.health import CheckResult
 from coordinator.catalog.instances import NODES, ROOT, Instance
 from coordinator.catalog.service_settings import NO_SETTINGS, ServiceSettings
@@ -50,6 +51,7 @@ class UserCatalogs:
         self.subscribers = subscribers
         self._uses: dict[Subscription, Use] = {}
         self._subscriptions: dict[Subscription, tuple[UserCatalog, str]] = {}
+        self.followers: dict[EndpointFollower, UserNode] = {}
         node.on_accounts_change(self._check_subscriptions)
 
     def of(self, user: UserNode) -> UserCatalog:
@@ -73,6 +75,10 @@ class UserCatalogs:
         for subscription, (catalog, user) in self._subscriptions.items():
             if user in concerned.rights and not catalog.shows(subscription.service):
                 subscription.revoke()
+        for follower, node in self.followers.items():
+            keys = Range(with_prefix(follower.wanted.key_prefix))
+            if node.user in concerned.rights and node.rights.missing(keys) is not None:
+                follower.revoke()
 
 
 class UserCatalog:
@@ -164,6 +170,25 @@ class UserCatalog:
     def unsubscribe(self, subscription: Subscription) -> None:
         self._catalogs.removed(subscription)
         self._catalog.unsubscribe(subscription)
+
+    @contextmanager
+    def follow(self, wanted: Wanted, interface: str, peer: str) -> Iterator[EndpointFollower]:
+        self._user.require_user()
+        self._user.require(Range(with_prefix(wanted.key_prefix)))
+        use, followers = (
+            Use(wanted.service, self._user.user, peer, interface),
+            self._catalogs.followers,
+        )
+        with self._catalog.follow(wanted, interface, peer) as follower:
+            followers[follower] = self._user
+            self.subscribers.begin(use)
+            if self._user.opened is not None:
+                self._user.opened.add(follower, EndpointFollower.revoke)
+            try:
+                yield follower
+            finally:
+                del followers[follower]
+                self.subscribers.end(use)
 
     @property
     def subscribers(self) -> Subscribers:

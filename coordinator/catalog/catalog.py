@@ -10,13 +10,15 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Iterable
+from contextlib import AbstractContextManager
 
+from coordinator.catalog.endpoints import EndpointFollower, EndpointFollowers, Wanted
 from coordinator.catalog.health import CheckResult
 from coordinator.catalog.index import Index
 from coordinator.catalog.instances import NODES, ROOT, ROOT_END, Instance, portable_id
 from coordinator.catalog.ownership import counts_for
 from coordinator.catalog.service_settings import ServiceSettings
-from coordinator.catalog.subscriptions import EVERY, Subscription, Subscriptions
+from coordinator.catalog.subscriptions import EVERY, Subscription, Subscriptions, services_of
 from coordinator.errors import RequestError, Status
 from coordinator.node.interface import Node
 from coordinator.node.reads.watches import (
@@ -42,8 +44,10 @@ class Catalog:
         self._node = node
         self._index = Index()
         self._revision = 0
+        self._seen = 0
         self._ready = asyncio.Event()
         self._subscriptions = Subscriptions()
+        self._followers = EndpointFollowers(self._index)
         self._follower: Follower | None = None
         self._busy = False
         """Whether it is applying events that it has already taken from its watch."""
@@ -66,9 +70,10 @@ class Catalog:
 
     @property
     def seen(self) -> int:
-        """The revision of the store that the catalog reflects."""
+        """The revision of the store that the catalog reflects. It never falls."""
         seen = None if self._follower is None or self._busy else self._follower.seen
-        return self._revision if seen is None else seen
+        self._seen = max(self._seen, self._revision if seen is None else seen)
+        return self._seen
 
     async def reach(self, revision: int, deadline: float) -> None:
         """Waits until the catalog reflects a revision that the node has applied. Raises RequestError."""
@@ -105,7 +110,7 @@ class Catalog:
         return self._index.service(name)
 
     def endpoints(self, name: str) -> tuple[Instance, ...]:
-        """Returns the endpoints that clients should use: the proxies of the service, or else its instances."""
+        """Returns what a service publishes: its proxies, or else its instances. `endpoints.choose` picks from them."""
         return self._index.endpoints(name)
 
     def settings(self, name: str) -> ServiceSettings:
@@ -174,6 +179,12 @@ class Catalog:
         """Ends a subscription."""
         self._subscriptions.unsubscribe(subscription)
 
+    def follow(
+        self, wanted: Wanted, interface: str, peer: str
+    ) -> AbstractContextManager[EndpointFollower]:
+        """Encloses the following of endpoints. The catalog of a user lists `interface` and `peer` as a subscriber."""
+        return self._followers.follow(wanted)
+
     async def run(self) -> None:
         """Keeps the catalog current until it is cancelled."""
         while not await catch_up(self._node):
@@ -198,6 +209,7 @@ class Catalog:
                     self._revision = update.revision
                     self._ready.set()
                     self._subscriptions.reset()
+                    self._followers.reset(new)
             else:
                 await self._apply(update)
             self._busy = False
@@ -229,3 +241,4 @@ class Catalog:
                     self._index.delete(event.key, batch.revision)
             self._revision = batch.revision
             self._subscriptions.end(before, batch.revision, self._index)
+            self._followers.note(services_of(batch.events))

@@ -121,3 +121,10 @@ def check_service_field(service: str) -> str:
     """Returns the portable name of a service, which may be empty. Raises RequestError if the name is invalid."""
     with field_errors():
         return check_service(service) if service else ""
+
+
+def check_prefix_field(prefix: str) -> str:
+    """Returns the portable form of a prefix of names of services. Raises RequestError if it is invalid."""
+    if (fault := rules.prefix_fault(prefix)) is not None:
+        raise invalid("prefix", fault)
+    return rules.portable_prefix(prefix)

@@ -96,7 +96,7 @@ class Index:
         return NO_SETTINGS if service is None else service.settings
 
     def endpoints(self, name: str) -> tuple[Instance, ...]:
-        """Returns the endpoints that clients should use: the proxies of the service, or else its instances."""
+        """Returns what a service publishes: its proxies, or else its instances."""
         return self.settings(name).proxies or self.service(name)
 
     def revision_of(self, name: str) -> int:

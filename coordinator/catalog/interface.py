@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
+from contextlib import AbstractContextManager
 from typing import Protocol
 
+from coordinator.catalog.endpoints import EndpointFollower, Wanted
 from coordinator.catalog.health import CheckResult
 from coordinator.catalog.instances import Instance
 from coordinator.catalog.service_settings import ServiceSettings
@@ -49,6 +51,10 @@ class Services(Protocol):
     def subscribe(self, service: str) -> Subscription: ...
 
     def unsubscribe(self, subscription: Subscription) -> None: ...
+
+    def follow(
+        self, wanted: Wanted, interface: str, peer: str
+    ) -> AbstractContextManager[EndpointFollower]: ...
 
 
 class CheckedServices(Services, Protocol):

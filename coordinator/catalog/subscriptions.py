@@ -14,13 +14,22 @@ import msgspec
 
 from coordinator.catalog.index import Index
 from coordinator.catalog.instances import DEFINITIONS, ROOT, Instance
-from coordinator.errors import permission_denied
+from coordinator.errors import RequestError, permission_denied
 from coordinator.node.serving.refusals import how_to_grant
 from coordinator.state.model import Cause, Event
 from coordinator_client._shared.purposes import READ, Keys
 
 EVERY = ""
 """In place of the name of a service: subscribes to all services."""
+
+
+def revoked(service: str, prefix: str = "") -> RequestError:
+    """Returns the error for a user who has lost the right to a service, or to EVERY with a prefix."""
+    several = f"the services that begin with {prefix!r}" if prefix else "all services"
+    which = several if service == EVERY else f"the service {service!r}"
+    keys = ROOT + (prefix if service == EVERY else f"{service}/").encode()
+    how = how_to_grant(READ, Keys(keys, True))
+    return permission_denied(f"this needs the right to discover {which}{how}")
 
 
 class Change(msgspec.Struct, frozen=True, gc=False):
@@ -97,10 +106,7 @@ class Subscription:
         May only be called after `wait`. Raises RequestError if the subscription was revoked.
         """
         if self._revoked:
-            which = "all services" if self.service == EVERY else f"the service {self.service!r}"
-            prefix = ROOT if self.service == EVERY else ROOT + f"{self.service}/".encode()
-            how = how_to_grant(READ, Keys(prefix, True))
-            raise permission_denied(f"this needs the right to discover {which}{how}")
+            raise revoked(self.service)
         if self._lost:
             self._lost = False
             self._wake.clear()
@@ -189,6 +195,12 @@ class Subscriptions:
             step = Step(revision, tuple(changes))
             for subscription in subscriptions:
                 subscription.add(step)
+
+
+def services_of(events: Iterable[Event]) -> Iterable[str]:
+    """Returns the services to which the keys of some events may belong, each once."""
+    names = (event.key[len(ROOT) :].partition(b"/")[0] for event in events)
+    return [name.decode("latin-1") for name in dict.fromkeys(names) if len(name) < 64]
 
 
 def _parts(key: bytes) -> tuple[str, str, str] | None:

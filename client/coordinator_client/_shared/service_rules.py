@@ -13,9 +13,9 @@ from __future__ import annotations
 import hashlib
 import ipaddress
 import re
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from itertools import islice
-from typing import Any
+from typing import Any, Protocol, TypeVar
 
 from coordinator_client._shared.validation import shown
 
@@ -51,6 +51,41 @@ def portable_service(name: str) -> str:
     if name.isascii() and SERVICE_PATTERN.fullmatch(plain):
         return plain
     return f"{plain[:50]}-{_hash(lower)}".lstrip("-")
+
+
+def portable_prefix(prefix: str) -> str:
+    """Returns what the portable names begin with of the services whose names begin with `prefix`."""
+    return re.sub(r"[^a-z0-9]", "-", prefix.lower()).lstrip("-")
+
+
+def prefix_fault(prefix: str) -> str | None:
+    """Returns why a text is no prefix of the names of services; None if it is one."""
+    if not prefix or (len(prefix) <= 63 and re.fullmatch(r"[A-Za-z0-9][!-.0-~ ]*", prefix)):
+        return None
+    return "must begin with a letter or digit, and have at most 63 characters of ASCII, without /"
+
+
+class Rated(Protocol):
+    """An instance, of the server or of the library."""
+
+    @property
+    def healthy(self) -> bool: ...
+
+    @property
+    def spare(self) -> bool: ...
+
+
+RatedT = TypeVar("RatedT", bound=Rated)
+
+
+def usable(instances: Iterable[RatedT]) -> tuple[RatedT, ...]:
+    """Returns the instances that should get calls: the healthy ones, or the spare ones if none is healthy.
+
+    Spare instances were lost together with most of their service, and the cluster keeps them for a while. They probably
+    work, because it is more likely that the network failed.
+    """
+    listed = tuple(instances)
+    return tuple([each for each in listed if each.healthy] or [e for e in listed if e.spare])
 
 
 def portable_id(id: str) -> str:

@@ -392,6 +392,32 @@ class RegistryWatchRequest(_message.Message):
     min_revision: int
     def __init__(self, service: _Optional[str] = ..., healthy: bool = ..., tag: _Optional[str] = ..., zone: _Optional[str] = ..., local: bool = ..., min_revision: _Optional[int] = ...) -> None: ...
 
+class FollowRequest(_message.Message):
+    __slots__ = ("service", "prefix", "tag", "zone")
+    SERVICE_FIELD_NUMBER: _ClassVar[int]
+    PREFIX_FIELD_NUMBER: _ClassVar[int]
+    TAG_FIELD_NUMBER: _ClassVar[int]
+    ZONE_FIELD_NUMBER: _ClassVar[int]
+    service: str
+    prefix: str
+    tag: str
+    zone: str
+    def __init__(self, service: _Optional[str] = ..., prefix: _Optional[str] = ..., tag: _Optional[str] = ..., zone: _Optional[str] = ...) -> None: ...
+
+class FollowResponse(_message.Message):
+    __slots__ = ("header", "service", "revision", "endpoints", "complete")
+    HEADER_FIELD_NUMBER: _ClassVar[int]
+    SERVICE_FIELD_NUMBER: _ClassVar[int]
+    REVISION_FIELD_NUMBER: _ClassVar[int]
+    ENDPOINTS_FIELD_NUMBER: _ClassVar[int]
+    COMPLETE_FIELD_NUMBER: _ClassVar[int]
+    header: _common_pb2.ResponseHeader
+    service: str
+    revision: int
+    endpoints: _containers.RepeatedCompositeFieldContainer[Instance]
+    complete: bool
+    def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., service: _Optional[str] = ..., revision: _Optional[int] = ..., endpoints: _Optional[_Iterable[_Union[Instance, _Mapping]]] = ..., complete: bool = ...) -> None: ...
+
 class Change(_message.Message):
     __slots__ = ("type", "instance", "cause")
     class Type(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):

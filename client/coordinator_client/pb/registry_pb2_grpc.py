@@ -62,6 +62,11 @@ class RegistryStub(object):
                 request_serializer=coordinator__client_dot_pb_dot_registry__pb2.RegistryWatchRequest.SerializeToString,
                 response_deserializer=coordinator__client_dot_pb_dot_registry__pb2.RegistryWatchResponse.FromString,
                 _registered_method=True)
+        self.Follow = channel.unary_stream(
+                '/coordinator.v1.Registry/Follow',
+                request_serializer=coordinator__client_dot_pb_dot_registry__pb2.FollowRequest.SerializeToString,
+                response_deserializer=coordinator__client_dot_pb_dot_registry__pb2.FollowResponse.FromString,
+                _registered_method=True)
         self.ListMachines = channel.unary_unary(
                 '/coordinator.v1.Registry/ListMachines',
                 request_serializer=coordinator__client_dot_pb_dot_registry__pb2.MachineListRequest.SerializeToString,
@@ -117,6 +122,15 @@ class RegistryServicer(object):
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def Follow(self, request, context):
+        """Returns the endpoints that a caller should use: the whole list, at once and after each change. A slow caller gets
+        only the newest list. A message comes at least every 2 seconds. A member that is cut off ends the call, and no call
+        begins with older data than an earlier one had, on whichever member.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
     def ListMachines(self, request, context):
         """Returns the machines on which instances run, page by page, or one machine with its instances.
         """
@@ -159,6 +173,11 @@ def add_RegistryServicer_to_server(servicer, server):
                     servicer.Watch,
                     request_deserializer=coordinator__client_dot_pb_dot_registry__pb2.RegistryWatchRequest.FromString,
                     response_serializer=coordinator__client_dot_pb_dot_registry__pb2.RegistryWatchResponse.SerializeToString,
+            ),
+            'Follow': grpc.unary_stream_rpc_method_handler(
+                    servicer.Follow,
+                    request_deserializer=coordinator__client_dot_pb_dot_registry__pb2.FollowRequest.FromString,
+                    response_serializer=coordinator__client_dot_pb_dot_registry__pb2.FollowResponse.SerializeToString,
             ),
             'ListMachines': grpc.unary_unary_rpc_method_handler(
                     servicer.ListMachines,
@@ -309,6 +328,33 @@ class Registry(object):
             '/coordinator.v1.Registry/Watch',
             coordinator__client_dot_pb_dot_registry__pb2.RegistryWatchRequest.SerializeToString,
             coordinator__client_dot_pb_dot_registry__pb2.RegistryWatchResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def Follow(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_stream(
+            request,
+            target,
+            '/coordinator.v1.Registry/Follow',
+            coordinator__client_dot_pb_dot_registry__pb2.FollowRequest.SerializeToString,
+            coordinator__client_dot_pb_dot_registry__pb2.FollowResponse.FromString,
             options,
             channel_credentials,
             insecure,

@@ -1,4 +1,4 @@
-"""The methods List and Watch of `coordinator.v1.Registry`, answered from the catalog."""
+"""The methods List, Watch and Follow of `coordinator.v1.Registry`, answered from the catalog."""
 
 from __future__ import annotations
 
@@ -14,14 +14,15 @@ from coordinator.api.registry.messages import (
     instance_message,
 )
 from coordinator.catalog import listing
-from coordinator.catalog.encoding import check_service_field
+from coordinator.catalog.encoding import check_prefix_field, check_service_field
+from coordinator.catalog.endpoints import EndpointList, Signal, Wanted
 from coordinator.catalog.instances import Instance
 from coordinator.catalog.interface import Services
 from coordinator.catalog.listing import InstanceFilter
 from coordinator.catalog.subscriptions import Step, Subscription
 from coordinator.errors import invalid
 from coordinator.net.protobuf import PartlyEncoded, field
-from coordinator.net.rpc import Call, Message, Stream, deadline_of
+from coordinator.net.rpc import CLIENT, Call, Message, Stream, deadline_of
 from coordinator.node.interface import Node
 from coordinator.work.scheduler import Kind, current_scheduler
 from coordinator.work.steps import Pace
@@ -35,6 +36,7 @@ SHARED_CHANGES_MAX = 256
 """A step with more changes is not encoded in one piece for all clients."""
 
 _CHANGES = registry_pb2.RegistryWatchResponse.DESCRIPTOR.fields_by_name["changes"].number
+_ENDPOINTS = registry_pb2.FollowResponse.DESCRIPTOR.fields_by_name["endpoints"].number
 
 
 class RegistryQueries:
@@ -92,6 +94,35 @@ class RegistryQueries:
             size_of=lambda message: message.ByteSize(),
         )
         return ListResponse(revision=page.revision, instances=page.items, next_page_token=page.next)
+
+    # --- Follow -------------------------------------------------------------------------------------
+
+    async def follow(self, stream: Stream[registry_pb2.FollowRequest, Message]) -> None:
+        """Sends the endpoints that a caller should use, and again after each change, until the client ends the call."""
+        request = await stream.receive()
+        if request is None:
+            return
+        if request.service and request.prefix:
+            raise invalid("prefix", "service and prefix exclude each other")
+        service, prefix = check_service_field(request.service), check_prefix_field(request.prefix)
+        wanted, node = Wanted(service, prefix, request.tag, request.zone), self._node
+        await self._catch_up(stream, local=False, min_revision=0)
+        with (
+            self._catalog.follow(wanted, "grpc", CLIENT.get()) as follower,
+            node.freshness.required(),
+        ):
+            while True:
+                found = await follower.next(node.user)
+                revision, parts = self._catalog.seen, []
+                head = registry_pb2.FollowResponse(
+                    header=render.header(node, revision),
+                    revision=revision,
+                    complete=found is Signal.COMPLETE,
+                )
+                if isinstance(found, EndpointList):
+                    head.service = found.service
+                    parts = [await found.encoded(_encoded_endpoint, node.user)]
+                await stream.send(PartlyEncoded(head, parts))
 
     # --- Watch --------------------------------------------------------------------------------------
 
@@ -177,6 +208,10 @@ def _encoded(change: registry_pb2.Change | None) -> bytes:
 
 def _encoded_instance(instance: Instance) -> bytes:
     return _encoded(registry_pb2.Change(instance=instance_message(instance)))
+
+
+def _encoded_endpoint(instance: Instance) -> bytes:
+    return field(_ENDPOINTS, instance_message(instance).SerializeToString())
 
 
 def _added(

@@ -57,6 +57,14 @@ class RegistryService:
                     checks_staleness=True,
                     watches=True,
                 ),
+                Bidi(
+                    "Follow",
+                    pb.FollowRequest,
+                    pb.FollowResponse,
+                    queries.follow,
+                    checks_staleness=True,
+                    watches=True,
+                ),
             ),
         )
 

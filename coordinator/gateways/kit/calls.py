@@ -9,7 +9,7 @@ from aiohttp import web
 from coordinator.access.browsers import SAFE_METHODS
 from coordinator.access.logins import Logins
 from coordinator.gateways.interface import STALE, Caller, Site
-from coordinator.node.health.freshness import NotCurrent
+from coordinator.node.health.freshness import NotCurrent, Patience
 from coordinator.work.workers import Workers
 
 
@@ -43,9 +43,11 @@ class HttpCall:
         """Returns the time of the event loop at which the work must be done."""
         return self.node.timing.deadline()
 
-    def waiting(self, *, for_state: bool = True) -> AbstractContextManager[None]:
+    def waiting(
+        self, *, for_state: bool = True, patience: Patience | None = None
+    ) -> AbstractContextManager[None]:
         """Returns the context in which a response waits for events; see `Site.waiting`."""
-        return self._site.waiting(self.caller, for_state=for_state)
+        return self._site.waiting(self.caller, for_state=for_state, patience=patience)
 
     async def read(self, *, local: bool = False, only_reads: bool = False) -> None:
         """Returns when the state can be read, linearizably unless `local` or `STALE`. Raises RequestError.

@@ -17,7 +17,7 @@ from coordinator.gateways.kit.calls import HttpCall, allows_stale
 from coordinator.gateways.kit.failures import problem_of
 from coordinator.gateways.kit.parts import send_part, send_parts
 from coordinator.net.http.listener import Stopping
-from coordinator.node.health.freshness import NotCurrent
+from coordinator.node.health.freshness import NotCurrent, Patience
 
 EVENT_STREAM = "text/event-stream"
 PING_S = 15.0
@@ -46,10 +46,11 @@ async def send_events(
     headers: Mapping[str, str] = NO_HEADERS,
     *,
     for_state: bool = True,
+    patience: Patience | None = None,
 ) -> web.StreamResponse:
     """Sends events until there are no more, the client disconnects or the node stops.
 
-    `headers`: further ones. `for_state`: see `Site.waiting`.
+    `headers`: further ones. `for_state`, `patience`: see `Site.waiting`.
     """
     response = web.StreamResponse(
         headers={
@@ -62,7 +63,7 @@ async def send_events(
     if call.node.freshness.is_stale():
         response.headers[STALE] = "yes"
     try:
-        with call.waiting(for_state=for_state):
+        with call.waiting(for_state=for_state, patience=patience):
             await send_parts(call, response, _with_failure(events))
     except Stopping:
         if not response.prepared:

@@ -294,6 +294,14 @@ def _note(found: instances.Instance) -> str:
     return check_id(found, name) + colon + output if name in found.checks else found.state.note
 
 
+def ports_of(found: instances.Instance) -> dict[str, Port]:
+    """Returns the further ports of an instance."""
+    return {
+        name: Port(port=port, protocol=found.protocols.get(name, instances.PROTOCOL))
+        for name, port in found.ports.items()
+    }
+
+
 def describe(
     call: HttpCall, found: instances.Instance, may_use: Callable[[int], bool] | None = None
 ) -> Instance:
@@ -314,10 +322,7 @@ def describe(
         version=found.version or None,
         tags=list(found.tags),
         metadata=dict(found.metadata),
-        ports={
-            name: Port(port=port, protocol=found.protocols.get(name, instances.PROTOCOL))
-            for name, port in found.ports.items()
-        },
+        ports=ports_of(found),
         checks={
             name: CheckResult(state=result.status, note=result.note)
             for name, result in found.checks.items()

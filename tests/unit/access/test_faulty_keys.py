@@ -212,7 +212,13 @@ QUERIES = {
     "/children": ("?path=/flags/",),
     "/flags": ("", "?stale_days=0"),
 }
-STREAMS = ("/api/v1/watch?prefix=/&from=1", "/api/v1/services/shop", "/ofrep/v1/events")
+STREAMS = (
+    "/api/v1/watch?prefix=/&from=1",
+    "/api/v1/services/shop",
+    "/ofrep/v1/events",
+    "/api/v1/endpoints/shop",
+    "/api/v1/endpoints",
+)
 WHOLE = {
     "/api/v1/flags": "good",
     "/api/v1/flagd": "good",
@@ -240,7 +246,11 @@ async def read_http(teams, consul_routes, session: int) -> None:
     paths += ["/eureka/vips/shop", "/eureka/instances/e"]
     for path, verbs in (await teams.read("/api/v1/openapi.json"))["paths"].items():
         path = path.removeprefix("/api/v1")
-        if "get" in verbs and path not in ("/cluster/live", "/subscribe"):
+        if (
+            "get" in verbs
+            and not path.startswith(("/cluster/live", "/endpoints"))
+            and path != "/subscribe"
+        ):
             filled = re.sub(
                 r"\{\w+\}",
                 "shop",
@@ -280,6 +290,7 @@ async def read_others(teams) -> None:
         ),
         "coordinator.v1.Registry/List": registry_pb2.RegistryListRequest(service="shop"),
         "coordinator.v1.Registry/Watch": registry_pb2.RegistryWatchRequest(),
+        "coordinator.v1.Registry/Follow": registry_pb2.FollowRequest(service="shop"),
         "coordinator.v1.Subscribers/List": subscribers_pb2.ListSubscribersRequest(service="shop"),
         "coordinator.v1.Subscribers/Dependencies": None,
         "coordinator.v1.Subtrees/ListChanges": subtree_pb2.ListChangesRequest(revision=2),

@@ -51,6 +51,10 @@ STREAMS = {
         registry_pb2.RegistryWatchRequest(service="web"),
         registry_pb2.RegistryWatchResponse,
     ),
+    "coordinator.v1.Registry/Follow": (
+        registry_pb2.FollowRequest(service="web"),
+        registry_pb2.FollowResponse,
+    ),
     "coordinator.v1.Session/KeepAlive": (
         session_pb2.SessionKeepAliveRequest(ids=[SESSION]),
         session_pb2.SessionKeepAliveResponse,

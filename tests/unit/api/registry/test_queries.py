@@ -360,3 +360,27 @@ async def test_bad_watches_name_the_field(api: Api) -> None:
     ):
         code, _, details = await refused(stream.read())
         assert code == grpc.StatusCode.INVALID_ARGUMENT and details["field"] == field
+
+
+# --- Follow ---------------------------------------------------------------------------------------
+
+
+async def follow(api: Api, **fields: Any) -> Any:
+    stream = api.stream("Registry/Follow", pb.FollowResponse)
+    await stream.write(pb.FollowRequest(**fields))
+    return stream
+
+
+async def test_follow_sends_whole_lists(api: Api) -> None:
+    await define(api, "a")
+    stream = await follow(api, prefix="p")
+    first, complete = await stream.read(), await stream.read()
+    assert (first.service, first.complete) == ("pay", False)
+    assert first.endpoints == (await listed(api, "pay")).instances
+    assert (complete.service, complete.complete) == ("", True)
+    await define(api, "b")
+    second = await stream.read()
+    assert [each.id for each in second.endpoints] == ["a", "b"] and second.revision > first.revision
+    stream.cancel()
+    with pytest.raises(grpc.aio.AioRpcError, match="exclude each other"):
+        await (await follow(api, service="pay", prefix="p")).read()

@@ -87,6 +87,8 @@ async def test_users_see_only_what_they_may_read(rest: Rest) -> None:
         "/watch?prefix=/b/",
         "/watch?from=1&wait=0",
         "/watch?service=other",
+        "/endpoints/other",
+        "/endpoints?prefix=web",
     ):
         denied = await rest.get(path, Authorization=token)
         assert (denied.status, denied.json["code"]) == (403, "PERMISSION_DENIED"), path

@@ -1,0 +1,241 @@
+"""Which endpoints a caller should use, for all interfaces; and followers, who get that list after each change.
+
+    with catalog.follow(Wanted("payments"), "xds", peer) as follower:
+        while True:
+            match await follower.next(user):
+                case EndpointList() as found: ...
+
+A follower has no queue, only the names of the services that have changed. So a slow one gets only the newest list. All
+followers with the same filter get the same `EndpointList`, which keeps its encodings.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import enum
+from bisect import bisect_left
+from collections.abc import Callable, Hashable, Iterable, Iterator
+from contextlib import contextmanager, suppress
+from itertools import takewhile
+from typing import NamedTuple
+from weakref import WeakValueDictionary
+
+from coordinator.catalog.index import Index
+from coordinator.catalog.instances import ROOT, Instance
+from coordinator.catalog.subscriptions import revoked
+from coordinator.work.scheduler import Kind, current_scheduler
+from coordinator.work.steps import Pace
+from coordinator_client._shared.service_rules import usable as usable
+
+HEARTBEAT_S = 1.5
+"""The longest silence of a stream. Callers are promised 2 s."""
+
+Encoder = Callable[[Instance], bytes]
+
+
+def choose(published: Iterable[Instance], tag: str = "", zone: str = "") -> tuple[Instance, ...]:
+    """Returns the endpoints that a caller should use, of those that a service publishes (`Services.endpoints`).
+
+    The filter comes first: a caller who needs a zone gets its last resort even if another zone is healthy.
+    """
+    if tag:
+        published = [each for each in published if tag in each.tags]
+    if zone:
+        published = [each for each in published if zone == each.zone]
+    return usable(published)
+
+
+class Wanted(NamedTuple):
+    """What a caller follows. Names are portable ones."""
+
+    service: str = ""
+    prefix: str = ""
+    """Without `service`: all services whose names begin with this."""
+    tag: str = ""
+    zone: str = ""
+
+    @property
+    def key_prefix(self) -> bytes:
+        """That of all keys of these services."""
+        return ROOT + (f"{self.service}/" if self.service else self.prefix).encode()
+
+
+class Signal(enum.Enum):
+    """What a follower gets beside lists."""
+
+    HEARTBEAT = enum.auto()
+    COMPLETE = enum.auto()
+    """Once, and only with a prefix: every service that exists has been reported."""
+
+
+class EndpointList:
+    """The endpoints of one service that callers should use, in order of registration. They never change."""
+
+    __slots__ = ("__weakref__", "_lock", "_pieces", "endpoints", "rendered", "service", "source")
+
+    def __init__(
+        self, service: str, endpoints: tuple[Instance, ...], former: EndpointList | None
+    ) -> None:
+        self.service = service
+        self.endpoints = endpoints
+        self.source: tuple[Instance, ...] = ()
+        """What the service published when the endpoints were last chosen."""
+        self.rendered: dict[Hashable, object] = {}
+        """A cache for interfaces, shared by all followers of this list."""
+        self._lock = asyncio.Lock()
+        self._pieces: dict[Encoder, dict[str, tuple[Instance, bytes]]] = (
+            {} if former is None else former._pieces
+        )
+        """Shared with earlier and later lists, so that a change encodes only the endpoints that it changes."""
+
+    async def encoded(self, encode: Encoder, user: str, separator: bytes = b"") -> bytes:
+        """Returns all endpoints, each encoded by a function. The first caller does the work, in slices."""
+        async with self._lock:
+            known = self.rendered.get(encode)
+            if not isinstance(known, bytes):
+                old, new, pace = self._pieces.get(encode, {}), {}, Pace(user)
+                for each in self.endpoints:
+                    piece = old.get(each.id)
+                    new[each.id] = piece if piece and piece[0] is each else (each, encode(each))
+                    if pace.due:
+                        await pace.pause()
+                self._pieces[encode] = new
+                known = self.rendered[encode] = separator.join(p for _, p in new.values())
+            return known
+
+
+class EndpointFollower:
+    """One caller's position in the lists that it follows."""
+
+    def __init__(self, followers: EndpointFollowers, wanted: Wanted) -> None:
+        self.wanted = wanted
+        self._followers = followers
+        self._reported: dict[str, EndpointList] = {}
+        self._changed: dict[str, None] = {}
+        self._first: list[str] | None = followers.names(wanted)[::-1]
+        """The services that existed at the start and are not reported yet, the next one last."""
+        self._revoked = False
+        self._wake = asyncio.Event()
+
+    def note(self, service: str) -> None:
+        """Notes that a service may have changed."""
+        if service in self._reported or self._followers.exists(service):
+            self._changed[service] = None
+            self._wake.set()
+        else:
+            # Otherwise, services that come and go would pile up for a caller who does not read.
+            self._changed.pop(service, None)
+
+    def note_all(self) -> None:
+        """Notes that any service may have changed."""
+        for service in (*self._reported, *self._followers.names(self.wanted)):
+            self.note(service)
+
+    def revoke(self) -> None:
+        """Ends the follower, as its user may not read the services any more."""
+        self._revoked = True
+        self._wake.set()
+
+    async def next(self, user: str) -> EndpointList | Signal:
+        """Returns the present list of a service that is new to the caller, or else a signal. Raises RequestError.
+
+        The list is that of `Services.seen` at the moment of the return. Nothing is lost if the call is cancelled.
+        """
+        scheduler, loop = current_scheduler(), asyncio.get_running_loop()
+        silent_until = loop.time() + HEARTBEAT_S
+        while True:
+            if self._first is None and not self._changed and not self._revoked:
+                self._wake.clear()
+                with suppress(TimeoutError):
+                    async with asyncio.timeout_at(silent_until):
+                        await self._wake.wait()
+            await scheduler.turn(user, Kind.EVENTS if self._first is None else Kind.LONG)
+            if self._revoked:
+                raise revoked(self.wanted.service, self.wanted.prefix)
+            if (found := self._take()) is not None:
+                return found
+            if loop.time() >= silent_until:
+                return Signal.HEARTBEAT
+
+    def _take(self) -> EndpointList | Signal | None:
+        if self._first:
+            service = self._first.pop()
+        elif self._first is not None and not self.wanted.service:
+            self._first = None
+            return Signal.COMPLETE
+        elif self._changed:
+            service = next(iter(self._changed))
+        else:
+            return None
+        self._changed.pop(service, None)
+        found, before = self._followers.list_of(service, self.wanted), self._reported.get(service)
+        if self.wanted.service:
+            self._first = None
+        self._reported[service] = found
+        if not self.wanted.service and not self._followers.exists(service):
+            del self._reported[service]
+        same = before is found or (before is not None and before.endpoints == found.endpoints)
+        return None if same else found
+
+
+class EndpointFollowers:
+    """All followers. Services without one cost nothing."""
+
+    def __init__(self, index: Index) -> None:
+        self._index = index
+        self._by_service: dict[str, dict[EndpointFollower, None]] = {}
+        self._by_prefix: dict[str, dict[EndpointFollower, None]] = {}
+        self._lists = WeakValueDictionary[tuple[str, str, str], EndpointList]()
+        """The newest list for each service, tag and zone, as long as a follower has it."""
+
+    @contextmanager
+    def follow(self, wanted: Wanted) -> Iterator[EndpointFollower]:
+        """Encloses the life of a follower."""
+        groups = self._by_service if wanted.service else self._by_prefix
+        follower, name = EndpointFollower(self, wanted), wanted.service or wanted.prefix
+        groups.setdefault(name, {})[follower] = None
+        try:
+            yield follower
+        finally:
+            del groups[name][follower]
+            if not groups[name]:
+                del groups[name]
+
+    def note(self, services: Iterable[str]) -> None:
+        """Wakes the followers of services whose keys have changed."""
+        for service in services:
+            for follower in self._by_service.get(service, ()):
+                follower.note(service)
+            for length in range(len(service) + 1 if self._by_prefix else 0):
+                for follower in self._by_prefix.get(service[:length], ()):
+                    follower.note(service)
+
+    def reset(self, index: Index) -> None:
+        """Continues with another index."""
+        self._index = index
+        for group in (*self._by_service.values(), *self._by_prefix.values()):
+            for follower in group:
+                follower.note_all()
+
+    def exists(self, service: str) -> bool:
+        """Returns whether a service has an instance or a proxy."""
+        return bool(self._index.revision_of(service))
+
+    def names(self, wanted: Wanted) -> list[str]:
+        """Returns the one service that is wanted, or those with the prefix that exist, ascending."""
+        if wanted.service:
+            return [wanted.service]
+        names = self._index.services()
+        later = names[bisect_left(names, wanted.prefix) :]
+        return list(takewhile(lambda name: name.startswith(wanted.prefix), later))
+
+    def list_of(self, service: str, wanted: Wanted) -> EndpointList:
+        """Returns the present list of a service: the same object, until the endpoints change."""
+        key, published = (service, wanted.tag, wanted.zone), self._index.endpoints(service)
+        found = self._lists.get(key)
+        if found is None or found.source is not published:
+            chosen = choose(published, wanted.tag, wanted.zone)
+            if found is None or found.endpoints != chosen:
+                found = self._lists[key] = EndpointList(service, chosen, found)
+            found.source = published
+        return found

@@ -1,0 +1,104 @@
+"""The endpoints that callers should use, as Server-Sent Events of which each has a whole list."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncGenerator
+from typing import Annotated
+
+import msgspec
+from aiohttp import web
+from msgspec import Meta, Struct
+
+from coordinator.catalog.encoding import check_prefix_field, check_service_field
+from coordinator.catalog.endpoints import EndpointFollower, Signal, Wanted
+from coordinator.catalog.instances import Instance
+from coordinator.gateways.kit.calls import HttpCall
+from coordinator.gateways.kit.endpoints import Endpoint
+from coordinator.gateways.kit.server_sent_events import EVENT_STREAM, event, ping, send_events
+from coordinator.gateways.rest.services import catch_up, ports_of
+
+_EVENT = b'event: endpoints\ndata: {"service":"%b","revision":%d,"endpoints":[%b]}\n\n'
+
+
+class Filter(Struct, kw_only=True):
+    """Which endpoints a caller can use."""
+
+    tag: Annotated[str, Meta(description="Only endpoints with this tag.")] = ""
+    zone: Annotated[str, Meta(description="Only endpoints in this zone.")] = ""
+
+
+class ServiceQuery(Filter, kw_only=True):
+    """Parameters for following a service."""
+
+    service: str
+
+
+class PrefixQuery(Filter, kw_only=True):
+    """Parameters for following several services."""
+
+    prefix: Annotated[str, Meta(description="What their names begin with; by default, all.")] = ""
+
+
+async def follow_service(call: HttpCall, query: ServiceQuery) -> web.StreamResponse:
+    """Sends the endpoints that a caller should use, at once and after each change, as Server-Sent Events.
+
+    Each event `endpoints` has `service`, `revision` and the whole list `endpoints`. An endpoint has `id`, `address`,
+    `port`, `weight`, `zone`, `version`, `tags`, `metadata`, `ports`, `state` and `guarded`. A slow caller gets only the
+    newest list. A line comes at least every 2 seconds.
+    """
+    return await _follow(
+        call, Wanted(check_service_field(query.service), "", query.tag, query.zone)
+    )
+
+
+async def follow_services(call: HttpCall, query: PrefixQuery) -> web.StreamResponse:
+    """Like `/endpoints/{service}`, for all services with a prefix. One that vanishes gets an empty list.
+
+    The event `complete` follows the first list of each service: those that this stream has not named by then are gone.
+    """
+    return await _follow(call, Wanted("", check_prefix_field(query.prefix), query.tag, query.zone))
+
+
+async def _follow(call: HttpCall, wanted: Wanted) -> web.StreamResponse:
+    await catch_up(call)
+    with call.caller.catalog.follow(wanted, "http", call.peer) as follower:
+        # The caller keeps its list, and loses nothing by trying another node as soon as this one is stale.
+        return await send_events(call, _events(call, follower), patience=lambda: 0.0)
+
+
+async def _events(call: HttpCall, follower: EndpointFollower) -> AsyncGenerator[bytes]:
+    user = call.node.user
+    while True:
+        found = await follower.next(user)
+        revision = call.caller.catalog.seen
+        if found is Signal.HEARTBEAT:
+            yield ping()
+        elif found is Signal.COMPLETE:
+            yield event("complete", {"revision": revision})
+        else:
+            endpoints = await found.encoded(_encode, user, b",")
+            yield _EVENT % (found.service.encode(), revision, endpoints)
+
+
+def _encode(found: Instance) -> bytes:
+    return msgspec.json.encode(
+        {
+            "id": found.full_id,
+            "address": found.address,
+            "port": found.port,
+            "weight": found.weight,
+            "zone": found.zone or None,
+            "version": found.version or None,
+            "tags": found.tags,
+            "metadata": dict(found.metadata),
+            "ports": ports_of(found),
+            "state": found.state.status,
+            "guarded": found.state.guarded,
+        }
+    )
+
+
+ENDPOINTS = (
+    Endpoint("GET", "/endpoints", follow_services, media_types=(EVENT_STREAM,)),
+    Endpoint("GET", "/endpoints/{service}", follow_service, media_types=(EVENT_STREAM,)),
+)
