@@ -36,6 +36,7 @@ class Tokens(Document):
     default: str = ""
     agent: str = ""
     config_file_service_registration: str = ""
+    dns: str = ""
     agent_recovery: str = ""
     agent_master: str = ""
 
@@ -98,6 +99,7 @@ class Options(Certificates):
         return {
             "default": given.default or self.acl_token,
             "agent": given.agent or self.acl_agent_token,
+            "dns": given.dns,
             "agent_recovery": given.agent_recovery or given.agent_master,
             "config_file_service_registration": given.config_file_service_registration,
         }

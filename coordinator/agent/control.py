@@ -38,10 +38,10 @@ _OLD_KINDS = {
     "acl_agent_token": "agent",
     "acl_agent_master_token": "agent_recovery",
     "agent_master": "agent_recovery",
+    "dns_token": "dns",
 }
 _UNUSED_KINDS = {
     **dict.fromkeys(("replication", "acl_replication_token"), "there is one datacenter"),
-    **dict.fromkeys(("dns", "dns_token"), "DNS shows what the user dns may discover"),
 }
 
 

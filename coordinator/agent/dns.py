@@ -2,19 +2,26 @@
 
 from __future__ import annotations
 
+import asyncio
+import math
 import struct
 from collections.abc import Sequence
+from functools import partial
+from ipaddress import ip_address
+
+import structlog
 
 from coordinator.agent.host import Host
 from coordinator.agent.memory import LastAnswers
+from coordinator.agent.nodes import ANONYMOUS, Reply
+from coordinator.agent.recursors import Recursors
 from coordinator.gateways.consul.errors import ConsulError
-from coordinator.gateways.consul.services.host_protocol import DNS
+from coordinator.gateways.consul.services.host_protocol import ADDRESSES_MAX, DNS, HOSTS, PARTIAL
 from coordinator.gateways.dns.forwarding import Address, Forwarder
-from coordinator.gateways.dns.messages import STALE_ANSWER
+from coordinator.gateways.dns.messages import STALE_ANSWER, code_of
 from coordinator.gateways.dns.names import read_domain
 from coordinator.gateways.dns.queries import (
     AA,
-    HEADER,
     NOERROR,
     NXDOMAIN,
     OPT,
@@ -30,8 +37,14 @@ RECURSOR_S = 2.0
 QUESTIONS_MAX = 256
 """In progress at the same time; further ones get SERVFAIL, or the last answer."""
 REMEMBERED_SIZE_BYTES_MAX = 2 * 1024 * 1024
+REFUSED_S = 2.0
+"""How long a refused token is not sent again."""
+LOG_PERIOD_S = 60.0
 
 _EMPTY_OPTIONS = struct.Struct(">BH6xH")
+_HINT = "set acl.tokens.dns to a token with the policy builtin/dns, or let the user dns discover the services"
+
+log = structlog.get_logger()
 
 
 class Answers(Forwarder):
@@ -40,40 +53,48 @@ class Answers(Forwarder):
     def __init__(self, host: Host, recursors: Sequence[Address]) -> None:
         super().__init__(recursors, RECURSOR_S, QUESTIONS_MAX)
         self._host = host
+        self._recursors = Recursors(recursors, RECURSOR_S, QUESTIONS_MAX)
         self._domain = read_domain(host.options.domain)
         self._remembered: LastAnswers[bytes] = LastAnswers(REMEMBERED_SIZE_BYTES_MAX)
         self._waiting = 0
+        self._token = ""
+        """That with which the remembered answers were found."""
+        self._refused: dict[str, float] = {}
+        """The token for DNS, if the cluster has refused it, with the time when it is tried again."""
+        self._logged_at: dict[str, float] = {}
 
     async def ask(self, query: Query, packet: bytes, *, stream: bool) -> bytes | None:
         own = query.labels[-len(self._domain) :] == self._domain
         if own or not self._resolvers or query.labels[-1:] == (b"arpa",):
             answer = await self._ask_cluster(query, packet, stream)
-            if own or not self._resolvers or (answer is not None and _code(answer) == NOERROR):
+            if own or not self._resolvers or (answer is not None and code_of(answer) == NOERROR):
                 return answer and _with_flags(answer, add=RA if self._resolvers else 0)
         return await super().ask(query, packet, stream=stream)
 
     async def _ask_cluster(self, query: Query, packet: bytes, stream: bool) -> bytes | None:
+        if (token := self._host.token_of_caller(self._host.tokens["dns"])) != self._token:
+            self._token, self._remembered = token, LastAnswers(REMEMBERED_SIZE_BYTES_MAX)
         question = query.question.lower(), query.flags, query.edns, query.udp_size, stream
         last, nodes, answer = self._remembered.get(question), self._host.nodes, None
         if (last is None or not nodes.down) and self._waiting < QUESTIONS_MAX:
             self._waiting += 1
             try:
-                reply = await nodes.ask(
-                    "PUT",
-                    f"{DNS}?stale{'&tcp' * stream}",
-                    packet,
-                    token=self._host.own_token,
-                    repeatable=True,
-                    attempt_s=ATTEMPT_S,
-                    patience_s=0,
-                )
+                reply = await self._find(packet, "&tcp" * stream)
                 answer = reply.checked()
-            except ConsulError:
-                pass
+            except ConsulError as error:
+                if error.code == 403:
+                    self._warn("the cluster refuses the agent's DNS queries", reason=error.message)
+                    self._remembered.drop(question)
+                    return None
             finally:
                 self._waiting -= 1
-        if answer is not None and (last is None or _code(answer) != SERVFAIL):
-            if _code(answer) in (NOERROR, NXDOMAIN):
+        if answer is not None and (last is None or code_of(answer) != SERVFAIL):
+            if code_of(answer) == NXDOMAIN and PARTIAL in reply.headers:
+                name = b".".join(query.labels).decode(errors="replace")
+                self._warn(
+                    "DNS finds no such name, perhaps for lack of rights", name=name, hint=_HINT
+                )
+            if code_of(answer) in (NOERROR, NXDOMAIN):
                 self._remembered.put(question, answer, len(answer))
             return _marked(answer, query, stream) if STALE in reply.headers else answer
         if last is None:
@@ -82,9 +103,37 @@ class Answers(Forwarder):
         start = packet[:2] + last[0][2:QUESTION_AT] + query.question
         return _marked(start + last[0][len(start) :], query, stream)
 
+    async def _find(self, packet: bytes, parameters: str) -> Reply:
+        """Returns the reply of a node. Host names that the recursors don't know are left to the node's resolver."""
+        reply = await self._send(packet, parameters + "&hosts" * bool(self._resolvers))
+        if hosts := reply.headers.get(HOSTS, "").split():
+            found = (await self._recursors.find(hosts))[:ADDRESSES_MAX]
+            parameters += "".join(f"&address={ip_address(packed)}" for packed in found)
+            reply = await self._send(packet, parameters)
+        return reply
 
-def _code(answer: bytes) -> int:
-    return int(HEADER.unpack_from(answer)[1] & 0xF)
+    async def _send(self, packet: bytes, parameters: str) -> Reply:
+        """Asks with the token for DNS; if that is refused, as the agent, for what the user `dns` may discover."""
+        host, token, now = self._host, self._token, asyncio.get_running_loop().time()
+        send = partial(host.nodes.ask, "PUT", repeatable=True, attempt_s=ATTEMPT_S, patience_s=0)
+        if now >= self._refused.get(token, now):
+            reply = await send(f"{DNS}?stale&own{parameters}", packet, token=token)
+            if reply.status != 403:
+                self._refused = {}
+                return reply
+            if token not in self._refused:
+                self._remembered = LastAnswers(REMEMBERED_SIZE_BYTES_MAX)
+            self._refused = {token: now + REFUSED_S}
+            if token != ANONYMOUS:
+                reason = reply.body.decode(errors="replace")
+                self._warn("the cluster refuses the token for DNS", reason=reason, hint=_HINT)
+        return await send(f"{DNS}?stale{parameters}", packet, token=host.own_token)
+
+    def _warn(self, event: str, **fields: str) -> None:
+        now = asyncio.get_running_loop().time()
+        if now - self._logged_at.get(event, -math.inf) >= LOG_PERIOD_S:
+            self._logged_at[event] = now
+            log.warning(event, **fields)
 
 
 def _with_flags(answer: bytes, add: int = 0, remove: int = 0) -> bytes:

@@ -14,7 +14,8 @@ from __future__ import annotations
 
 import hashlib
 import ipaddress
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Hashable, Sequence
+from typing import Self
 
 import msgspec
 from msgspec.structs import replace
@@ -99,6 +100,15 @@ class ConsulZone(Zone):
         self._on_node, self._record = catalog.on_node, catalog.record
         self._datacenter = datacenter.encode()
         self._addresses_name = write_name((b"addr", self._datacenter, *domain))
+
+    def seen_through(self, catalog: CheckedServices) -> Self:
+        zone = super().seen_through(catalog)
+        zone._others = self._others.seen_through(catalog)
+        zone._on_node, zone._record = catalog.on_node, catalog.record
+        return zone
+
+    def holds(self, labels: Labels) -> bool:
+        return super().holds(labels) or self._others.holds(labels)
 
     def answer(self, query: Query) -> Answer | None:
         labels, domain, other = query.labels, self._domain, self._others.domain
@@ -203,6 +213,32 @@ class ConsulZone(Zone):
         key = (named.service, named.tag, named.port, named.protocol)
         # Consul says NXDOMAIN if no instance is healthy.
         return found and (self._chosen.get(key, revision, lambda: usable(found)) or None)
+
+    def _of_instances(
+        self,
+        query: Query,
+        named: ParsedName,
+        every: Sequence[Instance],
+        key: Hashable,
+        revision: int,
+        ttl: int,
+    ) -> Answer:
+        placed = self._chosen.get((key, "placed"), revision, lambda: [*map(self._placed, every)])
+        return super()._of_instances(query, named, placed, key, revision, ttl)
+
+    def _placed(self, instance: Instance) -> Instance:
+        """Returns an instance with the address of its node, if its address is a name that stands for itself."""
+        if instance.packed or not instance.address.isascii():
+            return instance
+        labels = read_domain(instance.address)
+        if not super().holds(labels):
+            return instance
+        labels, _ = _without_datacenter(labels[: -len(self._domain)])
+        named, tags = read_name((*labels, *self._domain), self._domain), instance.tags
+        if named.service != instance.service or named.tag not in ("", *map(str.lower, tags)):
+            return instance
+        address = node_address_of(instance)
+        return replace(instance, address=address, packed=pack_address(address))
 
     def _weight_of(self, instance: Instance) -> int | None:
         passing, warning = weights_of(instance, own_of(instance))

@@ -2,15 +2,19 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+
 from aiohttp import web
 
 from coordinator.catalog.instances import pack_address
+from coordinator.catalog.subscriptions import EVERY
 from coordinator.gateways.consul.calls import Call, Route
 from coordinator.gateways.consul.errors import ConsulError
-from coordinator.gateways.consul.services.host_protocol import DNS
+from coordinator.gateways.consul.services import host_protocol as protocol
 from coordinator.gateways.dns.host_lookup import HostLookup
 from coordinator.gateways.dns.listener import Listener
-from coordinator.gateways.dns.messages import ServerInfo
+from coordinator.gateways.dns.messages import ServerInfo, code_of
+from coordinator.gateways.dns.queries import NXDOMAIN, REFUSED
 from coordinator.gateways.dns.responder import Responder
 from coordinator.gateways.dns.settings import DnsSettings
 from coordinator.gateways.dns.zones import Zones
@@ -18,21 +22,37 @@ from coordinator.gateways.interface import Host
 
 
 class RelayedDns:
-    """Serves the endpoint."""
+    """Serves the endpoint; `host_protocol.DNS` describes it."""
 
     def __init__(self, host: Host) -> None:
         own = host.settings.of(DnsSettings)
-        info = ServerInfo(own.dns_udp_size_bytes_max)
-        responder = Responder(host.shared(Zones).first, info, None, looks_up_hosts=True)
-        hosts = HostLookup(own.dns_forward_ms / 1000, own.dns_forwards_max)
-        self._listener = Listener(responder, None, 0, hosts)
-        host.on_stop(lambda: self._listener.drain(0))
-        self.routes = (Route("PUT", DNS, self.answer),)
+        self._info = ServerInfo(own.dns_udp_size_bytes_max)
+        self._zones = host.shared(Zones)
+        self._hosts = HostLookup(own.dns_forward_ms / 1000, own.dns_forwards_max)
+        host.on_stop(self._hosts.close)
+        self.routes = (Route("PUT", protocol.DNS, self.answer),)
 
     async def answer(self, call: Call) -> web.Response:
         call.node.require_user()
         packet, client = await call.body(), pack_address(call.address)
-        answer = await self._listener.answer(packet, client, stream=call.has("tcp"))
-        if answer is None:
-            raise ConsulError(400, "The body is no DNS query")
-        return web.Response(body=answer, content_type="application/dns-message")
+        given = [*map(pack_address, call.texts("address")[: protocol.ADDRESSES_MAX])]
+        headers: dict[str, str] = {}
+
+        async def look_up(hosts: Sequence[str]) -> list[bytes]:
+            if call.has("hosts"):
+                headers[protocol.HOSTS] = " ".join(hosts)
+                return []
+            return given or await self._hosts.find(hosts)
+
+        for catalog in *([call.catalog] if call.has("own") else []), self._zones.catalog:
+            zone = self._zones.first.seen_through(catalog)
+            responder = Responder(zone, self._info, None, looks_up_hosts=True)
+            listener = Listener(responder, None, 0)
+            answer = await listener.answer(packet, client, stream=call.has("tcp"), look_up=look_up)
+            if answer is None:
+                raise ConsulError(400, "The body is no DNS query")
+            if code_of(answer) not in (NXDOMAIN, REFUSED) or catalog.shows(EVERY):
+                break
+        else:
+            headers[protocol.PARTIAL] = "yes"
+        return web.Response(body=answer, headers=headers, content_type="application/dns-message")

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Awaitable, Callable, Sequence
 from typing import Any, cast
 
 import structlog
@@ -17,6 +18,8 @@ from coordinator.work.scheduler import Kind, current_scheduler
 
 _LENGTH_SIZE = 2
 _MAPPED = bytes(10) + b"\xff\xff"
+
+LookUp = Callable[[Sequence[str]], Awaitable[list[bytes]]]
 
 log = structlog.get_logger()
 
@@ -91,8 +94,13 @@ class Listener:
         now_s = asyncio.get_running_loop().time()
         datagrams.send(self._responder.fit(pending.query, answer, client, now_s), sender)
 
-    async def answer(self, packet: bytes, client: bytes, *, stream: bool) -> bytes | None:
-        """Returns the reply to a message that has arrived in another way; `stream`: as if over TCP."""
+    async def answer(
+        self, packet: bytes, client: bytes, *, stream: bool, look_up: LookUp | None = None
+    ) -> bytes | None:
+        """Returns the reply to a message that has arrived in another way.
+
+        `stream`: as if over TCP. `look_up`: finds the addresses of host names, in place of this machine's resolver.
+        """
         now_s, responder = asyncio.get_running_loop().time(), self._responder
         if stream:
             answer = responder.answer_message(packet, client)
@@ -100,15 +108,19 @@ class Listener:
             answer = responder.answer_datagram(packet, client, now_s)
         if not isinstance(answer, Pending):
             return answer
-        found = await self._find(answer, stream=stream)
+        found = await self._find(answer, stream=stream, look_up=look_up)
         return found if stream else responder.fit(answer.query, found, client, now_s)
 
-    async def _find(self, pending: Pending, *, stream: bool) -> bytes:
+    async def _find(
+        self, pending: Pending, *, stream: bool, look_up: LookUp | None = None
+    ) -> bytes:
         """Returns the answer to a query that needs a forwarder or a host look-up."""
         answer = None
         if isinstance(pending, HostQuery):
-            if self._hosts is not None:
-                addresses = await self._hosts.find(pending.answer.hosts)
+            if look_up is None and self._hosts is not None:
+                look_up = self._hosts.find
+            if look_up is not None:
+                addresses = await look_up(pending.answer.hosts)
                 answer = None if not addresses else self._responder.complete(pending, addresses)
         elif self._forwarder is not None:
             answer = await self._forwarder.ask(pending.query, pending.packet, stream=stream)

@@ -140,6 +140,11 @@ def _fitting(
     return first
 
 
+def code_of(message: bytes) -> int:
+    """Returns the response code in the header of a message."""
+    return int(HEADER.unpack_from(message)[1] & 0xF)
+
+
 def write_options(query: Query, code: int, info: ServerInfo) -> bytes:
     """Returns the OPT record; empty if the query had none."""
     if not query.edns:

@@ -128,7 +128,7 @@ class Responder:
             return Forward(query, packet)
         if not self._zone.ready:
             return query, Answer(SERVFAIL, own=False)
-        answer = self._zone.answer(query)
+        answer = self._zone.resolve(query)
         if answer is not None:
             if answer.hosts and self._looks_up_hosts:
                 return HostQuery(query, answer)

@@ -7,20 +7,23 @@ as no client can use all of them, and encoding them would block the event loop.
 
 from __future__ import annotations
 
+import copy
 import random
 from collections.abc import Callable, Hashable, Sequence
 from dataclasses import replace
 from functools import partial
+from typing import Self
 
 from coordinator.catalog.instances import HEALTHY, PROTOCOL, Instance
-from coordinator.catalog.interface import Services
+from coordinator.catalog.interface import CheckedServices, Services
 from coordinator.gateways.dns import records as render
 from coordinator.gateways.dns.cache import RevisionCache
-from coordinator.gateways.dns.messages import Answer
+from coordinator.gateways.dns.messages import SHUFFLED_MAX, Answer
 from coordinator.gateways.dns.names import (
     Kind,
     Labels,
     ParsedName,
+    read_domain,
     read_name,
     write_host,
     write_name,
@@ -43,6 +46,8 @@ from coordinator.gateways.dns.subsets import for_client, ring_of
 
 HOSTS_MAX = 8
 """Host names that are looked up for one answer."""
+FOLLOWED_MAX = 16
+"""Names of the node's own zones that are followed for one answer."""
 INSTANCES_MAX = 1_000
 """Instances of a service for which records are made at a time."""
 NAME_LENGTH_MAX = 253
@@ -127,6 +132,40 @@ class Zone:
     def domain(self) -> Labels:
         """The labels of the domain."""
         return self._domain
+
+    def seen_through(self, catalog: CheckedServices) -> Self:
+        """Returns the zone with the services of another user.
+
+        Both share their caches, which are only asked for a service whose revision the catalog shows.
+        """
+        zone = copy.copy(self)
+        zone._catalog = catalog
+        return zone
+
+    def resolve(self, query: Query) -> Answer | None:
+        """Like `answer`, but follows the host names that the node itself answers for, as no resolver may know them."""
+        first = self.answer(query)
+        if first is None or not first.hosts:
+            return first
+        names, followed = [*first.hosts], {query.labels}
+        outside: dict[str, None] = {}
+        found: dict[bytes, Record] = {}
+        while names and len(found) < SHUFFLED_MAX:
+            labels = read_domain(name := names.pop())
+            if not self.holds(labels):
+                outside[name] = None
+            elif labels not in followed and len(followed) <= FOLLOWED_MAX:
+                followed.add(labels)
+                if (further := self.answer(replace(query, labels=labels))) is not None:
+                    found |= {record.wire: record for record in further.records}
+                    names += further.hosts
+        if found:
+            return Answer(NOERROR, ring_of(found.values(), wire_of))
+        return replace(first, hosts=tuple(outside)[:HOSTS_MAX])
+
+    def holds(self, labels: Labels) -> bool:
+        """Returns whether a name is in a domain that this zone answers for."""
+        return labels[-len(self._domain) :] == self._domain
 
     def answer(self, query: Query) -> Answer | None:
         """Returns the answer to a query; None if the name is outside of the domain."""
@@ -250,13 +289,8 @@ class Zone:
         A CNAME record is not possible, as it must not have other records, such as SRV, beside it (RFC 1034, 3.6.2).
         """
         some = random.sample(chosen, min(len(chosen), HOSTS_MAX))
-        # Looking up names of this domain would lead back here.
-        outside = (i.address for i in some if write_host(i.address) and not self._holds(i.address))
-        return replace(self._negative(NOERROR), hosts=tuple(dict.fromkeys(outside)))
-
-    def _holds(self, host: str) -> bool:
-        domain = b".".join(self._domain).decode("ascii")
-        return f".{host.lower().rstrip('.')}".endswith(f".{domain}")
+        hosts = (i.address for i in some if write_host(i.address))
+        return replace(self._negative(NOERROR), hosts=tuple(dict.fromkeys(hosts)))
 
     def complete(self, query: Query, answer: Answer, addresses: Sequence[bytes]) -> Answer:
         """Returns the answer with the addresses of its hosts."""

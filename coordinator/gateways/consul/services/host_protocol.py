@@ -21,7 +21,16 @@ RIGHTS = "coordinator/rights"
 CLUSTER = "coordinator/cluster"
 """GET: returns the id of the cluster, or 0 without a leader. It needs no token, and the path has no host."""
 DNS = "coordinator/dns"
-"""PUT: returns the answer to a DNS query; with the parameter `tcp`, as over TCP. The path has no host."""
+"""PUT: returns the answer to a DNS query, with what the user `dns` may discover. The path has no host.
+
+Parameters: `tcp`: as over TCP. `own`: also with what the caller may discover. `hosts`: if the answer needs the
+addresses of host names, the reply only has these names, in the header HOSTS. `address`, repeated: what the agent found
+for them.
+"""
+HOSTS = "X-Coordinator-Hosts"
+ADDRESSES_MAX = 64
+PARTIAL = "X-Coordinator-Partial"
+"""The header of a negative DNS answer that did not consider all services, for lack of rights."""
 
 NONE, READ, WRITE = range(3)
 """Access. For the host, READ is that of every user."""

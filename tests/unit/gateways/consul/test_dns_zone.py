@@ -63,3 +63,36 @@ def test_addresses_point_to_the_names_that_consul_has(last, wanted):
     answer = ask(responder, f"{last}.0.0.10.in-addr.arpa.", "PTR")
     assert sorted(texts(answer.answer)) == [f"PTR {name}" for name in wanted]
     assert code(answer) == ("NOERROR" if wanted else "REFUSED")
+
+
+@pytest.mark.parametrize(
+    ("address", "wanted"),
+    [
+        ("db1.node.consul", ["A 10.0.0.1"]),
+        ("DB.service.dc1.consul.", ["A 10.0.0.2"]),
+        ("db.service.coordinator", ["A 10.0.0.2"]),
+        ("alias.service.consul", ["A 10.0.0.2"]),
+        ("web.service.consul", ["A 10.0.0.9"]),
+        ("blue.web.service.dc1.consul", ["A 10.0.0.9"]),
+        ("red.web.service.consul", []),
+        ("loop.service.consul", []),
+        ("none.service.consul", []),
+        ("db.service.dc2.consul", []),
+    ],
+)
+def test_an_address_may_be_a_name_of_the_zone(address, wanted):
+    stock = Stock()
+    for service, node, at, given in (
+        ("db", "db1", 1, "10.0.0.2"),
+        ("alias", "db1", 1, "db.service.consul"),
+        ("loop", "db1", 1, "web.service.consul"),
+        ("web", "web1", 9, address),
+    ):
+        own, id = {"id": "a", "node": node, "node_address": f"10.0.0.{at}"}, f"a@{node}"
+        fields = {"interface": "consul", "node": node, "own": own, "full": {"id": id}}
+        stock.add(service, portable_id(id), given, tags=["blue"], **fields)
+    zone = ConsulZone(make_zone(stock), stock, (b"consul",), "dc1", 0, 0, list)
+    responder = Responder(zone, ServerInfo(1232), None, looks_up_hosts=True)
+    answer = ask(responder, "web.service.consul.", "A")
+    assert (code(answer), texts(answer.answer)) == ("NOERROR", wanted)
+    assert not ask(responder, "web.service.consul.", "AAAA").answer

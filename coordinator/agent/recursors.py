@@ -1,0 +1,53 @@
+"""Looks up the host names of instances at the agent's recursors."""
+
+from __future__ import annotations
+
+import asyncio
+import struct
+from collections.abc import Sequence
+
+from coordinator.gateways.dns.forwarding import Forwarder
+from coordinator.gateways.dns.messages import code_of
+from coordinator.gateways.dns.names import write_host
+from coordinator.gateways.dns.queries import AAAA, HEADER, IN, NOERROR, RD, TC, A, read_query
+
+_QUESTION = struct.Struct(">HH")
+_RECORD = struct.Struct(">HHIH")
+_SIZES = {A: 4, AAAA: 16}
+_POINTER = 0xC0
+
+
+class Recursors(Forwarder):
+    """Forwards queries, and asks its own."""
+
+    async def find(self, hosts: Sequence[str]) -> list[bytes]:
+        """Returns the addresses of hosts, of both families."""
+        found = await asyncio.gather(*(self._find(host, type) for host in hosts for type in _SIZES))
+        return list(dict.fromkeys(packed for some in found for packed in some))
+
+    async def _find(self, host: str, type: int) -> list[bytes]:
+        packet = HEADER.pack(0, RD, 1, 0, 0, 0) + write_host(host) + _QUESTION.pack(type, IN)
+        query = read_query(packet)
+        answer = await self.ask(query, packet, stream=False)
+        if answer is not None and HEADER.unpack_from(answer)[1] & TC:
+            answer = await self.ask(query, packet, stream=True) or answer
+        if answer is None or code_of(answer) != NOERROR:
+            return []
+        return addresses_in(answer, len(packet))
+
+
+def addresses_in(answer: bytes, at: int) -> list[bytes]:
+    """Returns the addresses in the answer section, which begins at `at`, as far as it can be read."""
+    found = []
+    try:
+        for _ in range(HEADER.unpack_from(answer)[3]):
+            while 0 < answer[at] < _POINTER:
+                at += answer[at] + 1
+            at += 2 if answer[at] else 1
+            type, _, _, size = _RECORD.unpack_from(answer, at)
+            at += _RECORD.size + size
+            if _SIZES.get(type) == size and at <= len(answer):
+                found.append(answer[at - size : at])
+    except (IndexError, struct.error):
+        pass
+    return found

@@ -1,0 +1,109 @@
+"""Whose rights an agent's DNS has, and who resolves the host names of instances."""
+
+import socket
+
+import dns.message
+import dns.rcode
+import dns.rdatatype
+import dns.rrset
+from structlog.testing import capture_logs
+
+from coordinator.agent.recursors import addresses_in
+from coordinator.net.outbound import resolver
+from coordinator.state.commands import DeleteUser
+from tests.unit.agent.test_host import machine_user
+from tests.unit.gateways.dns.test_forwarding import Resolver
+
+
+async def register(consul, name, address, **headers):
+    body = {"Node": name, "Address": "10.0.0.1", "Service": {"Service": name, "Address": address}}
+    assert (await consul.put("catalog/register", body, **headers)).status == 200
+    assert (await consul.get(f"catalog/service/{name}", **headers)).json
+
+
+async def found(agent, service, kind="A"):
+    answer = await agent.resolve(f"{service}.service.consul", kind)
+    records = sorted(str(record) for each in answer.answer for record in each)
+    return records or dns.rcode.to_text(answer.rcode())
+
+
+async def test_tokens(consul, agent):
+    root, own = await consul.user("root"), await machine_user(consul, "db1")
+    tokens = {"agent": own["X_Consul_Token"]}
+    for user, service in ("default", "a"), ("reader", "b"), ("dns", "c"):
+        await register(consul, service, "10.0.0.2", **root)
+        tokens[user] = (await consul.user(user, f"/services/{service}/".encode()))["X_Consul_Token"]
+
+    async def visible():
+        return [name for name in "abc" if await found(agent, name) == ["10.0.0.2"]]
+
+    agent.write("acl", acl={"tokens": {"agent": tokens["agent"]}})
+    async with agent.running():
+        with capture_logs() as logs:
+            assert await visible() == ["c"]
+            await agent.host.set_token("default", tokens["default"])
+            assert await visible() == ["a", "c"]
+            await agent.host.set_token("dns", tokens["reader"])
+            assert await visible() == ["b", "c"]
+            await consul.change(DeleteUser("reader"))
+            assert await visible() == ["c"]
+            await consul.change(DeleteUser("db1"))
+            assert await found(agent, "c") == "SERVFAIL"
+    assert [each["event"] for each in logs if "DNS" in each["event"]] == [
+        "DNS finds no such name, perhaps for lack of rights",
+        "the cluster refuses the token for DNS",
+        "the cluster refuses the agent's DNS queries",
+    ]
+
+
+async def test_an_address_does_not_lead_to_a_hidden_service(consul, agent):
+    root, own = await consul.user("root"), await machine_user(consul, "db1")
+    reader = await consul.user("reader", b"/services/a/")
+    await register(consul, "a", "b.service.consul", **root)
+    await register(consul, "b", "10.0.0.2", **root)
+    tokens = {"agent": own["X_Consul_Token"], "dns": root["X_Consul_Token"]}
+    agent.write("acl", acl={"tokens": tokens})
+    async with agent.running():
+        assert await found(agent, "a") == ["10.0.0.2"]
+        await agent.host.set_token("dns", reader["X_Consul_Token"])
+        assert await found(agent, "a") == "NOERROR"
+
+
+def recursor(packet):
+    response = dns.message.make_response(asked := dns.message.from_wire(packet))
+    name = asked.question[0].name
+    if str(name) != "db.example.":
+        response.set_rcode(dns.rcode.NXDOMAIN)
+    elif asked.question[0].rdtype == dns.rdatatype.A:
+        response.answer.append(dns.rrset.from_text(name, 5, "IN", "CNAME", "real.example."))
+        response.answer.append(dns.rrset.from_text("real.example.", 5, "IN", "A", "10.0.0.5"))
+    return [response.to_wire()]
+
+
+async def test_the_recursors_resolve_host_names_before_the_node_does(consul, agent, monkeypatch):
+    real = resolver.look_up
+
+    def look_up(host, port, flags=0):
+        if flags or not host.endswith(".example"):
+            return real(host, port, flags)
+        return [resolver.Address(socket.AF_INET, "10.0.0.6", port)]
+
+    monkeypatch.setattr(resolver, "look_up", look_up)
+    server = await Resolver(recursor).start()
+    agent.write("dns", recursors=[f"127.0.0.1:{server.address[1]}"])
+    await register(consul, "db", "db.example")
+    await register(consul, "other", "other.example")
+    try:
+        async with agent.running():
+            assert await found(agent, "db") == ["10.0.0.5"]
+            assert await found(agent, "db", "AAAA") == "NOERROR"
+            assert await found(agent, "other") == ["10.0.0.6"]
+    finally:
+        server.close()
+
+
+def test_a_broken_answer_has_no_addresses():
+    packet = dns.message.make_query("db.example", "A").to_wire()
+    (answer,) = recursor(packet)
+    assert addresses_in(answer, len(packet)) == [bytes([10, 0, 0, 5])]
+    assert not any(addresses_in(answer[:end], len(packet)) for end in range(len(answer)))
