@@ -2,21 +2,15 @@
 
 from __future__ import annotations
 
-import fcntl
-import re
 import socket
-import struct
 from collections.abc import Sequence
 
+from coordinator.agent import address_templates, interfaces
 from coordinator.catalog.instances import pack_address
 from coordinator.errors import ConfigError, NotYet
 from coordinator.net.naming import is_wildcard, split_address
 
 CONSUL_PORT = 8500
-_TEMPLATE = re.compile(r"\{\{(.*?)\}\}")
-_OF_INTERFACE = re.compile(r'GetInterfaceIP\s+["`]([^"`]{1,15})["`]')
-_SIOCGIFADDR = 0x8915
-"""Linux returns the name of the interface in 16 bytes, and then a `sockaddr_in`."""
 
 
 def with_port(address: str, port: int) -> tuple[str, int]:
@@ -37,20 +31,26 @@ def nodes_of(given: str, joined: Sequence[str]) -> list[tuple[str, int]]:
         raise ConfigError(
             "name the nodes of the cluster with --nodes, or their hosts in retry_join"
         )
-    return [(with_port(each, CONSUL_PORT)[0], CONSUL_PORT) for each in joined]
+    hosts = (host for each in joined for host in evaluated(each, ()))
+    return [(with_port(each, CONSUL_PORT)[0], CONSUL_PORT) for each in hosts]
+
+
+def evaluated(text: str, nodes: Sequence[tuple[str, int]]) -> list[str]:
+    """Returns the addresses in a setting, which may have templates. Raises ConfigError."""
+    if "{{" not in text:
+        return text.split()
+    try:
+        assigned = interfaces.assigned()
+    except OSError as error:
+        raise ConfigError(f"{text}: can't list the interfaces: {error}") from None
+    if found := address_templates.evaluate(text, assigned, lambda: towards(nodes)).split():
+        return found
+    raise NotYet(f"{text}: this host has no such address")
 
 
 def expand(text: str, nodes: Sequence[tuple[str, int]]) -> list[str]:
-    """Returns the IP addresses in a setting, which may have the two common templates. Raises ConfigError."""
-
-    def evaluate(template: re.Match[str]) -> str:
-        if template[1].strip() == "GetPrivateIP":
-            return towards(nodes)
-        if named := _OF_INTERFACE.fullmatch(template[1].strip()):
-            return _of_interface(named[1])
-        raise ConfigError(f"{template[0]}: only GetPrivateIP and GetInterfaceIP are supported")
-
-    found = [each.strip("[]") for each in _TEMPLATE.sub(evaluate, text).split()]
+    """Like `evaluated`, for a setting that needs IP addresses."""
+    found = [each.strip("[]") for each in evaluated(text, nodes)]
     if wrong := [each for each in found if not pack_address(each)]:
         raise ConfigError(f"{wrong[0]!r} is no IP address")
     return found
@@ -76,12 +76,3 @@ def towards(nodes: Sequence[tuple[str, int]]) -> str:
     raise NotYet(
         "there is no route to a node, so the host's address is unknown: set advertise_addr"
     )
-
-
-def _of_interface(name: str) -> str:
-    try:
-        with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as probe:
-            found = fcntl.ioctl(probe, _SIOCGIFADDR, struct.pack("256s", name.encode()))
-    except OSError as error:
-        raise NotYet(f"the interface {name} has no IPv4 address: {error.strerror}") from None
-    return socket.inet_ntoa(found[20:24])

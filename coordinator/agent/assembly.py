@@ -8,10 +8,11 @@ import resource
 import socket
 import uuid
 from collections.abc import Callable, Sequence
-from dataclasses import asdict
+from dataclasses import asdict, replace
 from typing import NamedTuple
 
 import structlog
+from msgspec import structs
 
 from coordinator.agent import addresses, config
 from coordinator.agent.control import LEVELS, Monitors
@@ -26,7 +27,7 @@ from coordinator.errors import ConfigError
 from coordinator.net.naming import is_loopback
 from coordinator.server import logs
 from coordinator_client._shared.service_rules import id_fault
-from coordinator_client._shared.tls import Tls
+from coordinator_client._shared.tls import CurrentContext, Tls
 from coordinator_client.errors import InvalidArgument
 
 DNS_PORT = 53
@@ -55,17 +56,37 @@ class Plan:
         self._nodes = addresses.nodes_of(link.nodes, [*options.retry_join, *options.start_join])
         self._tls = _tls_of(options, self._nodes, link.insecure)
         self._folder = Folder(options.data_dir)
-        self.config = config.load(sources, self._folder.registry())
+        self.config = self._evaluated(config.load(sources, self._folder.registry()))
         name = options.node_name or socket.gethostname()
         if fault := id_fault(name):
             raise ConfigError(f"node_name: {fault}")
         self.places = Places(
             self._listening(options.addresses.http, options.ports.http),
             self._listening(options.addresses.dns, options.ports.dns),
-            [addresses.with_port(each, DNS_PORT) for each in options.recursors],
+            [
+                addresses.with_port(each, DNS_PORT)
+                for text in options.recursors
+                for each in addresses.evaluated(text, self._nodes)
+            ],
         )
         address = addresses.announced((options.advertise_addr, options.bind_addr), self._nodes)
         self._identity = Identity(name, "", address, options.datacenter.lower(), link.ttl_s)
+        try:
+            self._node_id = options.node_id and str(uuid.UUID(options.node_id))
+            if self._tls is not None:
+                CurrentContext(self._tls)
+        except InvalidArgument as error:
+            raise ConfigError(str(error)) from None
+        except ValueError:
+            raise ConfigError("node_id must be a UUID") from None
+
+    def _evaluated(self, loaded: config.Config) -> config.Config:
+        """Returns a configuration without templates in the further addresses of the host."""
+        found = {
+            name: "".join(addresses.evaluated(getattr(loaded.options, name), self._nodes)[:1])
+            for name in config.ADVERTISED
+        }
+        return replace(loaded, options=structs.replace(loaded.options, **found))
 
     def _listening(self, given: str, port: int) -> list[Address]:
         if port > 65_535:
@@ -75,18 +96,18 @@ class Plan:
 
     def host(self) -> Host:
         """Returns the host; call it in the event loop. Raises ConfigError."""
-        id = self._folder.node_id()
+        kept = self._folder.node_id()
         try:
-            identity = self._identity._replace(id=str(uuid.UUID(self.options.node_id or id)))
+            identity = self._identity._replace(id=self._node_id or str(uuid.UUID(kept)))
             nodes = Nodes(self._nodes, self._tls)
         except InvalidArgument as error:
             raise ConfigError(str(error)) from None
         except ValueError:
-            raise ConfigError("node_id must be a UUID") from None
+            raise ConfigError("the file node-id in data_dir must have a UUID") from None
         return Host(identity, self.config, self._load, self._folder, nodes)
 
     def _load(self, remembered: Registry) -> config.Config:
-        return config.load(self._read(), remembered)
+        return self._evaluated(config.load(self._read(), remembered))
 
     def run(self) -> None:
         """Runs the agent in this process. Raises ConfigError or FatalError."""
@@ -110,6 +131,8 @@ def _tls_of(options: config.Options, nodes: Sequence[Address], insecure: bool) -
     sections = options.tls.internal_rpc, options.tls.defaults, options
     for name in ("ca_file", "cert_file", "key_file"):
         found[name] = found[name] or next(filter(None, (getattr(s, name) for s in sections)), None)
+    if bool(found["cert_file"]) != bool(found["key_file"]):
+        raise ConfigError("set both cert_file and key_file, or neither")
     if any(found.values()):
         return Tls(**found)
     if any(section.verify_outgoing for section in sections):

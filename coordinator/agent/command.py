@@ -61,7 +61,9 @@ def _setting_options(command: Callable[..., None]) -> Callable[..., None]:
     help="The host counts as failed after this time without a heartbeat.",
 )
 @click.option("--insecure", is_flag=True, help="Talk to nodes on other machines without TLS.")
-@click.option("--validate", is_flag=True, help="Only check the configuration.")
+@click.option(
+    "--validate", is_flag=True, help="Only check the configuration, and the files that it names."
+)
 def agent(nodes: str, ttl: float, insecure: bool, validate: bool, **given: Any) -> None:
     """Takes the place of `consul agent` on a host: serves Consul's API and DNS, and runs the host's checks.
 
@@ -93,5 +95,7 @@ def agent(nodes: str, ttl: float, insecure: bool, validate: bool, **given: Any) 
         click.echo(f"Services: {' '.join(sorted(registry.services)) or 'none'}")
         click.echo(f"Checks: {' '.join(sorted(registry.checks)) or 'none'}")
         click.echo(f"Settings without effect: {ignored}")
+        if missing := plan.config.missing_programs():
+            click.echo(f"Warning: missing or not executable: {' '.join(missing)}", err=True)
     else:
         plan.run()

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+import shutil
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from typing import Any, Literal, TypeVar
@@ -72,7 +73,11 @@ class Options(Certificates):
     data_dir: str = ""
     bind_addr: str = ""
     advertise_addr: str = ""
+    advertise_addr_ipv4: str = ""
+    advertise_addr_ipv6: str = ""
     advertise_addr_wan: str = ""
+    advertise_addr_wan_ipv4: str = ""
+    advertise_addr_wan_ipv6: str = ""
     client_addr: str = "127.0.0.1"
     addresses: Addresses = field(default_factory=Addresses)
     ports: Ports = field(default_factory=Ports)
@@ -110,10 +115,18 @@ class Options(Certificates):
         return "deny" in (self.acl.default_policy, self.acl_default_policy)
 
 
+ADVERTISED = {
+    "advertise_addr_wan": "wan",
+    "advertise_addr_ipv4": "lan_ipv4",
+    "advertise_addr_ipv6": "lan_ipv6",
+    "advertise_addr_wan_ipv4": "wan_ipv4",
+    "advertise_addr_wan_ipv6": "wan_ipv6",
+}
+"""The options with further addresses of the host, and their tags."""
 RELOADED = (
     "node_meta",
     "tagged_addresses",
-    "advertise_addr_wan",
+    *ADVERTISED,
     "acl",
     "acl_token",
     "acl_agent_token",
@@ -136,6 +149,12 @@ class Config:
     watches: list[Watch]
     ignored: list[str]
     """The names of the settings that have no effect."""
+
+    def missing_programs(self) -> list[str]:
+        """Returns the programs of script checks and watches that can't be run now."""
+        commands = [check.command for check in self.registry.checks.values()]
+        commands += [watch.args for watch in self.watches]
+        return sorted({each[0] for each in commands if each and not shutil.which(each[0])})
 
 
 def load(sources: Sequence[Source], remembered: Registry) -> Config:

@@ -65,7 +65,7 @@ def parse(name: str, content: bytes, *, hcl: bool) -> Source:
     """Returns the content of a file. Raises ConfigError."""
     try:
         text = decode(content)
-        if hcl:
+        if hcl and not text.lstrip().startswith("{"):
             # Imported late, as it takes memory that hosts with JSON need not spend.
             from coordinator.gateways.consul.hcl_text import read_hcl
 

@@ -12,7 +12,7 @@ from msgspec.structs import asdict
 
 from coordinator.agent import watches
 from coordinator.agent.checks import Checks
-from coordinator.agent.config import RELOADED, Config
+from coordinator.agent.config import ADVERTISED, RELOADED, Config
 from coordinator.agent.folder import SAVE_PERIOD_S, Folder
 from coordinator.agent.nodes import ANONYMOUS, Nodes, Reply, Unavailable
 from coordinator.agent.registry import HOST, Registry
@@ -253,6 +253,9 @@ class Host:
         tagged: dict[str, str] = {}
         for network, each in ("lan", address), ("wan", options.advertise_addr_wan or address):
             tagged |= {network: each, f"{network}_ipv{6 if ':' in each else 4}": each}
+        tagged |= {
+            tag: each for name, tag in ADVERTISED.items() if (each := getattr(options, name))
+        }
         return protocol.HostedNode(
             address=address,
             meta=options.node_meta,

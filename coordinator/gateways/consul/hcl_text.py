@@ -38,10 +38,21 @@ class _Tokens:
         self._text = text.replace("\\\\", _BACKSLASH)
         self._lexer = Lexer()
         self._lexer.input(self._text)
+        self._open: list[str] = []
+        """The brackets and braces around the current token."""
 
     def token(self) -> Any:
         token = self._lexer.token()
-        if token is not None and token.type == "STRING":
+        if token is not None and token.type == "COMMA" and self._open[-1:] != ["LEFTBRACKET"]:
+            # Outside of lists, a comma may follow any item. The library only takes it between two.
+            token = self._lexer.token()
+        if token is None:
+            return None
+        if token.type in ("LEFTBRACKET", "LEFTBRACE"):
+            self._open.append(token.type)
+        elif token.type in ("RIGHTBRACKET", "RIGHTBRACE"):
+            del self._open[-1:]
+        elif token.type == "STRING":
             if self._text[self._lexer.lex.lexpos - 1] != '"':
                 # Text between two markers has no escapes, and keeps its last line break.
                 token.value = token.value.replace(_BACKSLASH, "\\\\") + "\n"

@@ -102,7 +102,11 @@ def test_errors_name_the_file_and_the_line(tmp_path, name, content, message):
         ([], 2, "--nodes"),
         (["--nodes", "192.0.2.1"], 2, "unencrypted"),
         (["--nodes", "127.0.0.1", "-hcl", "verify_outgoing = true"], 2, "needs ca_file"),
-        (["--nodes", "127.0.0.1", "-client", "{{ GetPublicIP }}"], 2, "only GetPrivateIP"),
+        (["--nodes", "127.0.0.1", "-client", "{{ GetIP }}"], 2, "`GetIP` is not supported"),
+        (["--nodes", "127.0.0.1", "-hcl", 'ca_file = "none.pem"'], 2, "can't read none.pem"),
+        (["--nodes", "127.0.0.1", "-hcl", 'cert_file = "none.pem"'], 2, "and key_file"),
+        (["--nodes", "127.0.0.1", "-hcl", 'node_id = "a"'], 2, "must be a UUID"),
+        (["--nodes", "127.0.0.1", "-hcl", 'watches { type = "nodes" args = ["./no"] }'], 0, "./no"),
     ],
 )
 def test_consuls_options(tmp_path, options, status, said):
@@ -111,6 +115,19 @@ def test_consuls_options(tmp_path, options, status, said):
     address = "-bind", '{{ GetInterfaceIP "lo" }}'
     done = CliRunner().invoke(main, ["agent", "--validate", *folders, *address, *options])
     assert done.exit_code == status and said in done.output, done.output
+
+
+@pytest.mark.parametrize(
+    "content",
+    [
+        ' {\n"ports": {"http": 1}, "recursors": null}',
+        "ports { http = 1 },",
+        'ports = { http = 1, }, recursors = ["a", "b",],',
+        'ports { http = 1 }\ncheck { name = "nightly", ttl = "25h", },',
+    ],
+)
+def test_what_else_consul_reads_as_hcl(tmp_path, content):
+    assert load(tmp_path, a_hcl=content).options.ports.http == 1
 
 
 def test_a_remembered_check_runs_no_script():

@@ -97,9 +97,11 @@ def _kind(check: Check, origin: Origin, limits: Limits) -> dict[str, Any]:
         return _probe(check, origin, limits)
     if check.ttl <= 0:
         raise _invalid("TTL must be > 0 for TTL checks")
-    if check.ttl.ms > (most := min(limits.session_ttl_ms_max, DAY_MS)):
-        raise _invalid(f"TTL must be at most {most // 1000}s")
-    return {"kind": TTL, "ttl_ms": max(check.ttl.ms, limits.session_ttl_ms_min, 500)}
+    most = min(limits.session_ttl_ms_max, DAY_MS)
+    # An agent has its own timer, which takes the TTL as it was given.
+    if check.ttl.ms > most and origin.address:
+        raise _invalid(f"TTL must be at most {most // 1000}s, unless the host has an agent")
+    return {"kind": TTL, "ttl_ms": max(min(check.ttl.ms, most), limits.session_ttl_ms_min, 500)}
 
 
 def _probe(check: Check, origin: Origin, limits: Limits) -> dict[str, Any]:
