@@ -45,7 +45,7 @@ class _WatchOptions:
     prev_kv: bool
     fragment: bool
     progress_notify: bool
-    active: bool = True
+    active: bool = False
     """Whether events were sent since progress was last due."""
 
 

@@ -232,6 +232,23 @@ async def test_idle_watches_get_progress_messages(etcd: Etcd) -> None:
     watch.call.cancel()
 
 
+async def test_the_first_progress_message_comes_after_one_interval(
+    etcd: Etcd, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    intervals = asyncio.Semaphore(0)
+    sleep, interval_s = asyncio.sleep, etcd.node.timing.etcd_progress_ms / 1000
+    monkeypatch.setattr(
+        asyncio, "sleep", lambda s: intervals.acquire() if s == interval_s else sleep(s)
+    )
+    watch = Watch(etcd)
+    await watch.create(b"a", progress_notify=True, watch_id=5)
+    assert (await watch.next()).created
+    intervals.release()
+    reported = await watch.next()
+    assert reported.watch_id == 5 and not reported.events
+    watch.call.cancel()
+
+
 def test_a_request_fits_into_a_fragment() -> None:
     assert Limits().request_size_bytes_max <= watch_module.EVENTS_SIZE_BYTES_MAX
 
