@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 from array import array
-from bisect import bisect_left
+from bisect import bisect_left, bisect_right
 from collections.abc import Iterator, Sequence
-from itertools import accumulate
+from itertools import accumulate, chain
 from typing import Any
 
 from coordinator.state.key_containers import untrack
@@ -16,6 +16,39 @@ Kept = Batch | Event | KeyValue
 
 SUM_BYTES = 24
 """Holds a sum of up to 2^64 hashes, in less than half of the memory of an `int`."""
+
+
+class DatedKeys:
+    """Keys in the order of the revisions in which something happened to them."""
+
+    def __init__(self) -> None:
+        self.keys: list[bytes] = []
+        self._revisions = array("Q")
+        untrack(self.keys)
+
+    def add(self, key: bytes, revision: int) -> None:
+        self.keys.append(key)
+        self._revisions.append(revision)
+
+    def add_created(self, kvs: Sequence[KeyValue]) -> None:
+        self.keys += [kv.key for kv in kvs]
+        self._revisions.extend([kv.mod_revision for kv in kvs])
+
+    def count_after(self, revision: int) -> int:
+        """Returns the number of entries of later revisions."""
+        return len(self.keys) - bisect_right(self._revisions, revision)
+
+    def count_within(self, low: bytes, high: bytes | None, revision: int) -> int:
+        """Returns how many entries of later revisions are within the bounds. Goes through all of these revisions."""
+        keys = self.keys[bisect_right(self._revisions, revision) :]
+        if high is None:
+            return len([key for key in keys if low <= key])
+        return len([key for key in keys if low <= key < high])
+
+    def free(self, revision: int) -> None:
+        """Frees the entries before a revision."""
+        count = bisect_left(self._revisions, revision)
+        del self.keys[:count], self._revisions[:count]
 
 
 class History:
@@ -30,6 +63,8 @@ class History:
         self._sizes = array("Q", (0,))
         self._hash = 0
         """The last item of `_hashes`."""
+        self.created, self.deleted = DatedKeys(), DatedKeys()
+        """The only changes that affect how many keys there are."""
         untrack(self._kept)
 
     def __len__(self) -> int:
@@ -43,6 +78,11 @@ class History:
             if event.kv is not None:
                 kept = event.kv if event.prev is None else event
         self._kept.append(kept)
+        for event in batch.events:
+            if event.prev is None:
+                self.created.add(event.key, batch.revision)
+            elif event.kv is None:
+                self.deleted.add(event.key, batch.revision)
         self._hash = hash = self._hash + hash
         self._hashes += hash.to_bytes(SUM_BYTES)
         self._sizes.append(self._sizes[-1] + size_bytes)
@@ -58,6 +98,7 @@ class History:
         self._hashes += b"".join([hashes[end].to_bytes(SUM_BYTES) for end in ends])
         self._sizes.extend([sizes[end] for end in ends])
         self._kept += [kvs[0] if len(kvs) == 1 else _batch_of_created(kvs) for kvs in revisions]
+        self.created.add_created(list(chain.from_iterable(revisions)))
 
     def slice(self, revision: int, limit: int) -> list[Batch]:
         """Returns at most `limit` batches from a revision on, which must not be freed yet."""
@@ -90,10 +131,12 @@ class History:
         """Frees the oldest batches."""
         del self._kept[:count], self._hashes[: count * SUM_BYTES], self._sizes[:count]
         self.first_revision += count
+        self.created.free(self.first_revision)
+        self.deleted.free(self.first_revision)
 
     def containers(self) -> Iterator[list[Any]]:
         """Yields the lists that take long to free. Arrays of numbers do not."""
-        yield self._kept
+        yield from (self._kept, self.created.keys, self.deleted.keys)
 
 
 def _batch_of(kept: Kept) -> Batch:

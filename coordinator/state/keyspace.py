@@ -46,6 +46,9 @@ from coordinator.state.znodes.tree import Tree
 FIRST_REVISION = 1
 """The revision of the empty store."""
 
+SCAN_COST = 10
+"""Looking up a key at an old revision takes about as long as comparing this many keys with bounds."""
+
 _mod_revision = attrgetter("mod_revision")
 
 
@@ -548,33 +551,29 @@ class PastView:
         return versions[index] if index >= 0 and versions[index].version else None
 
     def scan(self, low: bytes, high: bytes | None) -> Iterator[KeyValue]:
+        parts, versions = self._keyspace._live.parts, self._keyspace._versions
+        revision = self._revision
         for key in self._keyspace.known_keys(low, high):
-            kv = self.get(key)
+            # Most keys are unchanged or new, which is decided without a call.
+            kv = parts[hash(key) % PARTS].get(key)
+            if kv is None or kv.mod_revision > revision:
+                kv = self.get(key) if key in versions else None
             if kv is not None:
                 yield kv
 
     def count(self, low: bytes, high: bytes | None) -> int:
-        """Counts by going through the changes since, or the keys within the bounds, whichever are fewer."""
-        keyspace = self._keyspace
+        """Goes through the creations and deletes since, or the keys within the bounds, whichever is quicker."""
+        keyspace, revision = self._keyspace, self._revision
+        created, deleted = keyspace._history.created, keyspace._history.deleted
         now = keyspace.count(low, high)
-        changes_max = now + count_within(keyspace._deleted, low, high)
-        if keyspace.revision - self._revision > changes_max:
+        known = now + count_within(keyspace._deleted, low, high)
+        if created.count_after(revision) + deleted.count_after(revision) > SCAN_COST * known:
             return sum(1 for _ in self.scan(low, high))
-        seen: set[bytes] = set()
-        history = keyspace._history
-        # By index, as a slice might copy the whole history.
-        for position in range(self._revision + 1 - history.first_revision, len(history)):
-            events = history.events_at(position)
-            changes_max -= len(events)
-            if changes_max < 0:
-                return sum(1 for _ in self.scan(low, high))
-            for event in events:
-                key = event.key
-                if key in seen or key < low or (high is not None and key >= high):
-                    continue
-                seen.add(key)
-                now += (event.prev is not None) - (key in keyspace._live)
-        return now
+        return (
+            now
+            - created.count_within(low, high, revision)
+            + deleted.count_within(low, high, revision)
+        )
 
 
 def count_within(keys: SortedList, low: bytes, high: bytes | None) -> int:

@@ -3,6 +3,7 @@ from __future__ import annotations
 import pytest
 
 from coordinator.state.digest import RECORD_OVERHEAD_BYTES
+from coordinator.state.history import DatedKeys, History
 from coordinator.state.keyspace import Keyspace, PastView
 from coordinator.state.model import Cause, Event, KeyValue
 from coordinator.state.results import Code, Failure
@@ -248,13 +249,28 @@ def test_counting_old_keys_does_not_scan_large_revisions(monkeypatch: pytest.Mon
     change(keyspace, *((b"x%d" % number, b"") for number in range(1000)))
     past = keyspace.at(2)
     assert isinstance(past, PastView)
-    seen: list[bytes] = []
-    get = PastView.get
-
-    def watched(self: PastView, key: bytes) -> KeyValue | None:
-        seen.append(key)
-        return get(self, key)
-
-    monkeypatch.setattr(PastView, "get", watched)
+    monkeypatch.delattr(DatedKeys, "count_within")
     assert past.count(b"a", b"c") == 2
-    assert seen == [b"a", b"b"]
+
+
+def test_counting_many_old_keys_looks_only_at_creations_and_deletes(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    keyspace = Keyspace()
+    change(keyspace, *((b"k%03d" % number, b"") for number in range(100)))
+    for number in range(3_000):
+        change(keyspace, (b"k%03d" % (number % 100), b"changed"))
+    change(keyspace, (b"k001", None), (b"k002", None), (b"k100", b""), (b"other", b""))
+    change(keyspace, (b"k001", b"again"))
+    past = keyspace.at(2)
+    assert isinstance(past, PastView)
+    monkeypatch.delattr(PastView, "scan")
+    monkeypatch.delattr(History, "events_at")
+    assert (past.count(b"k", b"l"), past.count(b"k002", None)) == (100, 98)
+
+
+def test_creations_and_deletes_are_freed_with_history(example: Keyspace) -> None:
+    example.compact(4)
+    example.tidy(100)
+    assert (example._history.created.keys, example._history.deleted.keys) == ([b"a", b"b"], [])
+    assert at(example, 4) == {}
