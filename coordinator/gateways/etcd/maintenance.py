@@ -14,7 +14,7 @@ from coordinator.gateways.etcd import errors, ranges, render
 from coordinator.gateways.etcd.database import write_database
 from coordinator.gateways.etcd.errors import EtcdError
 from coordinator.gateways.etcd.pb import maintenance_pb2 as pb
-from coordinator.gateways.etcd.versions import ETCD_VERSION
+from coordinator.gateways.etcd.versions import CLUSTER_VERSION, ETCD_VERSION
 from coordinator.net.rpc import Bidi, Call, Service, Stream, Unary, deadline_of, send_in_time
 from coordinator.node.interface import Alarm, AlarmKind, Node
 from coordinator.state.commands import SetAlarm
@@ -134,6 +134,9 @@ class MaintenanceService:
         return pb.StatusResponse(
             header=render.header(node),
             version=ETCD_VERSION,
+            # Clients expect these two of a server from 3.6 on.
+            storageVersion=CLUSTER_VERSION,
+            downgradeInfo=pb.DowngradeInfo(),
             dbSize=state.size_bytes,
             dbSizeInUse=state.size_bytes,
             dbSizeQuota=node.limits.state_size_bytes_max,
@@ -194,7 +197,7 @@ class MaintenanceService:
             header=render.header(self._node),
             blob=blob,
             remaining_bytes=remaining,
-            version=ETCD_VERSION,
+            version=CLUSTER_VERSION,
         )
         stall_s = self._node.timing.snapshot_stall_ms / 1000
         await send_in_time(stream, response, "snapshot", stall_s)

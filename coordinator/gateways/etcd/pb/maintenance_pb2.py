@@ -25,7 +25,7 @@ _sym_db = _symbol_database.Default()
 from coordinator.gateways.etcd.pb import mvcc_pb2 as coordinator_dot_gateways_dot_etcd_dot_pb_dot_mvcc__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n.coordinator/gateways/etcd/pb/maintenance.proto\x12\x10\x63oordinator.etcd\x1a\'coordinator/gateways/etcd/pb/mvcc.proto\"\xbe\x01\n\x0c\x41larmRequest\x12:\n\x06\x61\x63tion\x18\x01 \x01(\x0e\x32*.coordinator.etcd.AlarmRequest.AlarmAction\x12\x10\n\x08memberID\x18\x02 \x01(\x04\x12*\n\x05\x61larm\x18\x03 \x01(\x0e\x32\x1b.coordinator.etcd.AlarmType\"4\n\x0b\x41larmAction\x12\x07\n\x03GET\x10\x00\x12\x0c\n\x08\x41\x43TIVATE\x10\x01\x12\x0e\n\nDEACTIVATE\x10\x02\"K\n\x0b\x41larmMember\x12\x10\n\x08memberID\x18\x01 \x01(\x04\x12*\n\x05\x61larm\x18\x02 \x01(\x0e\x32\x1b.coordinator.etcd.AlarmType\"p\n\rAlarmResponse\x12\x30\n\x06header\x18\x01 \x01(\x0b\x32 .coordinator.etcd.ResponseHeader\x12-\n\x06\x61larms\x18\x02 \x03(\x0b\x32\x1d.coordinator.etcd.AlarmMember\"\x0f\n\rStatusRequest\"\x97\x02\n\x0eStatusResponse\x12\x30\n\x06header\x18\x01 \x01(\x0b\x32 .coordinator.etcd.ResponseHeader\x12\x0f\n\x07version\x18\x02 \x01(\t\x12\x0e\n\x06\x64\x62Size\x18\x03 \x01(\x03\x12\x0e\n\x06leader\x18\x04 \x01(\x04\x12\x11\n\traftIndex\x18\x05 \x01(\x04\x12\x10\n\x08raftTerm\x18\x06 \x01(\x04\x12\x18\n\x10raftAppliedIndex\x18\x07 \x01(\x04\x12\x0e\n\x06\x65rrors\x18\x08 \x03(\t\x12\x13\n\x0b\x64\x62SizeInUse\x18\t \x01(\x03\x12\x11\n\tisLearner\x18\n \x01(\x08\x12\x16\n\x0estorageVersion\x18\x0b \x01(\t\x12\x13\n\x0b\x64\x62SizeQuota\x18\x0c \x01(\x03\"\x13\n\x11\x44\x65\x66ragmentRequest\"F\n\x12\x44\x65\x66ragmentResponse\x12\x30\n\x06header\x18\x01 \x01(\x0b\x32 .coordinator.etcd.ResponseHeader\"\r\n\x0bHashRequest\"N\n\x0cHashResponse\x12\x30\n\x06header\x18\x01 \x01(\x0b\x32 .coordinator.etcd.ResponseHeader\x12\x0c\n\x04hash\x18\x02 \x01(\r\"!\n\rHashKVRequest\x12\x10\n\x08revision\x18\x01 \x01(\x03\"\x81\x01\n\x0eHashKVResponse\x12\x30\n\x06header\x18\x01 \x01(\x0b\x32 .coordinator.etcd.ResponseHeader\x12\x0c\n\x04hash\x18\x02 \x01(\r\x12\x18\n\x10\x63ompact_revision\x18\x03 \x01(\x03\x12\x15\n\rhash_revision\x18\x04 \x01(\x03\"\x11\n\x0fSnapshotRequest\"|\n\x10SnapshotResponse\x12\x30\n\x06header\x18\x01 \x01(\x0b\x32 .coordinator.etcd.ResponseHeader\x12\x17\n\x0fremaining_bytes\x18\x02 \x01(\x04\x12\x0c\n\x04\x62lob\x18\x03 \x01(\x0c\x12\x0f\n\x07version\x18\x04 \x01(\t\"\xa0\x01\n\x10\x44owngradeRequest\x12\x42\n\x06\x61\x63tion\x18\x01 \x01(\x0e\x32\x32.coordinator.etcd.DowngradeRequest.DowngradeAction\x12\x0f\n\x07version\x18\x02 \x01(\t\"7\n\x0f\x44owngradeAction\x12\x0c\n\x08VALIDATE\x10\x00\x12\n\n\x06\x45NABLE\x10\x01\x12\n\n\x06\x43\x41NCEL\x10\x02\"V\n\x11\x44owngradeResponse\x12\x30\n\x06header\x18\x01 \x01(\x0b\x32 .coordinator.etcd.ResponseHeader\x12\x0f\n\x07version\x18\x02 \x01(\t\"%\n\x11MoveLeaderRequest\x12\x10\n\x08targetID\x18\x01 \x01(\x04\"F\n\x12MoveLeaderResponse\x12\x30\n\x06header\x18\x01 \x01(\x0b\x32 .coordinator.etcd.ResponseHeader*/\n\tAlarmType\x12\x08\n\x04NONE\x10\x00\x12\x0b\n\x07NOSPACE\x10\x01\x12\x0b\n\x07\x43ORRUPT\x10\x02\x42H\n\x10\x63oordinator.etcdB\x10MaintenanceProtoP\x01Z coordinator/etcd;coordinatoretcdb\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n.coordinator/gateways/etcd/pb/maintenance.proto\x12\x10\x63oordinator.etcd\x1a\'coordinator/gateways/etcd/pb/mvcc.proto\"\xbe\x01\n\x0c\x41larmRequest\x12:\n\x06\x61\x63tion\x18\x01 \x01(\x0e\x32*.coordinator.etcd.AlarmRequest.AlarmAction\x12\x10\n\x08memberID\x18\x02 \x01(\x04\x12*\n\x05\x61larm\x18\x03 \x01(\x0e\x32\x1b.coordinator.etcd.AlarmType\"4\n\x0b\x41larmAction\x12\x07\n\x03GET\x10\x00\x12\x0c\n\x08\x41\x43TIVATE\x10\x01\x12\x0e\n\nDEACTIVATE\x10\x02\"K\n\x0b\x41larmMember\x12\x10\n\x08memberID\x18\x01 \x01(\x04\x12*\n\x05\x61larm\x18\x02 \x01(\x0e\x32\x1b.coordinator.etcd.AlarmType\"p\n\rAlarmResponse\x12\x30\n\x06header\x18\x01 \x01(\x0b\x32 .coordinator.etcd.ResponseHeader\x12-\n\x06\x61larms\x18\x02 \x03(\x0b\x32\x1d.coordinator.etcd.AlarmMember\"\x0f\n\rStatusRequest\"\xcf\x02\n\x0eStatusResponse\x12\x30\n\x06header\x18\x01 \x01(\x0b\x32 .coordinator.etcd.ResponseHeader\x12\x0f\n\x07version\x18\x02 \x01(\t\x12\x0e\n\x06\x64\x62Size\x18\x03 \x01(\x03\x12\x0e\n\x06leader\x18\x04 \x01(\x04\x12\x11\n\traftIndex\x18\x05 \x01(\x04\x12\x10\n\x08raftTerm\x18\x06 \x01(\x04\x12\x18\n\x10raftAppliedIndex\x18\x07 \x01(\x04\x12\x0e\n\x06\x65rrors\x18\x08 \x03(\t\x12\x13\n\x0b\x64\x62SizeInUse\x18\t \x01(\x03\x12\x11\n\tisLearner\x18\n \x01(\x08\x12\x16\n\x0estorageVersion\x18\x0b \x01(\t\x12\x13\n\x0b\x64\x62SizeQuota\x18\x0c \x01(\x03\x12\x36\n\rdowngradeInfo\x18\r \x01(\x0b\x32\x1f.coordinator.etcd.DowngradeInfo\"7\n\rDowngradeInfo\x12\x0f\n\x07\x65nabled\x18\x01 \x01(\x08\x12\x15\n\rtargetVersion\x18\x02 \x01(\t\"\x13\n\x11\x44\x65\x66ragmentRequest\"F\n\x12\x44\x65\x66ragmentResponse\x12\x30\n\x06header\x18\x01 \x01(\x0b\x32 .coordinator.etcd.ResponseHeader\"\r\n\x0bHashRequest\"N\n\x0cHashResponse\x12\x30\n\x06header\x18\x01 \x01(\x0b\x32 .coordinator.etcd.ResponseHeader\x12\x0c\n\x04hash\x18\x02 \x01(\r\"!\n\rHashKVRequest\x12\x10\n\x08revision\x18\x01 \x01(\x03\"\x81\x01\n\x0eHashKVResponse\x12\x30\n\x06header\x18\x01 \x01(\x0b\x32 .coordinator.etcd.ResponseHeader\x12\x0c\n\x04hash\x18\x02 \x01(\r\x12\x18\n\x10\x63ompact_revision\x18\x03 \x01(\x03\x12\x15\n\rhash_revision\x18\x04 \x01(\x03\"\x11\n\x0fSnapshotRequest\"|\n\x10SnapshotResponse\x12\x30\n\x06header\x18\x01 \x01(\x0b\x32 .coordinator.etcd.ResponseHeader\x12\x17\n\x0fremaining_bytes\x18\x02 \x01(\x04\x12\x0c\n\x04\x62lob\x18\x03 \x01(\x0c\x12\x0f\n\x07version\x18\x04 \x01(\t\"\xa0\x01\n\x10\x44owngradeRequest\x12\x42\n\x06\x61\x63tion\x18\x01 \x01(\x0e\x32\x32.coordinator.etcd.DowngradeRequest.DowngradeAction\x12\x0f\n\x07version\x18\x02 \x01(\t\"7\n\x0f\x44owngradeAction\x12\x0c\n\x08VALIDATE\x10\x00\x12\n\n\x06\x45NABLE\x10\x01\x12\n\n\x06\x43\x41NCEL\x10\x02\"V\n\x11\x44owngradeResponse\x12\x30\n\x06header\x18\x01 \x01(\x0b\x32 .coordinator.etcd.ResponseHeader\x12\x0f\n\x07version\x18\x02 \x01(\t\"%\n\x11MoveLeaderRequest\x12\x10\n\x08targetID\x18\x01 \x01(\x04\"F\n\x12MoveLeaderResponse\x12\x30\n\x06header\x18\x01 \x01(\x0b\x32 .coordinator.etcd.ResponseHeader*/\n\tAlarmType\x12\x08\n\x04NONE\x10\x00\x12\x0b\n\x07NOSPACE\x10\x01\x12\x0b\n\x07\x43ORRUPT\x10\x02\x42H\n\x10\x63oordinator.etcdB\x10MaintenanceProtoP\x01Z coordinator/etcd;coordinatoretcdb\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -33,8 +33,8 @@ _builder.BuildTopDescriptorsAndMessages(DESCRIPTOR, 'coordinator.gateways.etcd.p
 if not _descriptor._USE_C_DESCRIPTORS:
   _globals['DESCRIPTOR']._loaded_options = None
   _globals['DESCRIPTOR']._serialized_options = b'\n\020coordinator.etcdB\020MaintenanceProtoP\001Z coordinator/etcd;coordinatoretcd'
-  _globals['_ALARMTYPE']._serialized_start=1654
-  _globals['_ALARMTYPE']._serialized_end=1701
+  _globals['_ALARMTYPE']._serialized_start=1767
+  _globals['_ALARMTYPE']._serialized_end=1814
   _globals['_ALARMREQUEST']._serialized_start=110
   _globals['_ALARMREQUEST']._serialized_end=300
   _globals['_ALARMREQUEST_ALARMACTION']._serialized_start=248
@@ -46,31 +46,33 @@ if not _descriptor._USE_C_DESCRIPTORS:
   _globals['_STATUSREQUEST']._serialized_start=493
   _globals['_STATUSREQUEST']._serialized_end=508
   _globals['_STATUSRESPONSE']._serialized_start=511
-  _globals['_STATUSRESPONSE']._serialized_end=790
-  _globals['_DEFRAGMENTREQUEST']._serialized_start=792
-  _globals['_DEFRAGMENTREQUEST']._serialized_end=811
-  _globals['_DEFRAGMENTRESPONSE']._serialized_start=813
-  _globals['_DEFRAGMENTRESPONSE']._serialized_end=883
-  _globals['_HASHREQUEST']._serialized_start=885
-  _globals['_HASHREQUEST']._serialized_end=898
-  _globals['_HASHRESPONSE']._serialized_start=900
-  _globals['_HASHRESPONSE']._serialized_end=978
-  _globals['_HASHKVREQUEST']._serialized_start=980
-  _globals['_HASHKVREQUEST']._serialized_end=1013
-  _globals['_HASHKVRESPONSE']._serialized_start=1016
-  _globals['_HASHKVRESPONSE']._serialized_end=1145
-  _globals['_SNAPSHOTREQUEST']._serialized_start=1147
-  _globals['_SNAPSHOTREQUEST']._serialized_end=1164
-  _globals['_SNAPSHOTRESPONSE']._serialized_start=1166
-  _globals['_SNAPSHOTRESPONSE']._serialized_end=1290
-  _globals['_DOWNGRADEREQUEST']._serialized_start=1293
-  _globals['_DOWNGRADEREQUEST']._serialized_end=1453
-  _globals['_DOWNGRADEREQUEST_DOWNGRADEACTION']._serialized_start=1398
-  _globals['_DOWNGRADEREQUEST_DOWNGRADEACTION']._serialized_end=1453
-  _globals['_DOWNGRADERESPONSE']._serialized_start=1455
-  _globals['_DOWNGRADERESPONSE']._serialized_end=1541
-  _globals['_MOVELEADERREQUEST']._serialized_start=1543
-  _globals['_MOVELEADERREQUEST']._serialized_end=1580
-  _globals['_MOVELEADERRESPONSE']._serialized_start=1582
-  _globals['_MOVELEADERRESPONSE']._serialized_end=1652
+  _globals['_STATUSRESPONSE']._serialized_end=846
+  _globals['_DOWNGRADEINFO']._serialized_start=848
+  _globals['_DOWNGRADEINFO']._serialized_end=903
+  _globals['_DEFRAGMENTREQUEST']._serialized_start=905
+  _globals['_DEFRAGMENTREQUEST']._serialized_end=924
+  _globals['_DEFRAGMENTRESPONSE']._serialized_start=926
+  _globals['_DEFRAGMENTRESPONSE']._serialized_end=996
+  _globals['_HASHREQUEST']._serialized_start=998
+  _globals['_HASHREQUEST']._serialized_end=1011
+  _globals['_HASHRESPONSE']._serialized_start=1013
+  _globals['_HASHRESPONSE']._serialized_end=1091
+  _globals['_HASHKVREQUEST']._serialized_start=1093
+  _globals['_HASHKVREQUEST']._serialized_end=1126
+  _globals['_HASHKVRESPONSE']._serialized_start=1129
+  _globals['_HASHKVRESPONSE']._serialized_end=1258
+  _globals['_SNAPSHOTREQUEST']._serialized_start=1260
+  _globals['_SNAPSHOTREQUEST']._serialized_end=1277
+  _globals['_SNAPSHOTRESPONSE']._serialized_start=1279
+  _globals['_SNAPSHOTRESPONSE']._serialized_end=1403
+  _globals['_DOWNGRADEREQUEST']._serialized_start=1406
+  _globals['_DOWNGRADEREQUEST']._serialized_end=1566
+  _globals['_DOWNGRADEREQUEST_DOWNGRADEACTION']._serialized_start=1511
+  _globals['_DOWNGRADEREQUEST_DOWNGRADEACTION']._serialized_end=1566
+  _globals['_DOWNGRADERESPONSE']._serialized_start=1568
+  _globals['_DOWNGRADERESPONSE']._serialized_end=1654
+  _globals['_MOVELEADERREQUEST']._serialized_start=1656
+  _globals['_MOVELEADERREQUEST']._serialized_end=1693
+  _globals['_MOVELEADERRESPONSE']._serialized_start=1695
+  _globals['_MOVELEADERRESPONSE']._serialized_end=1765
 # @@protoc_insertion_point(module_scope)

@@ -190,7 +190,7 @@ async def test_a_stream_accepts_several_objects(web: aiohttp.ClientSession) -> N
 
 async def test_versions_and_health(web: aiohttp.ClientSession) -> None:
     async with web.get("/version") as answer:
-        assert await answer.json() == {"etcdserver": ETCD_VERSION, "etcdcluster": "3.5.0"}
+        assert await answer.json() == {"etcdserver": ETCD_VERSION, "etcdcluster": "3.7.0"}
     async with web.get("/health") as answer:
         assert await answer.json() == {"health": "true", "reason": ""}
 
