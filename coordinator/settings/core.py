@@ -59,7 +59,8 @@ class Limits(Section):
     txn_reply_size_bytes_max: int = limit(14 * MIB, "Size of the reply to a transaction or delete.")
     etcd_reply_size_bytes_max: int = limit(
         48 * MIB,
-        "Size of the keys in the reply to a range request of etcd's API, which is never truncated.",
+        "Size of the keys in a reply of etcd's API. Above it, a range with a limit ends early, with `more` set, and "
+        "one without is refused.",
     )
     watches_per_stream_max: int = limit(
         10_000, "Watches on one stream.", capped_by=("watches_max",)

@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Iterator
+from functools import partial
 
 from coordinator.errors import Status
-from coordinator.gateways.etcd import convert, errors, ranges, render
+from coordinator.gateways.etcd import convert, errors, ranges, render, txn_ranges
 from coordinator.gateways.etcd.convert import Converter
 from coordinator.gateways.etcd.errors import EtcdError
 from coordinator.gateways.etcd.pb import kv_pb2 as pb
@@ -76,7 +77,9 @@ class KVService:
                     SplitMethod(self._begin_put, self._finish_put),
                 ),
                 Unary("DeleteRange", pb.DeleteRangeRequest, pb.DeleteRangeResponse, self.delete),
-                Unary("Txn", NestedRequestType(pb.TxnRequest), pb.TxnResponse, self.txn),
+                Unary(
+                    "Txn", NestedRequestType(pb.TxnRequest), pb.TxnResponse, SplitMethod(self.txn)
+                ),
                 Unary("Compact", pb.CompactionRequest, pb.CompactionResponse, self.compact),
             ),
         )
@@ -151,7 +154,9 @@ class KVService:
         response.header.CopyFrom(render.header(self._node, outcome.revision))
         return response
 
-    async def txn(self, call: Call, request: pb.TxnRequest | TooDeeplyNested) -> pb.TxnResponse:
+    async def txn(
+        self, call: Call, request: pb.TxnRequest | TooDeeplyNested
+    ) -> pb.TxnResponse | LargeReply:
         """Runs a transaction. One that only reads does not go through the log."""
         if isinstance(request, TooDeeplyNested):
             raise errors.too_many_ops()
@@ -169,6 +174,8 @@ class KVService:
         self._check_reply(result)
         response = TxnResponses(revision).txn(request, result)
         response.header.CopyFrom(render.header(self._node, revision))
+        if _has_more(result) and txn_ranges.is_incomplete(request, response):
+            return LargeReply(partial(txn_ranges.complete, self._node, request, response))
         return response
 
     async def compact(self, call: Call, request: pb.CompactionRequest) -> pb.CompactionResponse:
@@ -223,6 +230,13 @@ def _keys(result: TxnResult | RangeResult | PutResult | DeleteResult) -> Iterato
         yield from result.prevs
     elif result.prev is not None:
         yield result.prev
+
+
+def _has_more(result: TxnResult | RangeResult | PutResult | DeleteResult) -> bool:
+    """Returns whether a range in a result has left out keys."""
+    if isinstance(result, TxnResult):
+        return any(map(_has_more, result.responses))
+    return isinstance(result, RangeResult) and result.more
 
 
 def _writes(request: pb.TxnRequest) -> bool:

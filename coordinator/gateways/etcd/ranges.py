@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Iterable
 from heapq import merge
 
 from coordinator.errors import Status
@@ -49,7 +49,24 @@ def compacted_revision(node: Node) -> int:
 
 
 async def read(node: Node, query: Range) -> tuple[RangeResult, int]:
-    """Returns the result of a range, and the revision of the store at its beginning. Raises EtcdError."""
+    """Returns the result of a range, and the revision of the store at its beginning. Raises EtcdError.
+
+    A page that would be too large ends early. A range without a limit is refused instead: its client ignores `more`.
+    """
+    size_max = node.limits.etcd_reply_size_bytes_max
+    result, revision = await read_up_to(node, query, size_max)
+    if result.more and not query.limit:
+        raise EtcdError(
+            Status.RESOURCE_EXHAUSTED,
+            f"the reply is larger than {size_text(size_max)}; set a limit and read in parts, or raise "
+            "etcd_reply_size_bytes_max",
+            "REPLY_TOO_LARGE",
+        )
+    return result, revision
+
+
+async def read_up_to(node: Node, query: Range, size_bytes_max: int) -> tuple[RangeResult, int]:
+    """Like `read`, but any result ends at this size, with `more` set."""
     pace = Pace(node.user)
     await pace.step()
     if 0 < query.revision < oldest_revision(node):
@@ -57,10 +74,12 @@ async def read(node: Node, query: Range) -> tuple[RangeResult, int]:
     for _ in range(ATTEMPTS):
         revision = node.state.revision
         try:
-            return await _read(node, query, query.revision or revision, pace), revision
+            result = await _read(node, query, query.revision or revision, size_bytes_max, pace)
         except _Compacted:
             if query.revision:
                 break
+        else:
+            return result, revision
     raise errors.compacted()
 
 
@@ -123,32 +142,48 @@ async def _pages(
         await pace.step()
 
 
-async def _read(node: Node, query: Range, revision: int, pace: Pace) -> RangeResult:
+async def _read(
+    node: Node, query: Range, revision: int, size_bytes_max: int, pace: Pace
+) -> RangeResult:
     count = _count(node, query, revision)
     if query.count_only:
         return RangeResult((), count=count)
-    # A limit applies after sorting and filtering, so all keys are read then.
-    remaining = count if selects(query) or not query.limit else min(query.limit, count)
-    kvs: list[KeyValue] = []
-    size, size_max = 0, node.limits.etcd_reply_size_bytes_max
-    async for page in _pages(node, query, revision, remaining, pace):
-        for kv in page:
-            if passes(kv, query):
-                kvs.append(kv)
-                size += size_of(kv) - (len(kv.value) if query.keys_only else 0)
-        if size > size_max:
-            raise EtcdError(
-                Status.RESOURCE_EXHAUSTED,
-                f"the reply is larger than {size_text(size_max)}; set a limit, and read in parts",
-                "REPLY_TOO_LARGE",
-            )
-    found = len(kvs) if selects(query) else count
-    kvs = await _arranged(kvs, query, pace)
-    if query.keys_only:
+    reply = _Reply(query, size_bytes_max)
+    if not selects(query):
+        found = count
+        async for page in _pages(node, query, revision, min(query.limit or count, count), pace):
+            if not reply.add(page):
+                break
+    else:
+        # Limits apply after sorting and filtering, so all keys are read. They are not copied.
+        kvs: list[KeyValue] = []
+        async for page in _pages(node, query, revision, count, pace):
+            kvs += (kv for kv in page if passes(kv, query))
+        found = len(kvs)
+        kvs = await _arranged(kvs, query, pace)
         for start in range(0, len(kvs), PAGE_KEYS):
-            kvs[start : start + PAGE_KEYS] = map(without_value, kvs[start : start + PAGE_KEYS])
+            if not reply.add(kvs[start : start + PAGE_KEYS]):
+                break
             await pace.step()
-    return RangeResult(tuple(kvs), more=len(kvs) < found, count=count)
+    return RangeResult(tuple(reply.kvs), more=len(reply.kvs) < found, count=count)
+
+
+class _Reply:
+    """Collects the keys of a reply up to a size, but at least one."""
+
+    def __init__(self, query: Range, size_bytes_max: int) -> None:
+        self.kvs: list[KeyValue] = []
+        self._keys_only = query.keys_only
+        self._left_bytes = size_bytes_max
+
+    def add(self, kvs: Iterable[KeyValue]) -> bool:
+        """Adds keys; returns False if not all of them fit."""
+        for kv in map(without_value, kvs) if self._keys_only else kvs:
+            self._left_bytes -= size_of(kv)
+            if self._left_bytes < 0 and self.kvs:
+                return False
+            self.kvs.append(kv)
+        return True
 
 
 async def _arranged(kvs: list[KeyValue], query: Range, pace: Pace) -> list[KeyValue]:

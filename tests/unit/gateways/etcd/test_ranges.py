@@ -173,3 +173,34 @@ async def test_a_stream_ends_if_its_client_does_not_read(
     monkeypatch.setattr(etcd.node, "timing", timing)
     with pytest.raises(RequestError, match="the client took no piece of the range"):
         await KVService(etcd.node).range_stream(Stalled())
+
+
+async def fill_beyond_a_reply(etcd: Etcd) -> list[bytes]:
+    names = [b"a%02d" % number for number in range(100)]
+    for name in names:
+        await etcd.put(name, name * 3_000)
+    return names
+
+
+async def test_a_page_that_is_too_large_ends_early(small_etcd: Etcd) -> None:
+    names = await fill_beyond_a_reply(small_etcd)
+    pages = [await small_etcd.range(b"a", b"b", limit=10_000)]
+    await small_etcd.put(b"a99+")
+    while pages[-1].more:
+        start, revision = keys(pages[-1])[-1] + b"\0", pages[0].header.revision
+        pages.append(await small_etcd.range(start, b"b", limit=10_000, revision=revision))
+    assert [(len(page.kvs), page.count) for page in pages] == [(44, 100), (44, 56), (12, 12)]
+    assert [key for page in pages for key in keys(page)] == names
+
+
+async def test_only_the_returned_keys_count_for_the_size_of_a_reply(small_etcd: Etcd) -> None:
+    names = await fill_beyond_a_reply(small_etcd)
+    newest = {"sort_target": "MOD", "sort_order": "DESCEND"}
+    last = await small_etcd.range(b"a", b"b", limit=1, **newest)
+    assert (keys(last), last.more, last.count) == ([b"a99"], True, 100)
+    page = await small_etcd.range(b"a", b"b", limit=90, **newest)
+    assert (keys(page), page.more) == (names[:-45:-1], True)
+    assert keys(await small_etcd.range(b"a", b"b", limit=2, min_mod_revision=3)) == names[1:3]
+    assert keys(await small_etcd.range(b"a", b"b", keys_only=True, **newest)) == names[::-1]
+    code, text = await small_etcd.refused(small_etcd.range(b"a", b"b", **newest))
+    assert code == "RESOURCE_EXHAUSTED" and "etcd_reply_size_bytes_max" in text

@@ -1,0 +1,75 @@
+"""Completes the ranges of a transaction.
+
+The state machine runs a transaction without a pause, so it ends ranges after a few MiB. Clients of etcd don't expect
+that. These ranges are read again in pages, at the revision that they saw.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+import msgspec
+
+from coordinator.errors import RequestError
+from coordinator.gateways.etcd import convert, ranges
+from coordinator.gateways.etcd.pb import kv_pb2 as pb
+from coordinator.node.interface import Node
+from coordinator.work.steps import Pace
+
+
+def _operations(
+    request: pb.TxnRequest, response: pb.TxnResponse
+) -> Iterator[tuple[pb.RequestOp, pb.ResponseOp]]:
+    """Yields the ranges, puts and deletes that have run, in their order, each with its reply."""
+    ops = request.success if response.succeeded else request.failure
+    for op, reply in zip(ops, response.responses, strict=True):
+        if op.HasField("request_txn"):
+            yield from _operations(op.request_txn, reply.response_txn)
+        else:
+            yield op, reply
+
+
+def _is_cut(op: pb.RequestOp, reply: pb.ResponseOp) -> bool:
+    found = reply.response_range
+    return found.more and not 0 < op.request_range.limit <= len(found.kvs)
+
+
+def is_incomplete(request: pb.TxnRequest, response: pb.TxnResponse) -> bool:
+    """Returns whether a range has ended before its limit."""
+    return any(_is_cut(op, reply) for op, reply in _operations(request, response))
+
+
+async def complete(node: Node, request: pb.TxnRequest, response: pb.TxnResponse) -> pb.TxnResponse:
+    """Adds the missing keys to a reply, up to `etcd_reply_size_bytes_max`, and returns it."""
+    done = list(_operations(request, response))
+    left = node.limits.etcd_reply_size_bytes_max
+    for place, (op, reply) in enumerate(done):
+        if left <= 0 or not _is_cut(op, reply):
+            continue
+        found = reply.response_range
+        query = convert.range_query(op.request_range)
+        if not query.revision:
+            writes_later = any(not later.HasField("request_range") for later, _ in done[place:])
+            writes_earlier = any(not early.HasField("request_range") for early, _ in done[:place])
+            if (
+                writes_later
+                and writes_earlier
+                and found.header.revision == response.header.revision
+            ):
+                # No revision shows the keys between two writes.
+                continue
+            query = msgspec.structs.replace(query, revision=found.header.revision)
+        try:
+            result, _ = await ranges.read_up_to(node, query, left)
+        except RequestError:
+            # The revision was compacted meanwhile. The transaction has run, so it must not fail.
+            continue
+        if len(result.kvs) > len(found.kvs):
+            pace = Pace(node.user)
+            del found.kvs[:]
+            found.more = result.more
+            for part in await ranges.encode(result, pace):
+                left -= len(part)
+                found.MergeFromString(part)
+                await pace.step()
+    return response
