@@ -157,14 +157,22 @@ class Checks:
 
     async def _repeat(self, running: Running) -> None:
         plan = running.plan
-        counter = ResultCounter(plan.failures_before_critical, plan.successes_before_passing, None)
+        counter = ResultCounter(
+            plan.failures_before_critical,
+            plan.successes_before_passing,
+            None,
+            plan.failures_before_warning,
+        )
         await asyncio.sleep(random.uniform(0, FIRST_RUN_S))
         while True:
             with contextlib.suppress(NotRun):
                 status, output = await self._run(running)
                 passed = status != "critical"
-                if counter.observe(passed) == ("passing" if passed else "critical"):
+                counted = counter.observe(passed)
+                if counted == ("passing" if passed else "critical"):
                     self._set(running, reported(status, output))
+                elif counted == "warning" and not passed:
+                    self._set(running, reported(counted, output))
             await asyncio.sleep(plan.interval_s)
 
     async def _run(self, running: Running) -> tuple[str, str]:

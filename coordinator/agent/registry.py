@@ -72,6 +72,7 @@ class LocalCheck(msgspec.Struct, frozen=True):
                 given.failures_before_critical,
                 given.success_before_passing,
                 declared_checks.deregister_ms(given) / 1000 or None,
+                failures_before_warning=max(given.failures_before_warning, 0),
             )
         local = declared_checks.Origin("", "")
         found = declared_checks.declared(given, self.id, self.name, local, _LIMITS)
@@ -125,6 +126,7 @@ class Registry(msgspec.Struct):
             raise ConsulError(400, f"Invalid check: the ID {check.id} is reserved")
         if check.service_id and check.service_id not in self.services:
             raise ConsulError(404, f'ServiceID "{check.service_id}" does not exist')
+        check.definition.refuse_unsupported()
         check.plan()
         # The same type, whether it is new or was read from the data folder.
         plain = requests.Check(**structs.asdict(check.definition) | {"token": ""})

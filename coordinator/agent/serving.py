@@ -25,6 +25,7 @@ from coordinator.agent.views import Views
 from coordinator.errors import FatalError, RequestError, listen_error
 from coordinator.gateways.consul.calls import BODY_SIZE_BYTES_MAX, indented
 from coordinator.gateways.consul.errors import ConsulError, failure
+from coordinator.gateways.consul.parameters import refuse_foreign
 from coordinator.gateways.dns.listener import Listener
 from coordinator.gateways.dns.messages import ServerInfo
 from coordinator.gateways.dns.rate_limit import ResponseRateLimit
@@ -197,6 +198,7 @@ async def _greet(request: web.Request) -> web.Response:
 def _check(host: Host, request: web.Request) -> None:
     if is_foreign(request.method, request.headers):
         raise ConsulError(403, "Permission denied: web pages may not use this API")
+    refuse_foreign(request)
     if host.options.denies and host.sync.authentication is not True:
         if host.sync.authentication is False:
             why = "acl.default_policy is deny, but the cluster has authentication off"

@@ -40,6 +40,9 @@ async def probe_grpc(target: GrpcTarget, address: Address, timeout_s: float) -> 
     server = f"{'ipv6' if address.family == socket.AF_INET6 else 'ipv4'}:{address}"
     host = f"[{target.host}]" if ":" in target.host else target.host
     options = _options(f"{host}:{target.port}", timeout_s)
+    if target.tls and target.server_name:
+        options = _options(target.server_name, timeout_s)
+        options.append(("grpc.ssl_target_name_override", target.server_name))
     credentials = grpc.ssl_channel_credentials() if target.tls else None
     channel = open_channel(server, credentials, options, aio=True)
     try:

@@ -97,7 +97,7 @@ class HttpProbe:
             data=target.body.encode() or None,
             allow_redirects=False,
             ssl=target.tls_verify,
-            server_hostname=target.host if target.tls else None,
+            server_hostname=(target.server_name or target.host) if target.tls else None,
         )
 
     async def _evaluate(self, target: HttpTarget, response: aiohttp.ClientResponse) -> str | None:

@@ -5,6 +5,8 @@ from __future__ import annotations
 import asyncio
 import os
 import socket
+import ssl
+from functools import cache
 
 import structlog
 
@@ -67,6 +69,8 @@ class Prober:
                 continue
             try:
                 match target:
+                    case TcpTarget(tls=True):
+                        return await probe_tls(target, address)
                     case TcpTarget():
                         await probe_tcp(address)
                         return None
@@ -96,6 +100,32 @@ def one_line(text: str) -> str:
 def describe(error: OSError) -> str:
     """Returns why a connection failed, without details that differ each time: only changed results are written."""
     return os.strerror(error.errno) if error.errno and error.errno > 0 else str(error)
+
+
+@cache
+def _context(verify: bool) -> ssl.SSLContext:
+    context = ssl.create_default_context()
+    if not verify:
+        context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
+    return context
+
+
+async def probe_tls(target: TcpTarget, address: Address) -> str | None:
+    """Returns why a TLS handshake failed, or None if it passed. Raises OSError if it can't connect."""
+    loop, name = asyncio.get_running_loop(), target.server_name or target.host
+    # Loading the authorities takes a while.
+    context = await asyncio.to_thread(_context, target.tls_verify)
+    with socket.socket(address.family, socket.SOCK_STREAM) as connection:
+        connection.setblocking(False)
+        await loop.sock_connect(connection, address.sockaddr)
+        try:
+            transport, _ = await loop.create_connection(
+                asyncio.Protocol, sock=connection, ssl=context, server_hostname=name
+            )
+        except OSError as error:
+            return f"{address}: TLS failed: {error.strerror or 'the connection was closed'}"
+        transport.abort()
+    return None
 
 
 async def probe_tcp(address: Address) -> None:

@@ -24,16 +24,28 @@ JITTER = 0.05
 class ResultCounter:
     """Counts consecutive failures and successes; the status changes when there are enough of them."""
 
-    __slots__ = ("_failures", "_failures_needed", "_successes", "_successes_needed", "status")
+    __slots__ = (
+        "_failures",
+        "_failures_needed",
+        "_successes",
+        "_successes_needed",
+        "_warning_at",
+        "status",
+    )
 
     def __init__(
-        self, failures_before_critical: int, successes_before_passing: int, status: str | None
+        self,
+        failures_before_critical: int,
+        successes_before_passing: int,
+        status: str | None,
+        failures_before_warning: int = 0,
     ) -> None:
+        self._warning_at = failures_before_warning
         self._failures_needed = failures_before_critical
         self._successes_needed = successes_before_passing
         self._failures = self._successes = 0
         self.status = status
-        """`passing` or `critical`; None: there have not been enough runs."""
+        """`passing`, `warning` or `critical`; None: there have not been enough runs."""
 
     def observe(self, passed: bool) -> str | None:
         """Counts the result of a run; returns the new status."""
@@ -47,6 +59,8 @@ class ResultCounter:
             self._failures += 1
             if self._failures >= self._failures_needed:
                 self.status = "critical"
+            elif self._failures == self._warning_at and self.status == "passing":
+                self.status = "warning"
         return self.status
 
 
@@ -111,7 +125,12 @@ class ScheduledCheck:
         check = self.check
         if check is None:
             return ResultCounter(1, 1, status)
-        return ResultCounter(check.failures_before_critical, check.successes_before_passing, status)
+        return ResultCounter(
+            check.failures_before_critical,
+            check.successes_before_passing,
+            status,
+            check.failures_before_warning,
+        )
 
     @property
     def pair(self) -> tuple[str, str]:

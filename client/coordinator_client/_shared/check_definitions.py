@@ -57,6 +57,8 @@ class HttpTarget(msgspec.Struct, frozen=True):
     """The status code that means `warning`; 0: none."""
     redirects: bool = False
     """Whether redirects to the same host are followed."""
+    server_name: str = ""
+    """The name in the certificate; empty: the host."""
 
     @property
     def authority(self) -> str:
@@ -78,6 +80,9 @@ class TcpTarget(msgspec.Struct, frozen=True):
 
     host: str
     port: int
+    tls: bool = False
+    tls_verify: bool = True
+    server_name: str = ""
 
 
 class GrpcTarget(msgspec.Struct, frozen=True):
@@ -87,6 +92,7 @@ class GrpcTarget(msgspec.Struct, frozen=True):
     port: int
     service: str
     tls: bool
+    server_name: str = ""
 
 
 class Alias(msgspec.Struct, frozen=True):
@@ -114,6 +120,8 @@ class Check(msgspec.Struct, frozen=True):
     loopback: bool = True
     """Whether it may connect to the loopback of the node that runs it."""
     alias: Alias | None = None
+    failures_before_warning: int = 0
+    """0: it passes until it is critical."""
 
 
 def parse_check(fields: Mapping[str, Any], address: str, port: int, interval_ms_min: int) -> Check:
@@ -144,6 +152,7 @@ def parse_check(fields: Mapping[str, Any], address: str, port: int, interval_ms_
         successes_before_passing=_number(fields, "successes_before_passing", 1, 1, COUNT_MAX) or 0,
         deregister_s=deregister_s,
         loopback=_flag(fields, "loopback", True),
+        failures_before_warning=_number(fields, "failures_before_warning", 0, 1, COUNT_MAX) or 0,
     )
 
 
@@ -172,6 +181,7 @@ def _http(fields: Mapping[str, Any], address: str, port: int) -> Target:
         body=_text(fields, "body", "", URL_SIZE_MAX),
         warning_status=_number(fields, "warning_status", 0, 100, 599) or 0,
         redirects=_flag(fields, "redirects", False),
+        server_name=_server_name(fields),
     )
 
 
@@ -188,12 +198,21 @@ def _split_url(url: str, port: int) -> tuple[str, int, str]:
 
 
 def _tcp(fields: Mapping[str, Any], address: str, port: int) -> Target:
-    return TcpTarget(*_host_and_port(fields, address, port))
+    tls, verify = _flag(fields, "tls", False), _flag(fields, "tls_verify", True)
+    return TcpTarget(*_host_and_port(fields, address, port), tls, verify, _server_name(fields))
 
 
 def _grpc(fields: Mapping[str, Any], address: str, port: int) -> Target:
     service = _text(fields, "service", "", TEXT_SIZE_MAX)
-    return GrpcTarget(*_host_and_port(fields, address, port), service, _flag(fields, "tls", False))
+    tls = _flag(fields, "tls", False)
+    return GrpcTarget(*_host_and_port(fields, address, port), service, tls, _server_name(fields))
+
+
+def _server_name(fields: Mapping[str, Any]) -> str:
+    name = _text(fields, "server_name", "", 253)
+    if name and not ADDRESS_PATTERN.fullmatch(name):
+        raise InvalidCheck("server_name is not an IP address or host name")
+    return name
 
 
 _TARGETS: Mapping[str, Callable[[Mapping[str, Any], str, int], Target] | None] = {

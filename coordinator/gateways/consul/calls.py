@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
+import math
 import random
-from collections.abc import Awaitable, Callable, Hashable
+from collections.abc import Awaitable, Callable, Hashable, Mapping
 from contextlib import nullcontext
 from dataclasses import dataclass
 from typing import NamedTuple
@@ -36,7 +37,9 @@ PRETTY_SIZE_BYTES_MAX = 1024 * 1024
 """Larger replies are not indented, which takes one step."""
 NUMBER_MAX = (1 << 64) - 1
 
-_HOW_TO_ASK = frozenset(("index", "hash", "wait", "token", "stale", "consistent", "pretty"))
+_HOW_TO_ASK = frozenset(
+    ("index", "hash", "wait", "token", "stale", "max_stale", "consistent", "pretty")
+)
 """Parameters that don't change what a query finds."""
 BOOLEANS = dict.fromkeys(("", "1", "t", "T", "true", "TRUE", "True"), True) | dict.fromkeys(
     ("0", "f", "F", "false", "FALSE", "False"), False
@@ -157,15 +160,20 @@ class Call:
 
     # --- reading --------------------------------------------------------------------------------------
 
+    @property
+    def _stale(self) -> bool:
+        """Whether the client accepts what this member has now."""
+        lag_s_max = lag_s_max_of(self._parameters)
+        return lag_s_max > 0 and self.node.freshness.age_s_min <= lag_s_max
+
     async def read(self, *, catalog: bool = False, local: bool = False) -> int:
         """Waits until the state, and if wanted the catalog, can be read; returns the revision that they have reached.
 
         The read is linearizable, unless it is `local` or the client allows a stale one.
         """
-        stale = self.has("stale")
-        if stale and self.has("consistent"):
+        if lag_s_max_of(self._parameters) and self.has("consistent"):
             raise ConsulError(400, "Cannot specify ?stale with ?consistent, conflicting semantics.")
-        if not (local or stale):
+        if not (local or self._stale):
             await self.node.read(local=False, min_revision=0, deadline=self.deadline)
             self._confirmed = True
         revision = self.node.state.revision
@@ -201,7 +209,7 @@ class Call:
 
         async def read() -> int:
             # Only a deadline that is patient lets the read go on while this member is stale.
-            held = not (local or self.has("stale")) and isinstance(self.deadline, Patient)
+            held = not (local or self._stale) and isinstance(self.deadline, Patient)
             with self.node.freshness.required(patience_s) if held else nullcontext():
                 return await self.read(catalog=catalog, local=local)
 
@@ -238,7 +246,7 @@ class Call:
             with self._frame.site.waiting(self.caller, patience=patience):
                 return await self._frame.queries.change(identity, wait_s)
         except NotCurrent:
-            if not self.has("stale"):
+            if not self._stale:
                 raise
             return None
 
@@ -257,7 +265,7 @@ class Call:
         else:
             freshness = self.node.freshness
             known = self._confirmed or not freshness.problem
-            confirmed = known and not self.has("stale")
+            confirmed = known and not self._stale
             headers = {
                 "X-Consul-Index": str(max(answer.index, index_min)),
                 "X-Consul-KnownLeader": "true" if known else "false",
@@ -274,6 +282,15 @@ def wait_s_of(text: str) -> float:
     except ValueError:
         raise ConsulError(400, "Invalid wait time") from None
     return min(wait_s, WAIT_S_MAX) if wait_s > 0 else WAIT_S_DEFAULT
+
+
+def lag_s_max_of(parameters: Mapping[str, str]) -> float:
+    """Returns how old an answer may be, by `stale` and `max_stale`. Raises ConsulError."""
+    try:
+        lag_s = parse_duration(text).seconds if (text := parameters.get("max_stale")) else 0
+    except ValueError:
+        raise ConsulError(400, "Invalid max_stale value") from None
+    return lag_s if lag_s > 0 else math.inf if "stale" in parameters else 0
 
 
 def reply(document: object = None, status: int = 200) -> web.Response:

@@ -14,6 +14,15 @@ from coordinator.gateways.consul.errors import ConsulError
 from coordinator.work.json_values import has_more_values
 
 VALUES_MAX = 20_000
+_ABSENT = {
+    "namespace": "namespaces",
+    "namespacerules": "namespaces",
+    "partition": "partitions",
+    "peername": "peers",
+    "samenessgroup": "peers",
+    "targets": "peers and other datacenters",
+}
+"""Fields of many objects. If they were ignored, two objects would become one."""
 
 DocumentT = TypeVar("DocumentT")
 _Fold = Callable[[Any], Any]
@@ -22,7 +31,7 @@ _Fold = Callable[[Any], Any]
 class Document(msgspec.Struct, kw_only=True):
     """An object in a request. Its names match in any case, with or without underscores; null means the default.
 
-    Unknown names are ignored, unless the class has `forbid_unknown_fields`.
+    Unknown names are ignored, unless the class has `forbid_unknown_fields`, or they are in `_ABSENT`.
     """
 
 
@@ -89,7 +98,9 @@ def _fold_of_struct(kind: inspect.StructType) -> _Fold:
             return {} if value is None else value
         folded = {}
         for name, each in value.items():
-            field = fields.get(_plain(name))
+            field = fields.get(plain := _plain(name))
+            if plain in _ABSENT and each not in (None, "", "default", []):
+                raise ValueError(f"{name[:100]}: {_ABSENT[plain]} are not supported")
             if field is None:
                 if kind.forbid_unknown_fields:
                     raise ValueError(f'json: unknown field "{name[:100]}"')

@@ -15,6 +15,7 @@ from coordinator.gateways.consul.callers import Proxies
 from coordinator.gateways.consul.calls import Call, Frame, Route, indented
 from coordinator.gateways.consul.dns_zone import add_zone
 from coordinator.gateways.consul.errors import ConsulError, failure
+from coordinator.gateways.consul.parameters import refuse_foreign
 from coordinator.gateways.consul.relayed_dns import RelayedDns
 from coordinator.gateways.consul.restores import Restores
 from coordinator.gateways.consul.services.coordinates import remove_orphans
@@ -40,7 +41,7 @@ def setup(host: Host) -> None:
         address="consul_address",
         limit="consul_connections_max",
         token_of=_token_of,
-        asks_for_stale=lambda request: "stale" in request.query,
+        asks_for_stale=lambda request: "stale" in request.query or "max_stale" in request.query,
     )
     system = host.acting_as(SYSTEM)
     queries = Queries(system)
@@ -104,11 +105,12 @@ class Router:
                 return web.Response(headers=allowed)
             raise ConsulError(405, f"method {request.method} not allowed", allowed)
         call = Call(self._frame, request, caller, rest)
-        if call.text("dc") not in ("", call.settings.consul_datacenter):
+        if (call.text("dc") or call.text("datacenter")) not in (
+            "",
+            call.settings.consul_datacenter,
+        ):
             raise ConsulError(500, "No path to datacenter")
-        if call.text("peer"):
-            # The instances of this cluster must not be taken for those of another.
-            raise ConsulError(501, "Peers are not supported: there is one datacenter")
+        refuse_foreign(request)
         return indented(request, await route.handler(call))
 
     def _find(self, path: str) -> tuple[dict[str, Route], str]:

@@ -169,7 +169,9 @@ async def members(call: Call) -> web.Response:
     call.node.require_user()
     datacenter, records = call.settings.consul_datacenter, call.catalog.service(NODES)
 
-    def found() -> Iterator[object]:
+    matches = filter_of(call, dict[str, str])
+
+    def found() -> Iterator[dict[str, object]]:
         for member in call.node.members():
             name, place = member.peer.name, split_address(member.peer.address)
             status = _ALIVE if member.connected else _FAILED
@@ -180,12 +182,12 @@ async def members(call: Call) -> web.Response:
                 status = _FAILED if is_lost(record) else _ALIVE
                 yield _member(own.node, own.id, (record.address, 0), datacenter, "node", status)
 
-    return await call.send(array(found(), lambda _: True))
+    return await call.send(array(found(), lambda member: matches(member["Tags"])))
 
 
 def _member(
     name: str, id: str, place: tuple[str, int], datacenter: str, role: str, status: int
-) -> object:
+) -> dict[str, object]:
     tags = {"role": role, "dc": datacenter, "id": id}
     return {
         "Name": name,

@@ -149,6 +149,7 @@ class Catalog:
             if not service.service:
                 raise ConsulError(500, "Must provide service name with ID")
             service.validate()
+            service.refuse_unsupported()
         checks = [*filter(None, [wanted.check]), *wanted.checks]
         if len(checks) > CHECKS_PER_REQUEST_MAX:
             raise ConsulError(413, f"A request may have {CHECKS_PER_REQUEST_MAX} checks")

@@ -43,6 +43,8 @@ class Origin(NamedTuple):
 def declared(check: Check, id: str, name: str, origin: Origin, limits: Limits) -> Declared:
     """Returns a check of a caller. Raises ConsulError; the catalog validates the result further."""
     initial = reported(check.status, "")
+    if origin.address:
+        check.refuse_unsupported()
     fields = _kind(check, origin, limits)
     if fields["kind"] != TTL:
         fields["initial"] = initial.status
@@ -110,6 +112,8 @@ def _probe(check: Check, origin: Origin, limits: Limits) -> dict[str, Any]:
             fields = _http(check, origin)
         elif check.tcp:
             fields = {"kind": "tcp", **_place(check.tcp, origin)}
+            if check.tcp_use_tls:
+                fields |= {"tls": True, "tls_verify": not check.tls_skip_verify}
         else:
             place, _, service = check.grpc.partition("/")
             fields = {"kind": "grpc", **_place(place, origin)}
@@ -118,6 +122,10 @@ def _probe(check: Check, origin: Origin, limits: Limits) -> dict[str, Any]:
         target = (check.http or check.tcp or check.grpc)[:200]
         form = "a URL with http or https" if check.http else "host:port"
         raise _invalid(f"{target!r} is not {form}") from None
+    if check.tls_server_name:
+        fields["server_name"] = check.tls_server_name
+    if 0 < check.failures_before_warning < check.failures_before_critical:
+        fields["failures_before_warning"] = min(check.failures_before_warning, COUNT_MAX)
     timeout_ms = max(check.timeout.ms, 1) if check.timeout > 0 else TIMEOUT_MS_DEFAULT
     return fields | {
         "interval_ms": min(max(check.interval.ms, limits.check_interval_ms_min), DAY_MS),

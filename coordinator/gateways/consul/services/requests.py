@@ -29,6 +29,7 @@ class Check(Document):
     timeout: Duration = _NONE
     deregister_critical_service_after: Duration = _NONE
     success_before_passing: int = 0
+    failures_before_warning: int = 0
     failures_before_critical: int = 0
     ttl: Duration = _NONE
     http: str = ""
@@ -40,6 +41,8 @@ class Check(Document):
     tcp: str = ""
     grpc: str = ""
     grpc_use_tls: bool = False
+    tcp_use_tls: bool = False
+    tls_server_name: str = ""
     alias_service: str = ""
     alias_node: str = ""
     # These are refused, unless they are in the files of an agent.
@@ -52,13 +55,16 @@ class Check(Document):
     h2ping: str = ""
     os_service: str = ""
     # These have no effect.
-    failures_before_warning: int = 0
     h2ping_use_tls: bool = False
     output_max_size: int = 0
     shell: str = ""
-    tcp_use_tls: bool = False
-    tls_server_name: str = ""
     token: str = ""
+
+    def refuse_unsupported(self) -> None:
+        """Raises ConsulError. It is for new checks: those that an earlier release has accepted keep running."""
+        if self.grpc and self.grpc_use_tls and self.tls_skip_verify:
+            advice = "name its authority in GRPC_DEFAULT_SSL_ROOTS_FILE_PATH, and set TLSServerName"
+            raise ConsulError(400, f"Invalid check: gRPC always verifies a certificate: {advice}")
 
 
 class ServiceCheck(Check, forbid_unknown_fields=True):
@@ -91,6 +97,14 @@ class _Service(Document):
     enable_tag_override: bool = False
     kind: str = ""
     connect: Connect | None = None
+    socket_path: str = ""
+
+    def refuse_unsupported(self) -> None:
+        """Raises ConsulError. It is for new services: those that an earlier release has accepted stay."""
+        if self.connect is not None and self.connect.native:
+            raise ConsulError(501, "The service mesh (Connect) is not supported")
+        if self.socket_path:
+            raise ConsulError(501, "SocketPath is not supported: set Address and Port")
 
     def validate(self) -> None:
         """Raises ConsulError for what Consul refuses, and for the service mesh."""
@@ -116,7 +130,6 @@ class AgentService(_Service, forbid_unknown_fields=True):
     namespace: str = ""
     partition: str = ""
     proxy: Any = None
-    socket_path: str = ""
     token: str = ""
 
     def complete(self) -> list[tuple[str, str, Check]]:
@@ -124,6 +137,7 @@ class AgentService(_Service, forbid_unknown_fields=True):
         if not self.name:
             raise ConsulError(400, "Missing service name")
         self.validate()
+        self.refuse_unsupported()
         if packed := pack_address(self.address):
             address = Address(address=self.address, port=self.port)
             for network in ("lan", "wan"):
@@ -149,6 +163,12 @@ def too_many_checks() -> ConsulError:
 
 class CatalogService(_Service):
     service: str = ""
+    ports: list[Any] = field(default_factory=list)
+
+    def refuse_unsupported(self) -> None:
+        super().refuse_unsupported()
+        if self.ports:
+            raise ConsulError(501, "Ports is not supported: register a service for each port")
 
 
 class CatalogCheck(Document):
