@@ -91,10 +91,20 @@ class Host:
             try:
                 with contextlib.suppress(Unavailable):
                     for id in dict.fromkeys(new.differences(self.registry)):
-                        await self.sync.write(id, self._entry_in(new, id))
+                        await self._write(new, id)
                 await self._adopt(new)
             finally:
                 self.sync.wake()
+
+    async def _write(self, new: Registry, id: str) -> None:
+        """Maintenance needs only the caller's rights, and not the token with which a service was registered."""
+        entry, old = self._entry_in(new, id), self.registry
+        try:
+            await self.sync.write(id, entry)
+        except ConsulError as error:
+            same = (old.services, old.checks) == (new.services, new.checks)
+            if error.code >= 500 or not (same and await self.sync.report(id, entry)):
+                raise
 
     async def publish(self, id: str) -> None:
         """Writes a service now, if it has changed. A failure is left to the repair."""

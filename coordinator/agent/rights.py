@@ -34,7 +34,8 @@ class Rights:
         if host.sync.authentication is False:
             return dict.fromkeys(names, WRITE)
         known = {n: self._answers[token, n] for n in names if (token, n) in self._answers}
-        asked = [n for n in names if n not in known or now_s - known[n][1] > AGE_S_MAX]
+        oldest_s = max(now_s - AGE_S_MAX, host.sync.accounts_changed_at_s)
+        asked = [n for n in names if n not in known or known[n][1] < oldest_s]
         if asked and not host.nodes.down:
             with contextlib.suppress(Unavailable):
                 for name in asked:

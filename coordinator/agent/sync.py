@@ -75,6 +75,9 @@ class Sync:
         """Held for each write, so that an old one does not follow a new one."""
         self.authentication: bool | None = None
         """Whether the cluster has it on; None: unknown."""
+        self._accounts_revision = 0
+        self.accounts_changed_at_s = 0.0
+        """When the agent last heard of a change of users, roles or tokens."""
         self.datacenter = identity.datacenter or "dc1"
 
     @property
@@ -135,6 +138,9 @@ class Sync:
         self._nodes.down, self._trouble = False, ""
         self._marks, self.authentication = pulse.marks, pulse.authentication
         self.datacenter = pulse.datacenter
+        if pulse.accounts_revision != self._accounts_revision:
+            self._accounts_revision = pulse.accounts_revision
+            self.accounts_changed_at_s = asyncio.get_running_loop().time()
         return True
 
     async def repair(self) -> None:
@@ -163,6 +169,22 @@ class Sync:
                 except ConsulError as error:
                     log.error("the cluster refuses an entry", id=id or "host", reason=error.message)
                     self._refused[id] = entry, now_s + REFUSED_PAUSE_S * (error.code < 500)
+                    try:
+                        await self.report(id, entry)
+                    except ConsulError as second:
+                        log.error("a service's health is out of date", id=id, reason=second.message)
+                        self._refused[id] = None, 0.0
+
+    async def report(self, id: str, entry: Entry | None) -> bool:
+        """Writes only the health of a service, with the agent's own token, as the service's may have ended.
+
+        Returns False if the catalog has no such service. Hold the lock. Raises ConsulError.
+        """
+        if id == HOST or entry is None or id not in self._marks:
+            return False
+        token, hold_s = self._wanted.own_token, self._identity.ttl_s / 5
+        await self.ask("PUT", protocol.HEALTH, entry.body, token, hold_s=hold_s)
+        return True
 
     async def write(self, id: str, entry: Entry | None) -> None:
         """Writes or removes a service, unless the catalog is known to agree. Hold the lock. Raises ConsulError."""

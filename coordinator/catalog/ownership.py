@@ -1,8 +1,9 @@
 """Who may speak for a service or a machine.
 
 Rights protect the keys of a service. But two things in the catalog reach beyond their own keys: the further names of an
-instance, and the record of a machine, which concerns all that runs there. They count by the present rights of their
-authors, however they were written. Without authentication, everybody has all rights.
+instance, and the record of a machine, which concerns all that runs there. They count by the rights of their authors,
+however they were written: by all that an author has had since the write. So taking rights away, or deleting a user,
+changes nothing that is stored. Without authentication, everybody has all rights.
 """
 
 from __future__ import annotations
@@ -12,6 +13,7 @@ from itertools import chain, pairwise
 
 from coordinator.catalog.instances import DEFINITIONS, NODES, ROOT, ROOT_END, Instance
 from coordinator.node.interface import State
+from coordinator.state import former_rights
 from coordinator.state.accounts import Need, Rights, needs_of
 from coordinator.state.commands import Op, Selector
 from coordinator.state.model import DELETED, SYSTEM, Access, KeyValue
@@ -41,8 +43,28 @@ def author_of(state: State, instance: Instance) -> str:
 
 def author_at(state: State, key: bytes, revision: int) -> str:
     """Like `author_of`, for a version of any key that only users write."""
+    author, revision = _last_write(state, key, revision)
+    return author if author == SYSTEM or state.accounts.owns(author, revision) else DELETED
+
+
+def authority_of(state: State, instance: Instance) -> Rights:
+    """Returns the rights by which a definition counts. Its author may have lost them since."""
+    if instance.proxy:
+        return state.accounts.rights(DELETED)
+    return _authority_at(state, _definition(instance.service, instance.id), instance.mod_revision)
+
+
+def _authority_at(state: State, key: bytes, revision: int) -> Rights:
+    author, revision = _last_write(state, key, revision)
+    if author == SYSTEM:
+        return state.accounts.rights(SYSTEM)
+    return former_rights.since(state.accounts, author, revision)
+
+
+def _last_write(state: State, key: bytes, revision: int) -> tuple[str, int]:
+    """Returns the name under which a user last wrote a key, up to a revision, and the revision of that."""
     if not state.accounts.enabled:
-        return SYSTEM
+        return SYSTEM, revision
     changes = state.changes(Selector(key), revision + 1)
     assert not isinstance(changes, Failure)
     for kv, before in pairwise(chain((kv for kv, _ in changes), [None])):
@@ -50,9 +72,8 @@ def author_at(state: State, key: bytes, revision: int) -> str:
             break
         author = "" if kv.stamp is None else kv.stamp.author
         if author != SYSTEM and not (before and _only_moved(kv, before)):
-            known = state.accounts.owns(author, kv.mod_revision)
-            return author if known else DELETED if author else SYSTEM
-    return DELETED
+            return author or SYSTEM, kv.mod_revision
+    return DELETED, revision
 
 
 def _only_moved(kv: KeyValue, before: KeyValue) -> bool:
@@ -80,24 +101,36 @@ def owns(rights: Rights, machine: str) -> bool:
 
 
 def is_owned(state: State, record: Instance) -> bool:
-    """Returns whether the author of a machine's record owns the machine."""
-    return owns(state.accounts.rights(author_of(state, record)), record.id)
+    """Returns whether a machine's record was written by an owner."""
+    return owns(authority_of(state, record), record.id)
 
 
 def counts_for(state: State, record: Instance, services: Iterable[str]) -> bool:
-    """Returns whether the author of a machine's record owns the machine, or may register all these services."""
-    rights = state.accounts.rights(author_of(state, record))
+    """Returns whether a machine's record was written by an owner, or with the right to register all these services."""
+    rights = authority_of(state, record)
     others = (registering(service) for service in services if service != NODES)
     return owns(rights, record.id) or all(map(rights.allow, others))
 
 
-def includes(state: State, user: str, other: str, machine: str) -> bool:
-    """Returns whether a user speaks for all services on a machine for which another does. `machine`: a portable id."""
-    rights, others = state.accounts.rights(user), state.accounts.rights(other)
+def includes(rights: Rights, others: Rights, machine: str) -> bool:
+    """Returns whether rights speak for all services on a machine for which others do. `machine`: a portable id."""
     if owns(rights, machine) or owns(others, machine):
         return owns(rights, machine)
     parts = others.within(Access.WRITE, with_prefix(ROOT))
     return all(rights.allow(Need(Access.WRITE, part.key, part.end or None)) for part in parts)
+
+
+def must_restate(state: State, user: str, record: KeyValue, machine: str) -> bool:
+    """Returns whether a user has lost rights by which its own record counts, which were not those of an owner.
+
+    It may write the definition again, which then counts for less, and only after that the record's other keys.
+    """
+    if author_at(state, record.key, record.mod_revision) != user:
+        return False
+    authority = _authority_at(state, record.key, record.mod_revision)
+    return not (
+        owns(authority, machine) or includes(state.accounts.rights(user), authority, machine)
+    )
 
 
 def missing_ownership(
@@ -122,7 +155,8 @@ def missing_ownership(
             if not rights.allow(every) and not rights.allow(Need(Access.WRITE, ROOT, ROOT_END)):
                 return every
         elif record := state.get(_definition(NODES, machine := id.decode(errors="replace"))):
-            author = author_at(state, record.key, record.mod_revision)
-            if not includes(state, user, author, machine):
+            if includes(rights, _authority_at(state, record.key, record.mod_revision), machine):
+                continue
+            if low != record.key or not must_restate(state, user, record, machine):
                 return _write(_MACHINES + id)
     return None

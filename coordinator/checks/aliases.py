@@ -6,7 +6,7 @@ from coordinator.access.user_catalog import keys_of
 from coordinator.catalog.health import ALIAS, worst
 from coordinator.catalog.instances import NODES, Instance
 from coordinator.catalog.interface import CheckedServices
-from coordinator.catalog.ownership import author_of, may_change
+from coordinator.catalog.ownership import authority_of, may_change
 from coordinator.checks.http_probe import Warned
 from coordinator.checks.scheduled_check import ScheduledCheck
 from coordinator.node.interface import State
@@ -51,7 +51,7 @@ def mirror(
         # Whoever sees an instance also sees the health of its node.
         target = catalog.record(alias.node, [check.service])
     elif (owner := catalog.instance(*check.pair)) is not None:
-        rights = state.accounts.rights(author_of(state, owner))
+        rights = authority_of(state, owner)
         named = (i for i in present if i.id == alias.id)
         found = (i for i in named if rights.missing(Range(keys_of(i.service))) is None)
         # Any team may use the same id on this node.

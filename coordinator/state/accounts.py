@@ -8,7 +8,7 @@ alone.
 from __future__ import annotations
 
 from bisect import bisect_right
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from itertools import chain
 from operator import itemgetter
 from typing import Any, NamedTuple
@@ -39,7 +39,16 @@ from coordinator.state.commands import (
 )
 from coordinator.state.copy_on_write import CopyOnWriteMap, FrozenMap
 from coordinator.state.digest import RECORD_OVERHEAD_BYTES, encode, hash_of
-from coordinator.state.model import SYSTEM, Access, ApiToken, Permission, Role, Session, User
+from coordinator.state.model import (
+    SYSTEM,
+    Access,
+    ApiToken,
+    FormerRights,
+    Permission,
+    Role,
+    Session,
+    User,
+)
 from coordinator.state.results import Code, Done, Failure
 from coordinator.state.view import bounds, prefix_end
 
@@ -266,6 +275,8 @@ _NOTHING = Rights()
 
 # --- the accounts -----------------------------------------------------------------------------------
 
+Record = User | Role | FormerRights
+
 
 class _Everybody(set[str]):
     """A set that has every name."""
@@ -294,23 +305,30 @@ class FrozenAccounts:
     """The accounts at one moment, until they are released."""
 
     def __init__(
-        self, users: CopyOnWriteMap[str, User], roles: CopyOnWriteMap[str, Role], page_max: int
+        self,
+        users: CopyOnWriteMap[str, User],
+        roles: CopyOnWriteMap[str, Role],
+        former: CopyOnWriteMap[str, FormerRights],
+        page_max: int,
     ) -> None:
-        self._sources = (users, roles)
+        self._sources = (users, roles, former)
+        self._former: FrozenMap[str, FormerRights] = former.freeze()
         self._users: FrozenMap[str, User] = users.freeze()
         self._roles: FrozenMap[str, Role] = roles.freeze()
         self._page_max = page_max
 
     def release(self) -> None:
         """Ends reading."""
-        users, roles = self._sources
+        users, roles, former = self._sources
+        former.release(self._former)
         users.release(self._users)
         roles.release(self._roles)
 
-    def records(self) -> Iterator[Sequence[User | Role]]:
+    def records(self) -> Iterator[Sequence[Record]]:
         """Yields all of them in pages."""
         yield from self.users()
         yield from self.roles()
+        yield from self.former()
 
     def users(self) -> Iterator[list[User]]:
         """Yields the users, ascending by name, in pages."""
@@ -321,6 +339,11 @@ class FrozenAccounts:
         """Yields the roles, ascending by name, in pages."""
         for page in self._roles.pages(self._page_max):
             yield [role for _, role in page]
+
+    def former(self) -> Iterator[list[FormerRights]]:
+        """Yields the former rights, ascending by name, in pages."""
+        for page in self._former.pages(self._page_max):
+            yield [former for _, former in page]
 
 
 class Accounts:
@@ -340,6 +363,7 @@ class Accounts:
         self.size_bytes = 0
         self._users: CopyOnWriteMap[str, User] = CopyOnWriteMap()
         self._roles: CopyOnWriteMap[str, Role] = CopyOnWriteMap()
+        self._former: CopyOnWriteMap[str, FormerRights] = CopyOnWriteMap()
         # The API tokens with their users, by id and by hash.
         self._tokens: dict[str, tuple[str, ApiToken]] = {}
         self._token_ids: dict[bytes, str] = {}
@@ -351,7 +375,7 @@ class Accounts:
 
     @property
     def hash(self) -> int:
-        """The sum of the hashes of all users and roles."""
+        """The sum of the hashes of all records."""
         while self._unhashed:
             user = self._users.get(self._unhashed.popitem()[0])
             assert user is not None
@@ -368,6 +392,9 @@ class Accounts:
 
     def role(self, name: str) -> Role | None:
         return self._roles.get(name)
+
+    def former(self, name: str) -> FormerRights | None:
+        return self._former.get(name)
 
     def users(self, start_after: str = "") -> Iterator[User]:
         """Yields the users with a greater name, ascending. None may change meanwhile."""
@@ -412,13 +439,14 @@ class Accounts:
             user = self._users.get(author)
             if user is None:
                 return _NOTHING
-            rights = self._rights[author] = self._compute(user)
+            rights = self._rights[author] = self.rights_of(user.roles)
         return rights
 
-    def _compute(self, user: User) -> Rights:
-        if ROOT in user.roles:
+    def rights_of(self, roles: Collection[str]) -> Rights:
+        """Returns what some roles allow together."""
+        if ROOT in roles:
             return _EVERYTHING
-        return Rights.together([self._rights_of_role(name) for name in user.roles])
+        return Rights.together([self._rights_of_role(name) for name in roles])
 
     def _rights_of_role(self, name: str) -> Rights:
         rights = self._rights_of_roles.get(name)
@@ -441,14 +469,21 @@ class Accounts:
         concerned, self._concerned = self._concerned, Concerned()
         return concerned
 
-    def load(self, record: User | Role) -> None:
-        """Adds a user or a role of a snapshot."""
+    def load(self, record: Record) -> None:
+        """Adds a record of a snapshot, or sets former rights."""
         if isinstance(record, User):
             self._set(self._users, record.name, record)
         else:
-            self._set(self._roles, record.name, record)
+            self._set(
+                self._roles if isinstance(record, Role) else self._former, record.name, record
+            )
 
-    def _set(self, records: CopyOnWriteMap[str, Any], name: str, record: User | Role) -> None:
+    def forget_former(self, kept: Collection[str]) -> None:
+        """Removes the former rights of all other names."""
+        for name in self._former.keys_without(kept):
+            self._remove(self._former, name)
+
+    def _set(self, records: CopyOnWriteMap[str, Any], name: str, record: Record) -> None:
         self._count(records.get(name), -1)
         self._count(record, 1)
         records.set(name, record)
@@ -456,7 +491,7 @@ class Accounts:
     def _remove(self, records: CopyOnWriteMap[str, Any], name: str) -> None:
         self._count(records.remove(name), -1)
 
-    def _count(self, record: User | Role | None, sign: int) -> None:
+    def _count(self, record: Record | None, sign: int) -> None:
         if record is None:
             return
         self.size_bytes += sign * size_of_account(record)
@@ -671,12 +706,13 @@ class Accounts:
 
     def freeze(self, page_max: int) -> FrozenAccounts:
         """Returns the accounts as they are now, to be read in pages, and released."""
-        return FrozenAccounts(self._users, self._roles, page_max)
+        return FrozenAccounts(self._users, self._roles, self._former, page_max)
 
     def containers(self) -> Iterator[dict[Any, Any] | SortedList]:
         """Yields the containers that grow with the content, so that `ReplacedStates` can empty them in steps."""
         yield from self._users.containers()
         yield from self._roles.containers()
+        yield from self._former.containers()
 
 
 _CHANGES: dict[type, Callable[[Accounts, Any], Failure | None]] = {
@@ -719,7 +755,7 @@ _USER_FIELDS_OF_VERSION_2 = 4
 _LATER_DEFAULTS = msgspec.structs.astuple(User(""))[_USER_FIELDS_OF_VERSION_2:]
 
 
-def stored_account(record: User | Role) -> object:
+def stored_account(record: Record) -> object:
     """Returns a record as it is saved and counted: like members of version 2, while it has no later fields."""
     fields = msgspec.structs.astuple(record)
     if fields[_USER_FIELDS_OF_VERSION_2:] == _LATER_DEFAULTS:
@@ -727,9 +763,9 @@ def stored_account(record: User | Role) -> object:
     return record
 
 
-def hash_of_account(record: User | Role) -> int:
+def hash_of_account(record: Record) -> int:
     return hash_of(stored_account(record))
 
 
-def size_of_account(record: User | Role) -> int:
+def size_of_account(record: Record) -> int:
     return len(encode(stored_account(record))) + RECORD_OVERHEAD_BYTES

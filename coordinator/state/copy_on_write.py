@@ -12,8 +12,8 @@ the frozen map, which is read in pages. An example with two entries and pages of
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
-from itertools import islice
+from collections.abc import Callable, Container, Iterator
+from itertools import filterfalse, islice
 from typing import Any, Generic, TypeVar
 
 from sortedcontainers import SortedList
@@ -98,6 +98,10 @@ class CopyOnWriteMap(Generic[Key, Value]):
     def keys_after(self, key: Key | None, limit: int) -> list[Key]:
         """Returns at most `limit` keys, ascending, that are greater than `key`; None: from the first key on."""
         return list(islice(self._keys.irange(key, None, (False, False)), limit))
+
+    def keys_without(self, others: Container[Key]) -> list[Key]:
+        """Returns the keys that are not among others, in no particular order."""
+        return list(filterfalse(others.__contains__, self._values))
 
     def set(self, key: Key, value: Value) -> None:
         old = self._values.get(key)

@@ -7,6 +7,8 @@ import msgspec
 from coordinator.state.digest import size_of_key
 from coordinator.state.model import SYSTEM, Event, KeyValue
 
+CATALOG = b"/services/"
+
 
 class Holding(msgspec.Struct, gc=False):
     """The keys, or the sessions, of one author."""
@@ -24,10 +26,12 @@ _NOTHING = Holding()
 class Holdings:
     """Holdings by author. What has no author, or was written by a member, belongs to nobody."""
 
-    __slots__ = ("by_author",)
+    __slots__ = ("by_author", "in_catalog")
 
     def __init__(self) -> None:
         self.by_author: dict[str, Holding] = {}
+        self.in_catalog: dict[str, int] = {}
+        """By author, the number of its keys below CATALOG, if it has any."""
 
     def of(self, author: str) -> Holding:
         """Returns what an author holds, not to be changed."""
@@ -47,7 +51,12 @@ class Holdings:
     def add_key(self, kv: KeyValue | None, sign: int = 1) -> None:
         """Counts a key for the author of its version."""
         if kv is not None and kv.stamp is not None:
-            self.add(kv.stamp.author, sign, sign * size_of_key(kv))
+            author = kv.stamp.author
+            self.add(author, sign, sign * size_of_key(kv))
+            if author and author != SYSTEM and kv.key.startswith(CATALOG):
+                self.in_catalog[author] = self.in_catalog.get(author, 0) + sign
+                if not self.in_catalog[author]:
+                    del self.in_catalog[author]
 
     def change_key(self, event: Event, author: str, grown_bytes: int) -> None:
         """Counts a change of a key by an author, after which the live keys take `grown_bytes` more."""
@@ -55,11 +64,11 @@ class Holdings:
         holding = self.by_author.get(author)
         if holding is not None and event.kv is not None:
             # Nearly all writes: an author adds a key, or overwrites its own.
-            if prev is None:
+            if prev is None and not event.key.startswith(CATALOG):
                 holding.count += 1
                 holding.size_bytes += grown_bytes
                 return
-            if prev.stamp is not None and prev.stamp.author == author:
+            if prev is not None and prev.stamp is not None and prev.stamp.author == author:
                 holding.size_bytes += grown_bytes
                 return
         self.add_key(event.kv)

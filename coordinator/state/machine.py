@@ -9,7 +9,15 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 
 import msgspec
 
-from coordinator.state import commands, counters, former_sessions, revision_jump, schemas, snapshot
+from coordinator.state import (
+    commands,
+    counters,
+    former_rights,
+    former_sessions,
+    revision_jump,
+    schemas,
+    snapshot,
+)
 from coordinator.state.accounts import DENIED, Accounts
 from coordinator.state.archive import ROOTS, Archive, Gap, Scope
 from coordinator.state.authorisation import Authorisation
@@ -54,6 +62,7 @@ from coordinator.state.keyspace import Keyspace, parent_of
 from coordinator.state.model import (
     ARCHIVE_VERSION,
     DETAILS_VERSION,
+    FORMER_RIGHTS_VERSION,
     IDENTITY_VERSION,
     NONCES_VERSION,
     RESTORED_LONG,
@@ -642,7 +651,11 @@ class StateMachine:
         change = command.change
         if self._version < IDENTITY_VERSION:
             return self.accounts.change(change)
-        result = self.accounts.change(change, self._keyspace.revision)
+        if self._version < FORMER_RIGHTS_VERSION:
+            result = self.accounts.change(change, self.revision)
+        else:
+            authors = self._keyspace.holdings.in_catalog
+            result = former_rights.change_accounts(self.accounts, change, authors, self.revision)
         if isinstance(change, DeleteUser) and not isinstance(result, Failure):
             self._sessions.disown(change.name)
         return result

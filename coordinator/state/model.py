@@ -13,7 +13,8 @@ VERSION = 4
 1. keys, sessions, results and counters;
 2. users and roles, who changed a key and when, alarms that operators raise, and schemas of documents;
 3. the archive of earlier versions of documents and flags, details of keys, and znodes;
-4. nonces of numbered writes, a time that can be set back, and writes that restore keys with their ACLs and counters.
+4. nonces of numbered writes, a time that can be set back, writes that restore keys with their ACLs and counters, and
+   the former rights of authors.
 
 A cluster uses a version when all its members know it. From then on, older programs can't take part: they stop when they
 receive an entry that requires the version (`Consensus.propose`), and refuse files with such entries.
@@ -30,6 +31,8 @@ DETAILS_VERSION = 3
 """The version of the state from which on keys can have details; see `DetailedKeyValue`."""
 RESTORING_VERSION = 4
 """The version of the state from which on there is `commands.RestoringTxn`."""
+FORMER_RIGHTS_VERSION = 4
+"""The version of the state from which on there are `FormerRights`."""
 SET_BACK_VERSION = 4
 """The version from which on the time of the state can go back (`stamp_time.py`), and its jumps end no lock delay."""
 
@@ -266,6 +269,21 @@ class Role(msgspec.Struct, frozen=True, gc=False, array_like=True):
     name: str
     permissions: tuple[Permission, ...] = ()
     """In ascending order, at most one for each key and end."""
+
+
+class LostRight(msgspec.Struct, frozen=True, gc=False, array_like=True):
+    """A permission that still counts for what its user wrote at the revisions of the store in (after, until]."""
+
+    permission: Permission
+    after: int
+    until: int
+
+
+class FormerRights(msgspec.Struct, frozen=True, gc=False, array_like=True):
+    """What the users with one name have lost; see `former_rights.py`."""
+
+    name: str
+    lost: tuple[LostRight, ...]
 
 
 class Session(msgspec.Struct, frozen=True, gc=False, array_like=True):

@@ -29,13 +29,14 @@ from typing import Annotated, Any
 import msgspec
 
 from coordinator.errors import DamageError
-from coordinator.state.accounts import Accounts, stored_account
+from coordinator.state.accounts import Accounts, Record, stored_account
 from coordinator.state.archive import ROOTS, Archive, Gap, OldVersion
 from coordinator.state.frozen_state import PAGE_RECORDS_MAX, PAGE_SIZE_BYTES, FrozenState
 from coordinator.state.keyspace import FIRST_REVISION, Keyspace
 from coordinator.state.model import (
     ARCHIVE_VERSION,
     DETAILS_VERSION,
+    FORMER_RIGHTS_VERSION,
     NONCES_VERSION,
     RESTORED,
     SET_BACK_VERSION,
@@ -44,6 +45,7 @@ from coordinator.state.model import (
     Cause,
     DetailedKeyValue,
     Event,
+    FormerRights,
     Head,
     KeyValue,
     Role,
@@ -81,6 +83,7 @@ class Section(enum.IntEnum):
     ARCHIVE = 9
     GAPS = 10
     FOLDERS = 12
+    FORMER_RIGHTS = 13
     DETAILED_KEYS = 11
     """Takes the place of KEYS in frames in which a key has details, so that other frames are decoded quickly."""
     END = 6
@@ -156,6 +159,7 @@ class End(msgspec.Struct, frozen=True, array_like=True):
     archive: int = 0
     gaps: int = 0
     folders: int = 0
+    former_rights: int = 0
 
 
 # --- writing ------------------------------------------------------------------------------------
@@ -176,6 +180,7 @@ COUNTED = (
     Section.ARCHIVE,
     Section.GAPS,
     Section.FOLDERS,
+    Section.FORMER_RIGHTS,
 )
 """In the order of the fields of `End`."""
 
@@ -241,6 +246,8 @@ def _parts(state: FrozenState) -> Iterator[Part]:
         yield partial(writer.add, Section.GAPS, gaps)
     for folders in state.folders():
         yield partial(writer.add, Section.FOLDERS, folders)
+    for former in state.accounts.former():
+        yield partial(writer.add, Section.FORMER_RIGHTS, former)
     yield writer.end
 
 
@@ -327,9 +334,10 @@ class _Writer:
         self._frame_size = 0
         self._detailed = False
         self._counts = dict.fromkeys(Section, 0)
-        self._counted = (
-            COUNTED if version >= ARCHIVE_VERSION else COUNTED[: COUNTED.index(Section.ARCHIVE)]
-        )
+        self._counted: tuple[Section, ...] = COUNTED
+        if version < FORMER_RIGHTS_VERSION:
+            later = Section.FORMER_RIGHTS if version >= ARCHIVE_VERSION else Section.ARCHIVE
+            self._counted = COUNTED[: COUNTED.index(later)]
 
     def add(self, section: Section, records: Iterable[object]) -> bytes:
         """Encodes more records of a section; returns the next finished frames (see `drain`)."""
@@ -392,6 +400,7 @@ _RECORDS: dict[Section, msgspec.msgpack.Decoder[Any]] = {
     Section.ARCHIVE: msgspec.msgpack.Decoder(list[OldVersion]),
     Section.GAPS: msgspec.msgpack.Decoder(list[Gap]),
     Section.FOLDERS: msgspec.msgpack.Decoder(list[Folder]),
+    Section.FORMER_RIGHTS: msgspec.msgpack.Decoder(list[FormerRights]),
 }
 _plain_puts = msgspec.msgpack.Decoder(list[Annotated[list[PlainPut], msgspec.Meta(min_length=1)]])
 
@@ -534,6 +543,7 @@ class _Restoration:
             self._take_archive(records.of(Section.ARCHIVE)),
             self._take_gaps(records.of(Section.GAPS)),
             self._take_folders(records.of(Section.FOLDERS)),
+            self._take_accounts(records.of(Section.FORMER_RIGHTS)),
         )
         _require(list(records.of(Section.END)) == [End(*counts)], "its sections are not complete")
         _require(records.exhausted, "there is more data after its end")
@@ -543,6 +553,10 @@ class _Restoration:
         _require(
             self._head.version >= ARCHIVE_VERSION or not self._archive.size_bytes,
             "its version has no archive",
+        )
+        _require(
+            self._head.version >= FORMER_RIGHTS_VERSION or not counts[-1],
+            "its version has no former rights",
         )
         return Prepared((self._head, self._keyspace, self._sessions, self._accounts, self._archive))
 
@@ -567,6 +581,7 @@ class _Restoration:
             self._take_archive(records.of(Section.ARCHIVE))
             self._take_gaps(records.of(Section.GAPS))
             self._take_folders(records.of(Section.FOLDERS))
+            self._take_accounts(records.of(Section.FORMER_RIGHTS))
             _require(bool(list(records.of(Section.END))), "it ends too early")
             stopped_in = None
         for owner in sorted(self._keyspace.owners()):
@@ -680,7 +695,7 @@ class _Restoration:
             _require(len({event.key for event in events}) == len(events), "a key changed twice")
         self._keyspace.commit(events, stamp, changes[0].znode_steps)
 
-    def _take_accounts(self, records: Iterator[User] | Iterator[Role]) -> int:
+    def _take_accounts(self, records: Iterator[Record]) -> int:
         count = 0
         last = ""
         for record in records:

@@ -34,6 +34,20 @@ MUTATIONS = [
         "a_record_counts_only_for_the_services_of_its_author",
     ),
     of(
+        "lost-rights-count",
+        "state/former_rights",
+        "Rights.together([present, Rights(lost)])",
+        "present",
+        "what_is_stored_outlasts_the_rights_of_its_author",
+    ),
+    of(
+        "lost-rights-count-only-for-earlier-writes",
+        "state/former_rights",
+        "each.after < revision <= each.until",
+        "True",
+        "a_team_that_lost_a_service_goes_on_with_its_own",
+    ),
+    of(
         "an-owner-does-not-adopt-a-record",
         "gateways/consul/services/edits",
         "own is None or not self._trusts(instance)",

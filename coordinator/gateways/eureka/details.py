@@ -9,7 +9,7 @@ from msgspec import Meta
 
 from coordinator.catalog.conventions import https_port
 from coordinator.catalog.instances import Instance, portable_service
-from coordinator.catalog.ownership import author_of, registering
+from coordinator.catalog.ownership import authority_of, registering
 from coordinator.node.interface import State
 from coordinator.state.accounts import Need, Rights
 
@@ -87,10 +87,10 @@ def missing_for(rights: Rights, service: str, address: str) -> Need | None:
 
 
 def permitted(state: State, instance: Instance, details: Details) -> Details:
-    """Returns the details of an instance without the virtual addresses that its author may not register."""
+    """Returns the details of an instance without the virtual addresses that its author could not register."""
     if not state.accounts.enabled:
         return details
-    rights, texts = state.accounts.rights(author_of(state, instance)), dict(details.texts)
+    rights, texts = authority_of(state, instance), dict(details.texts)
     for field in VIRTUAL_ADDRESSES:
         if field in texts:
             names = texts[field].split(",")

@@ -95,10 +95,10 @@ async def test_a_proxy_does_not_speak_for_the_instance_with_its_id(teams):
 
 async def test_another_case_of_a_name_is_no_other_service(teams):
     await teams.grant("shop", "/services/hop-", "/services/bank-")
+    await teams.change(commands.RevokePermission("shop", b"/services/shop/", b"/services/shop0"))
     for name in ("\N{LATIN SMALL LETTER LONG S}hop", "ban\N{KELVIN SIGN}"):
         definition = {"address": THERE, "port": 80, "full": {"service": name}}
         await teams.put("shop", definition_key(name, "s"), definition)
-    await teams.change(commands.RevokePermission("shop", b"/services/shop/", b"/services/shop0"))
     applications = (await teams.read("/eureka/apps"))["applications"]["application"]
     assert len(applications) == 2 and "SHOP" not in [each["name"] for each in applications]
     assert await behind(teams, "shop") == []
@@ -133,6 +133,52 @@ async def test_a_record_counts_only_for_the_services_of_its_author(teams, operat
     assert await passing(teams) == [HERE]
     assert (await teams.read(f"/v1/catalog/node/{NODE}"))["Node"]["Address"] == HERE
     assert found(teams.dns, f"{NODE}.node.consul", "A") == [f"A {HERE}"]
+
+
+@pytest.mark.parametrize(
+    "change",
+    [
+        commands.DeleteUser,
+        commands.DeleteRole,
+        lambda name: commands.RevokeRole(name, name),
+    ],
+)
+async def test_what_is_stored_outlasts_the_rights_of_its_author(teams, change):
+    await teams.do("bank", "PUT", REGISTER, {"Name": "bank", "Check": TTL})
+    side = {"Name": "bank", "ID": "side", "Check": {"AliasService": "bank"}}
+    await teams.do("bank", "PUT", REGISTER, side)
+    await teams.grant("bank", "/services/vault/instances/")
+    await teams.put("bank", "/services/bank/instances/e", eureka_definition("vault"))
+    on_db1 = {"Node": "db1", "Address": HERE, "SkipNodeUpdate": True}
+    await teams.do("shop", "PUT", CATALOG, on_db1 | {"Service": {"Service": "shop"}})
+    down = {"Node": "db1", "Address": HERE, "Check": {"Name": "up", "Status": "critical"}}
+    await teams.do("agent", "PUT", CATALOG, down)
+    await teams.change(change("agent"), change("bank"))
+    # New services of the machine are critical, too, and other teams can't take its record.
+    await teams.do("shop", "PUT", CATALOG, on_db1 | {"Service": {"Service": "shop", "ID": "new"}})
+    with pytest.raises(RequestError, match="/system/machines/"):
+        await teams.put("shop", "/services/consul-nodes/instances/db1", b"")
+    await until(lambda: not any(each.healthy for each in teams.catalog.service("shop")))
+    assert await passing(teams, "shop") == [] and await behind(teams, "vault") == ["BANK"]
+    for verb, healthy in ("fail", 1), ("pass", 3):
+        await teams.do("root", "PUT", f"/v1/agent/check/{verb}/service:bank")
+        await until(lambda n=healthy: sum(i.healthy for i in teams.catalog.service("bank")) == n)
+
+
+async def test_a_team_that_lost_a_service_goes_on_with_its_own(teams):
+    await teams.grant("shop", "/services/bank/")
+    for team in ("shop", "bank"):
+        await teams.do(team, "PUT", REGISTER, {"Name": team})
+    await teams.do("shop", "PUT", "/v1/agent/check/register", {"Name": "up", "TTL": "1h"})
+    await teams.change(commands.RevokePermission("shop", b"/services/bank/", b"/services/bank0"))
+    assert teams.catalog.record(NODE, ["bank"]) and await passing(teams) == []
+    with pytest.raises(RequestError, match="/system/machines/"):
+        await teams.put("shop", f"/services/consul-nodes/checks/{NODE}/up", {"status": "passing"})
+    await teams.do("shop", "PUT", "/v1/agent/check/pass/up")
+    await until(lambda: teams.catalog.service("shop")[0].healthy)
+    await teams.do("shop", "PUT", "/v1/agent/check/fail/up")
+    await until(lambda: not teams.catalog.service("shop")[0].healthy)
+    assert await passing(teams) == [HERE] and teams.catalog.service("bank")[0].healthy
 
 
 async def test_a_service_keeps_its_address_on_a_node_that_another_team_named_first(teams):

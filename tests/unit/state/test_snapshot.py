@@ -300,8 +300,13 @@ def test_impossible_snapshots_are_refused(machine: StateMachine) -> None:
     )
     found = sections(machine)
     StateMachine.prepare([join(found)])
+    cases, found = [*falsify(found)], dict(found)
+    found[Section.FORMER_RIGHTS] = former = [["ann", []], ["bob", []]]
+    found[Section.END] = [[*found[Section.END][0], 2]]
+    cases.append(("has no former rights", found))
+    cases.append(("out of order", found | {Section.FORMER_RIGHTS: former[::-1]}))
     assert all(found.values()), "a section has no case"
-    for reason, false in falsify(found):
+    for reason, false in cases:
         refuses(machine, [join(false)], reason)
 
 

@@ -163,8 +163,8 @@ class NodeEdit:
 
     def _trusts(self, instance: Instance) -> bool:
         """Returns whether the user may build on a definition: that gives its author no more influence."""
-        author = ownership.author_of(self._state, instance)
-        return ownership.includes(self._state, author, self._user.user, self._pair[1])
+        authority = ownership.authority_of(self._state, instance)
+        return ownership.includes(authority, self._user.rights, self._pair[1])
 
     def _node_for(self, service: str) -> tuple[bool, str]:
         """Returns whether the node affects the health of a service, and its address; empty: not known."""
@@ -362,17 +362,19 @@ class Editor:
     async def edit(self, call: Call, node: str, address: str, change: Change) -> None:
         """Applies a change. Writes nothing if nothing differs. Raises RequestError, also that of `change`."""
         call.node.require_user()
+        restated = await self._restate(call, portable_id(node.lower()))
         drafts = await self._apply(call.node, node, address, change, call.deadline)
         system, state = self._system, self._system.node.state
-        if not state.accounts.enabled or all(draft.fields.service != NODES for draft in drafts):
+        if not state.accounts.enabled or not (
+            restated or any(draft.fields.service == NODES for draft in drafts)
+        ):
             return
         # Each service follows the record in the name of its author, who so gains no rights, and can't hold up others.
         await system.catalog.reach(state.revision, call.deadline)
         outdated = list(NodeEdit(system, call.node, node, "").outdated())
         counts = Counter(instance.service for instance in outdated)
         for instance in sorted(outdated, key=lambda each: counts[each.service]):
-            user = self._acting_as(ownership.author_of(system.node.state, instance)).node
-            user = user if ownership.may_change(user.rights, instance) else system.node
+            user = self._writer_of(instance)
             try:
                 await self._apply(user, node, "", partial(_reopen, system, instance), call.deadline)
             except RequestError as error:
@@ -381,6 +383,38 @@ class Editor:
                 log.warning(
                     "a service does not follow its node", id=instance.id, reason=error.message
                 )
+
+    def _writer_of(self, instance: Instance) -> UserNode:
+        """Returns in whose name the cluster changes a service: its author's, while that may."""
+        user = self._acting_as(ownership.author_of(self._system.node.state, instance)).node
+        return user if ownership.may_change(user.rights, instance) else self._system.node
+
+    async def _restate(self, call: Call, machine: str) -> bool:
+        """Writes the caller's record again if it must, see `ownership.must_restate`. Returns whether it did."""
+        state, user = self._system.node.state, call.node
+        if (record := state.get(definition_key(NODES, machine))) is None:
+            return False
+        put = Put(record.key, record.value, record.session)
+        if user.rights.missing(put) or not ownership.must_restate(
+            state, user.user, record, machine
+        ):
+            return False
+        txn = Txn((unchanged(record.key, record.mod_revision),), (put,))
+        return (await writes.run(user, txn, None, call.deadline)).result.succeeded
+
+    async def report(self, call: Call, node: str, id: str, change: Callable[[Draft], None]) -> None:
+        """Changes the health of the services with an id, as for the owner of a node. Raises RequestError."""
+
+        def apply(instance: Instance, edited: NodeEdit) -> None:
+            if (draft := _reopen(self._system, instance, edited)) is not None:
+                change(draft)
+
+        await call.read(catalog=True)
+        for each in self._system.catalog.on_node(node.lower()):
+            own = own_of(each) if each.interface == INTERFACE and each.service != NODES else None
+            if own is not None and own.id == id:
+                user = self._writer_of(each)
+                await self._apply(user, node, "", partial(apply, each), call.deadline)
 
     async def try_out(self, call: Call, node: str, address: str, change: Change) -> None:
         """Raises the RequestError with which `edit` would refuse a change, and writes nothing."""
@@ -417,9 +451,9 @@ class Editor:
         raise ConsulError(500, "Other requests keep changing the same service; try again")
 
 
-def _reopen(system: User, instance: Instance, node: NodeEdit) -> None:
-    if (current := system.catalog.instance(instance.service, instance.id)) is not None:
-        node.open(current)
+def _reopen(system: User, instance: Instance, node: NodeEdit) -> Draft | None:
+    current = system.catalog.instance(instance.service, instance.id)
+    return current and node.open(current)
 
 
 def _checked(user: UserNode, system: User, drafts: list[Draft]) -> list[Operation]:

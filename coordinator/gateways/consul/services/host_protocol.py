@@ -14,6 +14,8 @@ HOST = "coordinator/host"
 """PUT: writes a `HostedNode`, and returns its mark. DELETE: removes the host and its services."""
 SERVICE = "coordinator/service"
 """PUT: writes a `HostedService`, and returns its mark. DELETE: removes the service in the parameter `id`."""
+HEALTH = "coordinator/health"
+"""PUT: like SERVICE, for the host's owner. Only writes the maintenance, and the results of checks that agents run."""
 HEARTBEAT = "coordinator/heartbeat"
 """PUT: keeps `serfHealth` passing, and returns a `Pulse`."""
 RIGHTS = "coordinator/rights"
@@ -68,3 +70,5 @@ class Pulse(Document):
     """By id, a number for each service on the host that changes when it does. An empty id: the host, if it is alive."""
     authentication: bool = True
     datacenter: str = ""
+    accounts_revision: int = 0
+    """Rights may have changed when this has."""

@@ -19,7 +19,7 @@ from coordinator.errors import RequestError
 from coordinator.gateways.consul.calls import Call, Route, reply
 from coordinator.gateways.consul.errors import ConsulError
 from coordinator.gateways.consul.services import host_protocol as protocol
-from coordinator.gateways.consul.services.declared_checks import Declared, written
+from coordinator.gateways.consul.services.declared_checks import Declared, reported, written
 from coordinator.gateways.consul.services.edits import TTL_SESSION, Draft, Editor, NodeEdit
 from coordinator.gateways.consul.services.elsewhere import id_of
 from coordinator.gateways.consul.services.records import (
@@ -41,18 +41,21 @@ SWEEP_PERIOD_S = 600.0
 NAMES_MAX = 2_000
 """In one question about rights."""
 
+_NOT_RUN = protocol.HostedCheck(status="critical", output="The agent no longer runs this check")
+
 
 class Hosts:
     """Serves the endpoints."""
 
     def __init__(self, system: User, editor: Editor) -> None:
-        self._catalog = system.catalog
+        self._catalog, self._system = system.catalog, system.node
         self._editor = editor
         self.routes = (
             Route("PUT", f"{protocol.HOST}/*", self.join),
             Route("DELETE", f"{protocol.HOST}/*", self.leave),
             Route("PUT", f"{protocol.SERVICE}/*", self.register),
             Route("DELETE", f"{protocol.SERVICE}/*", self.deregister),
+            Route("PUT", f"{protocol.HEALTH}/*", self.report),
             Route("PUT", f"{protocol.HEARTBEAT}/*", self.heartbeat),
             Route("PUT", f"{protocol.RIGHTS}/*", rights),
             Route("GET", protocol.CLUSTER, cluster),
@@ -117,6 +120,23 @@ class Hosts:
         await self._editor.edit(call, call.name, "", change)
         return await self._mark(call, service.id)
 
+    async def report(self, call: Call) -> web.Response:
+        _require_owner(call)
+        wanted = await call.document(protocol.HostedService)
+
+        def change(draft: Draft) -> None:
+            if self._record(call) is None:
+                raise ConsulError(409, f'The agent of "{call.name}" has not joined')
+            given = {check_name(check.check_id): check for check in wanted.checks}
+            for name, known in draft.own.checks.items():
+                if known.agents_type:
+                    result = given.get(name, _NOT_RUN)
+                    draft.results[name] = reported(result.status, result.output)
+            _maintain(draft, wanted, draft.own.maintained)
+
+        await self._editor.report(call, call.name, wanted.service.id, change)
+        return await self._mark(call, wanted.service.id)
+
     async def deregister(self, call: Call) -> web.Response:
         _require_owner(call)
 
@@ -165,10 +185,17 @@ class Hosts:
             # Nothing has shown yet that this node is current.
             await call.read(catalog=True)
         marks = self._marks(call)
-        if not session:
+        state = self._system.state
+        # A record that counts for nobody, such as one from before its user existed, must be written again.
+        if not (session and record and ownership.is_owned(state, record)):
             marks.pop("", None)
-        enabled, datacenter = call.node.state.accounts.enabled, call.settings.consul_datacenter
-        return reply(protocol.Pulse(marks=marks, authentication=enabled, datacenter=datacenter))
+        pulse = protocol.Pulse(
+            marks=marks,
+            authentication=state.accounts.enabled,
+            datacenter=call.settings.consul_datacenter,
+            accounts_revision=state.accounts.revision,
+        )
+        return reply(pulse)
 
     async def _mark(self, call: Call, id: str) -> web.Response:
         await call.read(catalog=True, local=True)
@@ -194,6 +221,10 @@ def _follow(node: NodeEdit, draft: Draft, wanted: protocol.Hosted, maintained: b
         draft.drop(name)
     for check in wanted.checks:
         node.declare(draft, written(check, check.type))
+    _maintain(draft, wanted, maintained)
+
+
+def _maintain(draft: Draft, wanted: protocol.Hosted, maintained: bool) -> None:
     enable = wanted.maintenance is not None
     if enable or maintained:
         draft.maintain(enable, wanted.maintenance or "")

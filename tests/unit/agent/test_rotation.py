@@ -1,0 +1,192 @@
+"""Tokens, roles and policies come and go under a running fleet."""
+
+import contextlib
+import itertools
+import random
+
+import pytest
+
+from coordinator.catalog.health import is_lost
+from coordinator.catalog.instances import NODES
+from coordinator.gateways.consul.acl import sweeping
+from coordinator.state.commands import Compact
+from coordinator.state.model import SYSTEM
+from tests.unit.agent.conftest import Agent
+from tests.waiting import until
+
+HOSTS, TEAMS = ("db1", "db2", "db3"), ("shop", "bank")
+ENDS = ("token", "policy", "rules", "role", "expiry")
+LIFE_MS = 3_600_000
+
+
+class Credential:
+    """A token with a policy of its own, which will lose its rights in one of the ENDS."""
+
+    def __init__(self, fleet, end: str) -> None:
+        self.fleet, self.end = fleet, end
+
+    async def create(self, rules: str):
+        fleet, name = self.fleet, f"n{next(self.fleet.numbers)}"
+        self.policy = await fleet.do("PUT", "acl/policy", {"Name": name, "Rules": rules})
+        links = {"Policies": [{"Name": name}]}
+        if self.end == "role":
+            self.role = await fleet.do("PUT", "acl/role", {"Name": name} | links)
+            links = {"Roles": [{"Name": name}]}
+        if self.end == "expiry":
+            links["ExpirationTTL"] = f"{LIFE_MS}ms"
+        self.token = await fleet.do("PUT", "acl/token", links)
+        self.header = {"X_Consul_Token": self.token["SecretID"]}
+        return self
+
+    async def revoke(self) -> None:
+        fleet, policy = self.fleet, f"acl/policy/{self.policy['ID']}"
+        if self.end == "token":
+            await fleet.do("DELETE", f"acl/token/{self.token['AccessorID']}")
+        elif self.end == "policy":
+            await fleet.do("DELETE", policy)
+        elif self.end == "rules":
+            await fleet.do("PUT", policy, {"Name": self.policy["Name"], "Rules": ""})
+        elif self.end == "role":
+            await fleet.do("DELETE", f"acl/role/{self.role['ID']}")
+        else:
+            fleet.expired.add(self.token["AccessorID"])
+            if fleet.chance.random() < 0.5:
+                await sweeping.sweep(fleet.consul.hosted.gate.node_of(SYSTEM), set())
+
+
+class Fleet:
+    """Agents with one service of each team, and what is true of them."""
+
+    def __init__(self, consul, root, seed: int) -> None:
+        self.consul, self.root, self.chance = consul, root, random.Random(seed)
+        self.numbers, self.expired = itertools.count(), set()
+        self.agents, self.running, self.credentials = {}, {}, {}
+        self.failing, self.drained = set(), set()
+
+    async def do(self, method, path, body=None, at=None):
+        reply = await (at or self.consul).ask(method, path, body, **self.root)
+        assert reply.status == 200, (path, reply.text)
+        return reply.json if reply.body else None
+
+    async def issue(self, host: str, team: str = "") -> Credential:
+        rule = f'service "{team}"' if team else f'node "{host}"'
+        credential = Credential(self, self.chance.choice(ENDS))
+        self.credentials[host, team] = await credential.create(rule + ' { policy = "write" }')
+        return credential
+
+    async def start(self, host: str) -> None:
+        token = (await self.issue(host)).token["SecretID"]
+        self.agents[host].write("acl", acl={"tokens": {"agent": token}})
+        self.running[host] = contextlib.AsyncExitStack()
+        agent = await self.running[host].enter_async_context(self.agents[host].running())
+        for team in TEAMS:
+            self.failing.discard((host, team))
+            await self.deploy(host, team)
+            await self.do("PUT", f"agent/check/pass/service:{team}", at=agent)
+
+    async def deploy(self, host: str, team: str) -> None:
+        service = {"Name": team, "Tags": [f"v{next(self.numbers)}"], "Check": {"TTL": "1h"}}
+        header = (await self.issue(host, team)).header
+        reply = await self.agents[host].put("agent/service/register", service, **header)
+        assert reply.status == 200, reply.text
+
+    async def revoke(self, host: str, team: str, credential: Credential) -> None:
+        """The token can do nothing more: at a node at once, at the agent after its next heartbeat."""
+        await credential.revoke()
+        entry = {"Node": host, "Address": "127.0.0.7", "Service": {"Service": team or "shop"}}
+        for path, body in (
+            ("catalog/register", entry),
+            ("catalog/deregister", {"Node": host, "ServiceID": team}),
+            (f"coordinator/heartbeat/{host}", None),
+            (f"coordinator/health/{host}", {"Service": {"ID": team}}),
+        ):
+            assert (await self.consul.put(path, body, **credential.header)).status == 403, path
+        if team and host in self.running:
+            path = (
+                f"agent/check/{'fail' if (host, team) in self.failing else 'pass'}/service:{team}"
+            )
+
+            async def refused() -> bool:
+                return (await self.agents[host].put(path, **credential.header)).status == 403
+
+            await until(refused)
+
+    async def step(self) -> None:
+        host, team = self.chance.choice(HOSTS), self.chance.choice(TEAMS)
+        agent, pair = self.agents[host], (host, team)
+        action = self.chance.choice(
+            ["rotate", "revoke", "revoke", "deploy", "check", "check", "drain", "die"]
+        )
+        if action == "revoke" or host not in self.running:
+            team = team if host in self.running else ""
+            if credential := self.credentials.pop((host, team), None):
+                await self.revoke(host, team, credential)
+            elif host not in self.running:
+                await self.start(host)
+            else:
+                await self.consul.propose(Compact(self.consul.node.state.revision))
+        elif action == "rotate":
+            old, new = self.credentials[host, ""], await self.issue(host)
+            await self.do("PUT", "agent/token/agent", {"Token": new.token["SecretID"]}, agent)
+            await self.revoke(host, "", old)
+        elif action == "deploy":
+            await self.deploy(host, team)
+        elif action == "check":
+            self.failing ^= {pair}
+            verb = "fail" if pair in self.failing else "pass"
+            await self.do("PUT", f"agent/check/{verb}/service:{team}", at=agent)
+        elif action == "drain":
+            self.drained ^= {pair}
+            path = f"agent/service/maintenance/{team}?enable={pair in self.drained}"
+            await self.do("PUT", path, at=agent)
+        else:
+            await self.running.pop(host).aclose()
+
+    async def agrees(self) -> bool:
+        """Returns whether Consul's API, and the catalog that all other interfaces read, have the true health."""
+        catalog, unfit = self.consul.hosted.catalog, self.failing | self.drained
+        for team in TEAMS:
+            true = {host for host in self.running if (host, team) not in unfit}
+            entries = await self.do("GET", f"health/service/{team}?passing")
+            healthy = {each.node for each in catalog.service(team) if each.healthy}
+            if not true == healthy == {entry["Node"]["Node"] for entry in entries}:
+                return False
+            assert len(catalog.service(team)) == len(HOSTS)
+        return {r.node for r in catalog.service(NODES) if not is_lost(r)} == set(self.running)
+
+
+@pytest.mark.parametrize(
+    "seed",
+    [
+        pytest.param(1, marks=pytest.mark.ci),
+        *(pytest.param(seed, marks=pytest.mark.full) for seed in range(2, 8)),
+    ],
+)
+async def test_the_catalog_has_the_true_health_whatever_becomes_of_tokens(
+    consul, tmp_path, monkeypatch, seed
+):
+    fleet = Fleet(consul, await consul.user("root"), seed)
+    for module in "access.tokens", "gateways.consul.acl.sweeping":
+        monkeypatch.setattr(
+            f"coordinator.{module}.has_expired", lambda token, now_ms: token.id in fleet.expired
+        )
+    monkeypatch.setattr(type(consul.node.clock), "age_ms", lambda clock, time_ms: 2 * LIFE_MS)
+    try:
+        for host in HOSTS:
+            fleet.agents[host] = Agent(tmp_path / host, consul.port, name=host)
+            await fleet.start(host)
+        for _ in range(60):
+            await fleet.step()
+            await until(fleet.agrees)
+            for host in fleet.running:
+                id = (await fleet.do("PUT", "session/create", {}, fleet.agents[host]))["ID"]
+                await fleet.do("PUT", f"session/destroy/{id}")
+        for host, team in itertools.product(HOSTS, TEAMS):
+            if host in fleet.running:
+                await fleet.do("PUT", f"agent/service/deregister/{team}", at=fleet.agents[host])
+            else:
+                await fleet.do("PUT", "catalog/deregister", {"Node": host, "ServiceID": team})
+        assert set(await fleet.do("GET", "catalog/services")).isdisjoint(TEAMS)
+    finally:
+        for stack in fleet.running.values():
+            await stack.aclose()
