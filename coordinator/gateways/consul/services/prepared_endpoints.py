@@ -93,6 +93,7 @@ class PreparedEndpoints:
             raise ConsulError(400, f"Invalid session {query.session[:100]!r}")
         query = replace(query, id=id, token="")
         _validate(query)
+        _validate_failover(query.service.failover, call.settings.consul_datacenter)
         return query
 
     async def _store(self, call: Call, query: Definition, old: KeyValue | None) -> None:
@@ -203,6 +204,16 @@ def _validate(query: Definition) -> None:
         raise ConsulError(400, f"Bad Template: its Type must be {stored.TEMPLATE}")
     # Both raise ConsulError for what could not be executed.
     _ = query.ttl_s, query.rendered(query.name)
+
+
+def _validate_failover(failover: stored.Failover, datacenter: str) -> None:
+    targets = failover.targets or ()
+    named = {*failover.datacenters, *(target.datacenter for target in targets)}
+    if failover.nearest_n < 0:
+        raise ConsulError(400, f"Bad NearestN '{failover.nearest_n}', must be >= 0")
+    if named - {"", datacenter} or any(target.peer for target in targets):
+        why = f"{datacenter} is the only datacenter, and has no peers"
+        raise ConsulError(501, f"Failover is not supported: {why}. Leave it out")
 
 
 async def _replace(call: Call, old: Sequence[KeyValue], new: Definition | None = None) -> None:

@@ -47,9 +47,15 @@ class Part(Document, rename="pascal"):
     """An object in a query. It is stored as clients see it."""
 
 
+class Target(Part):
+    datacenter: str = ""
+    peer: str = ""
+
+
 class Failover(Part):
     nearest_n: int = 0
     datacenters: list[str] = field(default_factory=list)
+    targets: list[Target] | None = None
 
 
 class Selection(Part):

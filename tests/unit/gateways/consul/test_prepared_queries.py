@@ -42,6 +42,7 @@ async def resolve(consul, name, kind="A"):
     [
         ({}, "12"),
         ({"OnlyPassing": True}, "1"),
+        ({"Failover": {"NearestN": 2, "Datacenters": ["dc1"]}}, "12"),
         ({"IgnoreCheckIDs": ["load"]}, "123"),
         ({"IgnoreCheckIDs": ["other"]}, "12"),
         ({"Tags": ["v1"]}, "1"),
@@ -137,6 +138,10 @@ async def test_a_query_gives_no_rights(fleet):
         ({"Template": {"Type": "other"}}, 400),
         ({"Name": "11111111-2222-3333-4444-555555555555"}, 400),
         ({"Session": "gone"}, 400),
+        ({"Service": {"Service": "web", "Failover": {"Datacenters": ["dc1", "dc2"]}}}, 501),
+        ({"Service": {"Service": "web", "Failover": {"Targets": [{"Datacenter": "dc2"}]}}}, 501),
+        ({"Service": {"Service": "web", "Failover": {"Targets": [{"Peer": "east"}]}}}, 501),
+        ({"Service": {"Service": "web", "Failover": {"NearestN": -1}}}, 400),
         ({"DNS": {"TTL": "-1s"}}, 400),
     ],
 )
