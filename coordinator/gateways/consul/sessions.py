@@ -79,7 +79,10 @@ class Sessions:
         call.node.require_user()
         wanted = decode(NewSession, await call.body() or b"{}")
         ttl_ms = _ttl_ms(call, wanted.ttl)
-        record = _record_of(wanted, wanted.node or call.text("host") or node_name(call.address))
+        own = call.text("host") or node_name(call.address)
+        record = _record_of(wanted, wanted.node or own)
+        if record.node.lower() != own.lower():
+            await self._require_node(call, record.node.lower())
         metadata = await bind_checks(call, self._system, record)
         metadata += await bind_host(call, self._system, record)
         id = new_session_id()
@@ -87,6 +90,13 @@ class Sessions:
             ConsulSessionOpen(id, ttl_ms, metadata=metadata, record=msgspec.json.encode(record))
         )
         return reply({"ID": uuid_of(id)})
+
+    async def _require_node(self, call: Call, name: str) -> None:
+        """Raises ConsulError for an unknown node, whose failure could never end a session."""
+        await call.read(catalog=True)
+        members = (member.peer.name.lower() for member in call.node.members())
+        if name not in members and not self._system.catalog.on_node(name):
+            raise ConsulError(500, "apply failed: Missing node registration")
 
     async def destroy(self, call: Call) -> web.Response:
         id = _named_session(call)

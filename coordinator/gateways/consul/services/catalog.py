@@ -18,6 +18,7 @@ from coordinator.gateways.consul.services.edits import Editor, NodeEdit
 from coordinator.gateways.consul.services.elsewhere import id_of, refuse_any
 from coordinator.gateways.consul.services.queries import (
     array,
+    caller_at,
     filter_of,
     mapping,
     named,
@@ -125,7 +126,9 @@ class Catalog:
 
             return mapping(pairs(), (_opening(node) + b"{", b"}}"))
 
-        return await query(call, self._system, lambda directory: directory.node(name), render)
+        return await query(
+            call, self._system, lambda directory: directory.node(name, caller_at(call)), render
+        )
 
     async def node_services(self, call: Call) -> web.Response:
         name = named(call, "node name")
@@ -137,7 +140,9 @@ class Catalog:
             services = array(_services(call, node, listing), matches)
             return services._replace(around=(_opening(node) + b"[", b"]}"))
 
-        return await query(call, self._system, lambda directory: directory.node(name), render)
+        return await query(
+            call, self._system, lambda directory: directory.node(name, caller_at(call)), render
+        )
 
     async def register(self, call: Call, *, trial: bool = False) -> web.Response:
         wanted = await call.document(CatalogRegistration)

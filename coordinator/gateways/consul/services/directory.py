@@ -108,10 +108,15 @@ class Directory:
         index = max(self._visible.changed_at(service), self._nodes_changed_at(records))
         return Listing(instances, records, index, (keys_of(service), keys_of(NODES)))
 
-    def node(self, name: str) -> Listing:
-        """Returns the instances on a node, and its record."""
+    def node(self, name: str, caller: str = "") -> Listing:
+        """Returns the instances on a node, and its record.
+
+        `caller`: an address whose node exists without instances, too, as `agent/self` names it.
+        """
         servers = [server for server in self._servers() if server.node == name.lower()]
         found = sorted(self._visible.on_node(name.lower()), key=lambda instance: instance.place)
+        if caller and not (servers or found):
+            found = [_made_up(NODES, name.lower(), caller, 0)]
         return self._of_all_services([*servers, *found])
 
     def everything(self) -> Listing:
@@ -199,13 +204,17 @@ def _find_records(
 
 
 def _server(member: Peer) -> Instance:
-    address, port = split_address(member.address)
+    return _made_up(SERVERS, member.name.lower(), *split_address(member.address))
+
+
+def _made_up(service: str, node: str, address: str, port: int) -> Instance:
+    """Returns an instance that is not stored."""
     return Instance(
-        service=SERVERS,
-        name=SERVERS,
-        id=SERVERS,
-        full_id=SERVERS,
-        node=member.name.lower(),
+        service=service,
+        name=service,
+        id=service,
+        full_id=service,
+        node=node,
         address=address,
         port=port,
         metadata={},

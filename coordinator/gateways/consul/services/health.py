@@ -12,6 +12,7 @@ from coordinator.gateways.consul.services import replies
 from coordinator.gateways.consul.services.directory import Directory, Listing
 from coordinator.gateways.consul.services.queries import (
     array,
+    caller_at,
     filter_of,
     named,
     node_meta_of,
@@ -63,7 +64,9 @@ class Health:
 
     async def node(self, call: Call) -> web.Response:
         name = named(call, "node name")
-        return await self._checks(call, lambda directory: directory.node(name), Listing.checks)
+        return await self._checks(
+            call, lambda directory: directory.node(name, caller_at(call)), Listing.checks
+        )
 
     async def state(self, call: Call) -> web.Response:
         status = named(call, "check state").lower()

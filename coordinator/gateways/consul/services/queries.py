@@ -81,6 +81,14 @@ def near_of(call: Call, default: str = "") -> str:
     return (call.text("host") or node_name(call.address)) if near in ("_agent", "_ip") else near
 
 
+def caller_at(call: Call) -> str:
+    """Returns the caller's address if the path names its node; otherwise nothing."""
+    with suppress(ConsulError):
+        if call.caller.known and call.name.lower() == node_name(call.address):
+            return call.address
+    return ""
+
+
 async def query(
     call: Call,
     system: User,
@@ -107,9 +115,10 @@ async def query(
             document = document._replace(members=chain(steps, document.members))
         return Answer(document, index=listing.revision, keys=listing.keys, items=items)
 
+    variant = members, near, caller_at(call)
     partial = not call.catalog.shows(EVERY)
     with nullcontext() if uses is None else using(call, uses):
-        response = await call.query(look, catalog=True, cached=True, variant=(members, near))
+        response = await call.query(look, catalog=True, cached=True, variant=variant)
     if partial or not call.catalog.shows(EVERY):
         response.headers[PARTIAL_VIEW] = "true"
     return response
