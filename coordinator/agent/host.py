@@ -13,6 +13,7 @@ from msgspec.structs import asdict
 from coordinator.agent import watches
 from coordinator.agent.checks import Checks
 from coordinator.agent.config import ADVERTISED, RELOADED, Config
+from coordinator.agent.events import Events
 from coordinator.agent.folder import SAVE_PERIOD_S, Folder
 from coordinator.agent.nodes import ANONYMOUS, Nodes, Reply, Unavailable
 from coordinator.agent.registry import HOST, Registry
@@ -53,6 +54,7 @@ class Host:
         """By their kinds; see `Options.tokens`."""
         self._ignored = config.ignored
         self._watches: dict[bytes, asyncio.Task[None]] = {}
+        self._events = Events(identity.name, lambda: self.registry, lambda: self.sync.began)
         self._removals: set[asyncio.Task[None]] = set()
         self._unsaved = asyncio.Event()
 
@@ -203,7 +205,7 @@ class Host:
         for content in self._watches.keys() - by_content.keys():
             self._watches.pop(content).cancel()
         for content in by_content.keys() - self._watches.keys():
-            running = watches.run(by_content[content], self.identity.name, self._follow)
+            running = watches.run(by_content[content], self._events, self._follow)
             self._watches[content] = asyncio.create_task(running)
 
     # --- what the catalog is to have ----------------------------------------------------------------------

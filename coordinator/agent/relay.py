@@ -68,6 +68,8 @@ class Relay:
         executes = path.startswith("query/") and path.endswith("/execute")
         if path in _ABOUT_HOST or executes or "near" in query:
             pairs.append(f"host={quote(self._host.identity.name, safe='')}")
+        if path == "event/list":
+            pairs.append(f"after={self._host.sync.began}")
         target = f"{path}?{'&'.join(pairs)}"
         if path == "snapshot" and request.method == "PUT":
             # In parts, as it may be larger than the agent's memory.

@@ -186,6 +186,7 @@ def _application(host: Host, monitors: Monitors, stop: Callable[[], None]) -> we
         pattern = f"/v1/agent/{path}".replace("*", r"{name:[\s\S]*}")
         application.router.add_route("*", pattern, guarded(partial(local, method, handler)))
     application.router.add_get("/", guarded(_greet))
+    application.router.add_get("/readyz", guarded(partial(_readiness, host)))
     application.router.add_route("*", r"/{path:[\s\S]*}", guarded(Relay(host).answer))
     return application
 
@@ -193,6 +194,13 @@ def _application(host: Host, monitors: Monitors, stop: Callable[[], None]) -> we
 async def _greet(request: web.Request) -> web.Response:
     """Health checks ask for this page to see whether an agent runs."""
     return web.Response(text="Coordinator agent")
+
+
+async def _readiness(host: Host, request: web.Request) -> web.Response:
+    """Says whether the host is alive in the catalog. The reason is in the log, as anybody may ask."""
+    if not host.sync.joined:
+        return web.Response(text="the host is not in the cluster: see the agent's log", status=503)
+    return web.Response(text="ok")
 
 
 def _check(host: Host, request: web.Request) -> None:

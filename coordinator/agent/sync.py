@@ -19,6 +19,8 @@ from coordinator.gateways.consul.services import host_protocol as protocol
 REFUSED_PAUSE_S = 30.0
 """Before a service that the cluster has refused is offered again."""
 CONFLICT = 409
+FORMER_BEATS_MAX = 20
+"""For this many heartbeats, a new agent waits for the end of another host with its id."""
 
 log = structlog.get_logger()
 
@@ -79,6 +81,22 @@ class Sync:
         self.accounts_changed_at_s = 0.0
         """When the agent last heard of a change of users, roles or tokens."""
         self.datacenter = identity.datacenter or "dc1"
+        self.began = 0
+        """The cluster's revision at the first heartbeat; 0: unknown."""
+        self._leader = ""
+        self._former_beats = FORMER_BEATS_MAX
+        self._former: list[str] = []
+        """The host's earlier names that are still in the catalog."""
+
+    @property
+    def leader(self) -> str:
+        """The address of the leader; empty: it is unknown."""
+        return self._leader if self.connected else ""
+
+    @property
+    def joined(self) -> bool:
+        """Whether the host is alive in the catalog."""
+        return self.connected and HOST in self._marks and not self._left
 
     @property
     def connected(self) -> bool:
@@ -90,14 +108,25 @@ class Sync:
         self._due.set()
 
     async def ask(
-        self, method: str, path: str, body: bytes, token: str, id: str = "", hold_s: float = 0.0
+        self,
+        method: str,
+        path: str,
+        body: bytes,
+        token: str,
+        id: str = "",
+        hold_s: float = 0.0,
+        *,
+        name: str = "",
+        former: str = "",
     ) -> bytes:
-        """Sends a request of `host_protocol`. Raises ConsulError."""
+        """Sends a request of `host_protocol`; with `name`, about another host. Raises ConsulError."""
         identity = self._identity
-        query = urlencode({"agent": identity.id, "dc": identity.datacenter, "id": id})
+        query = urlencode(
+            {"agent": identity.id, "dc": identity.datacenter, "id": id, "former": former}
+        )
         reply = await self._nodes.ask(
             method,
-            f"{path}/{quote(identity.name, safe='')}?{query}",
+            f"{path}/{quote(name or identity.name, safe='')}?{query}",
             body,
             token=token,
             repeatable=True,
@@ -122,7 +151,11 @@ class Sync:
 
     async def _beat(self) -> bool:
         try:
-            body = await self.ask("PUT", protocol.HEARTBEAT, b"", self._wanted.own_token)
+            token, former = (
+                self._wanted.own_token,
+                self._identity.address * bool(self._former_beats),
+            )
+            body = await self.ask("PUT", protocol.HEARTBEAT, b"", token, former=former)
             pulse = msgspec.json.decode(body, type=protocol.Pulse)
         except (ConsulError, msgspec.DecodeError) as error:
             self._nodes.down = isinstance(error, Unavailable)
@@ -137,10 +170,16 @@ class Sync:
             self.wake()
         self._nodes.down, self._trouble = False, ""
         self._marks, self.authentication = pulse.marks, pulse.authentication
-        self.datacenter = pulse.datacenter
         if pulse.accounts_revision != self._accounts_revision:
             self._accounts_revision = pulse.accounts_revision
             self.accounts_changed_at_s = asyncio.get_running_loop().time()
+        self.datacenter, self._leader = pulse.datacenter, pulse.leader
+        # The revision falls if the cluster is recovered from a backup.
+        self.began = min(self.began or pulse.revision, pulse.revision)
+        self._former_beats = max(self._former_beats - 1, 0) if pulse.former else 0
+        self._former = [name for name, ended in pulse.former.items() if ended]
+        if self._former:
+            self.wake()
         return True
 
     async def repair(self) -> None:
@@ -150,6 +189,24 @@ class Sync:
             self._due.clear()
             if not self._trouble:
                 await self._repair(dict.fromkeys([HOST, *self._wanted.ids(), *self._marks]))
+                await self._remove_former()
+
+    async def _remove_former(self) -> None:
+        """Removes the host under its earlier names, once it has joined under the new one."""
+        while self._former and self.joined:
+            name = self._former.pop()
+            try:
+                await self.ask("DELETE", protocol.HOST, b"", self._wanted.own_token, name=name)
+                log.info("removed the host's former name from the catalog", name=name)
+            except Unavailable:
+                return
+            except ConsulError as error:
+                self._former_beats = 0
+                log.error(
+                    "the host's former name stays in the catalog",
+                    reason=error.message,
+                    remedy=f"consul force-leave {name}",
+                )
 
     async def _repair(self, ids: Iterable[str]) -> None:
         now_s = asyncio.get_running_loop().time()

@@ -56,7 +56,8 @@ class Views:
         host = self._host
         name, id, address = host.identity[:3]
         datacenter, meta = host.sync.datacenter, host.options.node_meta
-        return reply(description(name, id, address, datacenter, len(host.nodes), meta))
+        servers = len(host.nodes), host.sync.leader
+        return reply(description(name, id, address, datacenter, servers, meta))
 
     async def metrics(self, request: web.Request) -> web.Response:
         await self._rights.require_agent(token_of(request), READ)

@@ -13,6 +13,7 @@ import structlog
 from msgspec import field
 
 from coordinator.agent import scripts
+from coordinator.agent.events import Events
 from coordinator.agent.nodes import Nodes, Reply
 from coordinator.gateways.consul.calls import WAIT_S_DEFAULT
 from coordinator.gateways.consul.documents import Document
@@ -68,7 +69,7 @@ class Watch(Document, forbid_unknown_fields=True):
         elif bool(self.args) == bool(self.handler):
             raise ValueError("a watch needs either `args` or `handler`")
 
-    def target(self, host: str) -> str:
+    def target(self) -> str:
         """Returns the path and the query that it follows."""
         path = {
             "key": f"kv/{self.key.removeprefix('/')}",
@@ -84,7 +85,6 @@ class Watch(Document, forbid_unknown_fields=True):
         query = {
             "dc": self.datacenter,
             "filter": self.filter,
-            "host": host * (self.type == "event"),
             "name": self.name,
             "passing": "1" * self.passingonly,
             "recurse": "1" * (self.type == "keyprefix"),
@@ -120,15 +120,17 @@ async def follow(nodes: Nodes, target: str, token: Callable[[], str]) -> AsyncIt
             yield reply
 
 
-async def run(watch: Watch, host: str, replies: Follow) -> None:
+async def run(watch: Watch, events: Events, replies: Follow) -> None:
     """Calls the handler for each result, for ever."""
-    seen: set[str] = set()
-    async for reply in replies(watch.target(host), watch.token):
+    new, first = events.of_watch(watch.name), True
+    async for reply in replies(watch.target(), watch.token):
         found: Any = msgspec.json.decode(reply.body or b"[]")
         if watch.type == "key":
             found = found[0] if found else None
         elif watch.type == "event":
-            found, seen = [e for e in found if e["ID"] not in seen], {e["ID"] for e in found}
+            if not (found := new(found)) and not first:
+                continue
+            first = False
         content, index = msgspec.json.encode(found) + b"\n", reply.headers[INDEX]
         if watch.handler_type == "http":
             failure = await _post(watch.http_handler_config, content, index)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import contextlib
 import secrets
 import uuid
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from functools import lru_cache
 
 import msgspec
@@ -27,6 +27,8 @@ EVENTS = ROOT + b"events/"
 EVENTS_MAX = 256
 SIZE_BYTES_MAX = 512
 """Of an event's name, payload and filters together. Both limits are Consul's."""
+REMOTE_EXECUTION = "_rexec"
+"""The event of `consul exec`."""
 
 
 class Event(msgspec.Struct, rename="pascal", frozen=True):
@@ -48,6 +50,7 @@ async def fire(call: Call) -> web.Response:
     if len(payload) + sum(map(len, (call.name, *filters))) > SIZE_BYTES_MAX:
         raise ConsulError(500, f"user event exceeds configured limit of {SIZE_BYTES_MAX} bytes")
     node, service, tag = filters
+    _validate(call.name, node, service, tag)
     event = Event(call.name, payload or None, node, service, tag, secrets.randbits(63))
     outcome = await call.propose(Write(Put(EVENTS, msgspec.json.encode(event), sequence=True)))
     assert isinstance(outcome.result, PutResult)
@@ -61,7 +64,8 @@ async def fire(call: Call) -> web.Response:
 
 async def list_events(call: Call) -> web.Response:
     selector, name = with_prefix(EVENTS), call.text("name")
-    host = call.text("host")
+    # An agent names its host, and the revision at its start.
+    host, after = call.text("host"), call.number("after") or 0
 
     def look() -> Answer:
         documents, index = [], 0
@@ -71,22 +75,44 @@ async def list_events(call: Call) -> web.Response:
                 event = msgspec.json.decode(kv.value, type=Event)
             except UNREADABLE:
                 continue
-            if name in ("", event.name) and (not host or _reaches(event, host, there)):
-                index = kv.create_revision
+            if (revision := kv.create_revision) <= after or name not in ("", event.name):
+                continue
+            if not host or _reaches(event, revision, host, there):
+                index = revision
                 documents.append(_document_of(event, index))
         return Answer(documents, index=index, keys=(selector,))
 
     return await call.query(look, catalog=bool(host), exact_index=True)
 
 
-def _reaches(event: Event, host: str, there: Sequence[Instance]) -> bool:
-    """Returns whether the filters of an event select the host of an agent."""
-    named = (each for each in there if _matches(event.service_filter, each.name))
-    tagged = (
-        not event.tag_filter or any(_matches(event.tag_filter, tag) for tag in each.tags)
-        for each in named
-    )
-    return _matches(event.node_filter, host) and (not event.service_filter or any(tagged))
+def _reaches(event: Event, revision: int, host: str, there: Sequence[Instance]) -> bool:
+    """Returns whether an event was for a host, by those of its instances that it had then."""
+    services = ((each.name, each.tags) for each in there if each.create_revision < revision)
+    return selects((event.node_filter, event.service_filter, event.tag_filter), host, services)
+
+
+def selects(
+    filters: tuple[str, str, str], host: str, services: Iterable[tuple[str, Sequence[str]]]
+) -> bool:
+    """Returns whether the filters for node, service and tag select a host. `services`: its names, with their tags."""
+    node, service, tag = filters
+    named = (tags for name, tags in services if _matches(service, name))
+    tagged = (not tag or any(_matches(tag, each) for each in tags) for tags in named)
+    return _matches(node, host) and (not service or any(tagged))
+
+
+def _validate(name: str, node: str, service: str, tag: str) -> None:
+    """Raises ConsulError for an event that would not do what its sender expects."""
+    if name == REMOTE_EXECUTION:
+        remedy = "fire an event of your own, and give the agents a watch with a handler for it"
+        raise ConsulError(501, f"Remote execution is not supported: {remedy}")
+    if tag and not service:
+        raise ConsulError(500, "Cannot provide tag filter without service filter")
+    for kind, pattern in ("node", node), ("service", service), ("tag", tag):
+        try:
+            compile_pattern(pattern)
+        except ConsulError as error:
+            raise ConsulError(500, f"Invalid {kind} filter: {error.message}") from None
 
 
 @lru_cache(maxsize=4 * EVENTS_MAX)

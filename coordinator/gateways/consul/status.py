@@ -18,8 +18,12 @@ from coordinator.work.steps import Pace
 
 
 async def leader(call: Call) -> web.Response:
-    found = (member.peer.address for member in call.node.members() if member.leader)
-    return reply(next(found, ""))
+    return reply(leader_of(call))
+
+
+def leader_of(call: Call) -> str:
+    """Returns the address of the leader; empty: there is none."""
+    return next((member.peer.address for member in call.node.members() if member.leader), "")
 
 
 async def peers(call: Call) -> web.Response:

@@ -21,6 +21,7 @@ from coordinator.gateways.consul.services import replies
 from coordinator.gateways.consul.services.directory import Listing, records_of
 from coordinator.gateways.consul.services.queries import array, filter_of, mapping, named
 from coordinator.gateways.consul.services.records import INTERFACE, full_id, own_of
+from coordinator.gateways.consul.status import leader_of
 from coordinator.gateways.interface import User
 from coordinator.net.naming import split_address
 from coordinator.state.commands import Range, Selector
@@ -144,14 +145,20 @@ def as_wanted(request: web.Request, document: object, text: str, status: int) ->
 async def describe(call: Call) -> web.Response:
     call.node.require_user()
     name, datacenter = node_name(call.address), call.settings.consul_datacenter
-    servers = len(call.node.members())
+    servers = len(call.node.members()), leader_of(call)
     return reply(description(name, replies.node_id(name), call.address, datacenter, servers, {}))
 
 
 def description(
-    name: str, id: str, address: str, datacenter: str, servers: int, meta: dict[str, str]
+    name: str,
+    id: str,
+    address: str,
+    datacenter: str,
+    servers: tuple[int, str],
+    meta: dict[str, str],
 ) -> object:
-    """Returns the reply to `agent/self`."""
+    """Returns the reply to `agent/self`. `servers`: their number, and the address of the leader."""
+    stats = {"known_servers": str(servers[0]), "leader_addr": servers[1]}
     identity = {"Datacenter": datacenter, "NodeName": name, "NodeID": id}
     config = {**identity, "PrimaryDatacenter": datacenter, "Server": False, "Version": VERSION}
     return {
@@ -159,7 +166,7 @@ def description(
         "DebugConfig": identity | {"AdvertiseAddrLAN": address},
         "Coord": None,
         "Member": _member(name, id, (address, 0), datacenter, "node", _ALIVE),
-        "Stats": {"consul": {"server": "false", "known_servers": str(servers)}},
+        "Stats": {"consul": {"server": "false", "leader": "false"} | stats},
         "Meta": meta,
         "xDS": None,
     }

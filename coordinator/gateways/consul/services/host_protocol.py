@@ -17,7 +17,7 @@ SERVICE = "coordinator/service"
 HEALTH = "coordinator/health"
 """PUT: like SERVICE, for the host's owner. Only writes the maintenance, and the results of checks that agents run."""
 HEARTBEAT = "coordinator/heartbeat"
-"""PUT: keeps `serfHealth` passing, and returns a `Pulse`."""
+"""PUT: keeps `serfHealth` passing, and returns a `Pulse`. `former`: the host's address, to learn its other names."""
 RIGHTS = "coordinator/rights"
 """PUT: returns the caller's access to each of a list of service names; an empty one stands for the host."""
 CLUSTER = "coordinator/cluster"
@@ -68,6 +68,11 @@ class Pulse(Document):
 
     marks: dict[str, int] = field(default_factory=dict)
     """By id, a number for each service on the host that changes when it does. An empty id: the host, if it is alive."""
+    revision: int = 0
+    leader: str = ""
+    """Its address, as `status/leader` has it."""
+    former: dict[str, bool] = field(default_factory=dict)
+    """Other hosts with the agent's id, and whether each is its former self, and not a living copy."""
     authentication: bool = True
     datacenter: str = ""
     accounts_revision: int = 0

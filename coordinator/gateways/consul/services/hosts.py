@@ -31,8 +31,10 @@ from coordinator.gateways.consul.services.records import (
 )
 from coordinator.gateways.consul.services.replies import ALIVE, ALIVE_STATE, NODE_ALIVE
 from coordinator.gateways.consul.services.requests import too_many_checks
+from coordinator.gateways.consul.status import leader_of
 from coordinator.gateways.interface import User
 from coordinator.state.model import SYSTEM
+from coordinator.work.steps import Pace
 from coordinator_client._shared.service_rules import CHECKS_MAX, id_fault, service_fault
 
 LOST_S_MAX = 72 * 3600.0
@@ -194,8 +196,23 @@ class Hosts:
             authentication=state.accounts.enabled,
             datacenter=call.settings.consul_datacenter,
             accounts_revision=state.accounts.revision,
+            revision=state.revision,
+            leader=leader_of(call),
         )
+        if address := call.text("former"):
+            pulse.former = await self._former(call, address)
         return reply(pulse)
+
+    async def _former(self, call: Call, address: str) -> dict[str, bool]:
+        """Returns `Pulse.former`. A copy of a machine has its id, too, but lives at another address."""
+        id, found, pace = call.text("agent"), {}, Pace(call.node.user)
+        for record in self._catalog.service(NODES):
+            own = own_of(record) if has_agent(record) and record.node != call.name.lower() else None
+            if own is not None and own.agent == id:
+                found[own.node] = is_lost(record) or record.address == address
+            if pace.due:
+                await pace.pause()
+        return found
 
     async def _mark(self, call: Call, id: str) -> web.Response:
         await call.read(catalog=True, local=True)

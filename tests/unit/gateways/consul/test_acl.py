@@ -208,7 +208,7 @@ async def test_no_token_enters_the_log_during_an_upgrade(monkeypatch):
 
 async def test_events(consul, monkeypatch):
     monkeypatch.setattr(events, "EVENTS_MAX", 2)
-    fired = [(await consul.put(f"event/fire/{name}?tag=t", b"1")).json for name in "aab"]
+    fired = [(await consul.put(f"event/fire/{name}?service=s&tag=t", b"1")).json for name in "aab"]
     assert (await consul.get("event/list")).json == fired[1:]
     listed, id = await consul.get("event/list?name=a"), uuid.UUID(fired[1]["ID"]).int
     assert (listed.json, listed.index) == ([fired[1]], (id >> 64) ^ id % (1 << 64))

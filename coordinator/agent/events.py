@@ -1,0 +1,49 @@
+"""Decides which of the cluster's events the watches of an agent get."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any
+
+from coordinator.agent.registry import Registry
+from coordinator.gateways.consul.events import selects
+
+Listed = list[dict[str, Any]]
+"""A reply to `event/list`."""
+
+
+class Events:
+    """An event is for the host if it was fired after the agent's start, and its filters fit when it arrives."""
+
+    def __init__(
+        self, host: str, registry: Callable[[], Registry], began: Callable[[], int]
+    ) -> None:
+        """`began`: returns the revision at the agent's start; 0: it is unknown."""
+        self._host = host
+        self._registry = registry
+        self._began = began
+        self._last: dict[str, int] = {}
+        """The revision of the last event that a watch has seen, by its `name`, for one that replaces it."""
+
+    def of_watch(self, name: str) -> Callable[[Listed], Listed]:
+        """Returns a function that takes each result of a watch, and returns the events for its handler."""
+        seen: set[str] | None = None
+        handled = self._last.get(name, 0)
+
+        def new(listed: Listed) -> Listed:
+            nonlocal seen
+            last = max((event["LTime"] for event in listed), default=0)
+            if seen is None:
+                after = max(self._began() or last, handled)
+                seen = {event["ID"] for event in listed if event["LTime"] <= after}
+            # By id, as revisions begin again if the cluster is recovered from a backup.
+            found = [event for event in listed if event["ID"] not in seen and self._fits(event)]
+            seen, self._last[name] = {event["ID"] for event in listed}, last
+            return found
+
+        return new
+
+    def _fits(self, event: dict[str, Any]) -> bool:
+        given = (each.definition for each in self._registry().services.values())
+        filters = event["NodeFilter"], event["ServiceFilter"], event["TagFilter"]
+        return selects(filters, self._host, ((each.name, each.tags) for each in given))
