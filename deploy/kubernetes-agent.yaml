@@ -1,17 +1,29 @@
-# An agent on each machine, in the machine's network. It needs nodes with consul_address, your image in place of
-# registry.example/coordinator, and the machine's own certificate in /etc/coordinator/agent on each machine: ca.pem,
-# agent.pem and agent.key, readable for the user 10001. See docs/clients/consul-agent.md.
+# An agent on each machine, in the machine's network. It needs nodes with consul_address in the namespace coordinator,
+# your image in place of registry.example/coordinator, and the machine's own certificate in /etc/coordinator/agent on
+# each machine: ca.pem, agent.pem and agent.key, readable for the user 10001. See docs/clients/consul-agent.md.
+apiVersion: v1
+kind: Namespace
+metadata:
+  name: coordinator-agent
+  # No other level allows the machine's network and folders, so the agents can't share the nodes' namespace.
+  labels: {pod-security.kubernetes.io/enforce: privileged}
+---
 apiVersion: v1
 kind: ConfigMap
 metadata:
   name: coordinator-agent
+  namespace: coordinator-agent
+  labels: {app.kubernetes.io/name: coordinator-agent}
+data:
+  name: coordinator-agent
   labels: {app.kubernetes.io/name: coordinator-agent}
 data:
   agent.hcl: |
+    # The names in the nodes' certificates. The word before .svc is their namespace.
     retry_join = [
-      "coordinator-0.coordinator-nodes",
-      "coordinator-1.coordinator-nodes",
-      "coordinator-2.coordinator-nodes",
+      "coordinator-0.coordinator-nodes.coordinator.svc",
+      "coordinator-1.coordinator-nodes.coordinator.svc",
+      "coordinator-2.coordinator-nodes.coordinator.svc",
     ]
     data_dir  = "/var/lib/coordinator-agent"
     ca_file   = "/etc/coordinator/agent/ca.pem"
@@ -23,6 +35,7 @@ apiVersion: apps/v1
 kind: DaemonSet
 metadata:
   name: coordinator-agent
+  namespace: coordinator-agent
   labels: {app.kubernetes.io/name: coordinator-agent}
 spec:
   selector:
@@ -68,7 +81,7 @@ spec:
             - name: HOST_IP
               valueFrom: {fieldRef: {fieldPath: status.hostIP}}
           readinessProbe:
-            tcpSocket: {port: 8500}
+            httpGet: {path: /readyz, port: 8500}
           resources:
             requests: {cpu: 10m, memory: 64Mi}
           securityContext:

@@ -14,6 +14,8 @@ data:
   COORDINATOR_BACKUP_DIR: /var/backups/coordinator
   COORDINATOR_CLIENT_ADDRESS: "0.0.0.0:2379"
   COORDINATOR_PEER_ADDRESS: "0.0.0.0:2380"
+  # For the agents of kubernetes-agent.yaml:
+  # COORDINATOR_CONSUL_ADDRESS: "0.0.0.0:8500"
   # Only metrics and health, without TLS.
   COORDINATOR_HTTP_ADDRESS: "0.0.0.0:2381"
   COORDINATOR_TLS_CLIENT_CA_FILE: /etc/coordinator/ca.pem

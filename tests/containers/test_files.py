@@ -40,6 +40,24 @@ def test_an_update_waits_for_dns_caches_without_min_ready_seconds():
     assert container["readinessProbe"]["initialDelaySeconds"] >= 30
 
 
+def test_the_agents_fit_the_nodes_of_the_manual():
+    text = (ROOT / "deploy/kubernetes-agent.yaml").read_text()
+    manual = (ROOT / "docs/operate/containers.md").read_text()
+    certified = re.search(r"certs node certs \$node (\S+)", manual)[1]
+    space, config, agents = (
+        manifest(kind, text) for kind in ("Namespace", "ConfigMap", "DaemonSet")
+    )
+    joined = re.findall(r'"(.+)"', re.search(r"\[(.*?)\]", config["data"]["agent.hcl"], re.S)[1])
+    assert joined == [certified.replace("$node", f"coordinator-{n}") for n in range(3)]
+    assert space["metadata"]["labels"] == {"pod-security.kubernetes.io/enforce": "privileged"}
+    name = space["metadata"]["name"]
+    assert (
+        config["metadata"]["namespace"] == agents["metadata"]["namespace"] == name != "coordinator"
+    )
+    (container,) = agents["spec"]["template"]["spec"]["containers"]
+    assert container["readinessProbe"]["httpGet"] == {"path": "/readyz", "port": 8500}
+
+
 def test_the_base_and_what_the_project_requires_are_pinned():
     base = r"^ARG BASE=\S+:\d+\.\d+\.\d+-slim-\w+"
     assert re.search(base, (ROOT / "deploy/Containerfile").read_text(), re.MULTILINE)
