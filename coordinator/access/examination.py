@@ -20,8 +20,10 @@ RESOURCES = ("keys", "size_bytes", "sessions")
 VitalsT = TypeVar("VitalsT", Vitals, messages.Vitals)
 
 
-def without_paths(vitals: VitalsT) -> VitalsT:
-    """Returns vitals without the error of a backup, which may name a folder of the machine."""
+def without_details(vitals: VitalsT) -> VitalsT:
+    """Returns vitals without the error of a backup, which may name a folder of the machine, and without keys."""
+    hidden = tuple(replace(each, start="") for each in vitals.large_ranges)
+    vitals = replace(vitals, large_ranges=hidden)
     if vitals.backups is None or not vitals.backups.error:
         return vitals
     return replace(vitals, backups=replace(vitals.backups, error="its log says why"))

@@ -28,7 +28,7 @@ from coordinator.access.changes import (
     describe_member_change,
 )
 from coordinator.access.channels import need_of, need_of_pattern, visible
-from coordinator.access.examination import fullest, without_paths
+from coordinator.access.examination import fullest, without_details
 from coordinator.access.opened import Opened, user_changed
 from coordinator.access.user_quotas import UserQuotas
 from coordinator.audit.entries import Event, host_of
@@ -617,7 +617,7 @@ class UserNode:
 
     def vitals(self) -> Vitals:
         vitals = self._node.vitals()
-        return vitals if self.rights.root else without_paths(vitals)
+        return vitals if self.rights.root else without_details(vitals)
 
     async def examine(self, timeout_s: float) -> Examination:
         found = await self._node.examine(timeout_s)
@@ -625,7 +625,7 @@ class UserNode:
         if root or self._node.state.accounts.user(self._user) is not None:
             found.quotas = fullest(self.quotas.visible())
         for member in () if root else found.members:
-            member.vitals = member.vitals and without_paths(member.vitals)
+            member.vitals = member.vitals and without_details(member.vitals)
         return found
 
     def alarms(self) -> Sequence[Alarm]:
@@ -687,6 +687,10 @@ class UserState:
     def last_change_of(self, key: bytes) -> int:
         self._require_key(key)
         return self._node.state.last_change_of(key)
+
+    def sample(self, selector: Selector, count_max: int) -> list[KeyValue]:
+        self._user.require(Range(selector))
+        return self._node.state.sample(selector, count_max)
 
     def sizes(self, selector: Selector, after_revision: int, changes_max: int) -> Iterator[KeySize]:
         self._user.require(Range(selector))

@@ -73,6 +73,16 @@ class BackupStatus:
     """Why the last attempt failed, and what to do; empty: it did not."""
 
 
+@dataclass(frozen=True)
+class LargeRange:
+    """Keys that clients of etcd read or delete in one call. `ExamineResponse` in cluster.proto describes the fields."""
+
+    start: str
+    deleted: bool
+    used: int
+    limit: int
+
+
 POSTPONEMENT_CAUSES = ("overload", "reconnects", "silent_member", "leader_change", "outage")
 
 
@@ -174,6 +184,8 @@ class Measures:
         """Returns the files of certificates in use; none without TLS."""
         self.revocations_revision: Callable[[], int] = int
         """Returns the revision up to which revoked certificates are refused."""
+        self.large_ranges: Callable[[], Sequence[LargeRange]] = tuple
+        """Returns those that are close to their limits."""
         self.settings: dict[str, str] = {}
         """Those that must be the same on all members."""
         self.backups: BackupStatus | None = None

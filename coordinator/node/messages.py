@@ -196,6 +196,15 @@ class Postponement(msgspec.Struct, frozen=True, kw_only=True):
     delay_s: Seconds = 0.0
 
 
+class LargeRange(msgspec.Struct, frozen=True, kw_only=True):
+    """Keys that clients of etcd read or delete in one call, and that are close to the limit for that."""
+
+    start: str = ""
+    deleted: bool = False
+    used: Annotated[int, msgspec.Meta(ge=0, le=2**63 - 1)] = 0
+    limit: Annotated[int, msgspec.Meta(ge=0, le=2**63 - 1)] = 0
+
+
 class Vitals(msgspec.Struct, frozen=True, kw_only=True):
     """What a member says of itself. `ExamineResponse` in cluster.proto describes the fields."""
 
@@ -213,6 +222,7 @@ class Vitals(msgspec.Struct, frozen=True, kw_only=True):
     certificates: tuple[Certificate, ...] = ()
     backups: Backups | None = None
     postponements: tuple[Postponement, ...] = ()
+    large_ranges: tuple[LargeRange, ...] = ()
     staleness_s: Seconds | None = None
     trouble: str = ""
     waiting_share: Annotated[float, msgspec.Meta(ge=0, le=1e12)] = 0.0

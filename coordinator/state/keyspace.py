@@ -46,6 +46,7 @@ from coordinator.state.znodes.tree import Tree
 FIRST_REVISION = 1
 """The revision of the empty store."""
 
+GOLDEN_RATIO = (1 + 5**0.5) / 2
 SCAN_COST = 10
 """Looking up a key at an old revision takes about as long as comparing this many keys with bounds."""
 
@@ -93,6 +94,16 @@ class Keyspace:
 
     def count(self, low: bytes, high: bytes | None) -> int:
         return count_within(self._index, low, high)
+
+    def sample(self, low: bytes, high: bytes | None, count_max: int) -> list[KeyValue]:
+        """Returns keys from all parts of the bounds; all keys unless there are more than `count_max`."""
+        count = self.count(low, high)
+        if count <= count_max:
+            return list(islice(self.scan(low, high), count))
+        first = self._index.bisect_left(low)
+        # Equal steps could meet only one of several kinds of keys that alternate.
+        places = (first + int(count * (step * GOLDEN_RATIO % 1)) for step in range(count_max))
+        return [self._live[self._index[place]] for place in places]
 
     def copy_keys(self, low: bytes, high: bytes | None) -> list[bytes]:
         """Returns the keys within the bounds, in a small part of the time that `scan` takes."""

@@ -367,6 +367,10 @@ class StateMachine:
         old = self._keyspace.old_versions(key)
         return old[-1].mod_revision if old and old[-1].mod_revision > self.compacted_revision else 0
 
+    def sample(self, selector: Selector, count_max: int) -> list[KeyValue]:
+        """See `Keyspace.sample`."""
+        return self._keyspace.sample(*bounds(selector), count_max)
+
     def sizes(self, selector: Selector, after_revision: int, changes_max: int) -> Iterator[KeySize]:
         """See `sizes_of`."""
         return sizes_of(self._keyspace, self.archive, selector, after_revision, changes_max)

@@ -200,9 +200,13 @@ def _read_one(view: View, query: Range) -> RangeResult:
 
 def selects(query: Range) -> bool:
     """Returns whether a range filters by revision or sorts, so that all keys within its bounds must be read."""
+    return sorts(query) or filters(query)
+
+
+def filters(query: Range) -> bool:
+    """Returns whether a range leaves out keys by their revisions."""
     return bool(
-        sorts(query)
-        or query.min_mod_revision
+        query.min_mod_revision
         or query.max_mod_revision
         or query.min_create_revision
         or query.max_create_revision

@@ -157,7 +157,7 @@ class ExamineResponse(_message.Message):
         error: str
         def __init__(self, interval_s: _Optional[float] = ..., newest_s: _Optional[float] = ..., error: _Optional[str] = ...) -> None: ...
     class Vitals(_message.Message):
-        __slots__ = ("version", "format", "format_max", "format_held", "time_s", "uptime_s", "connected", "sync_s", "disk_free_bytes", "disk_free_bytes_min", "certificates", "backups", "staleness_s", "trouble", "waiting_share", "postponements", "settings", "revocations_revision", "stamps_ahead_s")
+        __slots__ = ("version", "format", "format_max", "format_held", "time_s", "uptime_s", "connected", "sync_s", "disk_free_bytes", "disk_free_bytes_min", "certificates", "backups", "staleness_s", "trouble", "waiting_share", "postponements", "settings", "revocations_revision", "stamps_ahead_s", "large_ranges")
         class SettingsEntry(_message.Message):
             __slots__ = ("key", "value")
             KEY_FIELD_NUMBER: _ClassVar[int]
@@ -184,6 +184,7 @@ class ExamineResponse(_message.Message):
         SETTINGS_FIELD_NUMBER: _ClassVar[int]
         REVOCATIONS_REVISION_FIELD_NUMBER: _ClassVar[int]
         STAMPS_AHEAD_S_FIELD_NUMBER: _ClassVar[int]
+        LARGE_RANGES_FIELD_NUMBER: _ClassVar[int]
         version: str
         format: int
         format_max: int
@@ -203,7 +204,19 @@ class ExamineResponse(_message.Message):
         settings: _containers.ScalarMap[str, str]
         revocations_revision: int
         stamps_ahead_s: float
-        def __init__(self, version: _Optional[str] = ..., format: _Optional[int] = ..., format_max: _Optional[int] = ..., format_held: bool = ..., time_s: _Optional[float] = ..., uptime_s: _Optional[float] = ..., connected: _Optional[_Iterable[int]] = ..., sync_s: _Optional[float] = ..., disk_free_bytes: _Optional[int] = ..., disk_free_bytes_min: _Optional[int] = ..., certificates: _Optional[_Iterable[_Union[ExamineResponse.Certificate, _Mapping]]] = ..., backups: _Optional[_Union[ExamineResponse.Backups, _Mapping]] = ..., staleness_s: _Optional[float] = ..., trouble: _Optional[str] = ..., waiting_share: _Optional[float] = ..., postponements: _Optional[_Iterable[_Union[ExamineResponse.Postponement, _Mapping]]] = ..., settings: _Optional[_Mapping[str, str]] = ..., revocations_revision: _Optional[int] = ..., stamps_ahead_s: _Optional[float] = ...) -> None: ...
+        large_ranges: _containers.RepeatedCompositeFieldContainer[ExamineResponse.LargeRange]
+        def __init__(self, version: _Optional[str] = ..., format: _Optional[int] = ..., format_max: _Optional[int] = ..., format_held: bool = ..., time_s: _Optional[float] = ..., uptime_s: _Optional[float] = ..., connected: _Optional[_Iterable[int]] = ..., sync_s: _Optional[float] = ..., disk_free_bytes: _Optional[int] = ..., disk_free_bytes_min: _Optional[int] = ..., certificates: _Optional[_Iterable[_Union[ExamineResponse.Certificate, _Mapping]]] = ..., backups: _Optional[_Union[ExamineResponse.Backups, _Mapping]] = ..., staleness_s: _Optional[float] = ..., trouble: _Optional[str] = ..., waiting_share: _Optional[float] = ..., postponements: _Optional[_Iterable[_Union[ExamineResponse.Postponement, _Mapping]]] = ..., settings: _Optional[_Mapping[str, str]] = ..., revocations_revision: _Optional[int] = ..., stamps_ahead_s: _Optional[float] = ..., large_ranges: _Optional[_Iterable[_Union[ExamineResponse.LargeRange, _Mapping]]] = ...) -> None: ...
+    class LargeRange(_message.Message):
+        __slots__ = ("start", "deleted", "used", "limit")
+        START_FIELD_NUMBER: _ClassVar[int]
+        DELETED_FIELD_NUMBER: _ClassVar[int]
+        USED_FIELD_NUMBER: _ClassVar[int]
+        LIMIT_FIELD_NUMBER: _ClassVar[int]
+        start: str
+        deleted: bool
+        used: int
+        limit: int
+        def __init__(self, start: _Optional[str] = ..., deleted: bool = ..., used: _Optional[int] = ..., limit: _Optional[int] = ...) -> None: ...
     class Postponement(_message.Message):
         __slots__ = ("cause", "member", "sessions", "delay_s")
         CAUSE_FIELD_NUMBER: _ClassVar[int]

@@ -15,6 +15,7 @@ from coordinator.gateways.etcd.lock import LockService
 from coordinator.gateways.etcd.maintenance import MaintenanceService
 from coordinator.gateways.etcd.metrics import EtcdCollector
 from coordinator.gateways.etcd.watch import WatchService
+from coordinator.gateways.etcd.whole_ranges import WholeRanges
 from coordinator.gateways.interface import Host
 from coordinator.net.rpc import Service
 from coordinator.node.interface import Node
@@ -28,6 +29,7 @@ def setup(host: Host) -> None:
         host.node, services, host.require_user, encrypted_only=host.encrypted_only
     )
     as_json.register(host.http())
+    host.measures.large_ranges = etcd.whole_ranges.large
     host.metrics(EtcdCollector(host.node, host.measures, etcd.handled))
 
 
@@ -39,6 +41,7 @@ class EtcdGateway:
         self._logins = logins
         self._encrypted = encrypted
         self._interceptor = Interceptor(node)
+        self.whole_ranges = WholeRanges(node)
         self.handled = self._interceptor.handled
 
     def services(self, node: UserNode) -> tuple[Service, ...]:
@@ -46,7 +49,7 @@ class EtcdGateway:
         return tuple(
             self._interceptor.wrap(service.service())
             for service in (
-                KVService(node),
+                KVService(node, self.whole_ranges),
                 WatchService(node),
                 LeaseService(node),
                 ClusterService(node, encrypted=self._encrypted),

@@ -12,6 +12,7 @@ from coordinator.gateways.etcd.convert import Converter
 from coordinator.gateways.etcd.errors import EtcdError
 from coordinator.gateways.etcd.pb import kv_pb2 as pb
 from coordinator.gateways.etcd.render import TxnResponses
+from coordinator.gateways.etcd.whole_ranges import WholeRanges
 from coordinator.net.protobuf import PartlyEncoded
 from coordinator.net.rpc import (
     Bidi,
@@ -47,8 +48,9 @@ from coordinator_client._shared.sizes import size_text
 class KVService:
     """Reads and writes of keys."""
 
-    def __init__(self, node: Node) -> None:
+    def __init__(self, node: Node, whole_ranges: WholeRanges) -> None:
         self._node = node
+        self._whole_ranges = whole_ranges
         self._scheduler = current_scheduler()
         self._convert = Converter(node.limits)
 
@@ -103,6 +105,7 @@ class KVService:
 
     async def _range(self, query: Range) -> Message | LargeReply:
         result, revision = await ranges.read(self._node, query)
+        self._whole_ranges.note(query)
         head = pb.RangeResponse(
             header=render.header(self._node, revision), more=result.more, count=result.count
         )
@@ -149,6 +152,7 @@ class KVService:
         self._convert.check_size(request)
         outcome = await self._propose(call, Write(op))
         assert isinstance(outcome.result, DeleteResult)
+        self._whole_ranges.note(op)
         self._check_reply(outcome.result)
         response = render.delete_response(outcome.result)
         response.header.CopyFrom(render.header(self._node, outcome.revision))
@@ -171,6 +175,7 @@ class KVService:
         if isinstance(result, Failure):
             raise errors.error(result)
         assert isinstance(result, TxnResult)
+        self._whole_ranges.note(txn)
         self._check_reply(result)
         response = TxnResponses(revision).txn(request, result)
         response.header.CopyFrom(render.header(self._node, revision))

@@ -11,7 +11,7 @@ from coordinator import __version__
 from coordinator.metrics.measures import Measures
 from coordinator.node.health.progress import ProgressReports
 from coordinator.node.interface import MemberStatus, Node
-from coordinator.node.messages import Backups, Certificate, Postponement, Vitals
+from coordinator.node.messages import Backups, Certificate, LargeRange, Postponement, Vitals
 from coordinator.state.model import VERSION
 from coordinator_client._shared.diagnosis import facts
 from coordinator_client._shared.diagnosis.facts import Examination, ExaminedMember, RaisedAlarm
@@ -37,6 +37,9 @@ def vitals_of(node: Node, measures: Measures, waiting_share: float, *, hold_form
         backups=msgspec.convert(measures.backups, Backups | None, from_attributes=True),
         postponements=msgspec.convert(
             measures.postponements(), tuple[Postponement, ...], from_attributes=True
+        ),
+        large_ranges=msgspec.convert(
+            measures.large_ranges(), tuple[LargeRange, ...], from_attributes=True
         ),
         staleness_s=node.freshness.age_s,
         trouble=node.trouble,

@@ -20,7 +20,7 @@ from structlog.testing import capture_logs
 from coordinator.api import cluster as cluster_api
 from coordinator.consensus.interface import Condition, Incident
 from coordinator.features.doctor import addresses, gateway
-from coordinator.metrics.measures import BackupStatus, CertificateStatus
+from coordinator.metrics.measures import BackupStatus, CertificateStatus, LargeRange
 from coordinator.node.messages import ProgressQuestion, decode_message, encode_message
 from coordinator.settings.core import Limits
 from coordinator.state.commands import (
@@ -130,7 +130,7 @@ def patient(monkeypatch: pytest.MonkeyPatch) -> Iterator[Patient]:
 
 def test_a_healthy_cluster(patient: Patient) -> None:
     patient.finds(0)
-    assert patient.run("doctor").stdout == "OK: 16 of 16 checks passed\n"
+    assert patient.run("doctor").stdout == "OK: 17 of 17 checks passed\n"
     header, first, *others = map(str.split, patient.run("status", "--digest").stdout.splitlines())
     released = "NAME ENDPOINT ROLE TERM REVISION APPLIED KEYS SESSIONS DIGEST"
     assert " ".join(header) == f"{released} VERSION FORMAT" and len(others) == 2
@@ -159,7 +159,7 @@ def test_dead_members_and_a_lost_majority(patient: Patient) -> None:
     assert shown["majority"] is False
     assert shown["members"][1].keys() == {"endpoint", "name", "error"}
     first_line = patient.run("doctor", code=2).stdout.splitlines()[0]
-    assert first_line == "CRITICAL: 14 of 16 checks passed; see majority, members"
+    assert first_line == "CRITICAL: 15 of 17 checks passed; see majority, members"
 
 
 def test_a_member_whose_address_is_not_known_has_a_row(patient: Patient) -> None:
@@ -342,6 +342,19 @@ def test_quotas_and_paths_are_shown_to_those_who_may_know_them(patient: Patient)
     assert len(patient.json("doctor", "--user", "root:top", code=1)["findings"]) == 2
     assert "password is wrong" in patient.run("doctor", "--user", "root:guess", code=3).stderr
     patient.run("status", "--user", "root:guess", code=4)
+
+
+def test_large_ranges_are_named_once_and_only_to_root(patient: Patient) -> None:
+    large = [LargeRange("/apps/", False, 45 << 20, 48 << 20), LargeRange("/jobs/", True, 9, 10)]
+    patient.b.measures.large_ranges = patient.c.measures.large_ranges = lambda: large
+    text = patient.finds(1, "warning large-ranges", "warning large-ranges")
+    assert "reads the keys from /apps/ on in one call. They take about 45 MiB" in text
+    assert "deletes the keys from /jobs/ on in one call. There are 9, and the limit is 10" in text
+    with patient.client(user="root", password="top") as client:
+        client.add_user("root", "top")
+        client.grant_role("root", "root")
+        client.enable_auth()
+    assert "/apps/" not in patient.finds(1, "warning large-ranges", "warning large-ranges")
 
 
 def test_a_diverged_member(patient: Patient) -> None:

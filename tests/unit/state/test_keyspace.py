@@ -274,3 +274,12 @@ def test_creations_and_deletes_are_freed_with_history(example: Keyspace) -> None
     example.tidy(100)
     assert (example._history.created.keys, example._history.deleted.keys) == ([b"a", b"b"], [])
     assert at(example, 4) == {}
+
+
+def test_a_sample_has_keys_of_all_kinds_and_parts() -> None:
+    keyspace = Keyspace()
+    change(keyspace, *((b"%04d" % number, bytes(number % 2)) for number in range(3_000)))
+    assert [kv.key for kv in keyspace.sample(b"0001", b"0003", 2)] == [b"0001", b"0002"]
+    sample = keyspace.sample(b"1", b"2", 100)
+    assert {kv.key[:2] for kv in sample} == {b"1%d" % number for number in range(10)}
+    assert 40 <= sum(len(kv.value) for kv in sample) <= 60

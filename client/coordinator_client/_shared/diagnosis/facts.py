@@ -37,6 +37,15 @@ class Postponement(Struct, frozen=True, kw_only=True):
     delay_s: float = 0.0
 
 
+class LargeRange(Struct, frozen=True, kw_only=True):
+    """Keys that clients of etcd read or delete in one call, and that are close to the limit for that."""
+
+    start: str = ""
+    deleted: bool = False
+    used: int = 0
+    limit: int = 0
+
+
 class Vitals(Struct, frozen=True, kw_only=True):
     """What a member says of itself."""
 
@@ -54,6 +63,7 @@ class Vitals(Struct, frozen=True, kw_only=True):
     certificates: tuple[Certificate, ...] = ()
     backups: Backups | None = None
     postponements: tuple[Postponement, ...] = ()
+    large_ranges: tuple[LargeRange, ...] = ()
     staleness_s: float | None = None
     trouble: str = ""
     waiting_share: float = 0.0

@@ -349,6 +349,31 @@ def _quotas(case: _Case) -> _Found:
             )
 
 
+def _large_ranges(case: _Case) -> _Found:
+    # Several members may have served the same range.
+    found = {
+        (each.start, each.deleted): each
+        for _, vitals in case.running
+        for each in vitals.large_ranges
+    }
+    for _, each in sorted(found.items()):
+        keys = f"the keys from {each.start} on" if each.start else "a range of keys"
+        if each.deleted:
+            call = f"deletes {keys} in one call. There are {each.used:,}, and the limit is {each.limit:,}"
+            advice = "Keep fewer keys there, or make the program delete them in parts."
+        else:
+            call = (
+                f"reads {keys} in one call. They take about {size_text(each.used)}, and the limit is "
+                f"{size_text(each.limit)}"
+            )
+            advice = (
+                "Raise `etcd_reply_size_bytes_max` on all nodes, and `connection_unread_bytes_max` to at least as "
+                "much, or make the program read in pages."
+            )
+        problem = f"A client of etcd {call}. Above it, the program may fail at its next start."
+        yield "warning", "", problem, advice
+
+
 _INTEGRITY_ADVICE = {
     "diverged": "Don't just restart it: check its memory and disk, then run `coordctl member replace {member}`.",
     "disagreement": "Stop writing, compare important keys with `coordctl get --local` on each member, and replace all "
@@ -609,6 +634,7 @@ CHECKS: Mapping[str, Callable[[_Case], _Found]] = {
     "disk-latency": _disk_latency,
     "disk-space": _disk_space,
     "quotas": _quotas,
+    "large-ranges": _large_ranges,
     "integrity": _integrity,
     "certificates": _certificates,
     "authorities": _authorities,

@@ -172,7 +172,7 @@ async def test_a_stream_ends_if_its_client_does_not_read(
     timing = dataclasses.replace(etcd.node.timing, client_stall_ms=10)
     monkeypatch.setattr(etcd.node, "timing", timing)
     with pytest.raises(RequestError, match="the client took no piece of the range"):
-        await KVService(etcd.node).range_stream(Stalled())
+        await KVService(etcd.node, etcd.gateway.whole_ranges).range_stream(Stalled())
 
 
 async def fill_beyond_a_reply(etcd: Etcd) -> list[bytes]:

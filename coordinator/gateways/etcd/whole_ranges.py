@@ -1,0 +1,78 @@
+"""Remembers the ranges that clients read or delete in one call, to warn before these outgrow a limit.
+
+Many programs do that only when they start. Their keys then grow unnoticed, and the next start fails.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from heapq import nlargest
+from typing import Literal
+
+from coordinator.metrics.measures import LargeRange
+from coordinator.node.interface import Node
+from coordinator.state.commands import DeleteRange, Op, Range, Selector, leaves_of
+from coordinator.state.results import RangeResult
+from coordinator.state.transaction import VISITED_KEYS_MAX
+from coordinator.state.view import filters, size_of
+from coordinator_client._shared.printing import spell_key
+
+RANGES_MAX = 256
+"""At this number, the half with the fewest keys is forgotten."""
+BOUNDS_SIZE_BYTES_MAX = 1024
+SAMPLED_KEYS = 4_096
+"""The keys of all ranges together from which their sizes are estimated."""
+REPORTED_SHARE = 0.8
+"""Of a limit."""
+REPORTED_MAX = 5
+
+_Use = Literal["read", "list", "delete"]
+"""`list` reads keys without their values."""
+
+
+class WholeRanges:
+    """Those that this member has served since its start."""
+
+    def __init__(self, node: Node) -> None:
+        self._node = node
+        self._ranges: set[tuple[Selector, _Use]] = set()
+
+    def note(self, op: Op) -> None:
+        """Takes an operation that has succeeded. Both branches of a transaction count, as either may run next time."""
+        for leaf in leaves_of(op):
+            if isinstance(leaf, DeleteRange):
+                self._add(leaf.selector, "delete")
+            elif isinstance(leaf, Range) and not (leaf.limit or leaf.count_only or filters(leaf)):
+                self._add(leaf.selector, "list" if leaf.keys_only else "read")
+
+    def _add(self, selector: Selector, use: _Use) -> None:
+        if selector.end is None or len(selector.key) + len(selector.end) > BOUNDS_SIZE_BYTES_MAX:
+            return
+        self._ranges.add((selector, use))
+        if len(self._ranges) >= RANGES_MAX:
+            self._ranges = set(
+                nlargest(RANGES_MAX // 2, self._ranges, lambda each: self._count(each[0]))
+            )
+
+    def _count(self, selector: Selector) -> int:
+        found = self._node.state.range(Range(selector, count_only=True))
+        assert isinstance(found, RangeResult)
+        return found.count
+
+    def large(self) -> list[LargeRange]:
+        """Returns the ranges that are closest to their limits, or beyond."""
+        near = (each for each in self._measured() if each.used >= REPORTED_SHARE * each.limit)
+        return nlargest(REPORTED_MAX, near, lambda each: each.used / each.limit)
+
+    def _measured(self) -> Iterator[LargeRange]:
+        state, size_max = self._node.state, self._node.limits.etcd_reply_size_bytes_max
+        for selector, use in self._ranges:
+            start, count = spell_key(selector.key), self._count(selector)
+            if use == "delete":
+                yield LargeRange(start, deleted=True, used=count, limit=VISITED_KEYS_MAX)
+            elif count and state.size_bytes >= REPORTED_SHARE * size_max:
+                sample = state.sample(selector, SAMPLED_KEYS // len(self._ranges))
+                size = sum(size_of(kv) - (len(kv.value) if use == "list" else 0) for kv in sample)
+                yield LargeRange(
+                    start, deleted=False, used=size * count // len(sample), limit=size_max
+                )
