@@ -41,7 +41,7 @@ class Kubernetes:
         )
 
     def start_api(self) -> subprocess.Popen[bytes]:
-        return self._start(
+        self._api = self._start(
             "kube-apiserver",
             "--etcd-servers=" + ",".join(f"http://{address}" for address in self._store),
             f"--secure-port={self.port}",
@@ -53,6 +53,19 @@ class Kubernetes:
             f"--service-account-key-file={self._key}",
             f"--service-account-signing-key-file={self._key}",
         )
+        return self._api
+
+    @contextmanager
+    def restarted_api(self) -> Iterator[None]:
+        """Kills the API server, and runs a new one, which is ready within the block."""
+        self._api.kill()
+        self._api.wait()
+        with self.start_api() as process:
+            try:
+                wait_until(self.ready, 180, self.logs)
+                yield
+            finally:
+                process.kill()
 
     def start_controllers(self) -> subprocess.Popen[bytes]:
         return self._start(

@@ -1,9 +1,11 @@
-"""The API server and the controllers of Kubernetes, with three nodes in place of etcd, one of which is killed."""
+"""The API server and the controllers of Kubernetes, with three nodes in place of etcd."""
 
 from __future__ import annotations
 
 import json
+import random
 import subprocess
+from base64 import b64encode
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -77,3 +79,18 @@ def test_its_control_plane_works_while_the_leader_is_killed(
     # The controllers delete everything in it first.
     kubectl("delete", "namespace", "team", "--wait")
     assert "team" not in kubectl("get", "namespaces", "-o", "name")
+
+
+def test_its_api_server_restarts_with_200_mb_of_secrets(kubernetes: Kubernetes) -> None:
+    kubectl, rng = kubernetes.kubectl, random.Random(1)
+    values = {f"s{number:03}": b64encode(rng.randbytes(500_000)).decode() for number in range(400)}
+    for name, value in values.items():
+        secret = {"metadata": {"name": name}, "data": {"value": value}}
+        path = "/api/v1/namespaces/default/secrets"
+        kubectl("create", "--raw", path, "-f", "-", given=json.dumps(secret))
+
+    with kubernetes.restarted_api():
+        listed = kubectl("get", "secrets", "--no-headers").splitlines()
+        assert [line.split()[0] for line in listed] == list(values)
+        assert kubectl("get", "secret", "s399", "-o", "jsonpath={.data.value}") == values["s399"]
+        kubectl("create", "secret", "generic", "later")
