@@ -9,6 +9,14 @@ from coordinator.gateways.etcd.pb import watch_pb2
 from tests.etcd.programs import END, Program, WatchPlan
 from tests.etcd.remote import Answer, Remote, Watching, plain
 
+FAULTS = (
+    "etcdserver: key not found",
+    "etcdserver: requested lease not found",
+    "etcdserver: mvcc: required revision is a future revision",
+    "etcdserver: mvcc: required revision has been compacted",
+)
+"""Of a request with several of these, etcd 3.7 reports another one than 3.4 and our node."""
+
 
 def run(remote: Remote, program: Program, revision: int) -> tuple[list[Answer], list[Any]]:
     """Returns the replies to the steps and the events of each watch. The program begins at this revision."""
@@ -117,11 +125,15 @@ def normalise(answer: Answer) -> Answer:
 
 
 def differences(
-    program: Program, one: tuple[list[Answer], list[Any]], other: tuple[list[Answer], list[Any]]
+    program: Program,
+    one: tuple[list[Answer], list[Any]],
+    other: tuple[list[Answer], list[Any]],
+    *,
+    newest: bool,
 ) -> Iterator[str]:
     """Yields the differences between the results of two servers."""
     for number, (step, left, right) in enumerate(zip(program.steps, one[0], other[0], strict=True)):
-        if left != right:
+        if left != right and not (newest and left[1] in FAULTS and right[1] in FAULTS):
             yield f"step {number}: {step.method}\n{step.request}\n  etcd: {left}\n  ours: {right}"
     for number, (received, others) in enumerate(zip(one[1], other[1], strict=True)):
         if received != others:

@@ -15,9 +15,12 @@ from typing import Any, Self
 
 import grpc
 
+from tests.clients.packages import GO_CLIENT_VERSION, go
 from tests.ports import find_free_ports
 
 START_TIMEOUT_S = 30.0
+DEBIAN = "etcd"
+"""The installed server, which is 3.4."""
 
 
 def installed() -> bool:
@@ -25,10 +28,18 @@ def installed() -> bool:
     return all(map(shutil.which, ("etcd", "etcdctl")))
 
 
+def newest() -> str:
+    """Builds the server in the version of the Go client, as no distribution has it; returns its path."""
+    source = Path(__file__).with_name("clients") / "etcd.go"
+    return go(source, "etcd", f"go.etcd.io/etcd/server/v3/etcdmain@{GO_CLIENT_VERSION}")
+
+
 class Etcds:
     """A cluster of etcd. As a context manager, it starts all members and stops them at the end."""
 
-    def __init__(self, folder: Path, count: int, snapshot: Path | None = None) -> None:
+    def __init__(
+        self, folder: Path, count: int, snapshot: Path | None = None, program: str = DEBIAN
+    ) -> None:
         """`snapshot` is a file from which the members are restored."""
         ports = [f"127.0.0.1:{port}" for port in find_free_ports(2 * count)]
         self.endpoints = ports[:count]
@@ -36,7 +47,7 @@ class Etcds:
         cluster = ",".join(f"m{number}={peer}" for number, peer in enumerate(peers))
         self._commands = [
             [
-                *("etcd", "--name", f"m{number}", "--data-dir", str(folder / f"m{number}")),
+                *(program, "--name", f"m{number}", "--data-dir", str(folder / f"m{number}")),
                 *("--listen-client-urls", f"http://{client}"),
                 *("--advertise-client-urls", f"http://{client}"),
                 *("--listen-peer-urls", peer),
@@ -122,9 +133,9 @@ def snapshot_status(snapshot: Path) -> dict[str, Any]:
 
 
 @contextmanager
-def etcd(folder: Path) -> Iterator[str]:
+def etcd(folder: Path, program: str = DEBIAN) -> Iterator[str]:
     """Starts an etcd with one member. Yields its address, host:port, once it serves."""
-    with Etcds(folder, 1) as members:
+    with Etcds(folder, 1, program=program) as members:
         yield members.endpoints[0]
 
 

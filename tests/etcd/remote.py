@@ -56,6 +56,17 @@ def strip(fields: Any) -> None:
             strip(value)
 
 
+def _clear_leases(request: Any, response: Any) -> None:
+    """With `keys_only`, etcd 3.7 leaves out the leases of keys. Etcd 3.4 and our node return them."""
+    if isinstance(request, kv_pb2.RangeRequest) and request.keys_only:
+        for kv in response.kvs:
+            kv.lease = 0
+    elif isinstance(request, kv_pb2.TxnRequest):
+        ops = request.success if response.succeeded else request.failure
+        for op, reply in zip(ops, response.responses, strict=True):
+            _clear_leases(op.ListFields()[0][1], reply.ListFields()[0][1])
+
+
 def response_of(request: Any) -> type[Any]:
     """Returns the response type from the module of a request."""
     module = sys.modules[type(request).__module__]
@@ -66,7 +77,9 @@ def response_of(request: Any) -> type[Any]:
 class Remote:
     """One server."""
 
-    def __init__(self, address: str) -> None:
+    def __init__(self, address: str, *, newest: bool = False) -> None:
+        """`newest`: whether its replies are compared with those of etcd 3.7."""
+        self.newest = newest
         self.channel = grpc.insecure_channel(address, options=OPTIONS)
 
     def __enter__(self) -> Self:
@@ -88,9 +101,15 @@ class Remote:
             response_deserializer=response_of(request).FromString,
         )
         try:
-            return "OK", plain(stub(request, timeout=TIMEOUT_S, **more))
+            return "OK", self.comparable(request, stub(request, timeout=TIMEOUT_S, **more))
         except grpc.RpcError as error:
             return error.code().name, error.details()
+
+    def comparable(self, request: Any, response: Any) -> dict[str, Any]:
+        """Returns the fields of a reply that are compared."""
+        if self.newest:
+            _clear_leases(request, response)
+        return plain(response)
 
     def stream(self, method: str, request: Any) -> tuple[list[dict[str, Any]], Answer]:
         """Sends one message; returns the replies until the stream ends, and its status."""

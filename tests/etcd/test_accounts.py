@@ -142,6 +142,9 @@ class Session:
             answer = None
         if isinstance(answer, dict):
             answer.pop("token", None)
+            if method.endswith("/RoleGet") and request.role == "root" and self._remote.newest:
+                # etcd 3.7 shows one permission for all keys; 3.4 and our node show those that were granted.
+                answer.pop("perm", None)
         return code, answer
 
     def _log_in(self, user: str) -> None:
@@ -165,8 +168,9 @@ class Session:
         assert code == "OK"
 
 
-def test_programs_of_users_have_the_same_results(both: tuple[str, str]) -> None:
-    with Remote(both[0]) as one, Remote(both[1]) as other:
+def test_programs_of_users_have_the_same_results(both: tuple[str, str], server: str) -> None:
+    newest = server != peers.DEBIAN
+    with Remote(both[0], newest=newest) as one, Remote(both[1], newest=newest) as other:
         theirs, ours = Session(one), Session(other)
         for seed in range(SEED, SEED + PROGRAMS):
             for number, (user, method, request) in enumerate(steps(random.Random(seed))):

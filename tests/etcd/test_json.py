@@ -97,10 +97,19 @@ def ask(address: str, method: str, path: str) -> tuple[int, str | None, bytes]:
         connection.close()
 
 
-def test_answers_are_the_same(tmp_path: Path) -> None:
-    with peers.etcd(tmp_path / "etcd") as theirs, Nodes(tmp_path / "ours", 1) as nodes:
+def test_answers_are_the_same(tmp_path: Path, server: str) -> None:
+    with peers.etcd(tmp_path / "etcd", server) as theirs, Nodes(tmp_path / "ours", 1) as nodes:
         for path, body in CALLS:
             expected = post(f"http://{theirs}", path, body)
-            assert post(f"http://{nodes[0].endpoint}", path, body) == expected, (path, body)
-        for method, path in PLAIN:
+            found = post(f"http://{nodes[0].endpoint}", path, body)
+            if server != peers.DEBIAN:
+                if body == "null":  # etcd 3.7 takes it for invalid JSON.
+                    expected = post(f"http://{theirs}", path, "")
+                for line in found[1]:
+                    # Older clients read the message from this field, which etcd 3.7 does not have.
+                    if "message" in line:
+                        assert line.pop("error") == line["message"]
+            assert found == expected, (path, body)
+        # These are the replies of a library, which differ in etcd 3.7.
+        for method, path in PLAIN if server == peers.DEBIAN else ():
             assert ask(nodes[0].endpoint, method, path) == ask(theirs, method, path), (method, path)

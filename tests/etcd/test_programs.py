@@ -32,7 +32,6 @@ def test_programs_have_the_same_results(pair: tuple[Remote, Remote]) -> None:
         revision = theirs.revision()
         assert ours.revision() == revision, f"seed {seed}"
         program = Writer(seed, revision).write()
-        found = list(
-            differences(program, run(theirs, program, revision), run(ours, program, revision))
-        )
+        results = run(theirs, program, revision), run(ours, program, revision)
+        found = list(differences(program, *results, newest=theirs.newest))
         assert not found, f"seed {seed}:\n" + "\n".join(found)

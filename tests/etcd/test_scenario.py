@@ -19,18 +19,24 @@ pytestmark = [
 NEWER = "an etcd 3.5 has the header, as we have"
 OTHER_MESSAGE = "the message is that of the gRPC library"
 DIFFERENT: dict[str, str] = {
-    "alarms": NEWER,
-    "alarms: none to disarm": NEWER,
-    "defragment": NEWER,
-    "members": NEWER,
+    "defragment": "etcd has no header",
+    "members": "etcd has no revision in the header",
     "unknown method": OTHER_MESSAGE,
     "unknown service": OTHER_MESSAGE,
-    "quirk: put, and delete from a key on": "etcd 3.4 treats the range as empty, and the key changes twice",
+    "quirk: put, and delete from a key on": "etcd treats the range as empty, and the key changes twice",
 }
 """Calls to which our node replies differently, and the reasons; docs/reference/etcd.md describes them for users."""
+DIFFERENT_IN_DEBIAN = DIFFERENT | {
+    "alarms": NEWER,
+    "alarms: none to disarm": NEWER,
+}
+DIFFERENT_IN_NEWEST = DIFFERENT | {
+    "txn: future range and missing lease": "of two errors, we report that of the put, as etcd 3.4 does",
+}
 
 OWN_FIELDS = frozenset({"version", "dbSize", "dbSizeInUse", "dbSizeQuota", "leader", "hash"}) | {
     *("raftIndex", "raftTerm", "raftAppliedIndex", "members", "hash_revision"),
+    *("storageVersion", "downgradeInfo"),
 }
 """Fields that differ between servers, or that etcd 3.4 does not have."""
 
@@ -42,7 +48,8 @@ def comparable(answer: Answer) -> Answer:
     return code, fields
 
 
-def test_every_call_has_the_same_reply(pair: tuple[Remote, Remote]) -> None:
+def test_every_call_has_the_same_reply(pair: tuple[Remote, Remote], server: str) -> None:
+    expected = DIFFERENT_IN_DEBIAN if server == peers.DEBIAN else DIFFERENT_IN_NEWEST
     different: dict[str, tuple[Any, Any]] = {}
     count = 0
     for call in calls():
@@ -58,8 +65,8 @@ def test_every_call_has_the_same_reply(pair: tuple[Remote, Remote]) -> None:
         for name, (t, o) in different.items()
     ]
     unexplained = [
-        text for name, text in zip(different, descriptions, strict=True) if name not in DIFFERENT
+        text for name, text in zip(different, descriptions, strict=True) if name not in expected
     ]
     assert not unexplained, f"of {count} calls:\n" + "\n".join(unexplained)
-    gone = [name for name in DIFFERENT if name not in different]
+    gone = [name for name in expected if name not in different]
     assert not gone, f"these calls have the same reply now: {gone}"

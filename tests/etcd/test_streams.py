@@ -200,7 +200,7 @@ def stream_range(remote: Remote, request: kv_pb2.RangeRequest) -> Answer:
             merged.MergeFrom(part.range_response)
     except grpc.RpcError as error:
         return error.code().name, error.details()
-    return "OK", plain(merged)
+    return "OK", remote.comparable(request, merged)
 
 
 def test_a_streamed_range_has_the_same_result(pair: tuple[Remote, Remote]) -> None:

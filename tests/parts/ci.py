@@ -75,6 +75,8 @@ def plan(commit: str, left_s: int = RUN_S_MAX) -> dict[str, list[Command]]:
                 "tests/etcd/test_streams.py",
                 "tests/etcd/test_json.py",
                 "tests/etcd/test_etcdctl.py::test_every_command",
+                "-k",
+                "not newest",
                 PROGRAMS="20",
             )
         ],

@@ -11,9 +11,12 @@ from tests.parts.skips import OUT_OF_TIME
 
 TOO_LONG = (
     "tests/cluster/test_deployment.py::test_upgrade_set_up_replace_renew_and_restore",
+    "tests/etcd/test_kubernetes.py::test_its_api_server_restarts_with_200_mb_of_secrets",
     "tests/faults/test_rounds.py::test_many_rounds",
 )
 """Tests that alone take longer than a slice may."""
+BUILDS_ETCD = "[newest]"
+"""Ends the names of tests that first build etcd, which takes as long."""
 BEGAN_S = pytest.StashKey[float]()
 
 
@@ -38,8 +41,9 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
         # The tests of a function stay together, as they often share a costly fixture.
         names = sorted({function_of(item) for item in items} - {*TOO_LONG})
         chosen = {*names[number - 1 :: count]}
-        config.hook.pytest_deselected(items=[i for i in items if function_of(i) not in chosen])
-        items[:] = [item for item in items if function_of(item) in chosen]
+        kept = {i for i in items if function_of(i) in chosen and not i.name.endswith(BUILDS_ETCD)}
+        config.hook.pytest_deselected(items=[item for item in items if item not in kept])
+        items[:] = [item for item in items if item in kept]
 
 
 def function_of(item: pytest.Item) -> str:

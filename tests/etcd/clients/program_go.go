@@ -29,7 +29,7 @@ func check(err error) {
 func main() {
 	ctx, cancel := context.WithTimeout(context.Background(), 60*time.Second)
 	defer cancel()
-	client, err := clientv3.New(clientv3.Config{Endpoints: strings.Split(os.Args[1], ",")})
+	client, err := clientv3.New(clientv3.Config{Endpoints: strings.Split(os.Args[1], ","), RejectOldCluster: true})
 	check(err)
 	defer client.Close()
 	keys(ctx, client)
