@@ -99,7 +99,7 @@ class Plan:
         kept = self._folder.node_id()
         try:
             identity = self._identity._replace(id=self._node_id or str(uuid.UUID(kept)))
-            nodes = Nodes(self._nodes, self._tls)
+            nodes = Nodes(self._nodes, self._tls, tls_1_3_only=self.options.tls_1_3_only)
         except InvalidArgument as error:
             raise ConfigError(str(error)) from None
         except ValueError:
@@ -109,8 +109,8 @@ class Plan:
     def _load(self, remembered: Registry) -> config.Config:
         return self._evaluated(config.load(self._read(), remembered))
 
-    def run(self) -> None:
-        """Runs the agent in this process. Raises ConfigError or FatalError."""
+    def run(self, paths: Sequence[str]) -> None:
+        """Runs the agent in this process. `paths`: of its files and folders. Raises ConfigError or FatalError."""
         options, monitors = self.options, Monitors()
         logs.configure(LEVELS[options.log_level.lower()], "json" if options.log_json else "text")
         structlog.get_config()["processors"].insert(-1, monitors)
@@ -120,7 +120,9 @@ class Plan:
             resource.setrlimit(resource.RLIMIT_NOFILE, (min(most, 65_536), most))
 
         async def main() -> None:
-            await serve(self.host(), self.places, monitors)
+            await serve(
+                self.host(), self.places, monitors, paths if options.auto_reload_config else ()
+            )
 
         asyncio.run(main())
 
@@ -128,15 +130,15 @@ class Plan:
 def _tls_of(options: config.Options, nodes: Sequence[Address], insecure: bool) -> Tls | None:
     """Returns the certificates: from the variables of `coordctl`, or else from Consul's settings."""
     found = asdict(Tls.from_environment() or Tls())
-    sections = options.tls.internal_rpc, options.tls.defaults, options
+    sections = options.tls_sections
     for name in ("ca_file", "cert_file", "key_file"):
         found[name] = found[name] or next(filter(None, (getattr(s, name) for s in sections)), None)
     if bool(found["cert_file"]) != bool(found["key_file"]):
         raise ConfigError("set both cert_file and key_file, or neither")
     if any(found.values()):
         return Tls(**found)
-    if any(section.verify_outgoing for section in sections):
-        raise ConfigError("verify_outgoing needs ca_file")
+    if any(section.verify_outgoing or section.verify_server_hostname for section in sections):
+        raise ConfigError("verify_outgoing or verify_server_hostname needs ca_file")
     if not insecure and not all(is_loopback(host) for host, _ in nodes):
         raise ConfigError(
             "tokens would cross the network unencrypted: set ca_file, cert_file and key_file, or give --insecure"

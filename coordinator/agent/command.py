@@ -7,21 +7,34 @@ from typing import Any
 
 import click
 
+from coordinator.agent.known_settings import flags
 from coordinator_client._shared.quick_imports import quick_imports
 
 _UNUSED = ("colorama", "cryptography", "greenlet", "rich")
 """structlog would import these, which takes memory."""
 
-_SETTINGS = {
-    "data-dir": ("data_dir", "DIR", "Where the agent keeps its id, and what is registered through its API."),
-    "node": ("node_name", "NAME", "The name of the host; by default, its host name."),
-    "datacenter": ("datacenter", "NAME", "Join only a cluster with this `consul_datacenter`."),
-    "advertise": ("advertise_addr", "IP", "The address of the host; by default, the one that reaches the nodes."),
-    "bind": ("bind_addr", "IP", "The same, if -advertise is not given."),
-    "client": ("client_addr", "IP", "Where the API and DNS are served; by default, at 127.0.0.1."),
-    "log-level": ("log_level", "LEVEL", "debug, info, warn or error."),
-}  # fmt: skip
-"""Options that replace a setting of the files."""
+_SHOWN = {
+    "data-dir": ("DIR", "Where the agent keeps its id, and what is registered through its API."),
+    "node": ("NAME", "The name of the host; by default, its host name."),
+    "datacenter": ("NAME", "Join only a cluster with this `consul_datacenter`."),
+    "advertise": ("IP", "The address of the host; by default, the one that reaches the nodes."),
+    "bind": ("IP", "The same, if -advertise is not given."),
+    "client": ("IP", "Where the API and DNS are served; by default, at 127.0.0.1."),
+    "log-level": ("LEVEL", "debug, info, warn or error."),
+    "retry-join": ("HOST", "The host of a node."),
+    "node-meta": ("KEY:VALUE", "Metadata of the host."),
+    "http-port": ("PORT", "Of the API; by default 8500, -1: none."),
+    "dns-port": ("PORT", "Of DNS; by default 8600, -1: none."),
+    "enable-local-script-checks": ("[BOOL]", "Run the script checks in the files."),
+}
+"""The flags that the help shows, of those that stand for a setting."""
+_KINDS: dict[type, dict[str, Any]] = {
+    str: {},
+    int: {"type": int},
+    list: {"multiple": True},
+    # As in Go, `=false` may follow.
+    bool: {"type": bool, "is_flag": False, "flag_value": True},
+}
 
 
 def _option(name: str, **options: Any) -> Callable[[Callable[..., None]], Callable[..., None]]:
@@ -29,9 +42,29 @@ def _option(name: str, **options: Any) -> Callable[[Callable[..., None]], Callab
 
 
 def _setting_options(command: Callable[..., None]) -> Callable[..., None]:
-    for name, (_, metavar, help) in reversed(_SETTINGS.items()):
-        command = _option(name, metavar=metavar, help=help)(command)
+    known = flags()
+    for name in reversed(_SHOWN | known):
+        metavar, help = _SHOWN.get(name, ("", ""))
+        options = _KINDS[known[name][1]]
+        command = _option(name, metavar=metavar, help=help, hidden=not help, **options)(command)
     return command
+
+
+def _settings_in(given: dict[str, Any]) -> dict[str, Any]:
+    """Returns the flags as the content of a file."""
+    found: dict[str, Any] = {}
+    for flag, (setting, kind) in flags().items():
+        value = given[flag.replace("-", "_")]
+        if value not in (None, "", ()):
+            block, _, name = setting.rpartition(".")
+            if name == "node_meta":
+                value = dict(pair.partition(":")[::2] for pair in value)
+            elif kind is list:
+                value = list(value)
+            place = found.setdefault(block, {}) if block else found
+            # Two flags stand for `server`.
+            place[name] = place.get(name) or value
+    return found
 
 
 @click.command("agent")
@@ -45,13 +78,9 @@ def _setting_options(command: Callable[..., None]) -> Callable[..., None]:
 )
 @_option("config-dir", multiple=True, metavar="DIR", help="A folder with .json and .hcl files.")
 @_option("config-file", multiple=True, metavar="FILE", help="Such a file; read after the folders.")
+@_option("config-format", type=click.Choice(["hcl", "json"]), hidden=True)
 @_option("hcl", multiple=True, metavar="TEXT", help="Further settings.")
 @_setting_options
-@_option("retry-join", multiple=True, metavar="HOST", help="The host of a node.")
-@_option("node-meta", multiple=True, metavar="KEY:VALUE", help="Metadata of the host.")
-@_option("http-port", type=int, metavar="PORT", help="Of the API; by default 8500, -1: none.")
-@_option("dns-port", type=int, metavar="PORT", help="Of DNS; by default 8600, -1: none.")
-@_option("enable-local-script-checks", is_flag=True, help="Run the script checks in the files.")
 @click.option(
     "--ttl",
     type=click.FloatRange(1, 3600),
@@ -67,26 +96,18 @@ def _setting_options(command: Callable[..., None]) -> Callable[..., None]:
 def agent(nodes: str, ttl: float, insecure: bool, validate: bool, **given: Any) -> None:
     """Takes the place of `consul agent` on a host: serves Consul's API and DNS, and runs the host's checks.
 
-    SIGHUP reloads the files. docs/clients/consul-agent.md describes it.
+    SIGHUP reloads the files. docs/clients/consul-agent.md describes it. docs/reference/agent-settings.md lists
+    Consul's further flags.
     """
-    settings = {setting: given[name.replace("-", "_")] for name, (setting, *_) in _SETTINGS.items()}
-    ports = {name: given[f"{name}_port"] for name in ("http", "dns")}
-    settings |= {
-        "retry_join": list(given["retry_join"]),
-        "node_meta": {
-            pair.partition(":")[0]: pair.partition(":")[2] for pair in given["node_meta"]
-        },
-        "ports": {name: port for name, port in ports.items() if port is not None},
-        "enable_local_script_checks": given["enable_local_script_checks"],
-    }
+    settings, paths = _settings_in(given), [*given["config_dir"], *given["config_file"]]
     with quick_imports(without=_UNUSED):
         from coordinator.agent import assembly, files
 
     def read() -> list[files.Source]:
         return [
-            *files.read_all([*given["config_dir"], *given["config_file"]]),
+            *files.read_all(paths, given["config_format"]),
             *(files.parse("-hcl", text.encode(), hcl=True) for text in given["hcl"]),
-            files.Source("options", "", {name: each for name, each in settings.items() if each}),
+            files.Source("options", "", settings),
         ]
 
     plan = assembly.Plan(read, assembly.Link(nodes, insecure, ttl))
@@ -98,4 +119,4 @@ def agent(nodes: str, ttl: float, insecure: bool, validate: bool, **given: Any) 
         if missing := plan.config.missing_programs():
             click.echo(f"Warning: missing or not executable: {' '.join(missing)}", err=True)
     else:
-        plan.run()
+        plan.run(paths)

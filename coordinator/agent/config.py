@@ -6,12 +6,13 @@ import re
 import shutil
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
+from ipaddress import ip_network
 from typing import Any, Literal, TypeVar
 
 import msgspec
 from msgspec import field, inspect
 
-from coordinator.agent import foreign_settings
+from coordinator.agent import known_settings
 from coordinator.agent.files import LISTS, Source, merged
 from coordinator.agent.registry import LocalCheck, Registry
 from coordinator.agent.watches import Watch
@@ -21,6 +22,12 @@ from coordinator.gateways.consul.errors import ConsulError
 from coordinator.gateways.consul.services.requests import AgentService, ServiceCheck
 
 KindT = TypeVar("KindT")
+
+
+TlsVersion = Literal[
+    "", "TLS_AUTO", "TLSv1_0", "TLSv1_1", "TLSv1_2", "TLSv1_3", "tls10", "tls11", "tls12", "tls13"
+]
+TOKEN_TTL_S = 30.0
 
 
 class Ports(Document):
@@ -45,6 +52,8 @@ class Tokens(Document):
 class Acl(Document):
     enabled: bool = False
     default_policy: Literal["", "allow", "deny"] = ""
+    down_policy: str = ""
+    token_ttl: Duration | None = None
     enable_token_persistence: bool = False
     tokens: Tokens = field(default_factory=Tokens)
 
@@ -54,11 +63,28 @@ class Certificates(Document):
     cert_file: str = ""
     key_file: str = ""
     verify_outgoing: bool = False
+    verify_server_hostname: bool = False
+    tls_min_version: TlsVersion = ""
+    tls_cipher_suites: str = ""
 
 
 class TlsSections(Document):
     defaults: Certificates = field(default_factory=Certificates)
     internal_rpc: Certificates = field(default_factory=Certificates)
+
+
+class Http(Document):
+    block_endpoints: list[str] = field(default_factory=list)
+    allow_write_http_from: list[str] = field(default_factory=list)
+    response_headers: dict[str, str] = field(default_factory=dict)
+    use_cache: bool = True
+
+    def __post_init__(self) -> None:
+        for network in self.allow_write_http_from:
+            ip_network(network, strict=False)
+        for name, value in self.response_headers.items():
+            if not (re.fullmatch(r"[\w-]+", name, re.ASCII) and value.isprintable()):
+                raise ValueError(f"{name!r} with the value {value!r} is no header")
 
 
 class Options(Certificates):
@@ -88,6 +114,13 @@ class Options(Certificates):
     acl_token: str = ""
     acl_agent_token: str = ""
     acl_default_policy: Literal["", "allow", "deny"] = ""
+    acl_agent_master_token: str = ""
+    acl_down_policy: str = ""
+    acl_ttl: Duration | None = None
+    http_config: Http = field(default_factory=Http)
+    discovery_max_stale: Duration = Duration(0)
+    discard_check_output: bool = False
+    auto_reload_config: bool = False
     tls: TlsSections = field(default_factory=TlsSections)
     enable_script_checks: bool = False
     enable_local_script_checks: bool = False
@@ -97,6 +130,12 @@ class Options(Certificates):
     log_level: str = "info"
     log_json: bool = False
 
+    def __post_init__(self) -> None:
+        if self.down_policy not in ("", "deny", "extend-cache", "async-cache"):
+            raise ValueError(
+                "only deny, extend-cache and async-cache are supported as `down_policy`"
+            )
+
     @property
     def tokens(self) -> dict[str, str]:
         """By their kinds, which are their names in `acl.tokens` of today's Consul."""
@@ -105,7 +144,9 @@ class Options(Certificates):
             "default": given.default or self.acl_token,
             "agent": given.agent or self.acl_agent_token,
             "dns": given.dns,
-            "agent_recovery": given.agent_recovery or given.agent_master,
+            "agent_recovery": given.agent_recovery
+            or given.agent_master
+            or self.acl_agent_master_token,
             "config_file_service_registration": given.config_file_service_registration,
         }
 
@@ -113,6 +154,31 @@ class Options(Certificates):
     def denies(self) -> bool:
         """Whether callers without a token are meant to be refused."""
         return "deny" in (self.acl.default_policy, self.acl_default_policy)
+
+    @property
+    def expects_tokens(self) -> bool:
+        return self.acl.enabled or self.denies
+
+    @property
+    def down_policy(self) -> str:
+        """Empty: none."""
+        return self.acl.down_policy or self.acl_down_policy or "extend-cache" * self.denies
+
+    @property
+    def token_ttl_s(self) -> float:
+        given = self.acl_ttl if self.acl.token_ttl is None else self.acl.token_ttl
+        return TOKEN_TTL_S if given is None else max(given.seconds, 0)
+
+    @property
+    def tls_sections(self) -> tuple[Certificates, ...]:
+        """For connections to the nodes; the first takes precedence."""
+        return self.tls.internal_rpc, self.tls.defaults, self
+
+    @property
+    def tls_1_3_only(self) -> bool:
+        sections = self.tls_sections
+        least = next(filter(None, (each.tls_min_version for each in sections)), "")
+        return least.endswith("3") or any(each.tls_cipher_suites for each in sections)
 
 
 ADVERTISED = {
@@ -131,6 +197,12 @@ RELOADED = (
     "acl_token",
     "acl_agent_token",
     "acl_default_policy",
+    "acl_agent_master_token",
+    "acl_down_policy",
+    "acl_ttl",
+    "http_config",
+    "discovery_max_stale",
+    "discard_check_output",
     "enable_script_checks",
     "enable_local_script_checks",
     "check_update_interval",
@@ -234,10 +306,13 @@ def _options_of(source: Source, ignored: set[str]) -> dict[str, Any]:
             if isinstance(value, dict) and isinstance(field, inspect.StructType | None):
                 value = used(value, field, f"{name}.")
             elif field is None:
-                if why := foreign_settings.refusal(name, value):
-                    raise source.error(f"{name}: {why}", *name.split("."))
-                if not foreign_settings.is_known(name):
+                if (group := known_settings.group_of(name)) is None:
                     raise source.error(f"{name} is no setting of Consul", *name.split("."))
+                if group.treatment == known_settings.REFUSED and value not in (
+                    None,
+                    *group.accepted,
+                ):
+                    raise source.error(f"{name}: {group.remark}", *name.split("."))
                 ignored.add(name)
             if field is not None:
                 found[given.lower()] = value

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import re
 from collections.abc import Iterator, Sequence
 from pathlib import Path
@@ -37,28 +38,43 @@ class Source(NamedTuple):
         return ConfigError(f"{self.name}: {f'line {line}: ' if self.text else ''}{reason}")
 
 
-def read_all(paths: Sequence[str]) -> Iterator[Source]:
-    """Yields files, and those in folders in the order of their names. Raises ConfigError."""
+def read_all(paths: Sequence[str], form: str | None = None) -> Iterator[Source]:
+    """Yields files, and those in folders in the order of their names. Raises ConfigError.
+
+    `form`: `json` or `hcl`, for all files whatever their names.
+    """
     for path in map(Path, paths):
         try:
             if not path.is_dir():
-                yield _read(path)
+                yield _read(path, form)
                 continue
             for file in sorted(path.iterdir()):
-                if file.suffix in SUFFIXES and not file.is_dir():
-                    yield _read(file)
+                if (form or file.suffix in SUFFIXES) and not file.is_dir():
+                    yield _read(file, form)
         except OSError as error:
             raise ConfigError(f"can't read {error.filename}: {error.strerror}") from None
 
 
-def _read(path: Path) -> Source:
+def versions(paths: Sequence[str]) -> dict[Path, tuple[int, ...]]:
+    """Returns what changes whenever one of these files, or one in these folders, does."""
+    found: dict[Path, tuple[int, ...]] = {}
+    for path in map(Path, paths):
+        with contextlib.suppress(OSError):
+            for file in path.iterdir() if path.is_dir() else [path]:
+                with contextlib.suppress(OSError):
+                    status = file.stat()
+                    found[file] = status.st_ino, status.st_size, status.st_mtime_ns
+    return found
+
+
+def _read(path: Path, form: str | None) -> Source:
     with path.open("rb") as file:
         content = file.read(SIZE_BYTES_MAX + 1)
-    if path.suffix not in SUFFIXES:
+    if not form and path.suffix not in SUFFIXES:
         raise ConfigError(f"{path}: the name must end with .json or .hcl")
     if len(content) > SIZE_BYTES_MAX:
         raise ConfigError(f"{path}: it has more than {size_text(SIZE_BYTES_MAX)}")
-    return parse(str(path), content, hcl=path.suffix == ".hcl")
+    return parse(str(path), content, hcl=(form or path.suffix[1:]) == "hcl")
 
 
 def parse(name: str, content: bytes, *, hcl: bool) -> Source:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import hmac
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
 
 import msgspec
@@ -219,6 +220,11 @@ class Host:
         """Returns the token for a caller's request, which is never the agent's."""
         return given or self.tokens["default"] or ANONYMOUS
 
+    def is_recovery_token(self, given: str) -> bool:
+        """Returns whether a caller's token is the one that controls the agent without the cluster."""
+        recovery = self.tokens["agent_recovery"]
+        return bool(recovery) and hmac.compare_digest(recovery.encode(), given.encode())
+
     def _token_of_files(self, given: str) -> str:
         return given or self.tokens["default"] or self.own_token
 
@@ -238,7 +244,7 @@ class Host:
                     name=check.name,
                     notes=check.definition.notes,
                     status=result.status,
-                    output=result.note,
+                    output="" if self.options.discard_check_output else result.note,
                     type=type,
                 )
             )

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import math
 from collections import OrderedDict
 from collections.abc import Hashable
 from typing import Generic, TypeVar
@@ -33,8 +34,9 @@ class LastAnswers(Generic[AnswerT]):
         if (found := self._answers.pop(question, None)) is not None:
             self._room += found[1]
 
-    def get(self, question: Hashable) -> tuple[AnswerT, float] | None:
+    def get(self, question: Hashable, age_s_max: float = math.inf) -> tuple[AnswerT, float] | None:
         """Returns an answer, and its age in seconds."""
         if (found := self._answers.get(question)) is None:
             return None
-        return found[0], asyncio.get_running_loop().time() - found[2]
+        age_s = asyncio.get_running_loop().time() - found[2]
+        return (found[0], age_s) if age_s <= age_s_max else None

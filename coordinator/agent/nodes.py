@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import random
+import ssl
 from collections.abc import AsyncIterable, Awaitable, Callable, Mapping, Sequence
 from typing import Any, NamedTuple
 
@@ -92,7 +93,9 @@ async def _once(
 class Nodes:
     """The nodes of the cluster."""
 
-    def __init__(self, addresses: Sequence[tuple[str, int]], tls: Tls | None) -> None:
+    def __init__(
+        self, addresses: Sequence[tuple[str, int]], tls: Tls | None, *, tls_1_3_only: bool = False
+    ) -> None:
         """Raises InvalidArgument if the files of `tls` can't be used."""
         scheme = "http" if tls is None else "https"
         self._urls = [str(URL.build(scheme=scheme, host=h, port=p)) for h, p in addresses]
@@ -100,6 +103,7 @@ class Nodes:
         random.shuffle(self._urls)
         self._context = None if tls is None else CurrentContext(tls)
         self._server_name = None if tls is None else tls.server_name
+        self._tls_1_3_only = tls_1_3_only
         self._current = 0
         self._left_answered = False
         """`_Failed.answered` of the last move."""
@@ -198,6 +202,8 @@ class Nodes:
         if self._context is not None:
             context = self._context.get()
             context.set_alpn_protocols(["http/1.1"])
+            if self._tls_1_3_only:
+                context.minimum_version = ssl.TLSVersion.TLSv1_3
             options |= {"ssl": context, "server_hostname": self._server_name}
         deadline = asyncio.timeout(limit_s)
         try:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import math
 from collections.abc import Mapping
 from urllib.parse import quote, unquote_plus
 
@@ -13,6 +14,7 @@ from coordinator.access.browsers import HEADERS
 from coordinator.agent.host import Host
 from coordinator.agent.memory import LastAnswers
 from coordinator.agent.nodes import PATIENCE_S, Reply, Unavailable
+from coordinator.agent.outage import ages_s_max
 from coordinator.agent.watches import INDEX
 from coordinator.gateways.consul.calls import wait_s_of
 from coordinator.gateways.consul.errors import ConsulError
@@ -88,13 +90,19 @@ class Relay:
             return _response(reply)
         wait_s = wait_s_of(query.get("wait", ""))
         wait_s *= query.get("index", "") not in ("", "0")
-        if "consistent" in query or not ("stale" in query or "cached" in query):
+        lag_s, kept_s = (0, 0) if "consistent" in query else ages_s_max(self._host, request)
+        if "consistent" not in query:
+            pairs = [pair for pair in pairs if _name(pair) not in ("stale", "max_stale")]
+            # Earlier releases only know `stale`.
+            lag = ["stale"] * (lag_s > 0) + [f"max_stale={lag_s:.9f}s"] * (0 < lag_s < math.inf)
+            target = f"{path}?{'&'.join([*pairs, *lag])}"
+        if not kept_s:
             reply = await self._nodes.ask(
                 "GET", target, token=token, repeatable=True, wait_s=wait_s
             )
             return _response(reply)
         question = token, path, *(pair for pair in pairs if _name(pair) != "index")
-        return await self._stale(question, target, query.get("index", ""), wait_s)
+        return await self._stale(question, target, query.get("index", ""), wait_s, kept_s)
 
     async def _download(self, request: web.Request, target: str, token: str) -> web.StreamResponse:
         """Passes a snapshot on in parts, as it may be larger than the agent's memory."""
@@ -127,13 +135,13 @@ class Relay:
         return response if response.prepared else _response(reply)
 
     async def _stale(
-        self, question: tuple[str, ...], target: str, index: str, wait_s: float
+        self, question: tuple[str, ...], target: str, index: str, wait_s: float, kept_s: float
     ) -> web.Response:
         """Answers a read that accepts old data. In an outage, a caller that has the last answer waits for its end."""
         clock = asyncio.get_running_loop().time
         ends_at = clock() + wait_s
         while True:
-            last = self._remembered.get(question)
+            last = self._remembered.get(question, kept_s)
             if last is None or not self._nodes.down:
                 try:
                     reply = await self._nodes.ask(
@@ -145,7 +153,7 @@ class Relay:
                         patience_s=0 if last else PATIENCE_S,
                     )
                 except Unavailable:
-                    if (last := self._remembered.get(question)) is None:
+                    if (last := self._remembered.get(question, kept_s)) is None:
                         raise
                 else:
                     self._remember(question, reply)

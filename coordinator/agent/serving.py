@@ -8,18 +8,21 @@ import signal
 import socket
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from functools import partial
+from ipaddress import ip_address, ip_network
 from typing import NamedTuple
 
 import structlog
 from aiohttp import web
 
 from coordinator.access.browsers import HEADERS, is_foreign
+from coordinator.agent import files
 from coordinator.agent.changes import Changes
 from coordinator.agent.control import Control, Monitors
 from coordinator.agent.dns import Answers
 from coordinator.agent.host import Host
 from coordinator.agent.nodes import Unavailable
-from coordinator.agent.relay import Relay
+from coordinator.agent.outage import KnownTokens
+from coordinator.agent.relay import Relay, token_of
 from coordinator.agent.rights import Rights
 from coordinator.agent.views import Views
 from coordinator.errors import FatalError, RequestError, listen_error
@@ -40,6 +43,8 @@ Handler = Callable[[web.Request], Awaitable[web.StreamResponse]]
 STOP_S = 0.5
 """How long requests may take to end."""
 BACKLOG = 1024
+WATCH_S = 1.0
+"""How often `auto_reload_config` looks at the files."""
 
 log = structlog.get_logger()
 
@@ -52,10 +57,13 @@ class Places(NamedTuple):
     recursors: Sequence[Address]
 
 
-async def serve(host: Host, places: Places, monitors: Monitors) -> None:
-    """Runs an agent until a signal or `agent/leave` stops it. Raises ConfigError or FatalError."""
+async def serve(host: Host, places: Places, monitors: Monitors, watched: Sequence[str]) -> None:
+    """Runs an agent until a signal or `agent/leave` stops it. Raises ConfigError or FatalError.
+
+    `watched`: the files and folders whose changes cause a reload.
+    """
     loop, stopped, leaves = asyncio.get_running_loop(), asyncio.Event(), False
-    hung_up = asyncio.Event()
+    hung_up, seen = asyncio.Event(), files.versions(watched)
 
     def stop(leave: Callable[[], bool]) -> None:
         nonlocal leaves
@@ -63,10 +71,15 @@ async def serve(host: Host, places: Places, monitors: Monitors) -> None:
         stopped.set()
 
     async def reload() -> None:
-        while await hung_up.wait():
-            hung_up.clear()
-            with contextlib.suppress(ConsulError):
-                await host.reload()
+        nonlocal seen
+        while True:
+            with contextlib.suppress(TimeoutError):
+                await asyncio.wait_for(hung_up.wait(), WATCH_S if watched else None)
+            before, seen = seen, await asyncio.to_thread(files.versions, watched)
+            if hung_up.is_set() or seen != before:
+                hung_up.clear()
+                with contextlib.suppress(ConsulError):
+                    await host.reload()
 
     loop.add_signal_handler(signal.SIGTERM, stop, lambda: host.options.leave_on_terminate)
     loop.add_signal_handler(signal.SIGINT, stop, lambda: not host.options.skip_leave_on_interrupt)
@@ -154,7 +167,7 @@ def _dns_listener(host: Host, places: Places) -> Listener:
 
 
 def _application(host: Host, monitors: Monitors, stop: Callable[[], None]) -> web.Application:
-    rights = Rights(host)
+    rights, known = Rights(host), KnownTokens(host)
 
     def guarded(handler: Handler) -> Handler:
         async def answer(request: web.Request) -> web.StreamResponse:
@@ -178,9 +191,14 @@ def _application(host: Host, monitors: Monitors, stop: Callable[[], None]) -> we
             if request.method == "OPTIONS":
                 return web.Response(headers=allowed)
             raise ConsulError(405, f"method {request.method} not allowed", allowed)
+        await known.require(token_of(request))
         return indented(request, await handler(request))
 
+    async def add_headers(request: web.Request, response: web.StreamResponse) -> None:
+        response.headers.update(host.options.http_config.response_headers)
+
     application = web.Application(client_max_size=BODY_SIZE_BYTES_MAX)
+    application.on_response_prepare.append(add_headers)
     parts = Changes(host, rights), Views(host, rights), Control(host, rights, monitors, stop)
     for method, path, handler in (route for part in parts for route in part.routes):
         pattern = f"/v1/agent/{path}".replace("*", r"{name:[\s\S]*}")
@@ -206,6 +224,14 @@ async def _readiness(host: Host, request: web.Request) -> web.Response:
 def _check(host: Host, request: web.Request) -> None:
     if is_foreign(request.method, request.headers):
         raise ConsulError(403, "Permission denied: web pages may not use this API")
+    http = host.options.http_config
+    if request.path.startswith(tuple(http.block_endpoints)):
+        raise ConsulError(403, "Endpoint is blocked by agent configuration")
+    if http.allow_write_http_from and request.method not in ("GET", "HEAD", "OPTIONS"):
+        caller = ip_address(request.remote or "::")
+        caller = getattr(caller, "ipv4_mapped", None) or caller
+        if not any(caller in ip_network(each, strict=False) for each in http.allow_write_http_from):
+            raise ConsulError(403, "Access is restricted")
     refuse_foreign(request)
     if host.options.denies and host.sync.authentication is not True:
         if host.sync.authentication is False:

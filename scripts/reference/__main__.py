@@ -6,7 +6,15 @@ import argparse
 import sys
 
 from scripts.environment import ROOT
-from scripts.reference import MARK, commands, http_api, metrics, python_api, settings
+from scripts.reference import (
+    MARK,
+    agent_settings,
+    commands,
+    http_api,
+    metrics,
+    python_api,
+    settings,
+)
 from scripts.reference.running_node import fetch
 
 FOLDER = ROOT / "docs/reference"
@@ -16,6 +24,7 @@ def generate() -> dict[str, list[str]]:
     """Returns the generated paragraphs of each page."""
     description, figures = fetch("/api/v1/openapi.json", "/metrics")
     return {
+        "agent-settings.md": [*agent_settings.describe()],
         "coordctl.md": [*commands.describe_coordctl()],
         "coordinator.md": [*commands.describe_coordinator()],
         "http-api.md": [*http_api.describe(description)],

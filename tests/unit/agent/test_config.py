@@ -74,7 +74,9 @@ def test_hcl(tmp_path, content):
         ("a_hcl", "\nacl { defaut_policy = 1 }", "line 2: acl.defaut_policy is no setting"),
         ("a_hcl", "\nserver = true", "line 2: server: this is the file of a server"),
         ("a_hcl", "ports {\nhttps = 8501 }", "line 2: ports.https"),
-        ("a_hcl", 'http_config {\nblock_endpoints = ["/"] }', "line 2: http_config.block"),
+        ("a_hcl", 'acl {\ndown_policy = "allow" }', "line 2: only deny"),
+        ("a_hcl", '\nhttp_config { allow_write_http_from = ["a"] }', "line 2: 'a' does not"),
+        ("a_hcl", "\nverify_outgoin = true", "line 2: verify_outgoin is no setting"),
         ("a_hcl", '\ncheck { name = "a" args = ["true"] interval = "1s" }', "line 2: Scripts are"),
         ("a_hcl", '\ncheck { name = "a" ttl = "1s" service_id = "b" }', "line 2: ServiceID"),
         (

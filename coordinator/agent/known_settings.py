@@ -1,0 +1,149 @@
+"""What an agent does with each setting and flag of Consul up to 1.22. The reference is generated from this."""
+
+from __future__ import annotations
+
+from typing import NamedTuple
+
+HONOURED, REFUSED, HARMLESS = "honoured", "refused", "harmless"
+
+
+class Group(NamedTuple):
+    """Settings that are treated alike."""
+
+    treatment: str
+    names: str
+    """That of a block stands for all in it, except what is named itself."""
+    remark: str
+    """For a refused one, the text of the error."""
+    accepted: tuple[object, ...] = (False, "", [], -1, "default")
+    """The values of a refused one that ask for what happens anyway."""
+
+
+def _tls(names: str) -> str:
+    """Returns settings with all their places for connections to servers."""
+    places = "", "tls.defaults.", "tls.internal_rpc."
+    return " ".join(place + name for name in names.split() for place in places)
+
+
+_RIGHTS = "[the rights](consul.md#rights-at-an-agent)"
+_OUTAGE = "[an agent without its cluster](consul.md#an-agent-without-its-cluster)"
+
+# fmt: off
+GROUPS = (
+    Group(HONOURED, "service services check checks", "up to 1,000 services, with 31 checks each"),
+    Group(HONOURED, "watches", "all seven types, with `args`, `handler` or `http_handler_config`"),
+    Group(HONOURED, "node_name node_id node_meta tagged_addresses datacenter data_dir",
+          "while an agent lives, no other can take its name"),
+    Group(HONOURED, "advertise_addr advertise_addr_ipv4 advertise_addr_ipv6 advertise_addr_wan advertise_addr_wan_ipv4 "
+          "advertise_addr_wan_ipv6 bind_addr client_addr addresses.http addresses.dns ports.http ports.dns",
+          "IP addresses or [templates](#address-templates); no Unix sockets"),
+    Group(HONOURED, "retry_join start_join", "the hosts of the nodes, unless you give `--nodes`; no `provider=`"),
+    Group(HONOURED, "acl.tokens.default acl.tokens.agent acl.tokens.dns acl.tokens.config_file_service_registration "
+          "acl.tokens.agent_recovery acl.tokens.agent_master acl.enable_token_persistence acl_token acl_agent_token "
+          "acl_agent_master_token", f"see {_RIGHTS}"),
+    Group(HONOURED, "acl.enabled acl.default_policy acl_default_policy",
+          "the cluster decides whether tokens are needed; with `deny`, the agent refuses all requests if they are not"),
+    Group(HONOURED, "acl.down_policy acl.token_ttl acl_down_policy acl_ttl",
+          f"see {_OUTAGE}; the policy `allow` is an error"),
+    Group(HONOURED, _tls("ca_file cert_file key_file"),
+          "the variables of `coordctl` take precedence. Changed certificates are read without a reload"),
+    Group(HONOURED, _tls("verify_outgoing verify_server_hostname"),
+          "both need `ca_file`. With TLS, the agent always verifies a node's certificate and its name"),
+    Group(HONOURED, _tls("tls_min_version tls_cipher_suites"),
+          "at least TLS 1.2. With a list of cipher suites, only TLS 1.3, which such a list does not limit"),
+    Group(HONOURED, "recursors domain",
+          "the recursors get all names outside of `domain`, which must be the nodes' `dns_consul_domain`. They also "
+          "resolve the host names of instances; if they find none, a node tries"),
+    Group(HONOURED, "http_config.block_endpoints http_config.allow_write_http_from http_config.response_headers",
+          "web pages can't use the API, whatever the headers say"),
+    Group(HONOURED, "http_config.use_cache discovery_max_stale", f"see {_OUTAGE}"),
+    Group(HONOURED, "enable_local_script_checks enable_script_checks", "both allow scripts in files only"),
+    Group(HONOURED, "leave_on_terminate skip_leave_on_interrupt",
+          "unlike Consul's, the agent does not leave at a signal by default"),
+    Group(HONOURED, "auto_reload_config check_update_interval discard_check_output log_level log_json", ""),
+
+    Group(REFUSED, "server", "this is the file of a server: run `coordinator serve` there"),
+    Group(REFUSED, "ports.https", "the agent serves only HTTP, to the programs on its host"),
+    Group(REFUSED, "auto_encrypt.tls auto_config.enabled",
+          "give the agent a certificate from `coordinator certs` instead"),
+    Group(REFUSED, _tls("ca_path"), "put the authorities into one file, and name it in `ca_file`"),
+    Group(REFUSED, "enable_agent_tls_for_checks",
+          "checks show no certificate, and trust the authorities in `SSL_CERT_FILE`"),
+    Group(REFUSED, "acl.enable_key_list_policy acl_enable_key_list_policy", "whoever may read a key may list it"),
+    Group(REFUSED, "disable_remote_exec", "there is no `consul exec`, so it must be `true`", (True,)),
+    Group(REFUSED, "limits.kv_max_value_size limits.txn_max_req_len",
+          "a request may have 512 KiB, so it must be 524288", (0, 512 * 1024)),
+    Group(REFUSED, "audit.enabled", "the nodes write the audit log"),
+    Group(REFUSED, "partition segment segments", "there are no partitions or segments"),
+
+    Group(HARMLESS, "alt_domain dns_config", ""),
+    Group(HARMLESS, "advertise_reconnect_timeout disable_coordinates disable_keyring_file encrypt "
+          "encrypt_verify_incoming encrypt_verify_outgoing gossip_lan gossip_wan ports.serf_lan ports.serf_wan "
+          "protocol reconnect_timeout reconnect_timeout_wan rejoin_after_leave serf_lan serf_lan_allowed_cidrs "
+          "serf_wan serf_wan_allowed_cidrs", "there is no gossip"),
+    Group(HARMLESS, "acl.disabled_ttl acl.policy_ttl acl.role_ttl cache check_output_max_size default_query_time "
+          "http_config.max_header_bytes limits max_query_time performance retry_interval retry_max rpc "
+          "use_streaming_backend", "tuning"),
+    Group(HARMLESS, "acl.enable_token_replication acl.msp_disable_bootstrap acl.tokens.initial_management "
+          "acl.tokens.managed_service_provider acl.tokens.master acl.tokens.replication acl_enforce_version_8 "
+          "acl_master_token acl_replication_token auto_config auto_encrypt audit autopilot bootstrap bootstrap_expect "
+          "config_entries enable_acl_replication non_voting_server peering ports.server raft_boltdb raft_logstore "
+          "raft_prevote_disabled raft_protocol raft_snapshot_interval raft_snapshot_threshold raft_trailing_logs "
+          "read_replica server_rejoin_age_max session_ttl_min",
+          "only Consul's servers use them, or they belong to a refused setting"),
+    Group(HARMLESS, "acl_datacenter primary_datacenter primary_gateways primary_gateways_interval retry_interval_wan "
+          "retry_join_wan retry_max_wan start_join_wan translate_wan_addrs",
+          "there is one datacenter, and requests for another fail"),
+    Group(HARMLESS, "addresses.grpc addresses.grpc_tls connect default_intention_policy enable_central_service_config "
+          "locality ports.expose_max_port ports.expose_min_port ports.grpc ports.grpc_tls ports.proxy_max_port "
+          "ports.proxy_min_port ports.sidecar_max_port ports.sidecar_min_port tls.grpc xds",
+          "there is no service mesh, and its services and requests are refused"),
+    Group(HARMLESS, f"addresses.https server_name tls.https tls_prefer_server_cipher_suites {_tls('verify_incoming')} "
+          "tls.defaults.use_auto_cert tls.internal_rpc.use_auto_cert unix_sockets verify_incoming_https "
+          "verify_incoming_rpc", "they are for ports with TLS and for sockets, of which the agent has none"),
+    Group(HARMLESS, "enable_debug enable_syslog log_file log_rotate_bytes log_rotate_duration log_rotate_max_files "
+          "pid_file syslog_facility telemetry",
+          "the log goes to standard error, and [metrics](consul.md#metrics) are fetched"),
+    Group(HARMLESS, "ui ui_config ui_content_path ui_dir", "the nodes serve the dashboard"),
+    Group(HARMLESS, "disable_host_node_id", "without `node_id`, the id is random, and kept in `data_dir`"),
+    Group(HARMLESS, "disable_http_unprintable_char_filter disable_kv_key_validation",
+          "a key that can't be stored gets an error"),
+    Group(HARMLESS, "cloud disable_anonymous_signature disable_update_check experiments license_path reporting "
+          "snapshot_agent", "they are for HashiCorp's services and other programs"),
+)
+
+FLAGS: dict[type, str] = {
+    str: "advertise=advertise_addr advertise-wan=advertise_addr_wan alt-domain bind=bind_addr client=client_addr "
+         "data-dir datacenter default-query-time domain encrypt log-file log-level log-rotate-duration max-query-time "
+         "node=node_name node-id pid-file retry-interval retry-interval-wan segment serf-lan-bind=serf_lan "
+         "serf-wan-bind=serf_wan ui-content-path ui-dir",
+    int: "bootstrap-expect dns-port=ports.dns grpc-port=ports.grpc grpc-tls-port=ports.grpc_tls http-port=ports.http "
+         "https-port=ports.https log-rotate-bytes log-rotate-max-files protocol raft-protocol retry-max retry-max-wan "
+         "serf-lan-port=ports.serf_lan serf-wan-port=ports.serf_wan server-port=ports.server",
+    bool: "auto-reload-config bootstrap dev=server disable-host-node-id disable-keyring-file "
+          "enable-local-script-checks enable-script-checks log-json non-voting-server read-replica "
+          "rejoin=rejoin_after_leave server syslog=enable_syslog ui",
+    list: "allow-write-http-from=http_config.allow_write_http_from join=start_join join-wan=start_join_wan node-meta "
+          "primary-gateway=primary_gateways recursor=recursors retry-join retry-join-wan serf-lan-allowed-cidrs "
+          "serf-wan-allowed-cidrs",
+}
+"""By the type of their values. After `=` is the setting for which one stands, if that has another name."""
+# fmt: on
+
+_BY_NAME = {name: group for group in GROUPS for name in group.names.split()}
+
+
+def group_of(name: str) -> Group | None:
+    """Returns the group of a setting; None: Consul has no such setting."""
+    while name and name not in _BY_NAME:
+        name = name.rpartition(".")[0]
+    return _BY_NAME.get(name)
+
+
+def flags() -> dict[str, tuple[str, type]]:
+    """Returns the setting and the type of each flag."""
+    return {
+        flag: (setting or flag.replace("-", "_"), kind)
+        for kind, text in FLAGS.items()
+        for flag, _, setting in (each.partition("=") for each in text.split())
+    }

@@ -1,0 +1,37 @@
+"""Lists the settings and flags of Consul's agent, with what ours does with them."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from coordinator.agent.known_settings import GROUPS, HARMLESS, HONOURED, REFUSED, flags, group_of
+from scripts.reference.markdown import table
+
+INTRODUCTIONS = {
+    HONOURED: "These work as in Consul, except as remarked.",
+    REFUSED: "The agent does not start with these, unless they are off or empty, or have the value in the remark.",
+    HARMLESS: "These change neither answers nor security. They have no effect, and are listed once in the log.",
+}
+
+
+def describe() -> Iterator[str]:
+    """Yields the paragraphs."""
+    for treatment, introduction in INTRODUCTIONS.items():
+        yield f"## {treatment.capitalize()}"
+        yield introduction
+        yield table(
+            ("settings", "flags", "remarks"),
+            (
+                (
+                    ", ".join(f"`{name}`" for name in group.names.split()),
+                    ", ".join(
+                        f"`-{flag}`"
+                        for flag, (setting, _) in sorted(flags().items())
+                        if group_of(setting) is group
+                    ),
+                    group.remark,
+                )
+                for group in GROUPS
+                if group.treatment == treatment
+            ),
+        )
