@@ -122,6 +122,12 @@ class UserCatalog:
         # No service has the name EVERY, so that of a hidden one is that of any missing one.
         return self._catalog.changed_at(name if self.shows(name) else EVERY)
 
+    def last_change(self) -> int:
+        """Returns the highest `changed_at` of the services that the user may see, also of those that are gone."""
+        return max(
+            map(self.changed_at, (EVERY, *self.services(), *self.among(self._catalog.absent())))
+        )
+
     @property
     def defined_at(self) -> int:
         return self._catalog.defined_at if self.shows(EVERY) else self._catalog.seen
@@ -231,6 +237,10 @@ class UserCatalog:
     def revision(self) -> int:
         # That of the last change would show when services change that the user may not see.
         return self._catalog.revision if self.shows(EVERY) else self._catalog.seen
+
+    @property
+    def horizon(self) -> int:
+        return self._catalog.horizon
 
     @property
     def seen(self) -> int:

@@ -28,10 +28,13 @@ from coordinator.node.reads.watches import (
 from coordinator.node.serving.feed import Follower, Reload, catch_up, follow_prefix
 from coordinator.state.commands import Selector
 from coordinator.state.model import SYSTEM
+from coordinator.state.results import Failure
 from coordinator.work.steps import Pace
 
 RETRY_S = 0.1
 """The pause after a linearizable read that found no quorum in time."""
+RECALLED_REVISIONS = 64
+"""Revisions that are taken from history at a time."""
 
 
 class Catalog:
@@ -65,8 +68,18 @@ class Catalog:
 
     @property
     def revision(self) -> int:
-        """The revision of the last change of a service, or that at which the catalog was last rebuilt."""
+        """The revision of the last change of a service; see `horizon`."""
         return self._revision
+
+    @property
+    def horizon(self) -> int:
+        """The revision up to which history is gone, and so a member that starts can't tell when a service changed.
+
+        The revision of a change is the same on all members if it is later, and at most this one otherwise. So the
+        higher of the two is an index that means the same on all of them.
+        """
+        state = self._node.state
+        return min(max(state.compacted_revision, state.restored_revision), self.seen)
 
     @property
     def seen(self) -> int:
@@ -98,7 +111,7 @@ class Catalog:
         return self._index.services()
 
     def emptied(self) -> list[str]:
-        """Returns the services that ceased to exist since compaction and since this node started, ascending."""
+        """Returns the services that ceased to exist since compaction, ascending."""
         compacted = self._node.state.compacted_revision
         return sorted(name for name, at in self._index.emptied.items() if at > compacted)
 
@@ -132,7 +145,7 @@ class Catalog:
     def revision_of(self, name: str) -> int:
         """Returns a number that rises whenever the service changes; 0 if there is no such service.
 
-        It is the revision of the last change of a key of the service, or that at which the catalog was last rebuilt.
+        It is the revision of the last change of a key of the service; see `horizon`.
         """
         return self._index.revision_of(name)
 
@@ -140,10 +153,14 @@ class Catalog:
         """Like `revision_of`, but it does not fall when the service is gone: for clients that wait for a higher one."""
         return self._index.changed_at(name)
 
+    def absent(self) -> list[str]:
+        """Returns the services that don't exist, but whose keys have changed lately, ascending."""
+        return sorted(self._index.absent)
+
     @property
     def defined_at(self) -> int:
         """Like `revision`, without the changes of states and of the results of checks."""
-        return self._index.defined_at
+        return max(self._index.defined_at, self._index.forgotten)
 
     def at(self, packed: bytes) -> tuple[Instance, ...]:
         """Returns the instances at an IP address of 4 or 16 bytes."""
@@ -204,9 +221,8 @@ class Catalog:
                 await self._read(new, update)
                 if update.last:
                     # Until the new index is complete, the catalog keeps returning the old one.
-                    new.complete(update.revision)
-                    self._index = new
-                    self._revision = update.revision
+                    self._revision = await self._recall(new, update.revision)
+                    self._index, self._seen = new, update.revision
                     self._ready.set()
                     self._subscriptions.reset()
                     self._followers.reset(new)
@@ -223,10 +239,30 @@ class Catalog:
     async def _read(index: Index, snapshot: Snapshot) -> None:
         pace = Pace(SYSTEM)
         for kv in snapshot.kvs:
-            # A snapshot does not show what was deleted before it, so every service counts as changed.
-            index.put(kv, snapshot.revision)
+            index.put(kv, kv.mod_revision)
             if pace.due:
                 await pace.pause()
+
+    async def _recall(self, index: Index, until: int) -> int:
+        """Reads history up to the revision of a snapshot, which does not show deletes. Returns the last change."""
+        pace, read, last = Pace(SYSTEM), 0, 0
+        while read < until:
+            state = self._node.state
+            if (lost := max(state.compacted_revision, state.restored_revision)) > read:
+                read = last = index.forgotten = min(lost, until)
+            batches = state.batches(read + 1, min(RECALLED_REVISIONS, until - read))
+            if isinstance(batches, Failure) or not batches:
+                break
+            for batch in batches:
+                if (read := batch.revision) > until:
+                    break
+                for event in batch.events:
+                    if event.key.startswith(ROOT):
+                        index.recall(event, read)
+                        last = read
+                    if pace.due:
+                        await pace.pause()
+        return last
 
     async def _apply(self, batches: list[MatchedBatch]) -> None:
         pace = Pace(SYSTEM)

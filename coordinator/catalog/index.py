@@ -19,10 +19,12 @@ from coordinator.catalog.instances import (
     split_key,
 )
 from coordinator.catalog.service_settings import NO_SETTINGS, ServiceSettings, parse_settings
-from coordinator.state.model import KeyValue
+from coordinator.state.model import Event, KeyValue
 
 EMPTIED_MAX = 1_000
 """Services that are remembered after they have lost their last instance."""
+ABSENT_MAX = 10_000
+"""Services that don't exist, and whose last change is remembered."""
 _PLACE = attrgetter("create_revision", "id")
 """`Instance.place`, without a call in Python."""
 
@@ -68,10 +70,14 @@ class Index:
         self._nodes: dict[str, dict[tuple[str, str], None]] = {}
         self._checked: dict[tuple[str, str], None] = {}
         """Service and id of the instances that declare health checks."""
-        self._dropped_at = 0
-        """The revision at which the last key of any service was last deleted."""
+        self.absent: dict[str, int] = {}
+        """The last change of a key of each service that does not exist; the oldest first."""
+        self._evicted = 0
+        """The last revision that was dropped from these."""
+        self.forgotten = 0
+        """The revision up to which any service may have changed unnoticed."""
         self.defined_at = 0
-        """The revision at which a definition was last written or deleted."""
+        """The revision at which a definition or settings were last written or deleted."""
 
     # --- queries ------------------------------------------------------------------------------------
 
@@ -105,12 +111,13 @@ class Index:
         While it is the same, the instances are the same.
         """
         service = self._services.get(name)
-        return 0 if service is None or not service.present else service.revision
+        return (
+            0 if service is None or not service.present else max(service.revision, self.forgotten)
+        )
 
     def changed_at(self, name: str) -> int:
         """Returns a revision since which the service has not changed. It never falls, even if the service is gone."""
-        service = self._services.get(name)
-        return self._dropped_at if service is None else service.revision
+        return self.revision_of(name) or max(self.absent.get(name, self._evicted), self.forgotten)
 
     def at(self, packed: bytes) -> tuple[Instance, ...]:
         """Returns the instances at an IP address, given as 4 or 16 bytes."""
@@ -141,9 +148,28 @@ class Index:
 
     # --- changes ------------------------------------------------------------------------------------
 
-    def complete(self, revision: int) -> None:
-        """Ends a snapshot. It does not show what was deleted before it, so every service counts as changed."""
-        self._dropped_at = self.defined_at = revision
+    def recall(self, event: Event, revision: int) -> None:
+        """Notes a change that a snapshot already contains; in the order of history, after all keys were `put`.
+
+        So the index gets the revisions of one that has seen the changes happen.
+        """
+        parts = split_key(event.key)
+        if (names := parts or split_check_key(event.key)) is None:
+            return
+        name, defines = names[0], parts is not None and parts[1] in (DEFINITIONS, SETTINGS)
+        if defines:
+            self.defined_at = revision
+        if name in self._names:
+            self._services[name].revision = revision
+            return
+        self._note_absent(name, revision)
+        if parts is not None and defines and event.prev is not None:
+            if parts[1] == SETTINGS:
+                existed = bool(parse_settings(name, event.prev).proxies)
+            else:
+                existed = parse_instance(name, parts[2], event.prev, PASSING) is not None
+            if existed:
+                self._note_emptied(name, revision)
 
     def put(self, kv: KeyValue, revision: int) -> None:
         """Applies the write of a key. Keys that have nothing to do with instances are ignored."""
@@ -159,6 +185,7 @@ class Index:
             self._update_health(service, id)
         elif kind == SETTINGS:
             service.settings = parse_settings(name, kv)
+            self.defined_at = revision
         else:
             service.states[id] = parse_state(kv.value)
             self._update_health(service, id)
@@ -172,31 +199,32 @@ class Index:
             service.revision = revision
             service.results.setdefault(id, {})[check] = parse_result(kv)
             self._update_health(service, id)
+            self._update_names(name, service)
 
     def delete(self, key: bytes, revision: int) -> None:
         """Applies the deletion of a key."""
         parts = split_key(key)
-        service = self._services.get(parts[0]) if parts is not None else None
         if parts is None:
             self._delete_result(key, revision)
-        if parts is None or service is None:
             return
         name, kind, id = parts
+        service = self._services.setdefault(name, _Service())
         service.revision = revision
         if kind == DEFINITIONS:
             self._replace(name, service, id, None)
         elif kind == SETTINGS:
             service.settings = NO_SETTINGS
+            self.defined_at = revision
         elif service.states.pop(id, None) is not None:
             self._update_health(service, id)
         self._update_names(name, service)
 
     def _delete_result(self, key: bytes, revision: int) -> None:
         parts = split_check_key(key)
-        service = self._services.get(parts[0]) if parts is not None else None
-        if parts is None or service is None:
+        if parts is None:
             return
         name, id, check = parts
+        service = self._services.setdefault(name, _Service())
         service.revision = revision
         results = service.results.get(id, {})
         if results.pop(check, None) is not None:
@@ -239,15 +267,27 @@ class Index:
             if service.present:
                 self._names[name] = None
                 self.emptied.pop(name, None)
+                self.absent.pop(name, None)
             else:
                 del self._names[name]
-                self.emptied[name] = service.revision
-                if len(self.emptied) > EMPTIED_MAX:
-                    del self.emptied[next(iter(self.emptied))]
+                self._note_emptied(name, service.revision)
+        if not service.present:
+            self._note_absent(name, service.revision)
         needed = service.present or service.states or service.results
         if not needed and service.settings is NO_SETTINGS:
             del self._services[name]
-            self._dropped_at = service.revision
+
+    def _note_emptied(self, name: str, revision: int) -> None:
+        self.emptied.pop(name, None)
+        self.emptied[name] = revision
+        if len(self.emptied) > EMPTIED_MAX:
+            del self.emptied[next(iter(self.emptied))]
+
+    def _note_absent(self, name: str, revision: int) -> None:
+        self.absent.pop(name, None)
+        self.absent[name] = revision
+        if len(self.absent) > ABSENT_MAX:
+            self._evicted = max(self._evicted, self.absent.pop(next(iter(self.absent))))
 
 
 def _forget(groups: dict[AnyStr, dict[tuple[str, str], None]], key: AnyStr, old: Instance) -> None:

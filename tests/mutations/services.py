@@ -23,8 +23,8 @@ MUTATIONS = [
     Mutation(
         "the-index-of-a-service-does-not-fall-when-it-is-gone",
         "coordinator/catalog/index.py",
-        "            self._dropped_at = service.revision\n",
-        "",
+        "self.absent.get(name, self._evicted)",
+        "0",
         "tests/unit/gateways/consul/test_services.py",
     ),
     of_services(
@@ -156,8 +156,8 @@ MUTATIONS = [
     of_services(
         "a-rebuilt-catalog-counts-as-changed",
         "catalog/catalog",
-        "index.put(kv, snapshot.revision)",
-        "index.put(kv, kv.mod_revision)",
+        "index.forgotten = min(lost, until)",
+        "min(lost, until)",
         "catalog",
     ),
     of_services(

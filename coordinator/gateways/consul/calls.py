@@ -214,8 +214,9 @@ class Call:
                 return await self.read(catalog=catalog, local=local)
 
         revision = await read()
+        horizon = self.catalog.horizon if catalog else 0
         if not (index or hash or cached):
-            return await self.respond(look())
+            return await self.respond(look(), horizon)
         queries = self._frame.queries
         question = (
             self.request.rel_url.raw_path,
@@ -238,7 +239,7 @@ class Call:
                     # The index of what is absent rises with changes that are not watched.
                     changed = look()
             answer = changed
-        return await self.respond(answer, restored)
+        return await self.respond(answer, max(restored, horizon))
 
     async def _change(self, identity: Identity, wait_s: float, patience: Patience) -> Answer | None:
         """See `Queries.change`. A client that allows stale answers gets one as soon as this member becomes stale."""

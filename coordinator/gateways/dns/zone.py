@@ -196,7 +196,7 @@ class Zone:
         return render.write_authority(
             self._server_name,
             self._mailbox_name,
-            self._catalog.revision,
+            max(self._catalog.revision, self._catalog.horizon),
             ttl,
             self._negative_ttl,
         )

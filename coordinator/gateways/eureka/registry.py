@@ -97,7 +97,8 @@ class Registry:
         wanted, catalog = self._catalog.revision, user.catalog
         everything = catalog.shows(EVERY)
         viewer = None if everything else user.node.user, self._node.state.accounts.revision
-        step = _delta_start_ms(self._node.clock.now_ms()) if question.kind == "delta" else 0
+        now_ms = self._node.clock.now_ms()
+        step = (_delta_start_ms(now_ms), catalog.horizon) if question.kind == "delta" else None
         key = question, format, compressed, viewer, step
         if self._revision >= wanted and key in self._replies:
             return self._replies[key]
@@ -203,7 +204,8 @@ class Registry:
         if kind == "all":
             version, listed = 1, await self._select(services.values(), lambda _: True)
         elif kind == "delta":
-            version, listed = self._revision, await self._delta(services, shows, actions)
+            version = max(self._revision, self._catalog.horizon)
+            listed = await self._delta(services, shows, actions)
         else:
             version = -1
             listed = await self._select(services.values(), lambda e: name in e.addresses(kind))

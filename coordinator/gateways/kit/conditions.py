@@ -87,6 +87,13 @@ class Conditions:
         """Returns whether `If-None-Match` names this revision, so that the client knows the value."""
         return self.none_match is not None and self.none_match.match(revision, weakly=True)
 
+    def known_within(self, first: int, last: int) -> bool:
+        """Like `known`, for a value that was the same at all these revisions."""
+        tags = self.none_match
+        named = () if tags is None else (*tags.strong, *tags.weak)
+        numbers = (int(tag) for tag in named if tag.isascii() and tag.isdigit() and len(tag) < 19)
+        return self.known(first) or any(first <= number <= last for number in numbers)
+
     def allow(self, revision: int) -> bool:
         """Returns whether a write may replace what is at this revision."""
         return self.matches(revision) and not self.known(revision)

@@ -65,8 +65,7 @@ class Services(Struct, kw_only=True):
     emptied: Annotated[
         list[str],
         Meta(
-            description="On the first page: services whose last instance was removed since compaction, and since "
-            "this node started; the last 1000."
+            description="On the first page: services whose last instance was removed since compaction; the last 1000."
         ),
     ]
     next: HasNext | UnsetType = UNSET
@@ -203,20 +202,19 @@ class Service(Struct, kw_only=True):
 async def read_service(call: HttpCall, query: ServiceQuery) -> Reply[Service] | web.Response:
     """Returns the instances of a service. `search` looks in ids and addresses.
 
-    The ETag changes with each change of the service. With `wait` and the last ETag in If-None-Match, the reply comes
-    when there is a change.
+    The ETag changes with each change of the service, and is the same on all nodes. With `wait` and the last ETag in
+    If-None-Match, the reply comes when there is a change.
     """
     query.service = check_service_field(query.service)
     conditions = Conditions.of(call.request)
     catalog, after = call.caller.catalog, listing.place_of(_page_token(query.next))
     await catch_up(call, local=query.local)
     with using(call, query.service):
-        if query.wait and conditions.known(catalog.revision_of(query.service)):
+        if query.wait and _is_known(call, query.service, conditions):
             await _wait(call, query, conditions)
             await catch_up(call, local=True)
-    revision = catalog.revision_of(query.service)
-    headers = {"ETag": f'"{revision}"'}
-    if conditions.known(revision):
+    headers = {"ETag": f'"{_revisions(call, query.service)[1]}"'}
+    if _is_known(call, query.service, conditions):
         return web.Response(status=304, headers=headers)
     matches = listing.InstanceFilter(
         query.healthy, query.tag, query.zone, query.state, query.search.lower()
@@ -243,13 +241,23 @@ async def read_service(call: HttpCall, query: ServiceQuery) -> Reply[Service] | 
     return Reply(service, headers=headers)
 
 
+def _revisions(call: HttpCall, service: str) -> tuple[int, int]:
+    """Returns the revision since which a service is unchanged, and its ETag; see `Catalog.horizon`."""
+    changed = call.caller.catalog.revision_of(service)
+    return changed, changed and max(changed, call.caller.catalog.horizon)
+
+
+def _is_known(call: HttpCall, service: str, conditions: Conditions) -> bool:
+    return conditions.known_within(*_revisions(call, service))
+
+
 async def _wait(call: HttpCall, query: ServiceQuery, conditions: Conditions) -> None:
     """Returns when the service has changed, or after the time that the client allows."""
     catalog = call.caller.catalog
 
     async def is_news(revision: int) -> bool:
         await catalog.reach(revision, call.deadline_s())
-        return not conditions.known(catalog.revision_of(query.service))
+        return not _is_known(call, query.service, conditions)
 
     keys, start, waiting = keys_of(query.service), catalog.seen + 1, call.waiting()
     await wait_for_change(call.node, keys, start, query.wait, waiting=waiting, is_news=is_news)

@@ -155,9 +155,7 @@ class Directory:
         index = visible.revision
         if not visible.shows(EVERY):
             # The index must not rise with every change of what the user may not see.
-            # That of EVERY rises when any service is gone.
-            index = max(map(visible.changed_at, (EVERY, NODES, *visible.services())))
-            index = max(index, self._nodes_changed_at(records))
+            index = max(visible.last_change(), self._nodes_changed_at(records))
         return Listing(instances, records, index, (keys_of(EVERY),))
 
     def _nodes_changed_at(self, records: Sized) -> int:
