@@ -84,6 +84,7 @@ if typing.TYPE_CHECKING:
     from coordinator_client._sync.client import connect as connect
     from coordinator_client._sync.counter import Counter as Counter
     from coordinator_client._sync.discovery import Changes as Changes
+    from coordinator_client._sync.discovery import ServicesView as ServicesView
     from coordinator_client._sync.discovery import ServiceView as ServiceView
     from coordinator_client._sync.election import Election as Election
     from coordinator_client._sync.election import Leaders as Leaders

@@ -18,7 +18,7 @@ def homes(client: str, channel: str) -> dict[str, str]:
         f"{client}.channels": "Subscription",
         f"{client}.client": "Client connect",
         f"{client}.counter": "Counter",
-        f"{client}.discovery": "Changes ServiceView",
+        f"{client}.discovery": "Changes ServiceView ServicesView",
         f"{client}.election": "Election Leaders",
         f"{client}.flags": "FlagChanges Flags",
         f"{client}.http_transport": "http_transport",

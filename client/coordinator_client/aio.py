@@ -23,6 +23,7 @@ if typing.TYPE_CHECKING:
     from coordinator_client._async.client import connect as connect
     from coordinator_client._async.counter import Counter as Counter
     from coordinator_client._async.discovery import Changes as Changes
+    from coordinator_client._async.discovery import ServicesView as ServicesView
     from coordinator_client._async.discovery import ServiceView as ServiceView
     from coordinator_client._async.election import Election as Election
     from coordinator_client._async.election import Leaders as Leaders

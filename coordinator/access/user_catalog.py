@@ -161,10 +161,6 @@ class UserCatalog:
     def checked(self) -> list[tuple[str, str]]:
         return [pair for pair in self._catalog.checked() if self.shows(pair[0])]
 
-    def snapshot(self, service: str) -> tuple[tuple[Instance, ...], ...]:
-        self._require(service)
-        return self._catalog.snapshot(service)
-
     def subscribe(self, service: str) -> Subscription:
         self._require(service)
         subscription = self._catalog.subscribe(service)

@@ -18,7 +18,7 @@ from coordinator.catalog.index import Index
 from coordinator.catalog.instances import NODES, ROOT, ROOT_END, Instance, portable_id
 from coordinator.catalog.ownership import counts_for
 from coordinator.catalog.service_settings import ServiceSettings
-from coordinator.catalog.subscriptions import EVERY, Subscription, Subscriptions, services_of
+from coordinator.catalog.subscriptions import Subscription, Subscriptions, services_of
 from coordinator.errors import RequestError, Status
 from coordinator.node.interface import Node
 from coordinator.node.reads.watches import (
@@ -182,11 +182,6 @@ class Catalog:
     def counts_for(self, record: Instance, services: Iterable[str]) -> bool:
         """Returns whether the record of a machine counts for all these services."""
         return counts_for(self._node.state, record, services)
-
-    def snapshot(self, service: str) -> tuple[tuple[Instance, ...], ...]:
-        """Returns the instances of a service, or of EVERY, by service and in order of registration."""
-        names = self.services() if service == EVERY else (service,)
-        return tuple(self.service(name) for name in names)
 
     def subscribe(self, service: str) -> Subscription:
         """Subscribes to a service, or to EVERY. The caller has to `unsubscribe`."""

@@ -14,7 +14,7 @@ from __future__ import annotations
 import asyncio
 import enum
 from bisect import bisect_left
-from collections.abc import Callable, Hashable, Iterable, Iterator
+from collections.abc import Callable, Hashable, Iterable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from itertools import takewhile
 from typing import NamedTuple
@@ -38,11 +38,23 @@ def choose(published: Iterable[Instance], tag: str = "", zone: str = "") -> tupl
 
     The filter comes first: a caller who needs a zone gets its last resort even if another zone is healthy.
     """
+    return usable(_within(published, tag, zone))
+
+
+def is_last_resort(published: Iterable[Instance], tag: str = "", zone: str = "") -> bool:
+    """Returns whether `choose` takes the spare instances instead of the healthy ones. It is usually much quicker."""
+    return not any(each.healthy for each in _within(published, tag, zone))
+
+
+def last_resort(published: Sequence[Instance]) -> tuple[Instance, ...]:
+    """Returns the spare instances that `choose` takes, for a protocol with its own idea of which are healthy."""
+    return choose(published) if is_last_resort(published) else ()
+
+
+def _within(instances: Iterable[Instance], tag: str, zone: str) -> Iterable[Instance]:
     if tag:
-        published = [each for each in published if tag in each.tags]
-    if zone:
-        published = [each for each in published if zone == each.zone]
-    return usable(published)
+        instances = (each for each in instances if tag in each.tags)
+    return (each for each in instances if zone == each.zone) if zone else instances
 
 
 class Wanted(NamedTuple):
@@ -53,6 +65,8 @@ class Wanted(NamedTuple):
     """Without `service`: all services whose names begin with this."""
     tag: str = ""
     zone: str = ""
+    proxies: bool = True
+    """False: the instances, even if there are proxies. Those need to know their backends."""
 
     @property
     def key_prefix(self) -> bytes:
@@ -185,8 +199,8 @@ class EndpointFollowers:
         self._index = index
         self._by_service: dict[str, dict[EndpointFollower, None]] = {}
         self._by_prefix: dict[str, dict[EndpointFollower, None]] = {}
-        self._lists = WeakValueDictionary[tuple[str, str, str], EndpointList]()
-        """The newest list for each service, tag and zone, as long as a follower has it."""
+        self._lists = WeakValueDictionary[tuple[str, str, str, bool], EndpointList]()
+        """The newest list for each service and filter, as long as a follower has it."""
 
     @contextmanager
     def follow(self, wanted: Wanted) -> Iterator[EndpointFollower]:
@@ -231,7 +245,8 @@ class EndpointFollowers:
 
     def list_of(self, service: str, wanted: Wanted) -> EndpointList:
         """Returns the present list of a service: the same object, until the endpoints change."""
-        key, published = (service, wanted.tag, wanted.zone), self._index.endpoints(service)
+        key, index = (service, wanted.tag, wanted.zone, wanted.proxies), self._index
+        published = index.endpoints(service) if wanted.proxies else index.service(service)
         found = self._lists.get(key)
         if found is None or found.source is not published:
             chosen = choose(published, wanted.tag, wanted.zone)

@@ -32,7 +32,16 @@ _PLACE = attrgetter("create_revision", "id")
 class _Service:
     """The keys of one service. There may be only states, results or settings; then the service does not exist."""
 
-    __slots__ = ("instances", "listed", "order", "results", "revision", "settings", "states")
+    __slots__ = (
+        "instances",
+        "listed",
+        "order",
+        "results",
+        "revision",
+        "settings",
+        "spares",
+        "states",
+    )
 
     def __init__(self) -> None:
         self.instances: dict[str, Instance] = {}
@@ -43,6 +52,8 @@ class _Service:
         """The instances, sorted by `place`."""
         self.listed: tuple[Instance, ...] | None = None
         """A copy of that; None: not made since the last change."""
+        self.spares = 0
+        """How many instances are `spare`."""
         self.settings = NO_SETTINGS
         self.revision = 0
 
@@ -104,6 +115,10 @@ class Index:
     def endpoints(self, name: str) -> tuple[Instance, ...]:
         """Returns what a service publishes: its proxies, or else its instances."""
         return self.settings(name).proxies or self.service(name)
+
+    def has_spares(self, name: str) -> bool:
+        """Returns whether an instance of a service is `spare`."""
+        return name in self._services and self._services[name].spares > 0
 
     def revision_of(self, name: str) -> int:
         """Returns the revision of the last change of a key of the service; 0 if there is no such service.
@@ -239,6 +254,7 @@ class Index:
         if old is not None:
             state, results = service.states.get(id, PASSING), service.results.get(id, {})
             new = service.instances[id] = with_health(old, state, results)
+            service.spares += new.spare - old.spare
             service.order[bisect_left(service.order, old.place, key=_PLACE)] = new
             service.listed = None
 
@@ -247,6 +263,7 @@ class Index:
         old = service.instances.pop(id, None)
         if old is not None:
             del service.order[bisect_left(service.order, old.place, key=_PLACE)]
+            service.spares -= old.spare
             _forget(self._addresses, old.packed, old)
             _forget(self._nodes, old.node, old)
             self._checked.pop((name, id), None)

@@ -4,14 +4,18 @@ from __future__ import annotations
 
 from bisect import bisect_right
 from collections.abc import Callable, Iterator, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
+from itertools import groupby
 from typing import Generic, NamedTuple, TypeVar
 
+from coordinator.catalog.endpoints import is_last_resort
 from coordinator.catalog.instances import Instance
 from coordinator.catalog.interface import Services
+from coordinator.catalog.subscriptions import Change, Step, Surroundings
 from coordinator.errors import invalid
 from coordinator.node.interface import Node
 from coordinator.node.serving.requests import ITEM_OVERHEAD_BYTES, fit
+from coordinator.state.model import Cause
 from coordinator.work.steps import Pace
 
 PAGE_LENGTH_MAX = 1_000
@@ -28,21 +32,80 @@ class InstanceFilter:
     """Selects instances; empty fields select all."""
 
     healthy: bool = False
+    """Only those that a caller should use, as by `endpoints.choose`."""
     tag: str = ""
     zone: str = ""
     status: str = ""
     text: str = ""
     """A part of the id or the address, in lower case."""
+    proxies: bool = False
+    """Whether the proxies of a service replace its instances."""
+    last_resort: bool = False
+    """Set by `among`."""
+
+    def source(self, catalog: Services, service: str) -> tuple[Instance, ...]:
+        """Returns the instances from which it selects."""
+        return catalog.endpoints(service) if self.proxies else catalog.service(service)
+
+    def among(self, instances: Sequence[Instance]) -> InstanceFilter:
+        """Returns the filter for the instances of one service, as each counts for whether the others are used."""
+        spares = self.healthy and is_last_resort(instances, self.tag, self.zone)
+        return replace(self, last_resort=True) if spares else self
 
     def __call__(self, instance: Instance | None) -> bool:
         """Returns whether the instance exists and matches."""
         return (
             instance is not None
-            and (not self.healthy or instance.healthy)
+            and (not self.healthy or (instance.spare if self.last_resort else instance.healthy))
             and (not self.tag or self.tag in instance.tags)
             and (not self.zone or self.zone == instance.zone)
             and (not self.status or self.status == instance.state.status)
             and (not self.text or self.text in f"{instance.full_id} {instance.address}".lower())
+        )
+
+
+Seen = tuple[Change, bool, bool]
+"""A change, and whether a filter selects its instance before and after it."""
+
+
+def seen_changes(step: Step, matches: InstanceFilter) -> Iterator[Seen]:
+    """Yields the changes of a step as a filter sees them, by service. An instance may come or go without changing."""
+    around = dict(step.surroundings) if matches.healthy or matches.proxies else {}
+    for service, changes in groupby(step.changes, lambda change: change.instance.service):
+        if service in around:
+            yield from _seen_within(around.pop(service), list(changes), matches)
+        else:
+            yield from ((c, matches(c.before), matches(c.after)) for c in changes)
+    for each in around.values():
+        yield from _seen_within(each, [], matches)
+
+
+def _seen_within(
+    around: Surroundings, changes: list[Change], matches: InstanceFilter
+) -> Iterator[Seen]:
+    by_id = {change.instance.id: change for change in changes}
+    old_proxies, proxies = (around.proxies_before, around.proxies) if matches.proxies else ((), ())
+    before: Sequence[Instance] = old_proxies or [
+        *(each for each in around.instances if each.id not in by_id),
+        *(change.before for change in changes if change.before is not None),
+    ]
+    after = proxies or around.instances
+    was, now = matches.among(before), matches.among(after)
+    if was == now and not old_proxies and not proxies:
+        yield from ((c, was(c.before), now(c.after)) for c in changes)
+        return
+    left, kept = {each.id: each for each in before}, {each.id for each in after}
+    for id, old in left.items():
+        if id not in kept:
+            cause = by_id[id].cause if id in by_id and not old.proxy else Cause.NONE
+            yield Change(old, None, cause), was(old), False
+    for new in after:
+        former = left.get(new.id)
+        listed = was(former), now(new)
+        # What is neither listed before nor after lets the caller pause.
+        yield (
+            Change(former, new, Cause.NONE),
+            *((False, False) if all(listed) and former == new else listed),
         )
 
 
@@ -109,7 +172,8 @@ async def list_instances(
 
     `convert`: to the form of the interface. `size_of`: returns the bytes that the result takes in a reply.
     """
-    instances, revision = catalog.service(service), catalog.seen
+    instances, revision = matches.source(catalog, service), catalog.seen
+    matches = matches.among(instances)
     items, size, last, limit = list[ItemT](), 0, "", _page_length(limit)
     start = bisect_right(instances, after, key=lambda instance: instance.place)
     pace = Pace(node.user)

@@ -8,12 +8,13 @@ from __future__ import annotations
 
 import asyncio
 from collections import deque
-from collections.abc import Hashable, Iterable
+from collections.abc import Hashable, Iterable, Mapping
+from typing import NamedTuple
 
 import msgspec
 
 from coordinator.catalog.index import Index
-from coordinator.catalog.instances import DEFINITIONS, ROOT, Instance
+from coordinator.catalog.instances import DEFINITIONS, ROOT, SETTINGS, Instance
 from coordinator.errors import RequestError, permission_denied
 from coordinator.node.serving.refusals import how_to_grant
 from coordinator.state.model import Cause, Event
@@ -51,14 +52,26 @@ class Change(msgspec.Struct, frozen=True, gc=False):
         return found
 
 
+class Surroundings(NamedTuple):
+    """A service in which one change can decide whether callers use other endpoints: it has proxies or spares."""
+
+    instances: tuple[Instance, ...]
+    """After the revision."""
+    proxies_before: tuple[Instance, ...]
+    proxies: tuple[Instance, ...]
+
+
 class Step:
     """All changes of one revision that concern a subscription, by service and in order of registration."""
 
-    __slots__ = ("changes", "rendered", "revision")
+    __slots__ = ("changes", "rendered", "revision", "surroundings")
 
-    def __init__(self, revision: int, changes: tuple[Change, ...]) -> None:
+    def __init__(
+        self, revision: int, changes: tuple[Change, ...], surroundings: Mapping[str, Surroundings]
+    ) -> None:
         self.revision = revision
         self.changes = changes
+        self.surroundings = surroundings
         self.rendered: dict[Hashable, object] = {}
         """A cache for subscribers: encoded changes, by filter, shared by all subscribers with the same filter."""
 
@@ -120,11 +133,13 @@ class Subscription:
 class InstancesBefore:
     """The instances that a revision may change, as they were before it, and why definitions were deleted."""
 
-    __slots__ = ("causes", "instances")
+    __slots__ = ("causes", "instances", "proxies")
 
     def __init__(self) -> None:
         self.instances: dict[tuple[str, str], Instance | None] = {}
         self.causes: dict[tuple[str, str], Cause] = {}
+        self.proxies: dict[str, tuple[Instance, ...]] = {}
+        """Of each service that it may change."""
 
 
 class Subscriptions:
@@ -167,6 +182,7 @@ class Subscriptions:
             service, kind, id = parts
             if service not in self._subscriptions and EVERY not in self._subscriptions:
                 continue
+            before.proxies[service] = index.settings(service).proxies
             if (service, id) not in before.instances:
                 before.instances[service, id] = index.instance(service, id)
             if kind == DEFINITIONS and event.kv is None:
@@ -184,15 +200,27 @@ class Subscriptions:
                 continue
             cause = Cause.NONE if after else recorded.causes.get((service, id), Cause.NONE)
             changes.setdefault(service, []).append(Change(before, after, cause))
-        for service, found in changes.items():
+        around: dict[str, Surroundings] = {}
+        for service, former in recorded.proxies.items():
+            found, proxies = changes.get(service, []), index.settings(service).proxies
+            if not found and former == proxies:
+                continue
             found.sort(key=lambda change: change.instance.place)
-            self._queue(service, revision, found)
-        self._queue(EVERY, revision, [c for name in sorted(changes) for c in changes[name]])
+            spares = index.has_spares(service) or any(c.before and c.before.spare for c in found)
+            own = {}
+            if spares or former or proxies:
+                own[service] = around[service] = Surroundings(
+                    index.service(service), former, proxies
+                )
+            self._queue(service, revision, found, own)
+        self._queue(EVERY, revision, [c for name in sorted(changes) for c in changes[name]], around)
 
-    def _queue(self, service: str, revision: int, changes: list[Change]) -> None:
+    def _queue(
+        self, service: str, revision: int, changes: list[Change], around: dict[str, Surroundings]
+    ) -> None:
         subscriptions = self._subscriptions.get(service)
-        if subscriptions and changes:
-            step = Step(revision, tuple(changes))
+        if subscriptions and (changes or around):
+            step = Step(revision, tuple(changes), around)
             for subscription in subscriptions:
                 subscription.add(step)
 
@@ -204,8 +232,10 @@ def services_of(events: Iterable[Event]) -> Iterable[str]:
 
 
 def _parts(key: bytes) -> tuple[str, str, str] | None:
-    """Returns the service, the kind of key and the id, if the key may belong to an instance."""
+    """Returns the service, the kind of key and the id, if the key may belong to an instance or a proxy."""
     if not key.startswith(ROOT) or not key.isascii():
         return None
     parts = key[len(ROOT) :].decode("ascii").split("/")
+    if parts[1:] == [SETTINGS]:
+        return parts[0], SETTINGS, ""
     return None if len(parts) < 3 else (parts[0], parts[1], parts[2])

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from dataclasses import dataclass
 
-from coordinator.catalog.encoding import encode_state, state_kept
+from coordinator.catalog.encoding import encode_state, is_successor, state_kept
 from coordinator.catalog.instances import parse_state
 from coordinator.errors import RequestError, Status
 from coordinator.node.interface import Node
@@ -102,18 +102,20 @@ def registration(definition: Put, state: Put) -> Txn:
 
 
 def registration_keeping_state(definition: Put, state: Put) -> OptimisticWrite:
-    """Returns the write of both keys of an instance that keeps an existing state."""
+    """Returns the write of both keys of an instance that keeps an existing state, unless that is a predecessor's."""
 
     def make(found: Found) -> Txn:
-        (before,) = found
-        value = state.value if before is None else state_kept(before.value, state.value)
+        (before, old), value = found, state.value
+        if before is not None and not (old and is_successor(old.value, definition.value)):
+            value = state_kept(before.value, value)
         return Txn(
-            (unchanged(state.key, before),),
+            tuple(map(unchanged, keys, found)),
             (definition, Put(state.key, value, state.session)),
-            (Range(Selector(state.key)),),
+            tuple(Range(Selector(key)) for key in keys),
         )
 
-    return OptimisticWrite((state.key,), make, needed=False)
+    keys = state.key, definition.key
+    return OptimisticWrite(keys, make, needed=False)
 
 
 def change_of_state(

@@ -21,8 +21,8 @@ TOPICS: dict[str, dict[str, str]] = {
     "python-services.md": {
         "Registration": "Client.register Registration",
         "Discovery": """
-            Client.discover ServiceView Client.instances Client.services Instance InstanceState
-            Changes Change ChangeType""",
+            Client.discover ServiceView Client.discover_all ServicesView Client.instances Client.services
+            Instance InstanceState Changes Change ChangeType""",
         "Health checks": "HttpCheck TcpCheck GrpcCheck TtlCheck Check CheckResult",
         "Managing services": """
             Client.set_instance_state Client.deregister Client.set_service_proxies Client.service_proxies""",

@@ -170,15 +170,15 @@ MUTATIONS = [
     of_services(
         "only-healthy-instances-are-returned",
         "gateways/dns/zone",
-        "[i for i in every if i.state.status in HEALTHY]",
-        "list(every)",
+        "found = choose(every)",
+        "found = every",
         "zone",
     ),
     of_services(
         "kept-instances-are-returned-if-none-is-healthy",
         "gateways/dns/zone",
-        " or [i for i in every if i.spare]",
-        "",
+        "found = choose(every)",
+        "found = [i for i in every if i.healthy]",
         "zone",
     ),
     of_services(

@@ -15,7 +15,7 @@ from coordinator_client._async.administration import Administration
 from coordinator_client._async.configuration import Configuration
 from coordinator_client._async.connection import Connection
 from coordinator_client._async.coordination import Coordination
-from coordinator_client._async.discovery import ServiceView
+from coordinator_client._async.discovery import ServicesView, ServiceView
 from coordinator_client._async.keys import KeySpace
 from coordinator_client._async.live_view import KEEP_WAIT_S, saver_for
 from coordinator_client._async.numbered_writes import WINDOW_MAX, NumberedWrites
@@ -31,7 +31,12 @@ from coordinator_client._model.operations import LEASE_ID_MIN, owner_id
 from coordinator_client._services import instances as layout
 from coordinator_client._services.instances import Instance, InstanceState
 from coordinator_client._services.service_settings import make_proxies, read_proxies
-from coordinator_client._services.service_table import ServiceTable, accepting, read_instances
+from coordinator_client._services.service_table import (
+    ServiceTable,
+    ServiceTables,
+    accepting,
+    read_instances,
+)
 from coordinator_client._shared import lazy, validation
 from coordinator_client._shared.service_rules import SERVICE_PATTERN
 from coordinator_client._shared.tls import Tls
@@ -255,6 +260,32 @@ class Client(Coordination, Configuration, Administration, Accounts, Quotas, Webh
         return ServiceView(
             watch, table, saver, validation.wait(keep_wait_s, "keep_wait_s"), on_error
         )
+
+    def discover_all(
+        self,
+        prefix: str = "",
+        *,
+        healthy: bool = False,
+        tag: str | None = None,
+        zone: str | None = None,
+        proxies: bool = True,
+        on_error: Callable[[errors.CoordinatorError], None] | None = None,
+    ) -> ServicesView:
+        """Returns a view of all services whose names begin with `prefix`, also of later ones. It takes one watch.
+
+        The other parameters are those of `discover`, and apply to each service. It needs the right to discover every
+        possible service with this prefix.
+        """
+        validation.callbacks(on_error=on_error)
+        prefix = layout.validate_prefix(prefix)
+        options = (
+            accepting(tag, zone),
+            validation.flag(proxies, "proxies"),
+            validation.flag(healthy, "healthy"),
+        )
+        tables = ServiceTables(lambda service: ServiceTable(service, *options))
+        watch = self.watch(layout.ROOT + prefix, prefix=True, snapshot=True)
+        return ServicesView(watch, prefix, tables, on_error)
 
     async def instances(
         self, service: str, *, proxies: bool = True, local: bool = False

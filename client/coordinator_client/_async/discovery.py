@@ -1,8 +1,10 @@
-"""The instances of a service, kept up to date."""
+"""The instances of a service, or of several, kept up to date."""
 
 from __future__ import annotations
 
 import logging
+from collections.abc import Mapping
+from itertools import chain
 from typing import TYPE_CHECKING, Self
 
 from coordinator_client import errors
@@ -11,9 +13,14 @@ from coordinator_client._async.live_view import KEEP_WAIT_S, LiveView, OnError, 
 from coordinator_client._async.watch import Watch
 from coordinator_client._model.values import EventBatch
 from coordinator_client._services.balancing import Balancer, Ejection, Policy
-from coordinator_client._services.instances import Instance
-from coordinator_client._services.service_table import Change, ChangeBuffer, ServiceTable
-from coordinator_client._shared import validation
+from coordinator_client._services.instances import Instance, validate_service
+from coordinator_client._services.service_table import (
+    Change,
+    ChangeBuffer,
+    ServiceTable,
+    ServiceTables,
+)
+from coordinator_client._shared import service_rules, validation
 
 if TYPE_CHECKING:
     from coordinator_client._async.view_saver import ViewSaver
@@ -171,3 +178,68 @@ class ServiceView(LiveView[Change]):
         await super().close()
         if self._saver is not None:
             await self._saver.close()
+
+
+class ServicesView(LiveView[Change]):
+    """The instances of all services with a prefix, updated in the background; made by `Client.discover_all`.
+
+    Use it as a context manager, like a `ServiceView`.
+    """
+
+    def __init__(
+        self, watch: Watch, prefix: str, tables: ServiceTables, on_error: OnError | None = None
+    ) -> None:
+        super().__init__(
+            watch, f"the view of {prefix}*", f"coordinator-discover-{prefix}*", on_error
+        )
+        self._tables = tables
+
+    def restart_in_child(self) -> None:
+        """See `LiveView`."""
+        self._tables.restart_in_child()
+        super().restart_in_child()
+
+    def __repr__(self) -> str:
+        return f"<{type(self).__name__}: {self._state}, {len(self.services())} services>"
+
+    @property
+    def revision(self) -> int:
+        """The revision of the newest change that the view contains."""
+        return self._tables.revision
+
+    @property
+    def stale(self) -> bool:
+        """Whether no node sends changes now, so that it has the last known state."""
+        return not self._following
+
+    def services(self) -> Mapping[str, tuple[Instance, ...]]:
+        """Returns the instances of each service that has any, by its portable name, all as of one revision."""
+        return self._tables.services
+
+    def instances(self, service: str) -> tuple[Instance, ...]:
+        """Returns the instances of one of the services in order of registration."""
+        return self.services().get(service_rules.portable_service(validate_service(service)), ())
+
+    async def open(self) -> Self:
+        """Waits until the view contains all instances, and returns it; raises Unavailable, DeadlineExceeded, …"""
+        try:
+            await self._watch.open()
+            self._apply(await self._watch.next(FILL_TIMEOUT_S))
+        except BaseException:
+            await self._watch.close()
+            raise
+        self._start()
+        return self
+
+    def _apply(self, batch: EventBatch) -> list[Change]:
+        return self._tables.apply(batch)
+
+    def __aiter__(self) -> Changes:
+        return self.changes()
+
+    def changes(self) -> Changes:
+        """Returns a new iterator over changes, which starts with an `added` for every existing instance."""
+        with self._mutex:
+            reader = Changes(self, ChangeBuffer(chain.from_iterable(self.services().values())))
+            self._readers.add(reader)
+            return reader

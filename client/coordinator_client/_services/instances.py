@@ -280,6 +280,14 @@ def validate_id(id: str) -> str:
     return id
 
 
+def validate_prefix(prefix: str) -> str:
+    """Returns the portable form of a prefix of names of services. Raises InvalidArgument if it is invalid."""
+    fault = rules.prefix_fault(prefix) if isinstance(prefix, str) else "is not a text"
+    if fault is not None:
+        raise InvalidArgument(f"prefix {fault}")
+    return rules.portable_prefix(prefix)
+
+
 def service_prefix(service: str) -> str:
     """Returns the prefix of all keys of a service."""
     return f"{ROOT}{rules.portable_service(validate_service(service))}/"

@@ -4,10 +4,12 @@ from __future__ import annotations
 
 import enum
 from bisect import bisect_left, insort
+from collections import defaultdict
 from collections.abc import Callable, Iterable, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
+from types import MappingProxyType
 
-from coordinator_client._model.values import Cause, EventBatch, KeyValue
+from coordinator_client._model.values import Cause, Event, EventBatch, KeyValue
 from coordinator_client._services import instances
 from coordinator_client._services.instances import Instance, InstanceState
 from coordinator_client._services.service_settings import read_proxies
@@ -83,6 +85,11 @@ class ServiceTable:
             self._usable = {service_rules.portable_id(i.id): i for i in self.instances}
             self._spares = {}
             self._changing = False
+
+    @property
+    def is_empty(self) -> bool:
+        """Whether it has no key that can matter."""
+        return not (self._definitions or self._states or self._results or self._proxies)
 
     def apply(self, batch: EventBatch) -> list[Change]:
         """Applies a snapshot, or all events of one revision; returns the changes of instances."""
@@ -214,6 +221,55 @@ class ServiceTable:
         return instance if self._accepts(instance) else None
 
 
+class ServiceTables:
+    """The tables of all services that have keys in the batches of one watch."""
+
+    def __init__(self, make: Callable[[str], ServiceTable]) -> None:
+        """`make`: returns an empty table for a service."""
+        self._make = make
+        self._tables: dict[str, ServiceTable] = {}
+        self.revision = 0
+        self.services: Mapping[str, tuple[Instance, ...]] = MappingProxyType({})
+        """Those that have instances. It is replaced, and never changed."""
+
+    def restart_in_child(self) -> None:
+        """See `ServiceTable`."""
+        for table in self._tables.values():
+            table.restart_in_child()
+
+    def apply(self, batch: EventBatch) -> list[Change]:
+        """See `ServiceTable`. The changes are ordered by service."""
+        kvs, events = defaultdict[str, list[KeyValue]](list), defaultdict[str, list[Event]](list)
+        for kv in batch.kvs:
+            kvs[_service_of(kv.key)].append(kv)
+        for event in batch.events:
+            events[_service_of(event.key)].append(event)
+        names = {*kvs, *events, *((*self._tables, *self.services) if batch.snapshot else ())}
+        changes, listed = list[Change](), dict[str, tuple[Instance, ...]]()
+        for name in sorted(names - {""}):
+            table = self._tables[name] = self._tables.get(name) or self._make(name)
+            found = table.apply(replace(batch, kvs=tuple(kvs[name]), events=tuple(events[name])))
+            changes += found
+            if found or batch.snapshot:
+                listed[name] = table.instances
+            if table.is_empty:
+                del self._tables[name]
+        if listed:
+            every = {**self.services, **listed}
+            for name in listed:
+                if not listed[name]:
+                    del every[name]
+            self.services = MappingProxyType(every)
+        self.revision = batch.revision
+        return changes
+
+
+def _service_of(key: bytes) -> str:
+    """Returns the service to which a key belongs; empty: none."""
+    parts = service_rules.split_key(key) or service_rules.split_check_key(key)
+    return "" if parts is None else parts[0]
+
+
 def with_checks(instance: Instance, results: Mapping[str, reader.CheckResult]) -> Instance:
     """Returns the instance with the state that results from its state key and its checks."""
     if not instance.check_definitions:
@@ -223,7 +279,7 @@ def with_checks(instance: Instance, results: Mapping[str, reader.CheckResult]) -
     worst = reader.worst(reader.InstanceState(own.status, own.note), states)
     return instances.changed(
         instance,
-        state=InstanceState(worst.status, worst.note, own.guarded),
+        state=InstanceState(worst.status, worst.note, own.guarded or worst.guarded),
         checks={
             name: instances.CheckResult(each.status, each.note) for name, each in states.items()
         },
@@ -240,14 +296,8 @@ def accepting(tag: str | None, zone: str | None) -> Callable[[Instance], bool]:
 
 
 def usable(instances: Iterable[Instance]) -> tuple[Instance, ...]:
-    """Returns the instances that should get calls: the healthy ones, or the spare ones if none is healthy.
-
-    Spare instances were lost together with most of their service, and the cluster keeps them for a while. They probably
-    work, because it is more likely that the network failed. An instance without a port gets no calls.
-    """
-    listed = tuple(instance for instance in instances if instance.port)
-    healthy = tuple(instance for instance in listed if instance.healthy)
-    return healthy or tuple(instance for instance in listed if instance.spare)
+    """Returns the instances that should get calls: of those with a port, the `service_rules.usable` ones."""
+    return service_rules.usable(instance for instance in instances if instance.port)
 
 
 def read_instances(
@@ -261,7 +311,7 @@ def read_instances(
 
 def registration_order(instance: Instance) -> tuple[int, str]:
     """The sort key under which every client lists the same instances in the same order."""
-    return instance.create_revision, instance.id
+    return instance.create_revision, service_rules.portable_id(instance.id)
 
 
 def _classify(before: Instance | None, after: Instance | None) -> ChangeType | None:
@@ -281,14 +331,14 @@ class ChangeBuffer:
     """
 
     def __init__(self, known: Iterable[Instance] = ()) -> None:
-        self._pending: dict[str, Change] = {
-            instance.id: Change(ChangeType.ADDED, instance, revision=instance.mod_revision)
+        self._pending: dict[tuple[str, str], Change] = {
+            _name_of(instance): Change(ChangeType.ADDED, instance, revision=instance.mod_revision)
             for instance in known
         }
 
     def add(self, change: Change) -> None:
         """Adds a change."""
-        id = change.instance.id
+        id = _name_of(change.instance)
         pending = self._pending.pop(id, None)
         merged = change if pending is None else _merge(pending, change)
         if merged is not None:
@@ -299,6 +349,10 @@ class ChangeBuffer:
         for id in self._pending:
             return self._pending.pop(id)
         return None
+
+
+def _name_of(instance: Instance) -> tuple[str, str]:
+    return service_rules.portable_service(instance.service), instance.id
 
 
 def _merge(first: Change, second: Change) -> Change | None:

@@ -255,7 +255,7 @@ class SetStateResponse(_message.Message):
     def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ...) -> None: ...
 
 class RegistryListRequest(_message.Message):
-    __slots__ = ("service", "healthy", "tag", "zone", "limit", "page_token", "local", "min_revision")
+    __slots__ = ("service", "healthy", "tag", "zone", "limit", "page_token", "local", "min_revision", "proxies")
     SERVICE_FIELD_NUMBER: _ClassVar[int]
     HEALTHY_FIELD_NUMBER: _ClassVar[int]
     TAG_FIELD_NUMBER: _ClassVar[int]
@@ -264,6 +264,7 @@ class RegistryListRequest(_message.Message):
     PAGE_TOKEN_FIELD_NUMBER: _ClassVar[int]
     LOCAL_FIELD_NUMBER: _ClassVar[int]
     MIN_REVISION_FIELD_NUMBER: _ClassVar[int]
+    PROXIES_FIELD_NUMBER: _ClassVar[int]
     service: str
     healthy: bool
     tag: str
@@ -272,7 +273,8 @@ class RegistryListRequest(_message.Message):
     page_token: str
     local: bool
     min_revision: int
-    def __init__(self, service: _Optional[str] = ..., healthy: bool = ..., tag: _Optional[str] = ..., zone: _Optional[str] = ..., limit: _Optional[int] = ..., page_token: _Optional[str] = ..., local: bool = ..., min_revision: _Optional[int] = ...) -> None: ...
+    proxies: bool
+    def __init__(self, service: _Optional[str] = ..., healthy: bool = ..., tag: _Optional[str] = ..., zone: _Optional[str] = ..., limit: _Optional[int] = ..., page_token: _Optional[str] = ..., local: bool = ..., min_revision: _Optional[int] = ..., proxies: bool = ...) -> None: ...
 
 class ServiceSummary(_message.Message):
     __slots__ = ("name", "instances", "healthy")
@@ -377,32 +379,36 @@ class DrainMachineResponse(_message.Message):
     def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., address: _Optional[str] = ..., instances: _Optional[_Iterable[_Union[MachineInstance, _Mapping]]] = ..., error: _Optional[str] = ...) -> None: ...
 
 class RegistryWatchRequest(_message.Message):
-    __slots__ = ("service", "healthy", "tag", "zone", "local", "min_revision")
+    __slots__ = ("service", "healthy", "tag", "zone", "local", "min_revision", "proxies")
     SERVICE_FIELD_NUMBER: _ClassVar[int]
     HEALTHY_FIELD_NUMBER: _ClassVar[int]
     TAG_FIELD_NUMBER: _ClassVar[int]
     ZONE_FIELD_NUMBER: _ClassVar[int]
     LOCAL_FIELD_NUMBER: _ClassVar[int]
     MIN_REVISION_FIELD_NUMBER: _ClassVar[int]
+    PROXIES_FIELD_NUMBER: _ClassVar[int]
     service: str
     healthy: bool
     tag: str
     zone: str
     local: bool
     min_revision: int
-    def __init__(self, service: _Optional[str] = ..., healthy: bool = ..., tag: _Optional[str] = ..., zone: _Optional[str] = ..., local: bool = ..., min_revision: _Optional[int] = ...) -> None: ...
+    proxies: bool
+    def __init__(self, service: _Optional[str] = ..., healthy: bool = ..., tag: _Optional[str] = ..., zone: _Optional[str] = ..., local: bool = ..., min_revision: _Optional[int] = ..., proxies: bool = ...) -> None: ...
 
 class FollowRequest(_message.Message):
-    __slots__ = ("service", "prefix", "tag", "zone")
+    __slots__ = ("service", "prefix", "tag", "zone", "proxies")
     SERVICE_FIELD_NUMBER: _ClassVar[int]
     PREFIX_FIELD_NUMBER: _ClassVar[int]
     TAG_FIELD_NUMBER: _ClassVar[int]
     ZONE_FIELD_NUMBER: _ClassVar[int]
+    PROXIES_FIELD_NUMBER: _ClassVar[int]
     service: str
     prefix: str
     tag: str
     zone: str
-    def __init__(self, service: _Optional[str] = ..., prefix: _Optional[str] = ..., tag: _Optional[str] = ..., zone: _Optional[str] = ...) -> None: ...
+    proxies: bool
+    def __init__(self, service: _Optional[str] = ..., prefix: _Optional[str] = ..., tag: _Optional[str] = ..., zone: _Optional[str] = ..., proxies: bool = ...) -> None: ...
 
 class FollowResponse(_message.Message):
     __slots__ = ("header", "service", "revision", "endpoints", "complete")

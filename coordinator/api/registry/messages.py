@@ -46,7 +46,8 @@ def filter_of(
     request: registry_pb2.RegistryListRequest | registry_pb2.RegistryWatchRequest,
 ) -> InstanceFilter:
     """Returns the filter in a request."""
-    return InstanceFilter(request.healthy, request.tag, request.zone)
+    proxies = request.proxies if request.HasField("proxies") else request.healthy
+    return InstanceFilter(request.healthy, request.tag, request.zone, proxies=proxies)
 
 
 def registration_of(instance: registry_pb2.Instance) -> Registration:
@@ -100,14 +101,13 @@ def instance_message(instance: Instance) -> registry_pb2.Instance:
     )
 
 
-def change_message(change: Change, matches: InstanceFilter) -> registry_pb2.Change | None:
-    """Returns a change as a client with this filter sees it.
+def change_message(change: Change, was: bool, now: bool) -> registry_pb2.Change | None:
+    """Returns a change as a client sees it; see `listing.Seen`.
 
     An instance that begins to match is added for this client, and one that no longer matches is removed. None: the
     client sees no change.
     """
     pb = registry_pb2.Change
-    was, now = matches(change.before), matches(change.after)
     if now:
         assert change.after is not None
         kind = pb.CHANGED if was else pb.ADDED

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 from contextlib import nullcontext
-from itertools import chain
+from itertools import chain, islice
 
 from coordinator.api import render
 from coordinator.api.encoded_keys import EncodedKeyCache
@@ -68,7 +68,7 @@ class RegistryQueries:
         return response
 
     async def _services(self, call: Call, request: ListRequest) -> ListResponse:
-        for name in ("healthy", "tag", "zone"):
+        for name in ("healthy", "tag", "zone", "proxies"):
             if getattr(request, name):
                 raise invalid(name, "needs a service")
         await self._catch_up(call, local=request.local, min_revision=request.min_revision)
@@ -105,7 +105,8 @@ class RegistryQueries:
         if request.service and request.prefix:
             raise invalid("prefix", "service and prefix exclude each other")
         service, prefix = check_service_field(request.service), check_prefix_field(request.prefix)
-        wanted, node = Wanted(service, prefix, request.tag, request.zone), self._node
+        proxies = request.proxies or not request.HasField("proxies")
+        wanted, node = Wanted(service, prefix, request.tag, request.zone, proxies), self._node
         await self._catch_up(stream, local=False, min_revision=0)
         with (
             self._catalog.follow(wanted, "grpc", CLIENT.get()) as follower,
@@ -155,8 +156,9 @@ class RegistryQueries:
             if step is None:
                 sender = _ChangeSender(self._node, stream, self._catalog.seen, local)
                 sender.snapshot, sender.reset = True, begun
-                instances = self._catalog.snapshot(subscription.service)
-                await sender.send(_added(chain.from_iterable(instances), matches, self._encodings))
+                names = [subscription.service] if subscription.service else self._catalog.services()
+                services = [matches.source(self._catalog, name) for name in names]
+                await sender.send(_added(services, matches, self._encodings))
                 begun = True
             else:
                 sender = _ChangeSender(self._node, stream, step.revision, local)
@@ -215,19 +217,23 @@ def _encoded_endpoint(instance: Instance) -> bytes:
 
 
 def _added(
-    instances: Iterable[Instance], matches: InstanceFilter, encodings: EncodedKeyCache
+    services: Iterable[tuple[Instance, ...]], matches: InstanceFilter, encodings: EncodedKeyCache
 ) -> Iterator[bytes]:
     """Yields nothing but empty bytes for other instances, so that the sender can pause while it skips many."""
-    for instance in instances:
-        yield encodings.encode_other(instance, _encoded_instance) if matches(instance) else b""
+    for instances in services:
+        listed = matches.among(instances)
+        for instance in instances:
+            yield encodings.encode_other(instance, _encoded_instance) if listed(instance) else b""
 
 
 def _changes(step: Step, matches: InstanceFilter) -> Iterable[bytes]:
     """Returns the encoded changes of a step; all clients with the same filter share them, unless the step is large."""
-    made = (_encoded(change_message(change, matches)) for change in step.changes)
-    if len(step.changes) > SHARED_CHANGES_MAX:
-        return made
     known = step.rendered.get(matches)
     if known is None:
+        seen = listing.seen_changes(step, matches)
+        first = tuple(islice(seen, SHARED_CHANGES_MAX + 1))
+        made = (_encoded(change_message(*each)) for each in chain(first, seen))
+        if len(first) > SHARED_CHANGES_MAX:
+            return made
         known = step.rendered[matches] = tuple(made)
     return known  # type: ignore[return-value]  # only this function puts something there

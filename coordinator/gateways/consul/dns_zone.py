@@ -20,6 +20,7 @@ from typing import Self
 import msgspec
 from msgspec.structs import replace
 
+from coordinator.catalog.endpoints import choose, last_resort
 from coordinator.catalog.instances import (
     NODES,
     PASSING,
@@ -53,7 +54,7 @@ from coordinator.gateways.dns.names import (
 )
 from coordinator.gateways.dns.queries import AAAA, NXDOMAIN, SERVFAIL, TXT, A, Query
 from coordinator.gateways.dns.settings import DnsSettings
-from coordinator.gateways.dns.zone import INSTANCES_MAX, Zone, usable
+from coordinator.gateways.dns.zone import INSTANCES_MAX, Zone
 from coordinator.gateways.dns.zones import Zones
 from coordinator.gateways.interface import Host
 from coordinator.state.model import SYSTEM
@@ -162,7 +163,7 @@ class ConsulZone(Zone):
             healthy = [each for each in matching if prepared.is_healthy(wanted, each)]
             # The query may ignore the check that makes one critical.
             chosen = [each if each.healthy else replace(each, state=PASSING) for each in healthy]
-            return chosen or [each for each in matching if each.spare]
+            return chosen or last_resort(matching)
 
         key = hashlib.sha256(msgspec.json.encode((wanted, ttl_s))).digest()
         revision = max(own, prepared.nodes_revision)
@@ -212,7 +213,7 @@ class ConsulZone(Zone):
         found = super()._instances_of(named, revision)
         key = (named.service, named.tag, named.port, named.protocol)
         # Consul says NXDOMAIN if no instance is healthy.
-        return found and (self._chosen.get(key, revision, lambda: usable(found)) or None)
+        return found and (self._chosen.get(key, revision, lambda: choose(found)) or None)
 
     def _of_instances(
         self,

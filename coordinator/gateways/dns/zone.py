@@ -1,6 +1,6 @@
 """The zone: answers queries about the domain from the catalog.
 
-Answers come from this node's applied state, and only contain healthy instances. The records of a service are made once
+Answers come from this node's applied state, and only contain usable endpoints. The records of a service are made once
 for each of its revisions. For a very large service, they are made for the client's part of its instances at each query,
 as no client can use all of them, and encoding them would block the event loop.
 """
@@ -14,7 +14,8 @@ from dataclasses import replace
 from functools import partial
 from typing import Self
 
-from coordinator.catalog.instances import HEALTHY, PROTOCOL, Instance
+from coordinator.catalog.endpoints import choose
+from coordinator.catalog.instances import PROTOCOL, Instance
 from coordinator.catalog.interface import CheckedServices, Services
 from coordinator.gateways.dns import records as render
 from coordinator.gateways.dns.cache import RevisionCache
@@ -350,14 +351,9 @@ def _name_of(instance: Instance) -> bytes:
     return f"{instance.address} {instance.port}".encode()
 
 
-def usable(every: Sequence[Instance]) -> Sequence[Instance]:
-    """Returns the healthy instances; if there are none, those that the guard keeps, as they may still be alive."""
-    return [i for i in every if i.state.status in HEALTHY] or [i for i in every if i.spare]
-
-
 def _choose(every: Sequence[Instance], type: int) -> Sequence[Instance]:
     """Returns the usable instances that have records of a type."""
-    found = usable(every)
+    found = choose(every)
     if type not in _ADDRESS_SIZES:
         return found
     # Instances with host names are only used if there are no addresses, as they have to be looked up.

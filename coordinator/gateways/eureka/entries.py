@@ -38,7 +38,7 @@ class ListedInstance(msgspec.Struct, gc=False):
         """`last_resort`: no instance of the service is healthy, so those that the guard keeps should be used."""
         own = own_details(instance)
         details = permitted(state, instance, own or derived_details(instance))
-        used = last_resort and instance.spare and details.ready and not _fails(instance)
+        used = last_resort and instance.spare and details.ready
         status = UP if used else standing_of(instance.state).status
         return cls(instance, instance.spelled(str.upper), status, details, own is not None)
 
@@ -86,10 +86,6 @@ class ListedInstance(msgspec.Struct, gc=False):
             "lastUpdatedTimestamp": str(details.registered_ms),
             "lastDirtyTimestamp": str(details.dirty_ms),
         }
-
-
-def _fails(instance: Instance) -> bool:
-    return any(check.status == "critical" for check in instance.checks.values())
 
 
 def _port(number: int, enabled: bool) -> dict[str, object]:

@@ -18,6 +18,7 @@ from coordinator.catalog.encoding import (
     definition_key,
     encode_state,
     field_errors,
+    is_successor,
     state_kept,
     state_key,
 )
@@ -129,6 +130,10 @@ async def register(
         def puts_for(found: writes.Found) -> tuple[Put, ...]:
             before = stored.instance(found)
             merged = _merged(node, before, report)
+            # Unlike an override, a drain is for one run of a program.
+            drained = found[0] if before and before.state.status == "draining" else None
+            if drained and is_successor(drained.value, _puts(node, merged, checks)[0].value):
+                before, merged = None, _merged(node, None, report)
             definition, state = _puts(node, merged, checks)
             value = state.value
             if before is not None and found[1] and standing_of(before.state) == merged.standing:

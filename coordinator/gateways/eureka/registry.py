@@ -15,6 +15,7 @@ from typing import Literal, NamedTuple, TypeVar
 from weakref import WeakValueDictionary
 
 from coordinator.access.user_catalog import UserCatalog
+from coordinator.catalog.endpoints import is_last_resort
 from coordinator.catalog.instances import (
     NODES,
     PASSING,
@@ -159,7 +160,7 @@ class Registry:
     ) -> _Service:
         known = {} if before is None else before.entries
         permitted = before is not None and before.accounts_revision == self._accounts_revision
-        last_resort = not any(instance.healthy for instance in instances)
+        last_resort = is_last_resort(instances)
         service = _Service(revision, self._accounts_revision, {}, Counter())
         async for instance in self._paced(instances):
             entry = known.get(instance.id)

@@ -25,6 +25,9 @@ class Filter(Struct, kw_only=True):
 
     tag: Annotated[str, Meta(description="Only endpoints with this tag.")] = ""
     zone: Annotated[str, Meta(description="Only endpoints in this zone.")] = ""
+    proxies: Annotated[
+        bool, Meta(description="Whether the proxies of a service replace its instances.")
+    ] = True
 
 
 class ServiceQuery(Filter, kw_only=True):
@@ -46,9 +49,7 @@ async def follow_service(call: HttpCall, query: ServiceQuery) -> web.StreamRespo
     `port`, `weight`, `zone`, `version`, `tags`, `metadata`, `ports`, `state` and `guarded`. A slow caller gets only the
     newest list. A line comes at least every 2 seconds.
     """
-    return await _follow(
-        call, Wanted(check_service_field(query.service), "", query.tag, query.zone)
-    )
+    return await _follow(call, query, check_service_field(query.service), "")
 
 
 async def follow_services(call: HttpCall, query: PrefixQuery) -> web.StreamResponse:
@@ -56,10 +57,11 @@ async def follow_services(call: HttpCall, query: PrefixQuery) -> web.StreamRespo
 
     The event `complete` follows the first list of each service: those that this stream has not named by then are gone.
     """
-    return await _follow(call, Wanted("", check_prefix_field(query.prefix), query.tag, query.zone))
+    return await _follow(call, query, "", check_prefix_field(query.prefix))
 
 
-async def _follow(call: HttpCall, wanted: Wanted) -> web.StreamResponse:
+async def _follow(call: HttpCall, query: Filter, service: str, prefix: str) -> web.StreamResponse:
+    wanted = Wanted(service, prefix, query.tag, query.zone, query.proxies)
     await catch_up(call)
     with call.caller.catalog.follow(wanted, "http", call.peer) as follower:
         # The caller keeps its list, and loses nothing by trying another node as soon as this one is stale.

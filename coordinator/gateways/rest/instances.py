@@ -13,7 +13,7 @@ from coordinator.access.user_catalog import keys_of
 from coordinator.access.user_node import UserNode
 from coordinator.catalog import instance_sessions, registration
 from coordinator.catalog.declared_checks import stored_check
-from coordinator.catalog.encoding import definition_key, field_errors
+from coordinator.catalog.encoding import definition_key, field_errors, is_successor
 from coordinator.errors import RequestError, Status, invalid
 from coordinator.gateways.kit.calls import HttpCall
 from coordinator.gateways.kit.endpoints import Endpoint, Reply
@@ -59,7 +59,8 @@ class Registration(Struct, kw_only=True, forbid_unknown_fields=True):
     state: Annotated[
         str | None,
         Meta(
-            description="Replaces the present state. Without it, the state that an operator has set stays."
+            description="Replaces the present state. Without it, the state that an operator has set stays, unless "
+            "address, port or version have changed."
         ),
     ] = None
     note: Annotated[str, Meta(description="The reason for the state.")] = ""
@@ -89,9 +90,10 @@ async def register(call: HttpCall, query: Which, body: Registration) -> Reply[Re
     found = await _find(call, key)
     node, ttl_ms, keep_state = call.node, milliseconds(body.ttl_s), body.state is None
     revision = session = 0
-    if found is not None:
+    metadata = instance_sessions.metadata_of(instance.service, instance.id)
+    # A successor gets a session of its own, so that its predecessor can't remove it.
+    if found is not None and not is_successor(found.value, definition):
         revision = found.mod_revision
-        metadata = instance_sessions.metadata_of(instance.service, instance.id)
         session = await instance_sessions.renew(
             node, metadata, found.session, ttl_ms, call.deadline_s()
         )
@@ -99,6 +101,10 @@ async def register(call: HttpCall, query: Which, body: Registration) -> Reply[Re
         revision, session = await registration.register_with_ttl(
             node, instance, ttl_ms, call.deadline_s(), keep_state=keep_state
         )
+        if found is not None:
+            await instance_sessions.close_if_unused(
+                node, metadata, signed_id(found.session), call.deadline_s()
+            )
     elif found.value != definition or not keep_state:
         revision, session = await registration.register(
             node, instance, call.deadline_s(), session=session, keep_state=keep_state

@@ -25,7 +25,9 @@ class TargetsQuery(Struct, kw_only=True):
     """Parameters for listing targets."""
 
     service: Annotated[str, Meta(description="Only instances of this service.")] = ""
-    healthy: Annotated[bool, Meta(description="Only healthy instances.")] = False
+    healthy: Annotated[
+        bool, Meta(description="Only healthy instances, or else those that the guard keeps.")
+    ] = False
     tag: Annotated[str, Meta(description="Only instances with this tag.")] = ""
     zone: Annotated[str, Meta(description="Only instances in this zone.")] = ""
     port: Annotated[
@@ -47,9 +49,10 @@ async def list_targets(call: HttpCall, query: TargetsQuery) -> web.StreamRespons
     matches = listing.InstanceFilter(query.healthy, query.tag, query.zone)
     groups, pace = [], Pace(call.node.user)
     for instances in [catalog.service(name) for name in names]:
+        listed = matches.among(instances)
         for instance in instances:
             port = instance.ports.get(query.port) if query.port else instance.port
-            if port and matches(instance):
+            if port and listed(instance):
                 groups.append(_group(instance.address, port, _labels(instance)))
             if pace.due:
                 await pace.pause()

@@ -163,7 +163,21 @@ class ServiceQuery(Struct, kw_only=True):
     """Parameters for reading a service."""
 
     service: str
-    healthy: Annotated[bool, Meta(description="Only healthy instances.")] = False
+    healthy: Annotated[
+        bool,
+        Meta(
+            description="Only the endpoints that a caller should use, as in `/endpoints/{service}`."
+        ),
+    ] = False
+    proxies: (
+        Annotated[
+            bool,
+            Meta(
+                description="Whether its proxies, if it has any, replace the instances; by default, as `healthy`."
+            ),
+        ]
+        | None
+    ) = None
     tag: Annotated[str, Meta(description="Only instances with this tag.")] = ""
     zone: Annotated[str, Meta(description="Only instances in this zone.")] = ""
     state: Annotated[str, Meta(description="Only instances in this state.")] = ""
@@ -216,10 +230,11 @@ async def read_service(call: HttpCall, query: ServiceQuery) -> Reply[Service] | 
     headers = {"ETag": f'"{_revisions(call, query.service)[1]}"'}
     if _is_known(call, query.service, conditions):
         return web.Response(status=304, headers=headers)
+    proxies = query.healthy if query.proxies is None else query.proxies
     matches = listing.InstanceFilter(
-        query.healthy, query.tag, query.zone, query.state, query.search.lower()
+        query.healthy, query.tag, query.zone, query.state, query.search.lower(), proxies
     )
-    everyone = catalog.service(query.service)
+    everyone = matches.source(catalog, query.service)
     may_use = cache(call.node.may_use_session) if query.overview else None
     page = await listing.list_instances(
         catalog,
@@ -235,7 +250,7 @@ async def read_service(call: HttpCall, query: ServiceQuery) -> Reply[Service] | 
         revision=page.revision,
         instances=page.items,
         removed=await _removals(call, query.service, query.removed),
-        overview=await _count(call, everyone, matches) if query.overview else UNSET,
+        overview=await _count(call, everyone, matches.among(everyone)) if query.overview else UNSET,
         next=_next(page.next),
     )
     return Reply(service, headers=headers)

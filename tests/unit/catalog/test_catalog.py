@@ -229,8 +229,7 @@ async def test_subscribers_start_again_with_the_catalog() -> None:
         await write(bus, definition("a"), definition("b"))
         subscription = catalog.subscribe("pay")
         assert subscription.take() is None
-        assert [i.id for group in catalog.snapshot("pay") for i in group] == ["a", "b"]
-        assert catalog.snapshot(EVERY) == (catalog.service("pay"),)
+        assert ids(catalog) == ["a", "b"] and catalog.services() == ("pay",)
         await write(bus, definition("c"))
         step = subscription.take()
         assert step is not None and [c.instance.id for c in step.changes] == ["c"]
@@ -245,6 +244,6 @@ async def test_subscribers_start_again_with_the_catalog() -> None:
         async with asyncio.timeout(5):
             await subscription.wait()
         assert subscription.take() is None, "no remaining event reports the deletion"
-        assert [i.id for group in catalog.snapshot("pay") for i in group] == ["b", "c"]
+        assert ids(catalog) == ["b", "c"]
         catalog.unsubscribe(subscription)
         assert not catalog._subscriptions._subscriptions

@@ -59,7 +59,7 @@ class Catalog:
         datacenter, selective = call.settings.consul_datacenter, call.has("filter")
 
         def find(directory: Directory) -> Listing:
-            listing = directory.everything()
+            listing = directory.everything(external=True)
             if not call.catalog.shows(EVERY):
                 return listing
             # Every Spring program waits here, and need not wake for the result of a check.

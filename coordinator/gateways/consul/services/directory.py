@@ -94,10 +94,15 @@ class Directory:
         self._system = system
         self._members = members
 
-    def service(self, name: str, tags: Sequence[str] = ()) -> Listing:
-        """Returns the instances of a service that have all these tags, in any case."""
-        service = portable_service(name)
-        found = () if service == NODES else self._visible.service(service)
+    def service(self, name: str, tags: Sequence[str] = (), *, calling: bool = False) -> Listing:
+        """Returns the instances of a service that have all these tags, in any case; without instances, its proxies.
+
+        `calling`: the client asks whom to call, so proxies replace instances.
+        """
+        service, visible = portable_service(name), self._visible
+        found = () if calling or service == NODES else visible.service(service)
+        if not found and service != NODES:
+            found = visible.endpoints(service)
         instances = [instance for instance in found if instance.is_called(name, INTERFACE)]
         if service == SERVERS:
             instances += self._servers()
@@ -119,11 +124,12 @@ class Directory:
             found = [_made_up(NODES, name.lower(), caller, 0)]
         return self._of_all_services([*servers, *found])
 
-    def everything(self) -> Listing:
-        """Returns all instances, and the records of nodes."""
+    def everything(self, *, external: bool = False) -> Listing:
+        """Returns all instances, and the records of nodes. `external`: also the proxies of services without any."""
         instances = self._servers()
         for name in self._visible.services():
-            instances += self._visible.service(name)
+            found = self._visible.service(name)
+            instances += self._visible.endpoints(name) if external and not found else found
         if not self._visible.shows(EVERY):
             # Its index depends on the records.
             return self._of_all_services(instances)

@@ -18,6 +18,7 @@ from coordinator.catalog.encoding import (
     definition_key,
     encode_state,
     field_errors,
+    is_successor,
     state_key,
 )
 from coordinator.catalog.health import ALIAS, TTL
@@ -291,6 +292,10 @@ class NodeEdit:
         old = (stored and self.open(stored)) or self.service(id, taking=True)
         if old is not None:
             own = replace(own, checks=old.own.checks)
+            if old.state.status == "draining":
+                with field_errors():
+                    if is_successor(old.fields.definition(), fields.definition()):
+                        old.state = InstanceState()
             if self._drafts.get(pair) is old:
                 old.fields, old.own = fields, own
                 return old

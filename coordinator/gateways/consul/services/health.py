@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Iterator
 
 from aiohttp import web
 
+from coordinator.catalog.endpoints import last_resort
 from coordinator.catalog.subscriptions import EVERY
 from coordinator.gateways.consul.calls import Call, Route
 from coordinator.gateways.consul.services import replies
@@ -42,15 +43,26 @@ class Health:
             matches, on_node = filter_of(call, replies.ServiceEntry), node_meta_of(call)
 
             def wanted(entry: replies.ServiceEntry) -> bool:
-                healthy = not passing or all(check.status == "passing" for check in entry.checks)
-                return healthy and on_node(entry.node.meta) and matches(entry)
+                return on_node(entry.node.meta) and matches(entry)
 
-            found = (replies.entry_of(i, listing.record(i), datacenter) for i in listing.instances)
-            return array(found, wanted)
+            def entries() -> Iterator[replies.ServiceEntry | None]:
+                matching = []
+                for instance in listing.instances:
+                    entry = replies.entry_of(instance, listing.record(instance), datacenter)
+                    if found := wanted(entry):
+                        matching.append(instance)
+                    passes = not passing or all(check.status == "passing" for check in entry.checks)
+                    yield entry if found and passes else None
+                for instance in last_resort(matching) if passing else ():
+                    entry = replies.entry_of(instance, listing.record(instance), datacenter)
+                    yield replies.as_last_resort(entry)
 
-        return await query(
-            call, self._system, lambda d: d.service(name, call.texts("tag")), render, name
-        )
+            return array(entries(), lambda _: True)
+
+        def find(directory: Directory) -> Listing:
+            return directory.service(name, call.texts("tag"), calling=passing)
+
+        return await query(call, self._system, find, render, name)
 
     async def checks(self, call: Call) -> web.Response:
         name = named(call, "service name")

@@ -10,6 +10,7 @@ import msgspec
 from aiohttp import web
 from msgspec.structs import replace
 
+from coordinator.catalog.endpoints import last_resort
 from coordinator.gateways.consul.blocking import Answer, Pieces
 from coordinator.gateways.consul.calls import Call, Route, reply
 from coordinator.gateways.consul.entries import last_deletion
@@ -19,7 +20,7 @@ from coordinator.gateways.consul.services.coordinates import Coordinates
 from coordinator.gateways.consul.services.directory import Directory
 from coordinator.gateways.consul.services.prepared_queries import Definition, PreparedQueries
 from coordinator.gateways.consul.services.queries import near_of, using
-from coordinator.gateways.consul.services.replies import entry_of
+from coordinator.gateways.consul.services.replies import as_last_resort, entry_of
 from coordinator.gateways.consul.session_ids import UUID
 from coordinator.gateways.interface import User
 from coordinator.state.commands import (
@@ -160,7 +161,9 @@ class PreparedEndpoints:
         limit, index = call.number("limit"), await call.read(catalog=True)
         query, datacenter = self._resolve(name), call.settings.consul_datacenter
         wanted, members = query.service, [member.peer for member in call.node.members()]
-        listing = Directory(call.catalog, self._system.catalog, members).service(wanted.service)
+        listing = Directory(call.catalog, self._system.catalog, members).service(
+            wanted.service, calling=True
+        )
         listing = listing._replace(
             instances=random.sample(listing.instances, len(listing.instances))
         )
@@ -169,14 +172,19 @@ class PreparedEndpoints:
 
         def entries() -> Iterator[bytes]:
             yield from (b"" for _ in listing.steps)
-            matches, count = self._queries.matcher(wanted), 0
+            matches, matching, count = self._queries.matcher(wanted), [], 0
             for instance in listing.instances:
-                if not (matches(instance) and self._queries.is_healthy(wanted, instance)):
+                if found := matches(instance):
+                    matching.append(instance)
+                if not (found and self._queries.is_healthy(wanted, instance)):
                     yield b""
                     continue
                 yield msgspec.json.encode(entry_of(instance, listing.record(instance), datacenter))
                 if (count := count + 1) == limit:
                     return
+            for instance in () if count else last_resort(matching)[: limit or None]:
+                entry = entry_of(instance, listing.record(instance), datacenter)
+                yield msgspec.json.encode(as_last_resort(entry))
 
         head = {"Service": wanted.service, "DNS": query.dns, "Datacenter": datacenter}
         around = msgspec.json.encode(head)[:-1] + b',"Failovers":0,"Nodes":[', b"]}"

@@ -268,6 +268,12 @@ def entry_of(instance: Instance, record: Instance | None, datacenter: str) -> Se
     return ServiceEntry(node=node, service=service_of(instance, own, datacenter), checks=checks)
 
 
+def as_last_resort(entry: ServiceEntry) -> ServiceEntry:
+    """Returns the entry of a spare instance for a caller who has no other. Clients would drop it if a check failed."""
+    checks = [msgspec.structs.replace(check, status="passing") for check in entry.checks]
+    return msgspec.structs.replace(entry, checks=checks)
+
+
 def service_node_of(instance: Instance, record: Instance | None, datacenter: str) -> ServiceNode:
     """Returns an instance and its node in one object."""
     own = own_of(instance)

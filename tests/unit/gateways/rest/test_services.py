@@ -5,13 +5,15 @@ from __future__ import annotations
 import asyncio
 from typing import Any
 
+import pytest
+
 from coordinator.catalog import registration
 from coordinator.catalog.instances import parse_object
 from coordinator.gateways.rest import sessions
 from coordinator.state.commands import Compact
 from coordinator_client._services.instances import Instance as ClientInstance
 from tests.unit.gateways.rest.conftest import Rest
-from tests.waiting import until
+from tests.waiting import soon, until
 
 WEB = {"address": "10.0.0.1", "port": 80, "ttl_s": 60}
 
@@ -63,16 +65,40 @@ async def test_a_repeated_registration_changes_nothing(rest: Rest) -> None:
     assert (again.status, again.json) == (200, made.json)
     assert rest.node.state.revision == revision
     # Another definition is written under the same session, and the operator's state stays.
-    other = await rest.put("/services/web/1", {**WEB, "port": 81})
+    other = await rest.put("/services/web/1", {**WEB, "weight": 81})
     assert other.json["session"] == made.json["session"]
     (found,) = (await service(rest))["instances"]
-    assert (found["port"], found["state"]) == (81, "maintenance")
+    assert (found["weight"], found["state"]) == (81, "maintenance")
     await rest.put("/services/web/1", {**WEB, "state": "up"})
     assert (await service(rest))["instances"][0]["state"] == "passing"
     # After the session has ended, there is another one.
     await rest.ask("DELETE", f"/sessions/{made.json['session']}")
     assert (await rest.ask("POST", "/services/web/1/keepalive")).status == 404
     assert (await rest.put("/services/web/1", WEB)).json["session"] != made.json["session"]
+
+
+@pytest.mark.parametrize(
+    "new", [{"port": 81}, {"address": "10.0.0.2"}, {"version": "2"}, {"metadata": {"version": "2"}}]
+)
+async def test_a_new_version_inherits_nothing(rest: Rest, new: dict[str, object]) -> None:
+    old = (await rest.put("/services/web/1", WEB)).json["session"]
+    await rest.ask("POST", "/services/web/1/state", {"state": "draining"})
+    await rest.put("/services/web/1", WEB | new)
+    assert (await rest.ask("DELETE", f"/services/web/1?session={old}")).reason == "SESSION_MISMATCH"
+    assert [each["state"] for each in (await service(rest))["instances"]] == ["passing"]
+    assert rest.node.state.session_count == 1
+
+
+async def test_an_etag_outlasts_compaction(rest: Rest) -> None:
+    await rest.put("/services/web/1", WEB)
+    old = (await rest.get("/services/web")).headers["ETag"]
+    await rest.put("/services/web/2", WEB)
+    tag = (await rest.get("/services/web")).headers["ETag"]
+    await rest.put("/keys/other", b"")
+    await rest.node.propose(Compact(rest.node.state.revision), soon())
+    assert (await rest.get("/services/web", If_None_Match=tag)).status == 304
+    for other in (old, '"999"'):
+        assert (await rest.get("/services/web", If_None_Match=other)).status == 200
 
 
 async def test_definitions_are_those_of_the_client_library(rest: Rest) -> None:
@@ -248,7 +274,7 @@ async def test_an_instance_with_its_checks_and_changes(rest: Rest) -> None:
             "note": "nothing is reported",
         },
         {"kind": "state", "state": "draining", "note": "update"},
-        {"kind": "changed", "fields": ["port", "tags"]},
+        {"kind": "changed", "fields": ["port", "tags", "session"]},
         {"kind": "check", "check": "db", "check_id": "db", "state": "warning", "note": "slow"},
         {"kind": "registered"},
     ]
