@@ -31,8 +31,8 @@ NODE = (
 """The interface of a node, and the modules whose types it uses."""
 
 GATEWAY = (
-    "errors thresholds settings.core net.naming net.rpc gateways.interface gateways.kit net.http.statuses "
-    "access.opened access.user_node access.user_catalog work "
+    "errors thresholds settings.core net.dead_peers net.naming net.rpc gateways.interface gateways.kit "
+    "net.http.statuses access.opened access.user_node access.user_catalog work "
     f"catalog node.messages state.accounts state.past state.view {NODE}"
 )
 """What every gateway may import."""
@@ -96,7 +96,7 @@ PACKAGES = {
     ),
     "net.grpc.front": allow(
         "errors settings.core net.listening net.protobuf net.rpc net.grpc net.encryption net.acceptor "
-        "shares.connections shares.fairness work",
+        "net.dead_peers shares.connections shares.fairness work",
         "coordinator_client._shared.http2 google grpc_health prometheus_client structlog",
     ),
     "net.grpc": allow(
@@ -240,6 +240,7 @@ PACKAGES = {
         "cryptography msgspec structlog coordinator_client._shared.files.private coordinator_client._shared.revoked",
     ),
     "net.naming": allow("", ""),
+    "net.dead_peers": allow("", ""),
     "server.garbage_collection": allow("", ""),
     "net.listening": allow("", ""),
     "server.open_files": allow("settings.core settings.fields", "structlog"),

@@ -395,6 +395,12 @@ class UserNode:
     def connection_lost(self, attachments: Mapping[int, int]) -> None:
         self._node.connection_lost(attachments)
 
+    def call_ended(self, session: int) -> None:
+        self._node.call_ended(session)
+
+    def on_call_ended(self, callback: Callable[[int], None]) -> None:
+        self._node.on_call_ended(callback)
+
     def open_watch_stream(self, allows: Allows | None = None) -> WatchStream:
         client = CLIENT.get()
 

@@ -11,13 +11,16 @@ from coordinator.api.encoded_keys import EncodedKeyCache
 from coordinator.api.kv import KVService
 from coordinator.api.pipeline import PipelineService
 from coordinator.api.quotas import QuotaService
+from coordinator.api.registry.holds import RegistryHolds
 from coordinator.api.registry.service import RegistryService
 from coordinator.api.session import Renewing, SessionService
 from coordinator.api.subscribers import SubscriberService
 from coordinator.api.watch import WatchService
+from coordinator.catalog.holds import Holds
 from coordinator.catalog.interface import Services
 from coordinator.net.rpc import Service
 from coordinator.node.interface import Node
+from coordinator.state.model import SYSTEM
 
 
 def native_services(
@@ -25,14 +28,16 @@ def native_services(
     catalog: Services,
     encoded_keys: EncodedKeyCache | None = None,
     renewing: Renewing | None = None,
+    holds: Holds | None = None,
 ) -> list[Service]:
-    """Returns the services of a member, for a gRPC server. `encoded_keys`: a cache that several of them share."""
+    """Returns the services of a member, for a gRPC server. `encoded_keys` and `holds` are shared by all users."""
+    held = RegistryHolds(node, holds or Holds(node), renewing)
     encoded_keys = encoded_keys or EncodedKeyCache(node.limits.encodings_size_bytes_max)
     services = [
         KVService(node, encoded_keys).service(),
         WatchService(node).service(),
         SessionService(node, renewing).service(),
-        RegistryService(node, catalog, encoded_keys).service(),
+        RegistryService(node, catalog, encoded_keys, held).service(),
         ClusterService(node).service(),
         ChannelService(node).service(),
     ]
@@ -42,12 +47,13 @@ def native_services(
 def native_services_for_users(gate: Gate) -> tuple[Service, ...]:
     """Returns the services that a member offers to clients, each call checked by the rights of its user."""
     encoded_keys: EncodedKeyCache | None = None
+    holds = Holds(gate.node_of(SYSTEM))
 
     def build(node: UserNode) -> list[Service]:
         nonlocal encoded_keys
         encoded_keys = encoded_keys or EncodedKeyCache(node.limits.encodings_size_bytes_max)
         catalog = gate.catalog_of(node)
-        services = native_services(node, catalog, encoded_keys, gate.subscribers.renewing)
+        services = native_services(node, catalog, encoded_keys, gate.subscribers.renewing, holds)
         auth = AuthService(node, gate.logins, gate.audit)
         others = auth, QuotaService(node), SubscriberService(node, catalog)
         return [*services, *(each.service() for each in others)]

@@ -88,7 +88,12 @@ async def run_optimistic(
         found = written.found
         if write.needed and found[0] is None:
             return None
-    raise RequestError(
+    raise changed_meanwhile()
+
+
+def changed_meanwhile() -> RequestError:
+    """Returns the error for an optimistic write whose attempts are used up."""
+    return RequestError(
         Status.ABORTED,
         "INSTANCE_CHANGED",
         "others changed the instance meanwhile; try again, a numbered write under a new number",

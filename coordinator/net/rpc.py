@@ -80,6 +80,14 @@ class DrainingStream(Stream[RequestT, ResponseT], Protocol[RequestT, ResponseT])
         ...
 
 
+class WatchedStream(Stream[RequestT, ResponseT], Protocol[RequestT, ResponseT]):
+    """A stream whose handler must learn in time that the client's machine is gone."""
+
+    def expect_acknowledgements(self, timeout_s: float) -> None:
+        """See `dead_peers.expect_acknowledgements`."""
+        ...
+
+
 def _identity(value: Any) -> Any:
     return value
 

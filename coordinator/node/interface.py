@@ -354,6 +354,14 @@ class Node(Protocol):
         """
         ...
 
+    def call_ended(self, session: int) -> None:
+        """Tells all members that a call has ended which held a session that other calls may hold, too."""
+        ...
+
+    def on_call_ended(self, callback: Callable[[int], None]) -> None:
+        """Calls a function with the session of each `call_ended` of any member."""
+        ...
+
     def save(self, *, other_secret: bool = False) -> AbstractAsyncContextManager[SnapshotDownload]:
         """Opens a snapshot for download, of the current or a later applied state. Raises RequestError.
 

@@ -643,6 +643,12 @@ class MemberNode:
         if not self._draining:
             self._attachments.broke(list(attachments.items()))
 
+    def call_ended(self, session: int) -> None:
+        self._attachments.call_ended(session)
+
+    def on_call_ended(self, callback: Callable[[int], None]) -> None:
+        self._attachments.call_end_callbacks.append(callback)
+
     async def change_members(self, change: MemberChange, *, force: bool, deadline: float) -> None:
         await self._administration.change_members(change, force, deadline)
 

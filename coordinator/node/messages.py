@@ -79,6 +79,8 @@ class ConnectionLost(msgspec.Struct, frozen=True, array_like=True, tag="l"):
     """For a new leader: the streams that have not broken. Members of earlier releases ignore it."""
     renewed: tuple[int, ...] = ()
     """Likewise: the sessions that were renewed through the sender lately."""
+    ended: tuple[int, ...] = ()
+    """For all members: the sessions of `Node.call_ended`. Members of earlier releases ignore it."""
 
 
 class ChangeMembers(msgspec.Struct, frozen=True, array_like=True, tag="m"):

@@ -17,6 +17,8 @@ OPEN_MAX = 10_240
 """What macOS allows even if it refuses more; a process starts there with 256."""
 CLIENT_PORT_SHARE = 0.4
 """The share of the open files that `connections_max` keeps at least, however many gateways are on."""
+HTTP_KEPT = 1_000
+"""Down to this number, `http_connections_max` is reduced before any other limit."""
 
 log = structlog.get_logger()
 
@@ -37,8 +39,11 @@ def fit_open_files(settings: Settings) -> Settings:
     if allowed >= needed:
         return settings
     free, wanted = allowed - min(RESERVED, allowed // 2), needed - RESERVED
+    http = configured["http_connections_max"]
+    configured["http_connections_max"] = max(http - (wanted - free), min(http, HTTP_KEPT))
+    wanted = sum(configured.values())
     clients = configured.pop("connections_max")
-    kept = max(1, min(clients, int(free * max(clients / wanted, CLIENT_PORT_SHARE))))
+    kept = max(1, min(clients, max(free * clients // wanted, int(free * CLIENT_PORT_SHARE))))
     share = (free - kept) / (wanted - clients)
     reduced = {name: max(1, int(share * count)) for name, count in configured.items()}
     reduced["connections_max"] = kept

@@ -191,9 +191,9 @@ class Limits(Section):
         4, "Services with fewer instances are not protected by the guard."
     )
     http_connections_max: int = limit(
-        1_000,
+        8_000,
         "Concurrent HTTP/1 connections, including those to the client port, plus HTTP requests over HTTP/2; further "
-        "ones get status 503. Of these, 80% may wait for changes.",
+        "ones get status 503. Of these, 80% may wait for changes or hold a registration.",
         descriptors=True,
     )
     import_keys_max: int = limit(

@@ -43,6 +43,12 @@ FILES = {
     "haproxy-http": HAPROXY_DEFAULTS.format(mode="http", protocol="proto h2"),
     "haproxy-shipped": (DEPLOY / "haproxy.cfg").read_text(),
 }
+HTTP_FILES = {
+    "nginx-http1": NGINX
+    % NGINX_DEFAULTS.replace(" http2", "").replace("grpc_pass grpc", "proxy_pass http"),
+    "haproxy-http1": HAPROXY_DEFAULTS.format(mode="http", protocol=""),
+}
+"""For the HTTP API."""
 
 
 @contextmanager
@@ -51,7 +57,7 @@ def proxy(kind: str, cluster: Cluster, folder: Path) -> Iterator[str]:
     program = kind.partition("-")[0]
     need(program)
     (port,) = find_free_ports(1)
-    text = FILES[kind].replace("10.0.0.9:2379", f"127.0.0.1:{port}")
+    text = (FILES | HTTP_FILES)[kind].replace("10.0.0.9:2379", f"127.0.0.1:{port}")
     for number, node in enumerate(cluster.nodes, 1):
         bound = f"10.0.0.{number}:2379"
         text = text.replace(f"{bound} port 2381", f"{bound} port {node.http.rpartition(':')[2]}")

@@ -152,6 +152,7 @@ def test_reflection_shows_the_registry(shared_cluster: Cluster) -> None:
         (service,) = file.service
         assert [method.name for method in service.method] == [
             "Register",
+            "Hold",
             "Deregister",
             "SetState",
             "List",

@@ -212,6 +212,42 @@ class RegisterResponse(_message.Message):
     ttl_ms: int
     def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., session: _Optional[int] = ..., ttl_ms: _Optional[int] = ...) -> None: ...
 
+class HoldRequest(_message.Message):
+    __slots__ = ("instance", "ttl_ms", "run")
+    INSTANCE_FIELD_NUMBER: _ClassVar[int]
+    TTL_MS_FIELD_NUMBER: _ClassVar[int]
+    RUN_FIELD_NUMBER: _ClassVar[int]
+    instance: Instance
+    ttl_ms: int
+    run: str
+    def __init__(self, instance: _Optional[_Union[Instance, _Mapping]] = ..., ttl_ms: _Optional[int] = ..., run: _Optional[str] = ...) -> None: ...
+
+class HoldResponse(_message.Message):
+    __slots__ = ("header", "listing", "session", "ttl_ms", "ping_ms", "state", "note")
+    class Listing(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
+        __slots__ = ()
+        REGISTERED: _ClassVar[HoldResponse.Listing]
+        REPLACED: _ClassVar[HoldResponse.Listing]
+        REMOVED: _ClassVar[HoldResponse.Listing]
+    REGISTERED: HoldResponse.Listing
+    REPLACED: HoldResponse.Listing
+    REMOVED: HoldResponse.Listing
+    HEADER_FIELD_NUMBER: _ClassVar[int]
+    LISTING_FIELD_NUMBER: _ClassVar[int]
+    SESSION_FIELD_NUMBER: _ClassVar[int]
+    TTL_MS_FIELD_NUMBER: _ClassVar[int]
+    PING_MS_FIELD_NUMBER: _ClassVar[int]
+    STATE_FIELD_NUMBER: _ClassVar[int]
+    NOTE_FIELD_NUMBER: _ClassVar[int]
+    header: _common_pb2.ResponseHeader
+    listing: HoldResponse.Listing
+    session: int
+    ttl_ms: int
+    ping_ms: int
+    state: State
+    note: str
+    def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., listing: _Optional[_Union[HoldResponse.Listing, str]] = ..., session: _Optional[int] = ..., ttl_ms: _Optional[int] = ..., ping_ms: _Optional[int] = ..., state: _Optional[_Union[State, str]] = ..., note: _Optional[str] = ...) -> None: ...
+
 class DeregisterRequest(_message.Message):
     __slots__ = ("service", "id", "session", "request")
     SERVICE_FIELD_NUMBER: _ClassVar[int]

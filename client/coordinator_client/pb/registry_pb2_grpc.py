@@ -42,6 +42,11 @@ class RegistryStub(object):
                 request_serializer=coordinator__client_dot_pb_dot_registry__pb2.RegisterRequest.SerializeToString,
                 response_deserializer=coordinator__client_dot_pb_dot_registry__pb2.RegisterResponse.FromString,
                 _registered_method=True)
+        self.Hold = channel.unary_stream(
+                '/coordinator.v1.Registry/Hold',
+                request_serializer=coordinator__client_dot_pb_dot_registry__pb2.HoldRequest.SerializeToString,
+                response_deserializer=coordinator__client_dot_pb_dot_registry__pb2.HoldResponse.FromString,
+                _registered_method=True)
         self.Deregister = channel.unary_unary(
                 '/coordinator.v1.Registry/Deregister',
                 request_serializer=coordinator__client_dot_pb_dot_registry__pb2.DeregisterRequest.SerializeToString,
@@ -88,6 +93,14 @@ class RegistryServicer(object):
     def Register(self, request, context):
         """Registers an instance: writes its definition and its state in one transaction, under one session. Replaces an
         instance with the same service and id, so that a restarted program can register again.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def Hold(self, request, context):
+        """Registers an instance for as long as the call is open; the member opens and renews its session. When the call
+        fails, ends or is silent for 5 s, make it again at the next member (docs/reference/services.md).
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -153,6 +166,11 @@ def add_RegistryServicer_to_server(servicer, server):
                     servicer.Register,
                     request_deserializer=coordinator__client_dot_pb_dot_registry__pb2.RegisterRequest.FromString,
                     response_serializer=coordinator__client_dot_pb_dot_registry__pb2.RegisterResponse.SerializeToString,
+            ),
+            'Hold': grpc.unary_stream_rpc_method_handler(
+                    servicer.Hold,
+                    request_deserializer=coordinator__client_dot_pb_dot_registry__pb2.HoldRequest.FromString,
+                    response_serializer=coordinator__client_dot_pb_dot_registry__pb2.HoldResponse.SerializeToString,
             ),
             'Deregister': grpc.unary_unary_rpc_method_handler(
                     servicer.Deregister,
@@ -220,6 +238,33 @@ class Registry(object):
             '/coordinator.v1.Registry/Register',
             coordinator__client_dot_pb_dot_registry__pb2.RegisterRequest.SerializeToString,
             coordinator__client_dot_pb_dot_registry__pb2.RegisterResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def Hold(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_stream(
+            request,
+            target,
+            '/coordinator.v1.Registry/Hold',
+            coordinator__client_dot_pb_dot_registry__pb2.HoldRequest.SerializeToString,
+            coordinator__client_dot_pb_dot_registry__pb2.HoldResponse.FromString,
             options,
             channel_credentials,
             insecure,

@@ -5,6 +5,7 @@ from __future__ import annotations
 from coordinator.api import render
 from coordinator.api.convert import Converter
 from coordinator.api.encoded_keys import EncodedKeyCache
+from coordinator.api.registry.holds import RegistryHolds
 from coordinator.api.registry.machines import RegistryMachines
 from coordinator.api.registry.messages import registration_of, status_of
 from coordinator.api.registry.queries import RegistryQueries
@@ -21,8 +22,11 @@ from coordinator_client.pb import registry_pb2
 class RegistryService:
     """Registration and service discovery for programs without the client library."""
 
-    def __init__(self, node: Node, catalog: Services, encodings: EncodedKeyCache) -> None:
+    def __init__(
+        self, node: Node, catalog: Services, encodings: EncodedKeyCache, holds: RegistryHolds
+    ) -> None:
         self._node = node
+        self._holds = holds
         self._convert = Converter(node.limits)
         self._queries = RegistryQueries(node, catalog, encodings)
         self._machines = RegistryMachines(node, catalog)
@@ -34,6 +38,7 @@ class RegistryService:
             "coordinator.v1.Registry",
             (
                 Unary("Register", pb.RegisterRequest, pb.RegisterResponse, self.register),
+                Bidi("Hold", pb.HoldRequest, pb.HoldResponse, self._holds.hold),
                 Unary("Deregister", pb.DeregisterRequest, pb.DeregisterResponse, self.deregister),
                 Unary("SetState", pb.SetStateRequest, pb.SetStateResponse, self.set_state),
                 Unary("List", pb.RegistryListRequest, pb.RegistryListResponse, queries.list),

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from coordinator.catalog.holds import Holds
 from coordinator.gateways.interface import Host
 from coordinator.gateways.kit.json_api import JsonApi
 from coordinator.gateways.rest import (
@@ -25,6 +26,7 @@ from coordinator.gateways.rest import (
 )
 from coordinator.gateways.rest.addresses import AddressList
 from coordinator.gateways.rest.audit import AuditReader
+from coordinator.gateways.rest.holds import HoldApi
 from coordinator.gateways.rest.instance_details import InstanceReader
 from coordinator.gateways.rest.live import LiveFigures
 from coordinator.gateways.rest.locks import LockReader
@@ -64,6 +66,7 @@ def setup(host: Host) -> None:
     for reader in (InstanceReader(system), LockReader(system), AuditReader(host.audit)):
         api.add(reader.endpoints)
     api.add(MachineApi(system).endpoints)
+    api.add(HoldApi(Holds(system)).endpoints)
     for kind in (Tables, sessions.SessionReader):
         api.add(kind(host.acting_as(SYSTEM)).endpoints)
     api.add(subtrees.SubtreeApi(host.shared(Store)).endpoints)

@@ -74,7 +74,7 @@ class Registered(Struct, kw_only=True):
     ttl_s: float
 
 
-def _may_change(node: UserNode, query: Which) -> None:
+def may_change(node: UserNode, query: Which) -> None:
     node.require_some(Access.WRITE, keys_of(query.service))
 
 
@@ -84,7 +84,7 @@ async def register(call: HttpCall, query: Which, body: Registration) -> Reply[Re
     A program may therefore just repeat this request, more often than its TTL.
     """
     with field_errors():
-        instance = _instance(query, body)
+        instance = instance_of(query, body)
         key = definition_key(query.service, query.instance)
         definition = instance.definition()
     found = await _find(call, key)
@@ -113,7 +113,7 @@ async def register(call: HttpCall, query: Which, body: Registration) -> Reply[Re
     return Reply(registered, 201 if found is None else 200)
 
 
-def _instance(query: Which, body: Registration) -> registration.Registration:
+def instance_of(query: Which, body: Registration) -> registration.Registration:
     """Returns the instance of a request. Raises RequestError or FieldError."""
     ports = {
         name: registration.Port(_unsigned(f"ports[{name}]", port))
@@ -233,10 +233,10 @@ ENDPOINTS = (
         "PUT",
         "/services/{service}/{instance}",
         register,
-        authorise=_may_change,
+        authorise=may_change,
         statuses=(200, 201),
     ),
     Endpoint("POST", "/services/{service}/{instance}/keepalive", keep_alive),
-    Endpoint("POST", "/services/{service}/{instance}/state", set_state, authorise=_may_change),
+    Endpoint("POST", "/services/{service}/{instance}/state", set_state, authorise=may_change),
     Endpoint("DELETE", "/services/{service}/{instance}", deregister),
 )

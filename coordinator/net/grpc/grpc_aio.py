@@ -75,6 +75,9 @@ class _AioCall:
         write.add_done_callback(_retrieve)
         await asyncio.shield(write)
 
+    def expect_acknowledgements(self, timeout_s: float) -> None:
+        """Does nothing: grpcio keeps its sockets to itself, and checks clients with its PINGs."""
+
     async def stopping(self) -> RequestError:
         assert self._stopping is not None
         await self._stopping.wait()

@@ -13,7 +13,7 @@ from __future__ import annotations
 
 import asyncio
 from collections import deque
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 
 from coordinator.consensus.interface import Consensus, Role
 from coordinator.node.messages import ConnectionLost, encode_message
@@ -57,6 +57,7 @@ class Attachments:
         """Those that no leader was told of, with the time at which they broke, the oldest first."""
         self._renewed_at: dict[int, float] = {}
         """By session."""
+        self.call_end_callbacks: list[Callable[[int], None]] = []
 
     def renewed(self, attachments: Iterable[Attachment]) -> None:
         """Takes the numbers with which the leader answered keep-alives; 0: there is none."""
@@ -99,6 +100,18 @@ class Attachments:
                     if not sent:
                         self._broken.append((now, (session_id, number)))
 
+    def call_ended(self, session_id: int) -> None:
+        """See `Node.call_ended`."""
+        payload = encode_message(ConnectionLost((), ended=(session_id,)))
+        for peer in self._consensus.members:
+            if peer.id != self._member_id:
+                self._consensus.send(peer.id, payload)
+        self._announce_end(session_id)
+
+    def _announce_end(self, session_id: int) -> None:
+        for callback in self.call_end_callbacks:
+            callback(session_id)
+
     def term_opened(self, silent_s: Mapping[int, float]) -> None:
         """Called after applying a LeaderElected: reports to the new leader. `silent_s`: see `SilenceLedger`."""
         now = self._loop.time()
@@ -131,7 +144,9 @@ class Attachments:
             yield len(part)
 
     def reported(self, member: int, message: ConnectionLost) -> None:
-        """As leader: takes the report of a member."""
+        """Takes the report of a member. Most of it concerns only a leader."""
+        for session_id in message.ended:
+            self._announce_end(session_id)
         self._expirer.renewed_before(member, message.renewed)
         self._expirer.still_attached(message.open)
         self._expirer.connection_lost(message.attachments)

@@ -117,7 +117,9 @@ class Teams:
 
     async def ask(self, user: str, method: str, path: str, body: Any = None, **headers) -> Reply:
         async with self.request(user, method, path, body, **headers) as answer:
-            reply = Reply(answer.status, answer.headers, await answer.read())
+            endless = answer.content_type == "text/event-stream"
+            content = await (answer.content.readline() if endless else answer.read())
+            reply = Reply(answer.status, answer.headers, content)
         await self.settle()
         return reply
 

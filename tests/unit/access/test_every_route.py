@@ -118,6 +118,7 @@ class Cases:
             "coordinator.v1.Registry/Register": registry_pb2.RegisterRequest(
                 instance=instance, ttl_ms=600_000
             ),
+            "coordinator.v1.Registry/Hold": registry_pb2.HoldRequest(instance=instance),
             "coordinator.v1.Registry/Deregister": registry_pb2.DeregisterRequest(**names),
             "coordinator.v1.Registry/SetState": registry_pb2.SetStateRequest(
                 **names, state="STATE_CRITICAL"
@@ -167,6 +168,7 @@ class Cases:
             "POST /import": item,
             "PUT /services/{service}/{instance}": {"address": THERE, "port": 80, "ttl_s": 600},
             "POST /services/{service}/{instance}/keepalive": None,
+            "POST /services/{service}/{instance}/hold": {"address": THERE, "port": 80},
             "POST /services/{service}/{instance}/state": {"state": "maintenance"},
             "DELETE /services/{service}/{instance}": None,
             "POST /machines/{machine}/drain": {},

@@ -15,7 +15,7 @@ from coordinator.settings.core import Limits, Settings
 CONFIG = Settings().having(
     DnsSettings(dns_address="127.0.0.1:53"), CheckSettings(), RedisSettings()
 )
-NEEDED = 256 + 10_000 + 1_000 + 3 * 256
+NEEDED = 256 + 10_000 + 8_000 + 3 * 256
 UNLIMITED = resource.RLIM_INFINITY
 
 
@@ -109,3 +109,11 @@ def test_a_hidden_limit_as_on_macos_is_used_up(monkeypatch):
     monkeypatch.setattr(resource, "setrlimit", set_limit)
     assert open_files.fit_open_files(CONFIG).limits.connections_max > 8_000
     assert system.limits == (10_240, UNLIMITED)
+
+
+def test_the_limit_of_http_is_reduced_first(monkeypatch: pytest.MonkeyPatch) -> None:
+    system = System(1_024, NEEDED - 3_000)
+    monkeypatch.setattr(resource, "getrlimit", system.get)
+    monkeypatch.setattr(resource, "setrlimit", system.set)
+    fewer = Limits(http_connections_max=Limits().http_connections_max - 3_000)
+    assert open_files.fit_open_files(CONFIG) == CONFIG.having(fewer)

@@ -16,6 +16,7 @@ import structlog
 
 from coordinator.errors import ENDED_BY_SERVER, INTERNAL_MESSAGE, RequestError, Status
 from coordinator.limit_log import Excess, address_of, report_closed
+from coordinator.net import dead_peers
 from coordinator.net.grpc.common import only_request_error
 from coordinator.net.grpc.front.http1_bridge import Exchange
 from coordinator.net.grpc.front.liveness import LivenessMonitor, Verdict
@@ -338,6 +339,10 @@ class FrontConnection(asyncio.Protocol):
     def peer_certificate(self) -> Mapping[str, Any] | None:
         """The client's certificate as from `ssl.SSLSocket.getpeercert`; None if it has none."""
         return certificate_of(self._transport)
+
+    def expect_acknowledgements(self, timeout_s: float) -> None:
+        """See `WatchedStream`."""
+        dead_peers.expect_acknowledgements(self._transport.get_extra_info, timeout_s)
 
     def _start_call(self, event: Headers, now: float) -> None:
         server = self.server
@@ -1056,6 +1061,10 @@ class StreamCall(FrontCall):
     def begin(self) -> None:
         """Starts the method."""
         self.task = self.connection.server.loop.create_task(self._run())
+
+    def expect_acknowledgements(self, timeout_s: float) -> None:
+        """See `WatchedStream`."""
+        self.connection.expect_acknowledgements(timeout_s)
 
     # --- requests -----------------------------------------------------------------------------------
 

@@ -12,6 +12,7 @@ from collections.abc import Iterable, Sequence
 from typing import Any, Protocol
 
 from coordinator.errors import Status
+from coordinator.net.dead_peers import SHARED_SOCKET
 from coordinator.net.grpc.front.responses import Refusal, http_refusal
 from coordinator.net.grpc.front.server_state import Http1Factory, ServerState
 from coordinator_client._shared.http2.errors import ErrorCode
@@ -362,4 +363,6 @@ class Exchange(asyncio.Transport):
 
     def get_extra_info(self, name: str, default: Any = None) -> Any:
         """Returns information about the client's connection, except for its socket, which the server must not use."""
+        if name == SHARED_SOCKET:
+            return self._transport.get_extra_info("socket", default)
         return default if name == "socket" else self._transport.get_extra_info(name, default)

@@ -1,0 +1,51 @@
+"""The method Hold of `coordinator.v1.Registry`."""
+
+from __future__ import annotations
+
+from contextlib import nullcontext
+
+from coordinator.api import render
+from coordinator.api.convert import Converter
+from coordinator.api.registry.messages import STATES, registration_of
+from coordinator.api.session import Renewing
+from coordinator.catalog import held_instance
+from coordinator.catalog.encoding import field_errors
+from coordinator.catalog.held_instance import HeldInstance
+from coordinator.catalog.holds import Holds
+from coordinator.net.protobuf import EncodedMessage
+from coordinator.net.rpc import Message, WatchedStream
+from coordinator.node.interface import Node
+from coordinator_client.pb import registry_pb2
+
+
+class RegistryHolds:
+    """Keeps instances registered while their calls are open."""
+
+    def __init__(self, node: Node, holds: Holds, renewing: Renewing | None) -> None:
+        self._node = node
+        self._holds = holds
+        self._renewing: Renewing = renewing or (lambda *_: nullcontext())
+
+    async def hold(self, stream: WatchedStream[registry_pb2.HoldRequest, Message]) -> None:
+        """Sends the standing of the instance, when it changes and as a ping, until the client ends the call."""
+        if (request := await stream.receive()) is None:
+            return
+        node, ttl_ms = self._node, request.ttl_ms or held_instance.TTL_MS
+        Converter(node.limits).check_size(request)
+        with field_errors("instance."):
+            instance = HeldInstance(node, registration_of(request.instance), ttl_ms, request.run)
+        last = b""
+        with self._holds.hold(instance) as hold, self._renewing(stream.peer, hold.sessions):
+            while True:
+                if (standing := await hold.next()) is not None:
+                    stream.expect_acknowledgements(hold.unacknowledged_s_max)
+                    last = registry_pb2.HoldResponse(
+                        header=render.header(node),
+                        listing=standing.listing.name,
+                        session=standing.session,
+                        ttl_ms=ttl_ms,
+                        ping_ms=round(1000 * hold.ping_s),
+                        state=STATES.get(standing.status),
+                        note=standing.note,
+                    ).SerializeToString()
+                await stream.send(EncodedMessage(last))

@@ -1,0 +1,264 @@
+"""Keeps instances registered while their calls are open: renews the sessions, and tells the programs what changes.
+
+A call gets a line after each renewal, so a program that hears nothing knows that it must call another member.
+
+The calls of one run may overlap: a program leaves a member that hangs, and that member learns of it much later. So a
+call takes the attachment of its session once, and renews without taking it back (`node/sessions/attachments.py`). When
+a call ends, all members are told, and those with another call of the run take the attachment again. That ends a
+disconnect grace which has just begun. So an instance is listed as long as any call of its run is open.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Iterable, Iterator
+from contextlib import contextmanager
+from itertools import chain
+from typing import TypeVar
+
+from coordinator.catalog.held_instance import HeldInstance, Standing
+from coordinator.catalog.instances import ROOT
+from coordinator.errors import ENDED_BY_SERVER, RequestError, Status
+from coordinator.node.interface import Node
+from coordinator.node.messages import NOT_ATTACHED
+from coordinator.node.serving.feed import follow_prefix
+from coordinator.state.view import with_prefix
+
+KeyT = TypeVar("KeyT")
+
+PINGS_PER_TTL = 5
+PING_S_MAX = 2.0
+RENEWAL_S = 2.5
+"""How long a renewal may wait for a leader. So a call fails before a read timeout of 5 s."""
+ROUNDS_PER_PING = 8
+"""The renewals of all calls are gathered in this many rounds."""
+ROUND_LENGTH_MAX = 1_000
+WAKES_MAX = 100
+"""Calls that are woken in one turn of the event loop."""
+
+
+class Hold:
+    """One call."""
+
+    def __init__(self, holds: Holds, instance: HeldInstance) -> None:
+        self.instance = instance
+        self.ping_s = min(instance.ttl_ms / 1000 / PINGS_PER_TTL, PING_S_MAX)
+        """The time between two results of `next`, unless the cluster has no leader."""
+        self.sessions: list[int] = []
+        """Its session, once it has one."""
+        self._holds = holds
+        self._loop = asyncio.get_running_loop()
+        self._told: Standing | None = None
+        self._told_at = self._loop.time()
+        self._waiter: asyncio.Future[None] | None = None
+        self._changed = True
+        self._error: RequestError | None = None
+        self._pinged = False
+        self._attachment = 0
+        """The number of this call at the leader; 0: it has none, or the session has ended."""
+        self._attaching = False
+        self._rounds = 0
+        """Those under way that renew its session."""
+        self._open = True
+        self._broken = False
+
+    @property
+    def unacknowledged_s_max(self) -> float:
+        """After this time without an acknowledgement of what was sent, the connection must count as broken.
+
+        Then the instance of a dead machine is gone within its TTL.
+        """
+        left_ms = self.instance.ttl_ms - self.instance.grace_ms
+        return max(left_ms / 1000 - self.ping_s, self.ping_s)
+
+    async def next(self) -> Standing | None:
+        """Returns the standing of the instance, at first and when it changes; None for a ping. Raises RequestError."""
+        while True:
+            if self._error is not None:
+                raise self._error
+            if self._changed:
+                self._changed = False
+                if (standing := await self._settle()) != self._told:
+                    if self._told is None:
+                        self._holds._plan(self, self._loop.time())
+                    self._told, self._told_at = standing, self._loop.time()
+                    return standing
+            elif self._pinged:
+                self._pinged, self._told_at = False, self._loop.time()
+                return None
+            else:
+                await self._wait()
+
+    async def _settle(self) -> Standing:
+        if self._attachment and (standing := await self.instance.settle()) is not None:
+            return standing
+        await self.instance.open()
+        # Before the instance is listed, so that the end of this call removes it.
+        self._holds._join(self, self.instance.session)
+        while self._attaching and self._error is None:
+            await self._wait()
+        if self._attachment and (standing := await self.instance.settle()) is not None:
+            return standing
+        raise self._error or RequestError(
+            Status.UNAVAILABLE, "SESSION_ENDED", "the session has just ended: call again"
+        )
+
+    def _wait(self) -> asyncio.Future[None]:
+        self._waiter = self._loop.create_future()
+        return self._waiter
+
+    def _wake(self) -> None:
+        if self._waiter is not None and not self._waiter.done():
+            self._waiter.set_result(None)
+
+
+class Holds:
+    """The calls of one interface on this member. It has no tasks while there are none."""
+
+    def __init__(self, node: Node) -> None:
+        """`node`: one that may read all instances and renew all sessions."""
+        self._node = node
+        self._by_key: dict[bytes, set[Hold]] = {}
+        self._by_session: dict[int, set[Hold]] = {}
+        self._planned: dict[float, list[Hold]] = {}
+        """The next rounds, by their time."""
+        self._unattached: list[Hold] = []
+        self._follower: asyncio.Task[None] | None = None
+        self._tasks: set[asyncio.Task[None]] = set()
+        node.on_call_ended(self._take_over)
+
+    @contextmanager
+    def hold(self, instance: HeldInstance) -> Iterator[Hold]:
+        """Encloses a call. If the client ends it, which cancels the block or fails a write, the grace begins."""
+        hold = Hold(self, instance)
+        if self._follower is None:
+            self._follower = asyncio.create_task(self._follow())
+        for key in instance.keys:
+            self._by_key.setdefault(key, set()).add(hold)
+        try:
+            yield hold
+        except (asyncio.CancelledError, ConnectionError) as error:
+            hold._broken = ENDED_BY_SERVER not in error.args
+            raise
+        finally:
+            hold._open = False
+            for key in instance.keys:
+                _discard(self._by_key, key, hold)
+            for session in hold.sessions:
+                _discard(self._by_session, session, hold)
+            if not self._by_key and self._follower is not None:
+                self._follower.cancel()
+                self._follower = None
+            self._report(hold)
+
+    def _report(self, hold: Hold) -> None:
+        """Reports the end of a call, unless a renewal is under way: that would end the grace."""
+        if hold._open or hold._rounds or not hold._attachment:
+            return
+        # A program that was left waiting has given up on this member, and may take a while to find another.
+        was_served = hold._loop.time() - hold._told_at <= 2 * hold.ping_s
+        (session,) = hold.sessions
+        if hold._broken and was_served and hold._error is None:
+            self._node.connection_lost({session: hold._attachment})
+        self._node.call_ended(session)
+
+    async def _follow(self) -> None:
+        with follow_prefix(self._node, with_prefix(ROOT)) as follower:
+            while True:
+                batches = await follower.next()
+                keys: Iterable[bytes] = (
+                    (event.key for batch in batches for event in batch.events)
+                    if isinstance(batches, list)
+                    else self._by_key
+                )
+                holds = set(chain.from_iterable(self._by_key.get(key, ()) for key in keys))
+                for hold in holds:
+                    hold._changed = True
+                await _wake(holds)
+
+    # --- renewals -------------------------------------------------------------------------------------
+
+    def _join(self, hold: Hold, session: int) -> None:
+        for former in hold.sessions:
+            _discard(self._by_session, former, hold)
+        hold.sessions[:] = (session,)
+        self._by_session.setdefault(session, set()).add(hold)
+        hold._attachment, hold._attaching = 0, True
+        self._attach(hold)
+
+    def _take_over(self, session: int) -> None:
+        for hold in self._by_session.get(session, ()):
+            self._attach(hold)
+
+    def _attach(self, hold: Hold) -> None:
+        if len(self._unattached) % ROUND_LENGTH_MAX == 0:
+            self._unattached = []
+            hold._loop.call_soon(self._begin_attaching, self._unattached)
+        self._unattached.append(hold)
+
+    def _begin_attaching(self, holds: list[Hold]) -> None:
+        if holds is self._unattached:
+            self._unattached = []
+        self._begin(holds, attach=True)
+
+    def _plan(self, hold: Hold, renewed_at: float) -> None:
+        step_s = hold.ping_s / ROUNDS_PER_PING
+        # A timer may fire a little early.
+        at = (renewed_at // step_s + ROUNDS_PER_PING) * step_s + step_s / 10
+        holds = self._planned.get(at)
+        if holds is None or len(holds) >= ROUND_LENGTH_MAX:
+            holds = self._planned[at] = []
+            hold._loop.call_at(at, self._begin_planned, at, holds)
+        holds.append(hold)
+
+    def _begin_planned(self, at: float, holds: list[Hold]) -> None:
+        self._planned.pop(at, None)
+        self._begin(holds, attach=False)
+
+    def _begin(self, holds: list[Hold], *, attach: bool) -> None:
+        if holds := [hold for hold in holds if hold._open]:
+            for hold in holds:
+                hold._rounds += 1
+            task = asyncio.create_task(self._renew(holds, attach))
+            self._tasks.add(task)
+            task.add_done_callback(self._tasks.discard)
+
+    async def _renew(self, holds: list[Hold], attach: bool) -> None:
+        began_at = asyncio.get_running_loop().time()
+        ids = [hold.sessions[0] for hold in holds]
+        numbers = [0 if attach else NOT_ATTACHED] * len(ids)
+        try:
+            renewals = await self._node.keep_alive(ids, began_at + RENEWAL_S, numbers)
+        except RequestError as error:
+            for hold in holds:
+                # A copy, as each `raise` adds to the traceback.
+                hold._error = RequestError(error.status, error.reason, error.message)
+        else:
+            for hold, id, renewal in zip(holds, ids, renewals, strict=True):
+                if not attach:
+                    self._plan(hold, began_at)
+                    hold._pinged = True
+                if id != hold.sessions[0]:
+                    continue
+                if attach:
+                    hold._attaching = False
+                    hold._attachment = max(hold._attachment, renewal.attachment)
+                if not renewal.ttl_ms and not hold._attaching:
+                    hold._attachment, hold._changed = 0, True
+        for hold in holds:
+            hold._rounds -= 1
+            self._report(hold)
+        await _wake(holds)
+
+
+async def _wake(holds: Iterable[Hold]) -> None:
+    for count, hold in enumerate(holds, 1):
+        hold._wake()
+        if count % WAKES_MAX == 0:
+            await asyncio.sleep(0)
+
+
+def _discard(sets: dict[KeyT, set[Hold]], key: KeyT, hold: Hold) -> None:
+    sets[key].discard(hold)
+    if not sets[key]:
+        del sets[key]

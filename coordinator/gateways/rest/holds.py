@@ -1,0 +1,88 @@
+"""A registration that lasts as long as one HTTP request."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncGenerator
+from typing import Annotated
+
+from aiohttp import web
+from msgspec import Meta
+
+from coordinator.catalog import held_instance
+from coordinator.catalog.encoding import field_errors
+from coordinator.catalog.held_instance import HeldInstance, Listing, Standing
+from coordinator.catalog.holds import Hold, Holds
+from coordinator.gateways.kit.calls import HttpCall
+from coordinator.gateways.kit.endpoints import Endpoint
+from coordinator.gateways.kit.server_sent_events import EVENT_STREAM, event, ping, send_events
+from coordinator.gateways.rest.instances import Registration, Which, instance_of, may_change
+from coordinator.gateways.rest.sessions import TtlSeconds, milliseconds
+from coordinator.net.dead_peers import expect_acknowledgements
+
+
+class HeldRegistration(Registration, kw_only=True, forbid_unknown_fields=True):
+    """An instance. docs/reference/keys.md explains its fields, and docs/guides/health.md those of checks."""
+
+    ttl_s: Annotated[
+        TtlSeconds,
+        Meta(description="How long the instance outlasts its node or a network failure."),
+    ] = held_instance.TTL_MS / 1000
+    state: Annotated[
+        str | None, Meta(description="The first state. A later call of the run keeps the state.")
+    ] = None
+    run: Annotated[
+        str,
+        Meta(description="Any text that is new with each start of the program, such as a UUID."),
+    ] = ""
+
+
+class HoldApi:
+    """The endpoint that holds registrations."""
+
+    def __init__(self, holds: Holds) -> None:
+        self._holds = holds
+        self.endpoints = (
+            Endpoint(
+                "POST",
+                "/services/{service}/{instance}/hold",
+                self.hold,
+                authorise=may_change,
+                media_types=(EVENT_STREAM,),
+            ),
+        )
+
+    async def hold(
+        self, call: HttpCall, query: Which, body: HeldRegistration
+    ) -> web.StreamResponse:
+        """Registers an instance for as long as the request is open, and reports on it in Server-Sent Events.
+
+        When the request fails, ends or is silent for 5 s, send it to the next node. docs/reference/services.md
+        describes the events.
+        """
+        with field_errors():
+            instance = instance_of(query, body)
+            instance.definition()  # So that errors name the fields of this body.
+        held = HeldInstance(call.node, instance, milliseconds(body.ttl_s), body.run)
+        with self._holds.hold(held) as hold:
+            return await send_events(call, _events(call, hold))
+
+
+async def _events(call: HttpCall, hold: Hold) -> AsyncGenerator[bytes]:
+    told: Standing | None = None
+    while True:
+        if (standing := await hold.next()) is None:
+            yield ping()
+            continue
+        if told is None:
+            expect_acknowledgements(call.request.get_extra_info, hold.unacknowledged_s_max)
+        kind = standing.listing.value
+        document: dict[str, object] = {"revision": call.node.state.revision}
+        if standing.listing is Listing.REGISTERED:
+            document |= {"state": standing.status, "note": standing.note}
+        if told is not None and (told.listing, told.session) == standing[:2]:
+            kind = "state"
+        else:
+            ttl_s = hold.instance.ttl_ms / 1000
+            document |= {"session": str(standing.session), "ttl_s": ttl_s, "ping_s": hold.ping_s}
+        told = standing
+        yield event(kind, document)

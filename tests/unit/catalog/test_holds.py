@@ -1,0 +1,303 @@
+"""An instance is listed while any call of its run is open, on a virtual clock."""
+
+from __future__ import annotations
+
+import asyncio
+import random
+from collections.abc import AsyncIterator
+
+import pytest
+
+from coordinator.access.user_node import UserNode
+from coordinator.catalog import registration
+from coordinator.catalog.encoding import definition_key, state_key
+from coordinator.catalog.held_instance import HeldInstance, Listing
+from coordinator.catalog.holds import Holds
+from coordinator.catalog.instances import parse_state
+from coordinator.errors import ENDED_BY_SERVER, RequestError
+from coordinator.node.serving.client_sessions import close_session, open_session
+from coordinator.state.commands import Selector
+from coordinator.state.model import Cause
+from tests.bus import Bus
+from tests.waiting import idle, soon, until
+
+pytestmark = pytest.mark.virtual_clock
+
+KEY = definition_key("pay", "a")
+
+
+class Call:
+    """A program's call to one member."""
+
+    def __init__(self, stage: Stage, member: int, run: str, id: str, ttl_ms: int, **fields):
+        instance = registration.Registration(
+            service="pay", id=id, **{"address": "10.0.0.1", "port": 80, **fields}
+        )
+        self.told, self.lines = [], []
+        held = HeldInstance(UserNode(stage.bus.nodes[member], ""), instance, ttl_ms, run)
+        self.task = asyncio.create_task(self._run(stage.holds[member], held))
+
+    async def _run(self, holds: Holds, instance: HeldInstance) -> None:
+        with holds.hold(instance) as hold:
+            while True:
+                if (standing := await hold.next()) is not None:
+                    self.told.append(standing)
+                self.lines.append(soon(0))
+
+    def close(self) -> None:
+        self.task.cancel()
+
+    def lose_member(self) -> None:
+        self.task.cancel(ENDED_BY_SERVER)
+
+    async def is_told(self, listing: Listing, status: str = "") -> None:
+        await until(lambda: self.told and self.told[-1][::2] == (listing, status))
+
+
+class Stage:
+    def __init__(self, bus: Bus) -> None:
+        self.bus, self.node, self.calls = bus, bus.nodes[0], []
+        self.holds = [Holds(node) for node in bus.nodes]
+
+    def begin(self, member=1, run="one", id="a", ttl_ms=10_000, **fields) -> Call:
+        self.calls.append(Call(self, member, run, id, ttl_ms, **fields))
+        return self.calls[-1]
+
+    async def call(self, *args, **fields) -> Call:
+        call = self.begin(*args, **fields)
+        await until(lambda: call.told or call.task.done())
+        return call if call.told else call.task.result()
+
+    @property
+    def status(self) -> str | None:
+        found = self.node.state.get(state_key("pay", "a"))
+        return found and parse_state(found.value).status
+
+    @property
+    def causes(self) -> list[Cause]:
+        return [cause for _, cause in self.node.state.versions_of(KEY) if cause is not Cause.NONE]
+
+    async def drain(self) -> None:
+        await registration.set_state(self.node, "pay", "a", "draining", "by hand", soon())
+
+    async def time_until_gone(self) -> float:
+        began = soon(0)
+        await until(lambda: self.node.state.get(KEY) is None, 60)
+        return soon(0) - began
+
+
+@pytest.fixture
+async def stage() -> AsyncIterator[Stage]:
+    async with Bus() as bus:
+        stage = Stage(bus)
+        yield stage
+        for call in stage.calls:
+            call.close()
+        await asyncio.gather(*(call.task for call in stage.calls), return_exceptions=True)
+        await idle(3)
+        for holds in stage.holds:
+            assert not (holds._by_key or holds._by_session or holds._planned or holds._tasks)
+
+
+@pytest.mark.parametrize(("ttl_ms", "ping_s"), [(10_000, 2), (3_000, 0.6), (600_000, 2)])
+async def test_an_open_call_gets_pings_and_writes_nothing(stage, ttl_ms, ping_s) -> None:
+    call = await stage.call(ttl_ms=ttl_ms)
+    revision = stage.node.state.revision
+    await idle(40)
+    gaps = [b - a for a, b in zip(call.lines, call.lines[1:], strict=False)]
+    assert gaps[1:] == pytest.approx([ping_s] * (len(gaps) - 1), abs=0.01)
+    assert gaps[0] <= ping_s * 1.02 and len(gaps) >= 19
+    assert (stage.status, len(call.told), stage.node.state.revision) == ("passing", 1, revision)
+
+
+@pytest.mark.parametrize("after_s", [0, 0.7, 1.9, 13])
+async def test_a_closed_call_removes_the_instance_after_a_second(stage, after_s) -> None:
+    call = await stage.call()
+    await idle(after_s)
+    call.close()
+    assert 0.95 < await stage.time_until_gone() < 1.3
+    assert stage.causes == [Cause.CONNECTION_LOST]
+
+
+async def test_a_call_that_is_closed_during_a_renewal_does_so_too(stage) -> None:
+    call = await stage.call()
+    asked, go_on = asyncio.Event(), asyncio.Event()
+
+    async def before_confirm() -> None:
+        asked.set()
+        await go_on.wait()
+
+    stage.bus.before_confirm = before_confirm
+    await asked.wait()
+    call.close()
+    await idle(0.1)
+    go_on.set()
+    assert await stage.time_until_gone() < 1.3
+
+
+async def test_a_call_that_its_member_ends_leaves_the_instance_for_the_ttl(stage) -> None:
+    (await stage.call()).lose_member()
+    assert await stage.time_until_gone() > 9
+    assert stage.causes == [Cause.SESSION_EXPIRED]
+
+
+async def test_a_program_that_got_no_pings_has_its_ttl_to_find_another_member(stage) -> None:
+    instance = registration.Registration(service="pay", id="a", address="10.0.0.1", port=80)
+    held = HeldInstance(stage.bus.nodes[1], instance, 10_000, "")
+    with pytest.raises(ConnectionError), stage.holds[1].hold(held) as hold:
+        await hold.next()
+        await idle(5)
+        raise ConnectionResetError
+    assert await stage.time_until_gone() > 5
+
+
+@pytest.mark.parametrize("run", ["one", ""])
+async def test_the_next_call_of_a_run_writes_nothing_and_keeps_the_state(stage, run) -> None:
+    first = await stage.call(1, run, status="starting")
+    await stage.drain()
+    await first.is_told(Listing.REGISTERED, "draining")
+    revision = stage.node.state.revision
+    first.close()
+    await idle(0.5)
+    second = await stage.call(2, run, status="starting")
+    await idle(30)
+    assert second.told == first.told[-1:] and stage.node.state.revision == revision
+    second.close()
+    assert await stage.time_until_gone() < 1.3
+
+
+@pytest.mark.parametrize(("run", "other", "port"), [("one", "two", 80), ("", "", 81)])
+async def test_a_new_run_does_not_inherit_a_drain(stage, run, other, port) -> None:
+    first = await stage.call(1, run)
+    await stage.drain()
+    first.close()
+    await stage.call(1, other, port=port)
+    await idle(30)
+    assert (stage.status, stage.causes, stage.node.state.session_count) == ("passing", [], 1)
+
+
+async def test_a_run_changes_its_definition_and_keeps_the_state(stage) -> None:
+    await stage.call(1)
+    await stage.drain()
+    await stage.call(2, tags=["blue"])
+    await idle(30)
+    assert b"blue" in stage.node.state.get(KEY).value and stage.status == "draining"
+    assert len(stage.node.state.versions_of(KEY)) == 2
+
+
+@pytest.mark.parametrize("seed", range(6))
+async def test_the_instance_is_listed_while_any_call_is_open(stage, seed) -> None:
+    chance = random.Random(seed)
+    calls = [await stage.call()]
+    for _ in range(40):
+        action = chance.choice(["call", "call", "close", "close", "lose", "abandon", "elect"])
+        if action == "call":
+            calls.append(await stage.call(chance.randrange(3)))
+        elif action == "abandon":
+            abandoned = stage.begin(chance.randrange(3))
+            await stage.bus.settle(chance.randrange(30))
+            abandoned.close()
+        elif action == "elect":
+            stage.bus.elect(chance.randrange(3) + 1)
+        elif len(calls) > 1:
+            call = calls.pop(chance.randrange(len(calls)))
+            call.close() if action == "close" else call.lose_member()
+        await idle(chance.choice([0, 0.01, 0.3, 1.5]))
+    await idle(3)
+    assert stage.status == "passing" and len(stage.node.state.versions_of(KEY)) == 1
+    for call in calls:
+        call.close()
+    assert await stage.time_until_gone() < 1.3
+
+
+async def test_calls_that_begin_together_share_a_session(stage) -> None:
+    calls = [stage.begin(member) for member in range(3)]
+    await until(lambda: all(call.told for call in calls))
+    assert {call.told[0] for call in calls} == {calls[0].told[0]}
+    assert stage.node.state.session_count == 1
+
+
+async def test_a_replaced_program_waits_on_any_member_until_its_successor_is_gone(stage) -> None:
+    old = await stage.call(1, "old", port=1)
+    await stage.drain()
+    await old.is_told(Listing.REGISTERED, "draining")
+    new = await stage.call(1, "new", port=2)
+    await old.is_told(Listing.REPLACED)
+    moved = await stage.call(2, "old", port=1)
+    await idle(30)
+    assert [each.listing for each in moved.told] == [Listing.REPLACED] and len(new.told) == 1
+    moved.close()
+    new.close()
+    await old.is_told(Listing.REGISTERED, "draining")
+    assert b'"port":1' in stage.node.state.get(KEY).value
+
+
+@pytest.mark.parametrize("by_program", [False, True])
+async def test_a_removed_instance_stays_removed_during_the_call(stage, by_program) -> None:
+    call = await stage.call()
+    session = call.told[0].session if by_program else 0
+    await registration.deregister(stage.node, "pay", "a", soon(), session=session)
+    await call.is_told(Listing.REMOVED)
+    (await stage.call(2, "other")).close()
+    await idle(30)
+    assert stage.status is None and call.told[-1].listing is Listing.REMOVED
+    await stage.call(2)
+    await call.is_told(Listing.REGISTERED, "passing")
+
+
+async def test_an_operator_who_removes_the_successor_brings_nobody_back(stage) -> None:
+    old = await stage.call(1, "old")
+    await stage.call(1, "new")
+    await registration.deregister(stage.node, "pay", "a", soon())
+    await old.is_told(Listing.REMOVED)
+    assert stage.status is None
+
+
+async def test_an_instance_returns_with_its_state_after_the_end_of_its_session(stage) -> None:
+    call = await stage.call()
+    await stage.drain()
+    await call.is_told(Listing.REGISTERED, "draining")
+    await close_session(stage.node, call.told[0].session, soon())
+    await idle(30)
+    assert stage.status == "draining"
+    call.close()
+    assert await stage.time_until_gone() < 1.3
+
+
+async def test_an_instance_returns_after_a_restore(stage) -> None:
+    call = await stage.call()
+    await stage.bus.restore()
+    await idle(30)
+    assert stage.node.state.get(KEY).session == call.told[-1].session
+    assert not stage.node.state.deletions(Selector(KEY), 1)
+
+
+async def test_a_session_of_somebody_else_with_the_same_id_is_not_used(stage) -> None:
+    call = await stage.call()
+    id = call.told[0].session
+    call.close()
+    await stage.time_until_gone()
+    await open_session(stage.node, 10_000, {}, soon(), id=id)
+    assert (await stage.call()).told[0].session != id
+
+
+async def test_a_call_fails_within_five_seconds_if_nothing_renews_its_session(stage) -> None:
+    call = await stage.call()
+    stage.bus.quorum = False
+    with pytest.raises(RequestError, match="no leader"):
+        await call.task
+    assert soon(0) - call.lines[-1] < 4.8
+
+
+async def test_many_calls_are_renewed_in_few_rounds(stage) -> None:
+    calls = []
+    for number in range(200):
+        calls.append(await stage.call(id=f"i{number}"))
+    rounds = []
+
+    async def before_confirm() -> None:
+        rounds.append(1)
+
+    stage.bus.before_confirm = before_confirm
+    await idle(10)
+    assert len(rounds) <= 41 and all(len(call.lines) >= 5 for call in calls)

@@ -1,0 +1,129 @@
+"""A registration that lasts as long as one request."""
+
+from __future__ import annotations
+
+import contextlib
+import json
+
+import pytest
+
+from coordinator.state.commands import ChangePassword, GrantPermission
+from coordinator.state.model import Access, Permission
+from tests.unit.gateways.rest.conftest import Events, Rest, change
+from tests.unit.gateways.rest.test_access import basic, with_users
+from tests.waiting import until
+
+PATH = "/services/web/a"
+BODY = {"address": "10.0.0.1", "port": 80}
+
+
+@contextlib.asynccontextmanager
+async def held(rest: Rest, path=PATH, headers=None, **fields):
+    body = json.dumps(BODY | fields)
+    async with rest.client.post(rest.url(f"{path}/hold"), data=body, headers=headers) as answer:
+        assert (answer.status, answer.content_type) == (200, "text/event-stream")
+        yield Events(answer)
+        answer.close()
+
+
+async def with_ann_registering(rest: Rest) -> None:
+    await with_users(rest)
+    web = Permission(b"/services/web/", b"/services/web0", Access.READ_WRITE)
+    await change(rest, GrantPermission("ann", web))
+
+
+async def service(rest: Rest):
+    return (await rest.get("/services/web")).json
+
+
+async def test_the_events_of_a_call(rest: Rest) -> None:
+    check = {"alive": {"kind": "ttl", "ttl_ms": 5000}}
+    async with held(rest, run="1", state="starting", checks=check) as events:
+        kind, first = await events.next()
+        (listed,) = (await service(rest))["instances"]
+        assert list(listed["checks"]) == ["alive"]
+        assert (kind, first) == (
+            "registered",
+            {"revision": listed["revision"], "state": "starting", "note": ""}
+            | {"session": listed["session"], "ttl_s": 10, "ping_s": 2},
+        )
+        drained = await rest.ask("POST", f"{PATH}/state", {"state": "draining", "reason": "why"})
+        assert await events.next() == ("state", drained.json | {"state": "draining", "note": "why"})
+        await rest.put(PATH, BODY)
+        assert (await events.next())[0] == "replaced"
+        await rest.ask("DELETE", PATH)
+        assert (await events.next())[0] == "removed"
+
+
+async def test_a_closed_request_removes_the_instance(rest: Rest) -> None:
+    async with held(rest, ttl_s=2) as events:
+        await events.next()
+        assert await events.answer.content.readline() == b": ping\n"
+
+    async def removals():
+        return (await service(rest))["removed"]
+
+    await until(removals)
+    assert [each["cause"] for each in await removals()] == ["connection_lost"]
+
+
+@pytest.mark.parametrize("how", ["stale", "stopped", "password"])
+async def test_a_request_that_the_node_ends_starts_no_grace(rest: Rest, how, monkeypatch) -> None:
+    reports = []
+    monkeypatch.setattr(rest.node, "connection_lost", reports.append)
+    await with_ann_registering(rest)
+    async with held(rest, headers={"Authorization": basic("ann", "secret")}) as events:
+        await events.next()
+        if how == "stale":
+            rest.bus.make_stale(2, behind=True)
+        elif how == "stopped":
+            await rest.listener.end_streams()
+        else:
+            await change(rest, ChangePassword("ann", await rest.gate.logins.hash("other")))
+        assert (await events.next())[0] == ("" if how == "stopped" else "failed")
+    await rest.bus.settle()
+    assert reports == [] and rest.node.state.session_count == 1
+
+
+@pytest.mark.parametrize(
+    ("fields", "word"),
+    [
+        ({"port": 0}, "port"),
+        ({"address": ""}, "address"),
+        ({"ttl_s": 0.01}, "ttl"),
+        ({"run": "x" * 257}, "run"),
+        ({"state": "fine"}, "state"),
+        ({"checks": {"c": {"kind": "smoke"}}}, "checks"),
+        ({"colour": "red"}, "colour"),
+    ],
+)
+async def test_an_invalid_request_leaves_nothing(rest: Rest, fields, word) -> None:
+    reply = await rest.ask("POST", f"{PATH}/hold", BODY | fields)
+    assert reply.status in (400, 413) and word in reply.body.decode()
+    assert rest.node.state.session_count == 0
+
+
+async def test_it_needs_the_right_to_register(rest: Rest) -> None:
+    await with_ann_registering(rest)
+    async with held(rest, headers={"Authorization": basic("ann", "secret")}) as events:
+        await events.next()
+        bob = await rest.ask("POST", f"{PATH}/hold", BODY, Authorization=basic("bob", "secret"))
+        assert (bob.status, (await rest.ask("POST", f"{PATH}/hold", BODY)).status) == (403, 401)
+        assert rest.node.state.session_count == 1
+
+
+async def test_a_run_goes_on_with_the_credentials_of_another_user(rest: Rest) -> None:
+    await with_ann_registering(rest)
+    sessions = set()
+    for user in ("ann", "root"):
+        async with held(rest, headers={"Authorization": basic(user, "secret")}) as events:
+            sessions.add((await events.next())[1]["session"])
+    assert len(sessions) == 1
+
+
+async def test_it_counts_as_a_stream(small: Rest) -> None:
+    async with contextlib.AsyncExitStack() as stack:
+        for number in range(8):
+            await stack.enter_async_context(held(small, f"/services/web/{number}"))
+        assert (await small.ask("POST", f"{PATH}/hold", BODY)).reason == "TOO_MANY_STREAMS"
+        assert small.node.state.session_count == 8
