@@ -81,6 +81,7 @@ class LargeRange:
     deleted: bool
     used: int
     limit: int
+    assumed: bool = False
 
 
 POSTPONEMENT_CAUSES = ("overload", "reconnects", "silent_member", "leader_change", "outage")

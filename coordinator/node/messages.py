@@ -203,6 +203,7 @@ class LargeRange(msgspec.Struct, frozen=True, kw_only=True):
 
     start: str = ""
     deleted: bool = False
+    assumed: bool = False
     used: Annotated[int, msgspec.Meta(ge=0, le=2**63 - 1)] = 0
     limit: Annotated[int, msgspec.Meta(ge=0, le=2**63 - 1)] = 0
 

@@ -207,16 +207,18 @@ class ExamineResponse(_message.Message):
         large_ranges: _containers.RepeatedCompositeFieldContainer[ExamineResponse.LargeRange]
         def __init__(self, version: _Optional[str] = ..., format: _Optional[int] = ..., format_max: _Optional[int] = ..., format_held: bool = ..., time_s: _Optional[float] = ..., uptime_s: _Optional[float] = ..., connected: _Optional[_Iterable[int]] = ..., sync_s: _Optional[float] = ..., disk_free_bytes: _Optional[int] = ..., disk_free_bytes_min: _Optional[int] = ..., certificates: _Optional[_Iterable[_Union[ExamineResponse.Certificate, _Mapping]]] = ..., backups: _Optional[_Union[ExamineResponse.Backups, _Mapping]] = ..., staleness_s: _Optional[float] = ..., trouble: _Optional[str] = ..., waiting_share: _Optional[float] = ..., postponements: _Optional[_Iterable[_Union[ExamineResponse.Postponement, _Mapping]]] = ..., settings: _Optional[_Mapping[str, str]] = ..., revocations_revision: _Optional[int] = ..., stamps_ahead_s: _Optional[float] = ..., large_ranges: _Optional[_Iterable[_Union[ExamineResponse.LargeRange, _Mapping]]] = ...) -> None: ...
     class LargeRange(_message.Message):
-        __slots__ = ("start", "deleted", "used", "limit")
+        __slots__ = ("start", "deleted", "used", "limit", "assumed")
         START_FIELD_NUMBER: _ClassVar[int]
         DELETED_FIELD_NUMBER: _ClassVar[int]
         USED_FIELD_NUMBER: _ClassVar[int]
         LIMIT_FIELD_NUMBER: _ClassVar[int]
+        ASSUMED_FIELD_NUMBER: _ClassVar[int]
         start: str
         deleted: bool
         used: int
         limit: int
-        def __init__(self, start: _Optional[str] = ..., deleted: bool = ..., used: _Optional[int] = ..., limit: _Optional[int] = ...) -> None: ...
+        assumed: bool
+        def __init__(self, start: _Optional[str] = ..., deleted: bool = ..., used: _Optional[int] = ..., limit: _Optional[int] = ..., assumed: bool = ...) -> None: ...
     class Postponement(_message.Message):
         __slots__ = ("cause", "member", "sessions", "delay_s")
         CAUSE_FIELD_NUMBER: _ClassVar[int]

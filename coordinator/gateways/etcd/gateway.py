@@ -41,7 +41,7 @@ class EtcdGateway:
         self._logins = logins
         self._encrypted = encrypted
         self._interceptor = Interceptor(node)
-        self.whole_ranges = WholeRanges(node)
+        self.whole_ranges = WholeRanges(node, self._interceptor.has_served)
         self.handled = self._interceptor.handled
 
     def services(self, node: UserNode) -> tuple[Service, ...]:

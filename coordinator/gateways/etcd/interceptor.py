@@ -50,6 +50,11 @@ class Interceptor:
         self._node = node
         self.handled: Counter[tuple[str, str, str, str]] = Counter()
         """The number of finished calls, by kind, service, method and status."""
+        self._streamed = False
+
+    def has_served(self) -> bool:
+        """Returns whether a client has used etcd's API on this member."""
+        return self._streamed or bool(self.handled)
 
     def wrap(self, service: Service) -> Service:
         """Returns a service with wrapped methods."""
@@ -99,6 +104,7 @@ class Interceptor:
         ended = self._counted("bidi_stream", service, method.name)
 
         async def run(stream: Stream[Any, Any]) -> None:
+            self._streamed = True
             try:
                 await method.call(stream)
             except BaseException as error:

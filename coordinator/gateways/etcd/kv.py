@@ -104,8 +104,17 @@ class KVService:
         return self._range(query)
 
     async def _range(self, query: Range) -> Message | LargeReply:
-        result, revision = await ranges.read(self._node, query)
+        size_max = self._node.limits.etcd_reply_size_bytes_max
+        result, revision = await ranges.read(self._node, query, size_max)
         self._whole_ranges.note(query)
+        if result.more and not query.limit:
+            # Without a limit, clients don't look at `more`.
+            raise EtcdError(
+                Status.RESOURCE_EXHAUSTED,
+                f"the reply is larger than {size_text(size_max)}; set a limit and read in parts, or raise "
+                "etcd_reply_size_bytes_max",
+                "REPLY_TOO_LARGE",
+            )
         head = pb.RangeResponse(
             header=render.header(self._node, revision), more=result.more, count=result.count
         )

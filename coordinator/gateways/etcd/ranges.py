@@ -5,9 +5,7 @@ from __future__ import annotations
 from collections.abc import AsyncIterator, Iterable
 from heapq import merge
 
-from coordinator.errors import Status
 from coordinator.gateways.etcd import errors
-from coordinator.gateways.etcd.errors import EtcdError
 from coordinator.gateways.etcd.pb import kv_pb2, mvcc_pb2
 from coordinator.gateways.etcd.render import key_value
 from coordinator.node.interface import Node
@@ -24,7 +22,6 @@ from coordinator.state.view import (
     without_value,
 )
 from coordinator.work.steps import Pace
-from coordinator_client._shared.sizes import size_text
 
 PAGE_SIZE_BYTES = 256 * 1024
 PAGE_KEYS = 1_000
@@ -48,25 +45,11 @@ def compacted_revision(node: Node) -> int:
     return oldest_revision(node) if node.state.compacted_revision else 0
 
 
-async def read(node: Node, query: Range) -> tuple[RangeResult, int]:
+async def read(node: Node, query: Range, size_bytes_max: int) -> tuple[RangeResult, int]:
     """Returns the result of a range, and the revision of the store at its beginning. Raises EtcdError.
 
-    A page that would be too large ends early. A range without a limit is refused instead: its client ignores `more`.
+    A result that would exceed the size ends early, with `more` set.
     """
-    size_max = node.limits.etcd_reply_size_bytes_max
-    result, revision = await read_up_to(node, query, size_max)
-    if result.more and not query.limit:
-        raise EtcdError(
-            Status.RESOURCE_EXHAUSTED,
-            f"the reply is larger than {size_text(size_max)}; set a limit and read in parts, or raise "
-            "etcd_reply_size_bytes_max",
-            "REPLY_TOO_LARGE",
-        )
-    return result, revision
-
-
-async def read_up_to(node: Node, query: Range, size_bytes_max: int) -> tuple[RangeResult, int]:
-    """Like `read`, but any result ends at this size, with `more` set."""
     pace = Pace(node.user)
     await pace.step()
     if 0 < query.revision < oldest_revision(node):

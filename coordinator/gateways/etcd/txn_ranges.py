@@ -60,7 +60,7 @@ async def complete(node: Node, request: pb.TxnRequest, response: pb.TxnResponse)
                 continue
             query = msgspec.structs.replace(query, revision=found.header.revision)
         try:
-            result, _ = await ranges.read_up_to(node, query, left)
+            result, _ = await ranges.read(node, query, left)
         except RequestError:
             # The revision was compacted meanwhile. The transaction has run, so it must not fail.
             continue

@@ -5,7 +5,8 @@ Many programs do that only when they start. Their keys then grow unnoticed, and 
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterable, Iterator
+from dataclasses import replace
 from heapq import nlargest
 from typing import Literal
 
@@ -25,6 +26,7 @@ SAMPLED_KEYS = 4_096
 REPORTED_SHARE = 0.8
 """Of a limit."""
 REPORTED_MAX = 5
+ALL = Selector(b"", b"")
 
 _Use = Literal["read", "list", "delete"]
 """`list` reads keys without their values."""
@@ -33,12 +35,13 @@ _Use = Literal["read", "list", "delete"]
 class WholeRanges:
     """Those that this member has served since its start."""
 
-    def __init__(self, node: Node) -> None:
+    def __init__(self, node: Node, has_clients: Callable[[], bool]) -> None:
+        self._has_clients = has_clients
         self._node = node
         self._ranges: set[tuple[Selector, _Use]] = set()
 
     def note(self, op: Op) -> None:
-        """Takes an operation that has succeeded. Both branches of a transaction count, as either may run next time."""
+        """Takes an operation that the user may run. Both branches of a transaction count, as either may run later."""
         for leaf in leaves_of(op):
             if isinstance(leaf, DeleteRange):
                 self._add(leaf.selector, "delete")
@@ -61,18 +64,26 @@ class WholeRanges:
 
     def large(self) -> list[LargeRange]:
         """Returns the ranges that are closest to their limits, or beyond."""
-        near = (each for each in self._measured() if each.used >= REPORTED_SHARE * each.limit)
-        return nlargest(REPORTED_MAX, near, lambda each: each.used / each.limit)
+        if found := _fullest(self._measured(self._ranges)):
+            return found
+        # Clients may have read their keys from another member, or before this one started.
+        everything = _fullest(self._measured({(ALL, "read")})) if self._has_clients() else []
+        return [replace(each, assumed=True) for each in everything]
 
-    def _measured(self) -> Iterator[LargeRange]:
+    def _measured(self, ranges: set[tuple[Selector, _Use]]) -> Iterator[LargeRange]:
         state, size_max = self._node.state, self._node.limits.etcd_reply_size_bytes_max
-        for selector, use in self._ranges:
+        for selector, use in ranges:
             start, count = spell_key(selector.key), self._count(selector)
             if use == "delete":
                 yield LargeRange(start, deleted=True, used=count, limit=VISITED_KEYS_MAX)
             elif count and state.size_bytes >= REPORTED_SHARE * size_max:
-                sample = state.sample(selector, SAMPLED_KEYS // len(self._ranges))
+                sample = state.sample(selector, SAMPLED_KEYS // len(ranges))
                 size = sum(size_of(kv) - (len(kv.value) if use == "list" else 0) for kv in sample)
                 yield LargeRange(
                     start, deleted=False, used=size * count // len(sample), limit=size_max
                 )
+
+
+def _fullest(ranges: Iterable[LargeRange]) -> list[LargeRange]:
+    near = (each for each in ranges if each.used >= REPORTED_SHARE * each.limit)
+    return nlargest(REPORTED_MAX, near, lambda each: each.used / each.limit)

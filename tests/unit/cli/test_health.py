@@ -345,6 +345,8 @@ def test_quotas_and_paths_are_shown_to_those_who_may_know_them(patient: Patient)
 
 
 def test_large_ranges_are_named_once_and_only_to_root(patient: Patient) -> None:
+    patient.a.measures.large_ranges = lambda: [LargeRange("", False, 60 << 20, 48 << 20, True)]
+    assert "All keys take about 60 MiB" in patient.finds(0, "info large-ranges")
     large = [LargeRange("/apps/", False, 45 << 20, 48 << 20), LargeRange("/jobs/", True, 9, 10)]
     patient.b.measures.large_ranges = patient.c.measures.large_ranges = lambda: large
     text = patient.finds(1, "warning large-ranges", "warning large-ranges")

@@ -42,6 +42,7 @@ class LargeRange(Struct, frozen=True, kw_only=True):
 
     start: str = ""
     deleted: bool = False
+    assumed: bool = False
     used: int = 0
     limit: int = 0
 

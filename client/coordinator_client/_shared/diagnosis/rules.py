@@ -350,28 +350,30 @@ def _quotas(case: _Case) -> _Found:
 
 
 def _large_ranges(case: _Case) -> _Found:
+    reported = [each for _, vitals in case.running for each in vitals.large_ranges]
     # Several members may have served the same range.
-    found = {
-        (each.start, each.deleted): each
-        for _, vitals in case.running
-        for each in vitals.large_ranges
-    }
-    for _, each in sorted(found.items()):
+    seen = {(each.start, each.deleted): each for each in reported if not each.assumed}
+    for each in [seen[key] for key in sorted(seen)] or reported[:1]:
         keys = f"the keys from {each.start} on" if each.start else "a range of keys"
-        if each.deleted:
-            call = f"deletes {keys} in one call. There are {each.used:,}, and the limit is {each.limit:,}"
+        size, size_max = size_text(each.used), size_text(each.limit)
+        advice = (
+            "Make the program read in pages, as Kubernetes does, or raise `etcd_reply_size_bytes_max` and "
+            "`connection_unread_bytes_max` on all nodes."
+        )
+        if each.assumed:
+            problem = (
+                f"All keys take about {size}, and a client of etcd can read {size_max} in one call."
+            )
+        elif each.deleted:
+            problem = (
+                f"A client of etcd deletes {keys} in one call. There are {each.used:,}, and the limit is "
+                f"{each.limit:,}."
+            )
             advice = "Keep fewer keys there, or make the program delete them in parts."
         else:
-            call = (
-                f"reads {keys} in one call. They take about {size_text(each.used)}, and the limit is "
-                f"{size_text(each.limit)}"
-            )
-            advice = (
-                "Raise `etcd_reply_size_bytes_max` on all nodes, and `connection_unread_bytes_max` to at least as "
-                "much, or make the program read in pages."
-            )
-        problem = f"A client of etcd {call}. Above it, the program may fail at its next start."
-        yield "warning", "", problem, advice
+            problem = f"A client of etcd reads {keys} in one call. They take about {size}, and the limit is {size_max}."
+        problem += " A program that exceeds it may fail only at its next start."
+        yield "info" if each.assumed else "warning", "", problem, advice
 
 
 _INTEGRITY_ADVICE = {

@@ -33,7 +33,16 @@ async def test_calls_that_keep_working_are_not_reported(small_etcd: Etcd) -> Non
         await small_etcd.range(b"a", b"b", **{option: True if "only" in option else 100})
     await small_etcd.range(b"b", b"a")
     await grow(small_etcd, 50)
-    assert not small_etcd.gateway.whole_ranges.large()
+    assert small_etcd.gateway.whole_ranges.large() == [
+        LargeRange("", False, 50 * 9_051, 400_000, assumed=True)
+    ]
+    await small_etcd.refused(small_etcd.range(b"a", b"b"))
+    assert small_etcd.gateway.whole_ranges.large() == [LargeRange("a", False, 50 * 9_051, 400_000)]
+
+
+async def test_nothing_is_assumed_without_clients_of_etcd(small_etcd: Etcd) -> None:
+    await grow(small_etcd, 50)
+    assert not whole_ranges.WholeRanges(small_etcd.node, lambda: False).large()
 
 
 async def test_a_delete_is_reported_by_its_number_of_keys(
