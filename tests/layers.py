@@ -81,7 +81,7 @@ PACKAGES = {
         "coordinator_client._shared.revoked",
     ),
     "catalog": allow(
-        "audit.entries net.naming node.messages "
+        "audit.entries net.naming node.messages state.former_rights "
         f"errors settings.core node.sessions.expiry state.accounts state.machine state.past state.view work {NODE}",
         "msgspec structlog coordinator_client._shared.validation",
     ),
@@ -112,9 +112,9 @@ PACKAGES = {
         "coordinator_client.errors",
     ),
     "gateways.consul.acl": allow(
-        "access.account_changes access.api_tokens access.tokens audit.entries gateways.consul "
+        "access.account_changes access.api_tokens access.identity access.tokens audit.entries gateways.consul "
         f"state.consul.sessions {GATEWAY}",
-        "aiohttp cryptography jwt msgspec coordinator_client._shared.purposes coordinator_client.errors",
+        "aiohttp cryptography jwt msgspec structlog coordinator_client._shared.purposes coordinator_client.errors",
     ),
     "gateways.consul.saved_state": allow(
         f"consensus.disk consensus.snapshots gateways.consul state.consul.sessions state.machine {GATEWAY}",

@@ -10,6 +10,7 @@ import base64
 import binascii
 import hashlib
 import hmac
+import secrets
 import time
 from collections.abc import Callable
 
@@ -94,8 +95,16 @@ def join_secret(accounts: Accounts, member: int) -> str:
     return base64.urlsafe_b64encode(signature[:JOIN_SECRET_BYTES]).decode()
 
 
+ANONYMOUS_HASH = bytes(32)
+"""Of the token for callers who have none. No secret has this hash."""
+ANONYMOUS_SECRET = secrets.token_hex(32)
+"""Stands for its secret within this process, where a gateway offers that token."""
+
+
 def hash_of_secret(secret: str) -> bytes:
     """Returns what the cluster stores of an API token; see `api_tokens.py`."""
+    if secret == ANONYMOUS_SECRET:
+        return ANONYMOUS_HASH
     return hashlib.sha256(secret.encode(errors="surrogatepass")).digest()
 
 

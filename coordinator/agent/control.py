@@ -18,6 +18,7 @@ from coordinator.errors import ConfigError
 from coordinator.gateways.consul.calls import reply
 from coordinator.gateways.consul.documents import Document, decode
 from coordinator.gateways.consul.errors import ConsulError
+from coordinator.gateways.consul.services.host_protocol import LOG
 from coordinator_client._shared.printing import visible
 
 LEVELS = {
@@ -73,7 +74,7 @@ def _rank(level: str) -> int:
 
 
 class Control:
-    """Serves the endpoints, to the owners of the host."""
+    """Serves the endpoints, to those who have the right to the agent."""
 
     def __init__(
         self, host: Host, rights: Rights, monitors: Monitors, stop: Callable[[], None]
@@ -132,7 +133,7 @@ class Control:
         raise ConsulError(500, f"{address} is no member of this cluster: see --nodes of the agent")
 
     async def monitor(self, request: web.Request) -> web.StreamResponse:
-        await self._rights.require_agent(token_of(request))
+        await self._rights.require_agent(token_of(request), LOG)
         if (level := request.query.get("loglevel", "").lower() or "info") not in LEVELS:
             raise ConsulError(400, f"Unknown log level: {level[:100]}")
         queue: asyncio.Queue[bytes] = asyncio.Queue(LINES_MAX)

@@ -26,7 +26,7 @@ from coordinator.gateways.consul.services.host_protocol import CLUSTER
 from coordinator_client._shared.tls import CurrentContext, Tls
 
 ANONYMOUS = "anonymous"
-"""The token of callers without one. It is never valid, and keeps them from acting as the certificate's user."""
+"""The token of callers without one. It stands for the anonymous token, and keeps them from acting as the agent."""
 PATIENCE_S = 7.0
 """How long a request waits for a node that can serve it, as with Consul's `rpc_hold_timeout`."""
 ATTEMPT_S = 15.0

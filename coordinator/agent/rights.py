@@ -13,11 +13,18 @@ from coordinator.agent.host import Host
 from coordinator.agent.nodes import Unavailable
 from coordinator.agent.registry import HOST
 from coordinator.gateways.consul.errors import ConsulError
-from coordinator.gateways.consul.services.host_protocol import READ, RIGHTS, WRITE
+from coordinator.gateways.consul.services.host_protocol import CONTROL, NONE, READ, RIGHTS, WRITE
 
 AGE_S_MAX = 30.0
 """How long an answer of the cluster is used, as with Consul's `acl.token_ttl`; in an outage, until that is over."""
 ANSWERS_MAX = 4_096
+
+
+def _require(level: int | None, access: int) -> None:
+    if level is None:
+        raise Unavailable("the rights of this token are not known")
+    if level < access:
+        raise ConsulError(403, "Permission denied")
 
 
 class Rights:
@@ -66,21 +73,29 @@ class Rights:
     async def require(self, token: str, *ids: str, access: int = WRITE) -> None:
         """Raises unless the caller has this access to those of the services that exist."""
         for level in (await self._by_id(token, ids)).values():
-            if level is None:
-                raise Unavailable("the rights of this token are not known")
-            if level < access:
-                raise ConsulError(403, "Permission denied")
+            _require(level, access)
 
-    async def require_agent(self, token: str, access: int = WRITE, *, fresh: bool = False) -> None:
-        """Like `require`, for the agent itself. Its recovery token needs no cluster.
+    async def require_viewer(self, token: str) -> None:
+        """Raises unless the caller may see the description of the agent, as every user may."""
+        if not self._is_recovery(token):
+            await self.require(token, HOST, access=READ)
+
+    async def require_agent(self, token: str, right: str = CONTROL, *, fresh: bool = False) -> None:
+        """Raises unless the caller has the right CONTROL or LOG. The agent's recovery token needs no cluster.
 
         `fresh`: no earlier answer of the cluster is used, as the caller could give itself lasting rights.
         """
-        if fresh:
-            self._answers.pop((self._host.token_of_caller(token), HOST), None)
+        if self._is_recovery(token):
+            return
+        for name in (right, HOST) if fresh else ():
+            self._answers.pop((self._host.token_of_caller(token), name), None)
+        access = await self._access(token, [right, HOST])
+        # Nodes of an earlier release know no rights to agents, and leave them to the owners of hosts.
+        _require(access.get(HOST if access.get(right) == NONE else right), WRITE)
+
+    def _is_recovery(self, token: str) -> bool:
         recovery = self._host.tokens["agent_recovery"]
-        if not (recovery and hmac.compare_digest(recovery.encode(), token.encode())):
-            await self.require(token, HOST, access=access)
+        return bool(recovery) and hmac.compare_digest(recovery.encode(), token.encode())
 
     async def require_name(self, token: str, name: str) -> None:
         """Raises if the caller is known not to be allowed to register a service. The cluster checks that again."""

@@ -52,7 +52,7 @@ class Views:
         return sorted(readable & {HOST, *self._host.registry.services})
 
     async def describe(self, request: web.Request) -> web.Response:
-        await self._rights.require_agent(token_of(request), READ)
+        await self._rights.require_viewer(token_of(request))
         host = self._host
         name, id, address = host.identity[:3]
         datacenter, meta = host.sync.datacenter, host.options.node_meta
@@ -60,7 +60,7 @@ class Views:
         return reply(description(name, id, address, datacenter, servers, meta))
 
     async def metrics(self, request: web.Request) -> web.Response:
-        await self._rights.require_agent(token_of(request), READ)
+        await self._rights.require_viewer(token_of(request))
         host = self._host
         checks = Counter(running.result.status for running in host.checks.running.values())
         figures: list[Figure] = [

@@ -168,6 +168,20 @@ MUTATIONS = [
         "policies no_policy_narrows_another_of_the_same_token",
     ),
     of(
+        "a-narrower-rule-is-cut-out",
+        "gateways/consul/acl/permissions",
+        "if start < high and end > low:",
+        "if False:",
+        "policies the_longest_rule_decides_or_the_policies_are_refused",
+    ),
+    of(
+        "only-a-policy-makes-an-administrator",
+        "gateways/consul/acl/administration",
+        "return any((p.key, p.end) == (key, None) and p.access & access for p in permissions)",
+        "return True",
+        "policies the_rule_acl_manages_accounts",
+    ),
+    of(
         "forged-rules-are-not-shown",
         "gateways/consul/acl/policies",
         "rules if true else CHANGED",

@@ -7,8 +7,18 @@ from functools import partial
 
 from aiohttp import web
 
+from coordinator.access.user_node import UserNode
 from coordinator.gateways.consul import events, imports, kv, snapshots, status, txn, unsupported
-from coordinator.gateways.consul.acl import logins, methods, policies, sweeping, templates, tokens
+from coordinator.gateways.consul.acl import (
+    administration,
+    anonymous,
+    logins,
+    methods,
+    policies,
+    sweeping,
+    templates,
+    tokens,
+)
 from coordinator.gateways.consul.autopilot import Autopilot
 from coordinator.gateways.consul.blocking import Queries
 from coordinator.gateways.consul.callers import Proxies
@@ -36,14 +46,14 @@ _PUBLIC = (PREFIX + "acl/login", PREFIX + "acl/bootstrap", PREFIX + CLUSTER)
 def setup(host: Host) -> None:
     """Serves Consul's clients."""
     settings = host.settings.of(ConsulSettings)
+    system = host.acting_as(SYSTEM)
     site = host.http(
         failure,
         address="consul_address",
         limit="consul_connections_max",
-        token_of=_token_of,
+        token_of=partial(_token_of, system.node),
         asks_for_stale=lambda request: "stale" in request.query or "max_stale" in request.query,
     )
-    system = host.acting_as(SYSTEM)
     queries = Queries(system)
     host.on_stop(queries.close)
     host.task("Consul: blocking queries", queries.run)
@@ -79,10 +89,11 @@ def setup(host: Host) -> None:
     site.route("*", "*", router.answer, own_reads=True, public=_PUBLIC)
 
 
-def _token_of(request: web.Request) -> str | None:
+def _token_of(node: UserNode, request: web.Request) -> str | None:
     if request.rel_url.raw_path in _PUBLIC:
         return None
-    return request.query.get("token") or request.headers.get("X-Consul-Token") or ""
+    sent = request.query.get("token") or request.headers.get("X-Consul-Token") or ""
+    return anonymous.token_for(node.state.accounts, request, sent)
 
 
 class Router:
@@ -111,7 +122,7 @@ class Router:
         ):
             raise ConsulError(500, "No path to datacenter")
         refuse_foreign(request)
-        return indented(request, await route.handler(call))
+        return indented(request, await administration.serve(route, call))
 
     def _find(self, path: str) -> tuple[dict[str, Route], str]:
         """Returns the routes of the longest pattern that fits a path, and what its `*` stands for."""

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Iterator
+from collections.abc import Container, Iterator
 from typing import Any, NamedTuple
 
 from coordinator.errors import RequestError, Status
@@ -24,8 +24,8 @@ class _Pairs(tuple[tuple[str, Any], ...]):
     """An object of JSON, which may have a name twice."""
 
 
-def rules_of(text: str) -> list[Rule]:
-    """Returns all rules of a policy in HCL or JSON. Raises RequestError if a part of it is not understood."""
+def rules_of(text: str, ignored: Container[str] = ()) -> list[Rule]:
+    """Returns the rules of a policy in HCL or JSON, but for `ignored` resources. Raises RequestError."""
     # A node reads policies in a worker process, and does not need the library itself.
     from coordinator.gateways.consul.hcl_text import read_hcl
 
@@ -34,7 +34,8 @@ def rules_of(text: str) -> list[Rule]:
     try:
         is_json = text.lstrip().startswith("{")
         document = json.loads(text, object_pairs_hook=_Pairs) if is_json else read_hcl(text)
-        return [rule for resource, named in _pairs(document) for rule in _rules(resource, named)]
+        blocks = (pair for pair in _pairs(document) if pair[0].lower() not in ignored)
+        return [rule for resource, named in blocks for rule in _rules(resource, named)]
     except (InvalidDocument, ValueError, RecursionError) as error:
         message = f"Failed to parse ACL rules: {str(error)[:200]}"
         raise RequestError(Status.INVALID_ARGUMENT, "INVALID_RULES", message) from None

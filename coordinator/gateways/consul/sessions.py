@@ -8,6 +8,7 @@ from itertools import islice
 import msgspec
 from aiohttp import web
 
+from coordinator.gateways.consul.acl import anonymous
 from coordinator.gateways.consul.blocking import Answer, LongList
 from coordinator.gateways.consul.callers import node_name
 from coordinator.gateways.consul.calls import Call, Route, reply
@@ -77,6 +78,7 @@ class Sessions:
 
     async def create(self, call: Call) -> web.Response:
         call.node.require_user()
+        anonymous.refuse_reader(call)
         wanted = decode(NewSession, await call.body() or b"{}")
         ttl_ms = _ttl_ms(call, wanted.ttl)
         own = call.text("host") or node_name(call.address)

@@ -290,6 +290,7 @@ class Cases:
             "PUT coordinator/host/*": (host, {"address": THERE, "ttl_ms": 60_000}),
             "DELETE coordinator/host/*": (host, None),
             "PUT coordinator/service/*": (host, {"service": service}),
+            "PUT coordinator/health/*": (host, {"service": service, "maintenance": "drained"}),
             "DELETE coordinator/service/*": (host, None),
             "PUT coordinator/heartbeat/*": (host, None),
             "PUT catalog/register": ("", node | {"Service": service, "Check": check}),

@@ -237,10 +237,11 @@ async def test_watches(consul, agent, tmp_path):
     assert [event["Payload"] for event in calls(events)[1]] == ["Mg=="]
 
 
-async def machine_user(consul, name):
-    """Returns the header of a user with `--machine NAME`."""
+async def machine_user(consul, name, *, controls=True):
+    """Returns the header of a user with `--machine NAME`, who may also control that agent."""
     header = await consul.user(name, f"/services/consul-nodes/checks/{name}/".encode())
     keys = [f"/services/consul-nodes/{kind}/{name}" for kind in ("instances", "state")]
+    keys += [f"/system/agents/{name}"] * controls
     for key in (*keys, f"/system/machines/{name}"):
         permission = Permission(key.encode(), key.encode() + b"\0", Access.READ_WRITE)
         await consul.change(GrantPermission(name, permission))
@@ -325,6 +326,28 @@ async def test_tokens_are_set_through_the_api(consul, agent, persistent):
         assert (await agent.get("kv/a")).status == (404 if persistent else 403)
         assert await set_token("default", "") == 200
         assert (await agent.get("kv/a")).status == 403
+
+
+async def test_only_the_right_to_the_agent_controls_it(consul, agent, monkeypatch):
+    owner = await machine_user(consul, "db1", controls=False)
+    operator = await consul.user("operator", b"/system/agents/db")
+    viewer = await consul.user("viewer", b"/system/agents/", access=Access.READ)
+    agent.write("acl", acl={"tokens": {"agent": owner["X_Consul_Token"]}})
+    async with agent.running():
+        for path in "reload", "leave", "join/db1", "token/agent_recovery":
+            for header in owner, viewer:
+                assert (await agent.put(f"agent/{path}", {"Token": "a"}, **header)).status == 403
+        # Status 400 is for the level, after the check of the right.
+        for header, status in (owner, 403), (viewer, 400), (operator, 400):
+            assert (await agent.get("agent/monitor?loglevel=no", **header)).status == status
+        assert (await agent.put("agent/reload", **operator)).status == 200
+        assert (await agent.put("agent/maintenance?enable=true", **operator)).status == 403
+        # A node of an earlier release does not know the name of the right.
+        monkeypatch.setattr(hosts.protocol, "CONTROL", "other")
+        for header, status in (owner, 200), (viewer, 403):
+            assert (
+                await agent.put("agent/token/default", {"Token": ""}, **header)
+            ).status == status
 
 
 async def test_a_revoked_token_can_not_install_a_recovery_token(consul, agent):

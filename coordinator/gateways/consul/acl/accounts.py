@@ -9,7 +9,7 @@ from __future__ import annotations
 import contextlib
 import re
 import uuid
-from collections.abc import Collection, Iterable, Iterator
+from collections.abc import Collection, Iterable, Iterator, Sequence
 from functools import lru_cache
 from itertools import takewhile
 
@@ -176,15 +176,15 @@ def linked_policies(
         if (policy := find(known, link)) is None:
             raise ConsulError(400, f"No such ACL policy: {(link.id or link.name)[:200]!r}")
         found.add(policy)
-    implied = [each for identity in identities for each in identity.permissions()]
+    implied = [identity.permissions() for identity in identities]
     require_additive([*permissions_in(accounts, found), *implied])
     return found | {identity.role for identity in identities}
 
 
-def permissions_in(accounts: Accounts, roles: Iterable[str]) -> list[Permission]:
-    """Returns the permissions of those roles that are policies or identities."""
+def permissions_in(accounts: Accounts, roles: Iterable[str]) -> list[Sequence[Permission]]:
+    """Returns the permissions of each of those roles that are policies or identities."""
     found = (accounts.role(name) for name in roles if name.startswith((POLICY, IDENTITY)))
-    return [each for role in found if role is not None for each in role.permissions]
+    return [role.permissions for role in found if role is not None]
 
 
 async def begin(call: Call) -> Accounts:

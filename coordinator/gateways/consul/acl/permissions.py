@@ -1,4 +1,8 @@
-"""Translates the rules of a policy to permissions. What these can't express is refused."""
+"""Translates the rules of a policy to permissions. What these can't express is refused.
+
+In Consul the rule with the longest name decides, while permissions add up. So within a policy, a narrower rule is
+cut out of wider ones. Between policies, which tokens combine freely, that can't be done: `require_additive` refuses it.
+"""
 
 from __future__ import annotations
 
@@ -6,6 +10,7 @@ import re
 from bisect import bisect_left
 from collections.abc import Iterable, Iterator, Sequence
 from itertools import accumulate
+from typing import NamedTuple
 
 from coordinator.errors import RequestError, Status
 from coordinator.gateways.consul.rules import Rule, rules_of
@@ -19,21 +24,52 @@ from coordinator_client._shared import service_rules as services
 from coordinator_client.errors import InvalidArgument
 
 RULES_MAX = 256
+AGENTS = b"/system/agents/"
+"""Followed by the portable name of a host, the key whose permissions are those to its agent. It is never stored."""
+ACL, OPERATOR = ROOT + b"rights/acl", ROOT + b"rights/operator"
+"""The same for the rules `acl` and `operator`; see `administration.py`."""
 
-_ACCESS = {"read": Access.READ, "list": Access.READ, "write": Access.READ_WRITE}
-_OF_EVERY_USER = {
-    *(("session", "read"), ("session", "write")),
-    *(("agent", "read"), ("operator", "read")),
-}
+_DENY = Access(0)
+_ACCESS = {"deny": _DENY, "read": Access.READ, "list": Access.READ, "write": Access.READ_WRITE}
+_OF_EVERY_USER = ("session", "node", "agent", "operator")
+"""Every token may read these, in part at least."""
+_WITHOUT_FUNCTION = ("keyring", "mesh", "peering")
+_ENTERPRISE = ("namespace", "namespace_prefix", "partition", "partition_prefix")
+"""Blocks that Consul's free edition ignores."""
 _FOLDERS = {"event_prefix": ROOT + b"events/", "query_prefix": ROOT + b"queries/"}
 """As in `events.py` and `prepared_queries.py`, which a worker process should not have to import."""
 _NODES = with_prefix(f"{services.ROOT}{services.NODES}/".encode())
-_SERVICE_PREFIX = re.compile(r"[a-z0-9-]{0,63}")
+_SERVICE_PREFIX = re.compile(r"[A-Za-z0-9_.-]{0,63}")
+_NODE_PREFIX = re.compile(r"[A-Za-z0-9._-]{0,100}")
+_MARKS = ROOT + b"rules/"
+"""Followed by an access and a key: a permission there stands for a rule that denies, or from which a part was cut."""
+_END = b"\xff"
+"""No rule has a key from this one on, as names are UTF-8."""
+
+_Range = tuple[bytes, bytes]
+
+
+class _Reach(NamedTuple):
+    """A rule in terms of keys."""
+
+    kind: str
+    access: Access
+    extent: _Range
+    """A rule of the same kind is narrower if its extent is within this one."""
+    granted: list[tuple[Selector, Access]]
+    concerned: list[_Range]
+    """What it would grant with the policy `write`."""
+
+    def takes_from(self, other: _Reach) -> Access:
+        """Returns the access that this rule overrides in another."""
+        (low, high), (start, end) = self.extent, other.extent
+        narrower = start <= low and high <= end and (self.extent != other.extent or not self.access)
+        return other.access & ~self.access if narrower and self.kind == other.kind else _DENY
 
 
 def permissions_of(text: str, consul_prefix: str) -> list[Permission]:
     """Returns the permissions for the rules of a policy. A job for a worker process. Raises RequestError."""
-    return granted_by(rules_of(text), consul_prefix)
+    return granted_by(rules_of(text, ignored=_ENTERPRISE), consul_prefix)
 
 
 def granted_by(rules: Sequence[Rule], consul_prefix: str) -> list[Permission]:
@@ -41,22 +77,32 @@ def granted_by(rules: Sequence[Rule], consul_prefix: str) -> list[Permission]:
     found = dict[Selector, Access]()
     if len(rules) > RULES_MAX:
         raise _refusal(Status.INVALID_ARGUMENT, f"A policy may have {RULES_MAX} rules")
-    for rule in rules:
-        try:
-            for keys, access in _grants(rule, consul_prefix):
-                found[keys] = Access(found.get(keys, access) | access)
-        except (InvalidArgument, UnicodeError) as error:
-            raise _refusal(Status.INVALID_ARGUMENT, f"{_shown(rule)}: {error}") from None
+    reaches = [reach for rule in rules if (reach := _reach(rule, consul_prefix))]
+    for reach in reaches:
+        for keys, access in _remaining(reach, reaches):
+            found[keys] = Access(found.get(keys, access) | access)
     return [Permission(keys.key, keys.end, access) for keys, access in found.items()]
 
 
-def _grants(rule: Rule, consul_prefix: str) -> Iterator[tuple[Selector, Access]]:
-    resource, name, policy = rule
-    if policy == "deny":
-        raise _unsupported(rule, "permissions only allow, so name what is allowed")
-    if policy not in _ACCESS:
-        raise InvalidArgument("the policy must be read, list, write or deny")
-    access, kind = _ACCESS[policy], resource.removesuffix("_prefix")
+def _reach(rule: Rule, consul_prefix: str) -> _Reach | None:
+    kind = rule.resource.removesuffix("_prefix")
+    try:
+        if (access := _ACCESS.get(rule.policy)) is None:
+            raise InvalidArgument("the policy must be read, list, write or deny")
+        if kind in _OF_EVERY_USER and not access:
+            why = 'every token may read this. Leave the rule out, or give it the policy "read"'
+            raise _unsupported(rule, why)
+        granted = [*_grants(rule, access, consul_prefix)] if access else []
+        every = [_range(keys) for keys, _ in _grants(rule, Access.READ_WRITE, consul_prefix)]
+    except (InvalidArgument, UnicodeError) as error:
+        raise _refusal(Status.INVALID_ARGUMENT, f"{_shown(rule)}: {error}") from None
+    return _Reach(kind, access, every[0], granted, every) if every else None
+
+
+def _grants(rule: Rule, access: Access, consul_prefix: str) -> Iterator[tuple[Selector, Access]]:
+    """The first one is the rule's extent."""
+    resource, name, _ = rule
+    kind = resource.removesuffix("_prefix")
     select = Selector if kind == resource else with_prefix
     writes = access is Access.READ_WRITE
     if kind == "key":
@@ -65,21 +111,47 @@ def _grants(rule: Rule, consul_prefix: str) -> Iterator[tuple[Selector, Access]]
         yield from _of_purpose(purposes.DISCOVER, name)
         yield from _of_purpose(purposes.REGISTER, name) if writes else ()
     elif resource == "service_prefix" and _SERVICE_PREFIX.fullmatch(name):
-        every = with_prefix((services.ROOT + name).encode())
+        every = with_prefix((services.ROOT + re.sub("[_.]", "-", name.lower())).encode())
         yield every, Access.READ
         yield from ((part, access) for part in _without_nodes(every) if writes)
-    elif kind == "node" and not writes:
-        # Whoever sees an instance sees its node. This only lets `require_additive` find the rule.
-        machine = name and services.portable_id(name.lower())
-        yield select((services.MACHINES + machine).encode()), access
-    elif resource == "node" and name:
-        yield from _of_purpose(purposes.MACHINE, name)
-    elif resource == "node_prefix" and not name:
-        yield from ((with_prefix(services.MACHINES.encode()), access), (_NODES, access))
+    elif kind in ("node", "agent"):
+        yield from _of_host(rule, access)
     elif resource in _FOLDERS and not name:
         yield with_prefix(_FOLDERS[resource]), access
-    elif (kind, policy) not in _OF_EVERY_USER:
-        raise _unsupported(rule, "it has no counterpart; see `coordctl role grant`")
+    elif resource == "acl":
+        yield Selector(ACL), access
+    elif resource == "operator":
+        yield from [(Selector(OPERATOR), access)] if writes else ()
+    elif kind != "session" and resource not in _WITHOUT_FUNCTION:
+        raise _unsupported(rule, _advice(kind))
+
+
+def _of_host(rule: Rule, access: Access) -> Iterator[tuple[Selector, Access]]:
+    resource, name, policy = rule
+    prefix, id = resource.endswith("_prefix"), name and services.portable_id(name.lower())
+    select = with_prefix if prefix else Selector
+    if prefix and policy == "write" and not _NODE_PREFIX.fullmatch(name):
+        raise _unsupported(rule, "a prefix has up to 100 letters, digits, `.`, `_` and `-`")
+    if resource.startswith("agent"):
+        yield select(AGENTS + id.encode()), access
+        return
+    # Whoever sees an instance sees its node. A permission to read only lets `require_additive` find the rule.
+    yield select((services.MACHINES + id).encode()), access
+    if access is Access.READ or not (name or prefix):
+        return
+    if not prefix:
+        yield from _of_purpose(purposes.MACHINE, name)
+    elif not name:
+        yield _NODES, access
+    else:
+        for folder in services.DEFINITIONS, services.STATES, services.CHECKS:
+            yield with_prefix(_NODES.key + f"{folder}/{id}".encode()), access
+
+
+def _advice(kind: str) -> str:
+    if kind in ("event", "query"):
+        return f'rights are to all of them, so write `{kind}_prefix ""` in its place'
+    return "it has no counterpart. Leave it out, or see `coordctl role grant`"
 
 
 def _of_purpose(purpose: purposes.Purpose, name: str) -> Iterator[tuple[Selector, Access]]:
@@ -96,25 +168,92 @@ def _without_nodes(every: Selector) -> list[Selector]:
     return [Selector(every.key, _NODES.key), Selector(_NODES.end, every.end)]
 
 
-def require_additive(permissions: Iterable[Permission]) -> None:
-    """Raises RequestError if rules let a token only read a part of what others let it write.
+# --- narrower rules -----------------------------------------------------------------------------------
 
-    In Consul the rule with the longest prefix decides, also among several policies. Here, the token could write.
-    """
-    reads, writes = set[tuple[bytes, bytes]](), set[tuple[bytes, bytes]]()
-    for each in permissions:
-        low, high = bounds(Selector(each.key, each.end))
-        (writes if each.access & Access.WRITE else reads).add((low, high or b"\xff"))
-    written = sorted(writes)
-    reach = list(accumulate((high for _, high in written), max))
-    for low, high in reads - writes:
-        for edge in (low, high):
-            if (before := bisect_left(written, (edge, b""))) and reach[before - 1] > edge:
+
+def _range(keys: Selector) -> _Range:
+    low, high = bounds(keys)
+    return low, high or _END
+
+
+def _remaining(reach: _Reach, others: Iterable[_Reach]) -> Iterator[tuple[Selector, Access]]:
+    """Yields what a rule grants outside of narrower rules that allow less. These grant their own part."""
+    narrower = [(other, taken) for other in others if (taken := other.takes_from(reach))]
+    if narrower or not reach.access:
+        mark = _MARKS + b"%d" % reach.access
+        yield Selector(mark + reach.extent[0], mark + reach.extent[1]), Access.READ
+    for keys, access in reach.granted:
+        holes = [part for other, taken in narrower if taken & access for part in other.concerned]
+        (low, high), cut = _range(keys), False
+        for start, end in sorted(holes):
+            if start < high and end > low:
+                yield from [(Selector(low, start), access)] if low < start else ()
+                low, cut = end, True
+        if low < high:
+            yield Selector(low, high) if cut else keys, access
+
+
+def require_additive(policies: Iterable[Iterable[Permission]]) -> None:
+    """Raises RequestError if one of the policies of a token allows less of a part of what another allows."""
+    every = [*map(_Ranges, policies)]
+    for one in every:
+        if not (limits := one.limits()):
+            continue
+        others = [each for each in every if each is not one]
+        writes = {keys for each in others for keys in each.writes}
+        allowed = writes.union(*(each.reads for each in others)) if one.denied else set()
+        covers = {Access.READ: _Cover(writes), _DENY: _Cover(allowed)}
+        for keys, access in limits:
+            if access and keys in writes:
+                continue
+            if covers[access].overlaps_edge(keys) or (not access and keys in allowed):
+                what = Need(Access.READ, *keys)
                 raise _refusal(
                     Status.UNIMPLEMENTED,
-                    f"A rule to only {Need(Access.READ, low, high)} is not supported within a wider rule to write: "
-                    "permissions add up, so name what may be written",
+                    f"One policy lets a token {'only' if access else 'not'} {what}, and another allows more: this is "
+                    "not supported, as policies add up. Put both rules into one policy, or replace the wider "
+                    'rule by one for each part that is allowed, such as `key_prefix "app/" { policy = "write" }`',
                 )
+
+
+class _Ranges:
+    """The rules of a policy, as far as they follow from its permissions."""
+
+    def __init__(self, permissions: Iterable[Permission]) -> None:
+        found = {access: set[_Range]() for access in (_DENY, Access.READ, Access.READ_WRITE)}
+        marks = {_MARKS + b"%d" % access: ranges for access, ranges in found.items()}
+        size = len(_MARKS) + 1
+        for each in permissions:
+            low, high = _range(Selector(each.key, each.end))
+            if low[:size] in marks:
+                marks[low[:size]].add((low[size:], high[size:]))
+            else:
+                found[Access(each.access | Access.READ)].add((low, high))
+        self.denied, self.reads, self.writes = found.values()
+
+    def limits(self) -> list[tuple[_Range, Access]]:
+        """Returns the ranges of the rules that don't allow writing."""
+        # A rule to write a service has a permission to only read its settings.
+        starts = {low.removesuffix(b"instances/") for low, _ in self.writes if _is_instances(low)}
+        reads = (keys for keys in self.reads - self.writes if keys[0] not in starts)
+        return [(keys, Access.READ) for keys in reads] + [(keys, _DENY) for keys in self.denied]
+
+
+def _is_instances(key: bytes) -> bool:
+    return key.startswith(services.ROOT.encode()) and key.endswith(b"/instances/")
+
+
+class _Cover:
+    """Some ranges."""
+
+    def __init__(self, ranges: Iterable[_Range]) -> None:
+        self._ranges = sorted(ranges)
+        self._reach = list(accumulate((high for _, high in self._ranges), max))
+
+    def overlaps_edge(self, keys: _Range) -> bool:
+        """Returns whether one of them has keys on both sides of an end of a range."""
+        places = ((bisect_left(self._ranges, (edge, b"")), edge) for edge in keys)
+        return any(before and self._reach[before - 1] > edge for before, edge in places)
 
 
 def _shown(rule: Rule) -> str:

@@ -1,4 +1,4 @@
-"""The endpoints `acl/policy…` and `acl/role…`. All need the role root."""
+"""The endpoints `acl/policy…` and `acl/role…`. All need the role root, or the rule `acl`."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from coordinator.access.api_tokens import DESCRIPTION_SIZE_BYTES_MAX
 from coordinator.errors import RequestError, Status
 from coordinator.gateways.consul.acl import accounts as mapped
 from coordinator.gateways.consul.acl.accounts import NAME, POLICY, ROLE, TEXTS, Holder, Link
-from coordinator.gateways.consul.acl.permissions import permissions_of, require_additive
+from coordinator.gateways.consul.acl.permissions import AGENTS, permissions_of, require_additive
 from coordinator.gateways.consul.blocking import Answer, LongList
 from coordinator.gateways.consul.calls import Call, Route, reply
 from coordinator.gateways.consul.documents import Document
@@ -25,7 +25,7 @@ from coordinator.state.commands import (
     GrantPermission,
     RevokePermission,
 )
-from coordinator.state.model import Permission
+from coordinator.state.model import Access, Permission
 from coordinator.work.steps import Pace
 from coordinator.work.workers import Workers
 
@@ -110,7 +110,8 @@ class Policies:
             stated = None
         accounts = call.node.state.accounts
         # Others than root may be able to write the key, and clients write back what they have read.
-        true = stated == set(mapped.permissions_in(accounts, [name]))
+        stored = {each for role in mapped.permissions_in(accounts, [name]) for each in role}
+        true = stated is not None and stored in (stated, _as_before_agents(stated))
         document = _policy(call, name) | {"Rules": rules if true else CHANGED}
         return await call.respond(Answer(document, index=accounts.revision))
 
@@ -130,13 +131,17 @@ class Policies:
         return reply(True)
 
 
+def _as_before_agents(permissions: set[Permission]) -> set[Permission]:
+    """Earlier releases have stored nothing for a rule to read an agent."""
+    return {p for p in permissions if p.access is not Access.READ or not p.key.startswith(AGENTS)}
+
+
 async def _require_additive_for_all(call: Call, name: str, new: Sequence[Permission]) -> None:
-    """Checks the new permissions of a policy, alone and with the other policies of each token and role."""
-    require_additive(new)
+    """Checks the new permissions of a policy with the other policies of each token and role."""
     accounts, pace = call.node.state.accounts, Pace(call.node.user)
     for roles in {user.roles for user in accounts.users() if name in user.roles}:
         await pace.step()
-        require_additive([*new, *mapped.permissions_in(accounts, set(roles) - {name})])
+        require_additive([new, *mapped.permissions_in(accounts, set(roles) - {name})])
 
 
 def _policy(call: Call, name: str) -> dict[str, object]:

@@ -12,6 +12,7 @@ from collections.abc import Callable, Collection
 from datetime import UTC, datetime, timedelta
 from functools import partial
 
+import structlog
 from aiohttp import web
 from msgspec.structs import replace
 
@@ -20,6 +21,7 @@ from coordinator.access.tokens import api_token_with, has_expired, hash_of_secre
 from coordinator.access.user_node import UserNode
 from coordinator.errors import RequestError
 from coordinator.gateways.consul.acl import accounts as mapped
+from coordinator.gateways.consul.acl import anonymous
 from coordinator.gateways.consul.acl.accounts import MANAGEMENT, ROLE, TOKEN, Holder, Link
 from coordinator.gateways.consul.acl.templates import Identity
 from coordinator.gateways.consul.blocking import Answer, LongList, Pieces, encoded
@@ -39,7 +41,9 @@ FROM_LOGIN = "token created via login ({})"
 """What the description of a token from an auth method begins with. A token has no other field for the method."""
 BOOTSTRAP_ID = "00000000-0000-0000-0000-0000000000b0"
 """There can be only one token with an id, so only one of several calls succeeds."""
+NOT_ENFORCED = "ACLs are NOT ENFORCED yet: everybody may do everything until `coordctl auth enable`"
 
+log = structlog.get_logger()
 _FROM_LOGIN = re.compile(r"token created via login \(([\w-]+)\)")
 _EPOCH = datetime.fromtimestamp(0, UTC)
 _MS = timedelta(milliseconds=1)
@@ -133,7 +137,7 @@ async def create(call: Call) -> web.Response:
     id = wanted.accessor_id.lower() or str(uuid.uuid4())
     if not UUID.fullmatch(id) or id == wanted.secret_id.lower():
         raise ConsulError(400, "AccessorID must be a UUID, and differ from SecretID")
-    if accounts.token(id) is not None:
+    if accounts.token(id) is not None or id == anonymous.TOKEN.id:
         raise ConsulError(400, "A token with this AccessorID exists already")
     user, policies = _user_or_named(call, wanted, id)
     return await _create(
@@ -150,7 +154,13 @@ async def bootstrap(call: Call) -> web.Response:
     secret = decode(Bootstrap, await call.body() or b"{}").bootstrap_secret
     wanted = NewToken(description="Bootstrap Token (Global Management)", secret_id=secret)
     # Not the user root, which may not exist yet, and could never get a password if it were added without one.
-    return await _create(call, BOOTSTRAP_ID, TOKEN + BOOTSTRAP_ID, [ROOT], wanted, 0)
+    found, secret = await add(call.node, BOOTSTRAP_ID, TOKEN + BOOTSTRAP_ID, [ROOT], wanted, 0)
+    log.warning("a bootstrap token was created", note=NOT_ENFORCED)
+    # `consul acl bootstrap` prints the description, but no header or further field.
+    told = {"SecretID": secret, "Description": f"{wanted.description}. {NOT_ENFORCED}"}
+    response = reply(document_of(call, found) | told)
+    response.headers["Warning"] = f'299 - "{NOT_ENFORCED}"'
+    return response
 
 
 async def _create(
@@ -196,25 +206,35 @@ async def update(call: Call) -> web.Response:
         clone = NewToken(description=wanted.description or token.description)
         user, roles = TOKEN + id if had_own else before, () if holder is None else holder.roles
         return await _create(call, id, user, roles, clone, token.expires_ms)
-    other_secret = wanted.secret_id and hash_of_secret(wanted.secret_id) != token.secret_hash
+    is_anonymous = token.hash == anonymous.TOKEN.hash
+    secret = wanted.secret_id.removeprefix(anonymous.SECRET if is_anonymous else "")
+    other_secret = secret and hash_of_secret(secret) != token.secret_hash
     other_end = _expires_ms(wanted, call.node.clock.now_ms()) not in (0, token.expires_ms)
     if other_secret or other_end or wanted.accessor_id.lower() not in ("", token.id):
         raise ConsulError(400, "AccessorID, SecretID and the expiry can't be changed")
     user, policies = _user_or_named(call, wanted, token.id)
     changed = replace(token, description=wanted.description)
     with mapped.in_steps():
+        if is_anonymous and user == TOKEN + token.id and not policies:
+            await remove(call.node, (before, token))
+            return reply(document_of(call, (user, anonymous.TOKEN)))
         if user == TOKEN + token.id:
             await mapped.give_policies(call.node, user, policies)
-        if (user, changed) != (before, token):
+        if is_anonymous and accounts.token(token.id) is None:
+            await mapped.change(call.node, AddToken(user, changed))
+        elif (user, changed) != (before, token):
             # No command changes a token.
             await mapped.change(call.node, DeleteToken(token.id), AddToken(user, changed))
         if had_own and user != before:
-            await mapped.change(call.node, DeleteUser(before))
+            await mapped.change_if_needed(call.node, DeleteUser(before))
     return reply(document_of(call, (user, changed)))
 
 
 async def delete(call: Call) -> web.Response:
-    if (found := (await mapped.begin(call)).token(call.name.lower())) is not None:
+    found = (await mapped.begin(call)).token(call.name.lower())
+    if call.name == anonymous.TOKEN.id and (found is None or found[1].hash == anonymous.TOKEN.hash):
+        raise ConsulError(400, "The anonymous token can't be deleted: take its policies away")
+    if found is not None:
         await remove(call.node, found)
     return reply(True)
 
@@ -236,6 +256,8 @@ async def remove_all(node: UserNode, selects: Callable[[ApiToken], bool]) -> Non
 
 def _found(node: UserNode, id: str) -> Found:
     found = node.state.accounts.token(id.lower())
+    if found is None and id == anonymous.TOKEN.id:
+        return TOKEN + id, anonymous.TOKEN
     if found is None or has_expired(found[1], node.clock.now_ms()):
         raise ConsulError(403, UNKNOWN_TOKEN)
     return found
@@ -263,7 +285,7 @@ def of_caller(call: Call) -> Found:
 async def get_own(call: Call) -> web.Response:
     await call.read()
     document = document_of(call, of_caller(call))
-    return await call.respond(Answer(document | {"SecretID": call.caller.metadata["token"]}))
+    return await call.respond(Answer(document | {"SecretID": anonymous.secret_of(call)}))
 
 
 async def list_tokens(call: Call) -> web.Response:

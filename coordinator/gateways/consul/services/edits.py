@@ -458,7 +458,7 @@ class Editor:
 
 def _reopen(system: User, instance: Instance, node: NodeEdit) -> Draft | None:
     current = system.catalog.instance(instance.service, instance.id)
-    return current and node.open(current)
+    return None if current is None else node.open(current)
 
 
 def _checked(user: UserNode, system: User, drafts: list[Draft]) -> list[Operation]:

@@ -34,6 +34,9 @@ ADDRESSES_MAX = 64
 PARTIAL = "X-Coordinator-Partial"
 """The header of a negative DNS answer that did not consider all services, for lack of rights."""
 
+CONTROL, LOG = "\0control", "\0log"
+"""Names for RIGHTS, to control the agent and read its log. WRITE: the caller may; READ: not; NONE: an older node."""
+
 NONE, READ, WRITE = range(3)
 """Access. For the host, READ is that of every user."""
 

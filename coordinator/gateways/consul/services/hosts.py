@@ -16,6 +16,7 @@ from coordinator.catalog import instance_sessions, ownership
 from coordinator.catalog.health import TTL, has_agent, is_lost
 from coordinator.catalog.instances import NODES, Instance, portable_id, portable_service
 from coordinator.errors import RequestError
+from coordinator.gateways.consul.acl.permissions import AGENTS
 from coordinator.gateways.consul.calls import Call, Route, reply
 from coordinator.gateways.consul.errors import ConsulError
 from coordinator.gateways.consul.services import host_protocol as protocol
@@ -33,7 +34,8 @@ from coordinator.gateways.consul.services.replies import ALIVE, ALIVE_STATE, NOD
 from coordinator.gateways.consul.services.requests import too_many_checks
 from coordinator.gateways.consul.status import leader_of
 from coordinator.gateways.interface import User
-from coordinator.state.model import SYSTEM
+from coordinator.state.accounts import Need
+from coordinator.state.model import SYSTEM, Access
 from coordinator.work.steps import Pace
 from coordinator_client._shared.service_rules import CHECKS_MAX, id_fault, service_fault
 
@@ -269,11 +271,17 @@ async def rights(call: Call) -> web.Response:
     names = await call.document(list[str])
     if len(names) > NAMES_MAX:
         raise ConsulError(413, f"A request may have {NAMES_MAX} names")
-    owner = _is_owner(call)
+    owner, agent = _is_owner(call), AGENTS + portable_id(call.name.lower()).encode()
+
+    def may(access: Access) -> bool:
+        return call.node.rights.allow(Need(access, agent, agent + b"\0"))
 
     def access(name: str) -> int:
         if not name:
             return protocol.WRITE if owner else protocol.READ
+        if name in (protocol.CONTROL, protocol.LOG):
+            allowed = may(Access.WRITE) or (name == protocol.LOG and may(Access.READ))
+            return protocol.WRITE if allowed else protocol.READ
         if service_fault(name):
             return protocol.NONE
         if call.node.rights.allow(ownership.registering(portable_service(name))):

@@ -138,6 +138,7 @@ async def test_bootstrap_works_once_while_authentication_is_off(consul, body):
     answers = await asyncio.gather(*(consul.put("acl/bootstrap", body) for _ in range(3)))
     (made,) = (each.json for each in answers if each.status == 200)
     assert (made["SecretID"] == SECRET) == bool(body)
+    assert "NOT ENFORCED" in made["Description"]
     assert "no longer allowed" in (await consul.put("acl/bootstrap", body)).text
     assert not consul.node.state.accounts.enabled
     root = await consul.user("root")

@@ -1,13 +1,19 @@
 """Consul's policies and roles as accounts: a token can do what its rules say, and what can't be kept is refused."""
 
+import itertools
+import random
+
 import pytest
 
+from coordinator.access.tokens import TokenVerifier
 from coordinator.catalog import ownership
 from coordinator.errors import RequestError, Status
-from coordinator.gateways.consul.acl import policies
-from coordinator.gateways.consul.acl.permissions import permissions_of, require_additive
-from coordinator.state.accounts import Rights
-from coordinator.state.commands import Put, Write
+from coordinator.gateways.consul.acl import anonymous, policies
+from coordinator.gateways.consul.acl.permissions import granted_by, permissions_of, require_additive
+from coordinator.gateways.consul.rules import Rule
+from coordinator.state.accounts import Need, Rights
+from coordinator.state.commands import Put, Range, RevokePermission, Selector, Write
+from coordinator.state.model import Access
 from coordinator.work.workers import Workers
 
 READS = 'key_prefix "" { policy = "read" }\n'
@@ -20,8 +26,7 @@ def rule(resource, name, policy):
 
 
 def checked(rules):
-    require_additive(found := permissions_of(rules, "/consul/"))
-    return Rights(found)
+    return Rights(permissions_of(rules, "/consul/"))
 
 
 @pytest.fixture
@@ -50,19 +55,11 @@ async def access(consul, token, key="app/a"):
 @pytest.mark.parametrize(
     ("rules", "status"),
     [
-        (READS + rule("key", "a", "deny"), Status.UNIMPLEMENTED),
-        (WRITES + SECRETS, Status.UNIMPLEMENTED),
-        (WRITES + rule("key", "app/", "read"), Status.UNIMPLEMENTED),
-        (rule("service_prefix", "", "write") + rule("service", "db", "read"), Status.UNIMPLEMENTED),
-        (
-            rule("service_prefix", "", "write") + rule("service_prefix", "c", "read"),
-            Status.UNIMPLEMENTED,
-        ),
-        (rule("node_prefix", "", "write") + rule("node", "db1", "read"), Status.UNIMPLEMENTED),
-        (rule("node_prefix", "db", "write"), Status.UNIMPLEMENTED),
+        (rule("node", "db1", "deny"), Status.UNIMPLEMENTED),
+        (rule("session_prefix", "", "deny"), Status.UNIMPLEMENTED),
+        (rule("node_prefix", "d b", "write"), Status.UNIMPLEMENTED),
         (rule("service", "Consul_Nodes", "write"), Status.UNIMPLEMENTED),
         (rule("query_prefix", "a", "write"), Status.UNIMPLEMENTED),
-        ('acl = "write"', Status.UNIMPLEMENTED),
         ('key_prefix = "write"', Status.INVALID_ARGUMENT),
         (rule("key", "a", "wrote"), Status.INVALID_ARGUMENT),
         (rule("service", "", "write"), Status.INVALID_ARGUMENT),
@@ -140,3 +137,116 @@ async def test_rules_that_differ_from_the_permissions_are_not_shown(consul, admi
     forged = rb'{"rules": "key_prefix \"\" { policy = \"write\" }"}'
     await consul.propose(Write(Put(policies.TEXTS + b"consul-policy:reads", forged), author="root"))
     assert (await admin("GET", "policy/name/reads")).json["Rules"] == policies.CHANGED
+
+
+@pytest.mark.parametrize("kind", ["key", "service"])
+def test_the_longest_rule_decides_or_the_policies_are_refused(kind):
+    chance, levels, accepted = random.Random(1), ["read", "write", "deny"], 0
+    names = ["".join(each) for size in (1, 2, 3) for each in itertools.product("ab", repeat=size)]
+
+    def some_rule():
+        if chance.random() < 0.3:
+            return Rule(kind, chance.choice(names[:6]), chance.choice(levels))
+        return Rule(f"{kind}_prefix", chance.choice(["", *names[:6]]), chance.choice(levels))
+
+    def decision(rules, name):
+        fitting = [
+            r for r in rules if r.name == name or (r.resource != kind and name.startswith(r.name))
+        ]
+        order = [(r.resource == kind, len(r.name), levels.index(r.policy)) for r in fitting]
+        return levels[max(order)[2]] if order else "deny"
+
+    for _ in range(700):
+        each = [
+            [some_rule() for _ in range(chance.randint(1, 4))] for _ in range(chance.randint(1, 2))
+        ]
+        granted = [granted_by(rules, "/consul/") for rules in each]
+        try:
+            require_additive(granted)
+        except RequestError as error:
+            assert len(each) > 1 and "Put both rules into one policy" in error.message
+            continue
+        accepted += len(each) > 1
+        rights = Rights(itertools.chain(*granted))
+        for name in names:
+            key = (f"/consul/{name}" if kind == "key" else f"/services/{name}/instances/1").encode()
+            found = [rights.allow(Need(a, key, key + b"\0")) for a in (Access.READ, Access.WRITE)]
+            wanted = decision([*itertools.chain(*each)], name)
+            assert found == [wanted != "deny", wanted == "write"], (each, name)
+    assert accepted > 100
+
+
+def test_usual_policies_of_other_programs():
+    scheduler = checked(
+        'acl = "write"\noperator = "write"\nmesh = "write"\nkeyring = "read"\n'
+        + rule("agent_prefix", "", "read")
+        + rule("key_prefix", "", "deny")
+        + rule("service_prefix", "", "write")
+        + f'namespace_prefix "" {{\n{READS}}}'
+    )
+    assert scheduler.missing(Range(Selector(b"/consul/a")))
+    host = checked(rule("node_prefix", "Web-", "write") + rule("node", "web-0", "read"))
+    assert [ownership.owns(host, name) for name in ("web-1", "web-0", "db")] == [True, False, False]
+    wide, narrow = rule("service_prefix", "", "write"), rule("service", "web", "write")
+    require_additive([permissions_of(each, "/consul/") for each in (wide, narrow)])
+
+
+async def token_with(admin, rules, name="p"):
+    assert (await admin("PUT", "policy", Name=name, Rules=rules)).status == 200
+    assert (await admin("GET", f"policy/name/{name}")).json["Rules"] == rules
+    token = (await admin("PUT", "token", Policies=[{"Name": name}])).json
+    return {"X_Consul_Token": token["SecretID"]}
+
+
+async def test_what_is_denied_is_not_listed(consul, admin):
+    rules = WRITES + rule("key_prefix", "app/secret/", "deny") + rule("service", "db", "deny")
+    own = await token_with(admin, rules + rule("service_prefix", "", "read"))
+    root = await consul.user("all", b"/")
+    for key in "app/a", "app/secret/b", "app/z":
+        await consul.put(f"kv/{key}", b"", **root)
+    for name in "db", "web":
+        await consul.put("agent/service/register", {"Name": name}, **root)
+    assert (await consul.get("kv/app/?keys", **own)).json == ["app/a", "app/z"]
+    assert (await consul.get("kv/app/secret/b", **own)).status == 403
+    assert (await consul.ask("DELETE", "kv/app/?recurse", **own)).status == 403
+    assert {"db", "web"} & set((await consul.get("catalog/services", **own)).json) == {"web"}
+
+
+async def test_the_rule_acl_manages_accounts(consul, admin):
+    reader = await token_with(admin, 'acl = "read"', "reads")
+    writer = await token_with(admin, 'acl = "write"', "writes")
+    operator = await token_with(admin, 'operator = "write"', "operates")
+    all_keys = await consul.user("all", b"/")
+    for header, allowed in (all_keys, ""), (reader, "r"), (writer, "rw"), (operator, "o"):
+        answers = (
+            await consul.get("acl/policy/name/reads", **header),
+            await consul.put("acl/token", {"Policies": [{"Name": "reads"}]}, **header),
+            await consul.put("operator/autopilot/configuration", {}, **header),
+        )
+        assert [each.status for each in answers] == [200 if c in allowed else 403 for c in "rwo"]
+    assert (await consul.put("kv/a", **writer)).status == 403
+    await admin("DELETE", f"policy/{(await admin('GET', 'policy/name/writes')).json['ID']}")
+    assert (await consul.put("acl/token", {}, **writer)).status == 403
+
+
+async def test_a_policy_of_an_earlier_release_keeps_its_rules(consul, admin):
+    await token_with(admin, rules := rule("agent", "db1", "read") + READS)
+    await consul.change(RevokePermission("consul-policy:p", b"/system/agents/db1", None))
+    assert (await admin("GET", "policy/name/p")).json["Rules"] == rules
+
+
+async def test_callers_without_a_token_get_the_anonymous_one(consul, admin):
+    path = f"token/{anonymous.TOKEN.id}"
+    await admin("PUT", "policy", Name="reads", Rules=READS)
+    assert (await consul.get("kv/a")).status == 403
+    wanted = (await admin("GET", path)).json | {"Policies": [{"Name": "reads"}]}
+    assert (await admin("PUT", path, SecretID="anonymous", **wanted)).status == 200
+    for secret, may in ("", "r"), ("anonymous", "r"), ("revoked", ""):
+        assert await access(consul, {"SecretID": secret}) == may
+    assert (await consul.get("acl/token/self")).json["SecretID"] == "anonymous"
+    assert (await consul.put("session/create")).status == 403
+    assert TokenVerifier().user_of(consul.node.state.accounts, "anonymous") is None
+    assert (await admin("DELETE", path)).status == 400
+    assert (await admin("PUT", path, Policies=[])).status == 200
+    assert (await consul.get("agent/members")).status == 403
+    assert [user.name for user in consul.node.state.accounts.users()] == ["root"]

@@ -1,0 +1,49 @@
+"""Lets tokens with the rules `acl` and `operator` use those of Consul's endpoints that need the role root.
+
+Only a policy gives these rights, so that a user who may write all keys does not become an administrator.
+"""
+
+from __future__ import annotations
+
+from aiohttp import web
+
+from coordinator.access.user_node import UserNode
+from coordinator.gateways.consul.acl.accounts import POLICY
+from coordinator.gateways.consul.acl.permissions import ACL, OPERATOR
+from coordinator.gateways.consul.calls import Call, Route
+from coordinator.state.accounts import Need
+from coordinator.state.model import Access
+
+
+def _needed_for(route: Route) -> tuple[bytes, Access] | None:
+    reads = route.method == "GET"
+    if route.path.startswith("acl/"):
+        return ACL, Access.READ if reads else Access.WRITE
+    if route.path == "snapshot" and reads:
+        return ACL, Access.WRITE
+    if route.path.startswith(("operator/", "agent/force-leave/")) and not reads:
+        return OPERATOR, Access.WRITE
+    return None
+
+
+def _has(node: UserNode, key: bytes, access: Access) -> bool:
+    accounts = node.state.accounts
+    user = accounts.user(node.user)
+    if user is None or not node.rights.allow(Need(access, key, key + b"\0")):
+        return False
+    policies = filter(None, (accounts.role(name) for name in user.roles if name.startswith(POLICY)))
+    permissions = (each for policy in policies for each in policy.permissions)
+    return any((p.key, p.end) == (key, None) and p.access & access for p in permissions)
+
+
+async def serve(route: Route, call: Call) -> web.StreamResponse:
+    """Calls an endpoint, with the role root if the caller's rules stand for it there. Raises RequestError."""
+    node, needed = call.node, _needed_for(route)
+    if needed is None or node.rights.root or not _has(node, *needed):
+        return await route.handler(call)
+    call.node = node.as_root()
+    response = await route.handler(call)
+    # A query may have waited for long.
+    if needed[1] is Access.READ and not _has(node, *needed):
+        raise node.refusal(None)
+    return response

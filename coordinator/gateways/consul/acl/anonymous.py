@@ -1,0 +1,41 @@
+"""The anonymous token, which callers without one get. It is only stored while it has policies.
+
+No secret has its hash, so it works nowhere but in Consul's API, and older members refuse such callers.
+"""
+
+from __future__ import annotations
+
+from aiohttp import hdrs, web
+
+from coordinator.access import tokens
+from coordinator.access.identity import user_in
+from coordinator.gateways.consul.calls import Call
+from coordinator.state.accounts import Accounts
+from coordinator.state.model import Access, ApiToken
+
+SECRET = "anonymous"
+"""As clients know it. Agents send it, so that their callers don't act as the user in their certificate."""
+TOKEN = ApiToken("00000000-0000-0000-0000-000000000002", tokens.ANONYMOUS_HASH, "Anonymous Token")
+
+
+def token_for(accounts: Accounts, request: web.Request, sent: str) -> str:
+    """Returns the token of a request that has sent one or none; empty: it has none of Consul's."""
+    if sent not in ("", SECRET) or accounts.token_with(TOKEN.hash) is None:
+        return sent
+    if not sent:
+        certificate = request.get_extra_info("peercert")
+        if hdrs.AUTHORIZATION in request.headers or (certificate and user_in(certificate)):
+            return sent
+    return tokens.ANONYMOUS_SECRET
+
+
+def secret_of(call: Call) -> str:
+    """Returns the caller's token as it may be shown."""
+    secret = call.caller.metadata.get("token", "")
+    return SECRET if secret == tokens.ANONYMOUS_SECRET else secret
+
+
+def refuse_reader(call: Call) -> None:
+    """For what every other token may write. Raises RequestError for the anonymous one, unless it may write a key."""
+    if secret_of(call) == SECRET and not call.node.rights.ranges(Access.WRITE):
+        raise call.node.refusal(None)
