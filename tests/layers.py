@@ -75,7 +75,7 @@ PACKAGES = {
     ),
     "access": allow(
         "errors settings.core net.rpc audit catalog certificates.names node.messages state.accounts state.past "
-        "shares.quotas state.describing state.description state.view work "
+        "shares.quotas state.consul.sessions state.describing state.description state.view work "
         f"{NODE}",
         "argon2 msgspec coordinator_client._shared.diagnosis.facts coordinator_client._shared.printing "
         "coordinator_client._shared.revoked",

@@ -69,6 +69,7 @@ from coordinator.state.commands import (
     Txn,
     Write,
 )
+from coordinator.state.consul.sessions import acting_in
 from coordinator.state.describing import describe
 from coordinator.state.description import Description, Proposer
 from coordinator.state.model import SYSTEM, SYSTEM_NAME, Access, Batch, Cause, KeyValue, Session
@@ -213,7 +214,7 @@ class UserNode:
         """Raises RequestError unless the user has this access to a session; see `may_use`."""
         session, keys = self._node.state.session(id), self._node.state.session_keys(id)
         rights = self.rights
-        if session is not None and not may_use(rights, self._user, session, keys, access):
+        if session is not None and not may_use(rights, self._in(session), session, keys, access):
             for key in keys:
                 need = Need(access, key, key + b"\0")
                 if not rights.allow(need):
@@ -226,7 +227,11 @@ class UserNode:
         state, rights = self._node.state, self.rights
         if rights.root or (session := state.session(id)) is None:
             return True
-        return may_use(rights, self._user, session, state.session_keys(id))
+        return may_use(rights, self._in(session), session, state.session_keys(id))
+
+    def _in(self, session: Session) -> str:
+        state = self._node.state
+        return acting_in(session, self._user, state.accounts, state.get, state.version)
 
     def readable_keys_of(self, id: int) -> Iterator[bytes]:
         """Yields those keys of a session that the user may read, ascending."""

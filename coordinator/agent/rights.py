@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import hmac
+import math
 from collections.abc import Iterable
 
 import msgspec
@@ -47,13 +48,23 @@ class Rights:
             with contextlib.suppress(Unavailable):
                 for name in asked:
                     self._answers.pop((token, name), None)
-                body = await host.sync.ask("PUT", RIGHTS, msgspec.json.encode(asked), token)
+                body = await self._ask(token, asked)
                 levels = msgspec.json.decode(body, type=list[int])
                 known |= {name: (level, now_s) for name, level in zip(asked, levels, strict=True)}
             self._answers |= {(token, name): answer for name, answer in known.items()}
             while len(self._answers) > ANSWERS_MAX:
                 del self._answers[next(iter(self._answers))]
         return {name: level for name, (level, _) in known.items()}
+
+    async def _ask(self, token: str, names: list[str]) -> bytes:
+        try:
+            return await self._host.sync.ask("PUT", RIGHTS, msgspec.json.encode(names), token)
+        except ConsulError as error:
+            # Otherwise, a revoked token would get its services back in an outage.
+            for service in self._host.registry.services.values():
+                if error.code == 403 and service.token == token:
+                    self._answers[token, service.definition.name] = NONE, -math.inf
+            raise
 
     def _name_of(self, id: str) -> str | None:
         service = self._host.registry.services.get(id)

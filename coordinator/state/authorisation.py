@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from coordinator.state.accounts import Accounts, may_use
+from coordinator.state.consul.sessions import acting_in
 from coordinator.state.description import Description, Proposer
 from coordinator.state.keyspace import Keyspace
 from coordinator.state.model import IDENTITY_VERSION
@@ -39,7 +40,7 @@ class Authorisation:
         if command.access is not None and rights.missing(command.access) is not None:
             return False
         for session in command.sessions:
-            if not self._owns(author, session):
+            if not self._owns(author, session, version):
                 return False
         return self.may_number(author, command.numbered_in)
 
@@ -53,7 +54,7 @@ class Authorisation:
             return True
         return session.author in ("", author) or self._accounts.rights(author).root
 
-    def _owns(self, author: str, session: int) -> bool:
+    def _owns(self, author: str, session: int, version: int) -> bool:
         """Returns whether an author may end a session or add a key to it; see `accounts.may_use`."""
         record, keys = self._sessions.get(session), self._keyspace
         if record is None:
@@ -61,7 +62,8 @@ class Authorisation:
         checked = (author, self._accounts.revision)
         if keys.key_count_of(session) and self._writable_sessions.get(session) == checked:
             return True
-        if not may_use(self._accounts.rights(author), author, record, keys.keys_of(session)):
+        acting = acting_in(record, author, self._accounts, keys.get, version)
+        if not may_use(self._accounts.rights(author), acting, record, keys.keys_of(session)):
             return False
         # From now on only this author adds keys without all being checked again.
         self._writable_sessions[session] = checked

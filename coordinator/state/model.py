@@ -32,7 +32,7 @@ DETAILS_VERSION = 3
 RESTORING_VERSION = 4
 """The version of the state from which on there is `commands.RestoringTxn`."""
 FORMER_RIGHTS_VERSION = 4
-"""The version of the state from which on there are `FormerRights`."""
+"""The version of the state from which on there are `FormerRights`, and Consul's sessions outlast their token."""
 SET_BACK_VERSION = 4
 """The version from which on the time of the state can go back (`stamp_time.py`), and its jumps end no lock delay."""
 

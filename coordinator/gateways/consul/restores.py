@@ -11,7 +11,7 @@ import structlog
 from aiohttp import web
 
 from coordinator.access.user_node import UserNode
-from coordinator.catalog import writes
+from coordinator.catalog import ownership, writes
 from coordinator.catalog.encoding import checks_prefix, definition_key, state_key
 from coordinator.catalog.health import has_agent
 from coordinator.catalog.instances import NODES, ROOT, Instance, portable_id
@@ -152,14 +152,20 @@ class Restores:
     async def _restore_instance(
         self, call: Call, wanted: SavedInstance, now: Instance | None
     ) -> bool:
-        """Returns False if its author may not write it. In the name of root, it would count for more than it did."""
+        """Returns False if it needs an author who may not write it. In the name of root, it would count for more."""
         state, user = call.node.state, call.node
         stored = {} if now is None else stored_keys(now, state.get)
         changed = {key: value for key, value in wanted.values.items() if stored.get(key) != value}
-        defines = definition_key(wanted.service, wanted.id) in changed
-        if defines and state.accounts.enabled and wanted.author != SYSTEM:
+        definition = definition_key(wanted.service, wanted.id)
+        if definition in changed and state.accounts.enabled and wanted.author != SYSTEM:
             call.node.require_root()
             user = self._host.acting_as(wanted.author).node
+            if wanted.owned and not ownership.owns(user.rights, wanted.id):
+                user = call.node
+            elif wanted.plain and user.rights.missing(Put(definition, b"")):
+                # The cluster's own writes leave a key with its last author, who did not write this.
+                await _write(call.node, [DeleteRange(Selector(definition))])
+                user, changed = self._host.acting_as(SYSTEM).node, wanted.values
         deletes = [DeleteRange(Selector(key)) for key in stored if key not in wanted.values]
         try:
             await _write(user, [*deletes, *(Put(key, value) for key, value in changed.items())])

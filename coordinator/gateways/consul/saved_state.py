@@ -56,6 +56,10 @@ class SavedInstance(msgspec.Struct, array_like=True):
     author: str
     values: dict[bytes, bytes]
     """By key; see `stored_keys`."""
+    owned: bool
+    """Whether it is a record that an owner wrote, which counts as one of root does."""
+    plain: bool
+    """Whether it is a service that means the same without an author."""
 
 
 class Saved(msgspec.Struct, array_like=True):
@@ -171,8 +175,12 @@ def _nodes(state: StateMachine) -> tuple[dict[str, list[bytes]], list[str]]:
     nodes: dict[str, list[bytes]] = {}
     for each in sorted(instances, key=lambda each: each.service != NODES):
         if each.node not in hosts:
-            author = ownership.author_of(state, each)
-            saved = SavedInstance(each.service, each.id, author, stored_keys(each, state.get))
+            author, is_record = ownership.author_of(state, each), each.service == NODES
+            owned = is_record and ownership.is_owned(state, each)
+            plain = not (is_record or any(c.get("id") for c in each.check_definitions.values()))
+            saved = SavedInstance(
+                each.service, each.id, author, stored_keys(each, state.get), owned, plain
+            )
             nodes.setdefault(each.node, []).append(msgspec.msgpack.encode(saved))
     return nodes, [record.node for record in records if is_external(record)]
 

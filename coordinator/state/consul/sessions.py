@@ -9,18 +9,32 @@ A lock delay is a key, too, with the time at which it is over. A session of the 
 from __future__ import annotations
 
 import re
+from collections.abc import Callable
 
 import msgspec
 
+from coordinator.state.accounts import Accounts
 from coordinator.state.commands import UNREADABLE, Heir
 from coordinator.state.keyspace import Keyspace
-from coordinator.state.model import SET_BACK_VERSION, Cause, Event, KeyValue, Stamp, with_details
+from coordinator.state.model import (
+    DELETED,
+    FORMER_RIGHTS_VERSION,
+    SET_BACK_VERSION,
+    Cause,
+    Event,
+    KeyValue,
+    Session,
+    Stamp,
+    with_details,
+)
 from coordinator.state.session_end import SessionEnd
 from coordinator.state.view import View
 
 ROOT = b"/system/consul/"
 RECORDS = ROOT + b"sessions/"
 DELAYS = ROOT + b"lock-delays/"
+TOKEN_USERS = "consul-token:"
+"""What the names of the users begin with that each stand for one of Consul's tokens."""
 LOCK_DELAY_MS_MAX = 60_000
 WITHOUT_TTL_MS = 100 * 365 * 86_400_000
 """The TTL of the cluster's session, if Consul's has none."""
@@ -62,6 +76,27 @@ def record_in(kv: KeyValue) -> Record:
         return _decode(kv.value)
     except UNREADABLE:
         return Record()
+
+
+def acting_in(
+    session: Session,
+    user: str,
+    accounts: Accounts,
+    get: Callable[[bytes], KeyValue | None],
+    version: int,
+) -> str:
+    """Returns as whom a user uses a session: as its author, if the user's token may have replaced that one's.
+
+    That is one with the same policies; or any, once the author is deleted. The rights to its keys are needed anyway.
+    """
+    author = session.author
+    if version < FORMER_RIGHTS_VERSION or user == author or not user.startswith(TOKEN_USERS):
+        return user
+    old, new = accounts.user(author), accounts.user(user)
+    if new is None or not new.roles or get(record_key(session.id)) is None:
+        return user
+    same = old is not None and author.startswith(TOKEN_USERS) and old.roles == new.roles
+    return author if same or author == DELETED else user
 
 
 def is_delayed(view: View, key: bytes, time_ms: int, version: int) -> bool:

@@ -350,6 +350,24 @@ async def test_only_the_right_to_the_agent_controls_it(consul, agent, monkeypatc
             ).status == status
 
 
+async def test_a_revoked_token_stays_so_in_an_outage(consul, cable, tmp_path):
+    owner, web = await machine_user(consul, "db1"), await consul.user("web", b"/services/web/")
+    agent = Agent(tmp_path, cable.port)
+    agent.write("acl", acl={"tokens": {"agent": owner["X_Consul_Token"]}})
+
+    async def refused() -> bool:
+        return (await agent.put("agent/check/pass/service:web", **web)).status == 403
+
+    async with agent.running():
+        assert (await agent.put("agent/service/register", WEB, **web)).status == 200
+        await consul.change(DeleteUser("web"))
+        await until(refused)
+        await cable.cut()
+        await until(lambda: agent.host.nodes.down)
+        assert await refused()
+        await cable.connect()
+
+
 async def test_a_revoked_token_can_not_install_a_recovery_token(consul, agent):
     owner = await machine_user(consul, "db1")
     async with agent.running():

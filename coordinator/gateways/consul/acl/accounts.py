@@ -49,7 +49,7 @@ from coordinator.state.consul import sessions
 from coordinator.state.model import Permission
 from coordinator.state.results import Failure
 
-POLICY, ROLE, TOKEN = "consul-policy:", "consul-role:", "consul-token:"
+POLICY, ROLE, TOKEN = "consul-policy:", "consul-role:", sessions.TOKEN_USERS
 """What the names of the accounts begin with."""
 MANAGEMENT = ("global-management", "00000000-0000-0000-0000-000000000001")
 """Name and id of Consul's policy that allows everything. It is the role root."""

@@ -229,6 +229,23 @@ async def test_the_rule_acl_manages_accounts(consul, admin):
     assert (await consul.put("acl/token", {}, **writer)).status == 403
 
 
+async def test_a_session_outlasts_its_token(consul, admin):
+    old, other = await token_with(admin, WRITES), await token_with(admin, READS, "other")
+    same = (await admin("PUT", "token", Policies=[{"Name": "p"}])).json
+    new = {"X_Consul_Token": same["SecretID"]}
+    first, second = [(await consul.put("session/create", **old)).json["ID"] for _ in range(2)]
+    for verb in "renew", "destroy":
+        assert (await consul.put(f"session/{verb}/{first}", **other)).status == 403
+    assert (await consul.put(f"session/renew/{first}", **new)).status == 200
+    assert (await consul.put(f"kv/app/a?acquire={first}", **new)).json is True
+    await admin("DELETE", f"token/{(await consul.get('acl/token/self', **old)).json['AccessorID']}")
+    assert (await consul.put(f"session/destroy/{first}", **other)).status == 403
+    assert (await consul.put(f"session/renew/{second}", **old)).status == 403
+    for id in first, second:
+        for verb in "renew", "destroy":
+            assert (await consul.put(f"session/{verb}/{id}", **new)).status == 200
+
+
 async def test_a_policy_of_an_earlier_release_keeps_its_rules(consul, admin):
     await token_with(admin, rules := rule("agent", "db1", "read") + READS)
     await consul.change(RevokePermission("consul-policy:p", b"/system/agents/db1", None))

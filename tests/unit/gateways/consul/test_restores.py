@@ -14,6 +14,7 @@ from coordinator.consensus.snapshots import Description, SnapshotStore
 from coordinator.errors import RequestError, Status
 from coordinator.gateways.consul import restores
 from coordinator.state.commands import DeleteUser, Put, Range, Write
+from coordinator.state.model import SYSTEM
 from coordinator.state.view import with_prefix
 from tests.unit.agent.conftest import Agent, statuses
 from tests.unit.gateways.consul.conftest import serving
@@ -124,14 +125,19 @@ async def test_entries_of_the_catalog_keep_their_authors(consul, save):
     root = await consul.user("root")
     for name in "ann", "bob":
         await register(consul, name, "db", **await consul.user(name, b"/services/"))
+    guest = await consul.user("eve", b"/services/db/", b"/services/consul-nodes/")
+    await register(consul, "eve", "db", **guest)
     archive = await save(consul, **root)
-    for name in "ann", "bob":
+    for name in "ann", "bob", "eve":
         await consul.put("catalog/deregister", {"Node": name}, **root)
-    await consul.change(DeleteUser("bob"))
+    await consul.change(DeleteUser("bob"), DeleteUser("eve"))
     found = await consul.put("snapshot", archive, **root)
-    assert found.status == 500 and "except for 2 entries" in found.text
+    assert found.status == 500 and "except for 1 entries" in found.text
     kvs = consul.node.state.range(Range(with_prefix(b"/services/"))).kvs
-    assert {kv.stamp.author for kv in kvs} == {"ann"}
+    records = {kv.key[-3:]: kv.stamp.author for kv in kvs if b"nodes/instances/" in kv.key}
+    assert records == {b"ann": "ann", b"bob": "root"}
+    services = [kv.stamp.author for kv in kvs if b"db/instances/" in kv.key]
+    assert sorted(services) == [SYSTEM, SYSTEM, "ann"]
     assert consul.node.state.accounts.user("bob") is None
 
 
