@@ -121,12 +121,16 @@ def _pids(cluster: Cluster) -> list[int]:
 def _changes_after_kill(cluster: Cluster, count: int) -> int:
     """Kills the leader; returns how many instances were removed, guarded or registered again."""
     with coordinator_client.connect(cluster.endpoints, timeout_s=60) as client:
-        before = {each.key: each.mod_revision for each in client.range("/services/")}
+        before = {
+            each.key: each.mod_revision for each in client.range_all("/services/", prefix=True)
+        }
         assert len(before) == 2 * count, len(before)
         cluster.kill(cluster.leader())
         time.sleep(FAULT_S)
-        after = {each.key: each.mod_revision for each in client.range("/services/")}
-    return len({key.rpartition("/")[2] for key in before if before[key] != after.get(key)})
+        after = {
+            each.key: each.mod_revision for each in client.range_all("/services/", prefix=True)
+        }
+    return len({key.rpartition(b"/")[2] for key in before if before[key] != after.get(key)})
 
 
 def main() -> None:

@@ -66,10 +66,11 @@ class Hold:
     def unacknowledged_s_max(self) -> float:
         """After this time without an acknowledgement of what was sent, the connection must count as broken.
 
-        Then the instance of a dead machine is gone within its TTL.
+        Then the instance of a dead machine is gone within its TTL: the next ping is sent, this time passes, and
+        the grace. Half a ping is left for the kernel, which counts from the first retransmission.
         """
         left_ms = self.instance.ttl_ms - self.instance.grace_ms
-        return max(left_ms / 1000 - self.ping_s, self.ping_s)
+        return max(left_ms / 1000 - 1.5 * self.ping_s, self.ping_s)
 
     async def next(self) -> Standing | None:
         """Returns the standing of the instance, at first and when it changes; None for a ping. Raises RequestError."""

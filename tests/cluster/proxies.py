@@ -28,6 +28,7 @@ server { listen 10.0.0.9:2379 http2; location / { grpc_pass grpc://nodes; } }
 HAPROXY_DEFAULTS = """
 listen nodes
     mode {mode}
+    option abortonclose
     timeout connect 5s
     timeout client 1m
     timeout server 1m

@@ -114,6 +114,6 @@ def test_a_dead_machine_is_noticed_within_the_ttl(tmp_path, how) -> None:
                     with client.entered(), program(how, address), server.entered():
                         wait_until(lambda: service(address)["instances"])
                         client.plug("down")
-                        assert 5 < time_until_gone(address) < 10.5
+                        assert 5 < time_until_gone(address) < 10
             finally:
                 node.terminate()
