@@ -81,13 +81,7 @@ def parse(name: str, content: bytes, *, hcl: bool) -> Source:
     """Returns the content of a file. Raises ConfigError."""
     try:
         text = decode(content)
-        if hcl and not text.lstrip().startswith("{"):
-            # Imported late, as it takes memory that hosts with JSON need not spend.
-            from coordinator.gateways.consul.hcl_text import read_hcl
-
-            value = read_hcl(text)
-        else:
-            value = read_json(text) if text.strip() else {}
+        value = _read_hcl(text) if hcl else read_json(text) if text.strip() else {}
         if not isinstance(value, dict):
             raise InvalidDocument("it must be an object", 1)
         return Source(name, text, _normalised(value))
@@ -95,6 +89,22 @@ def parse(name: str, content: bytes, *, hcl: bool) -> Source:
         raise ConfigError(f"{name}: {error}") from None
     except RecursionError:
         raise ConfigError(f"{name}: it is nested too deeply") from None
+
+
+def _read_hcl(text: str) -> Any:
+    # Imported late, as it takes memory that hosts with JSON need not spend.
+    from coordinator.gateways.consul.hcl_text import read_hcl
+
+    if not text.lstrip().startswith("{"):
+        return read_hcl(text)
+    try:
+        return read_json(text)
+    except InvalidDocument:
+        # As HCL, JSON may have final commas.
+        whole = read_hcl(f"file = {text}")
+        if len(whole) > 1:
+            raise
+        return whole["file"]
 
 
 def _normalised(block: dict[str, Any]) -> dict[str, Any]:

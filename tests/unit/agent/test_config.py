@@ -123,6 +123,7 @@ def test_consuls_options(tmp_path, options, status, said):
     "content",
     [
         ' {\n"ports": {"http": 1}, "recursors": null}',
+        '{"ports": {"http": 1,},}',
         "ports { http = 1 },",
         'ports = { http = 1, }, recursors = ["a", "b",],',
         'ports { http = 1 }\ncheck { name = "nightly", ttl = "25h", },',
