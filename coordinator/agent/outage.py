@@ -8,6 +8,7 @@ import re
 
 from aiohttp import hdrs, web
 
+from coordinator.agent.config import TOKEN_TTL_S
 from coordinator.agent.host import Host
 from coordinator.gateways.consul.calls import lag_s_max_of
 from coordinator.gateways.consul.errors import UNKNOWN_TOKEN, ConsulError
@@ -51,14 +52,16 @@ class KnownTokens:
         self._accepted_at: dict[str, float] = {}
 
     async def require(self, given: str) -> None:
-        """Raises ConsulError if a caller's token can't be checked now, and the down policy refuses it then."""
+        """Raises ConsulError if a caller's token has ended, or can't be checked and the down policy refuses that."""
         host, now_s = self._host, asyncio.get_running_loop().time()
-        if not (policy := _policy(host)) or host.is_recovery_token(given):
+        policy, ttl_s = _policy(host), host.options.token_ttl_s
+        # `Rights` asks the cluster again after the default TTL by itself.
+        if not (policy or ttl_s < TOKEN_TTL_S) or host.is_recovery_token(given):
             return
         token = host.token_of_caller(given)
-        if now_s - self._accepted_at.get(token, -math.inf) <= host.options.token_ttl_s:
+        if now_s - self._accepted_at.get(token, -math.inf) <= ttl_s:
             return
-        if not host.nodes.down and await self._check(token, now_s):
+        if (not host.nodes.down and await self._check(token, now_s)) or not policy:
             return
         # These were accepted before the agent was restarted.
         earlier = (
@@ -70,13 +73,14 @@ class KnownTokens:
             raise ConsulError(403, f"{UNKNOWN_TOKEN}: {why}")
 
     async def _check(self, token: str, now_s: float) -> bool:
-        """Returns whether the cluster has answered. A refusal is left to the endpoint, which asks for the rights."""
+        """Returns whether the cluster has answered. Raises ConsulError if it refuses the token."""
         try:
             await self._host.sync.ask("PUT", RIGHTS, b"[]", token)
         except ConsulError as error:
-            if error.code == 403:
-                self._accepted_at.pop(token, None)
-            return error.code == 403
+            if error.code != 403:
+                return False
+            self._accepted_at.pop(token, None)
+            raise
         self._accepted_at.pop(token, None)
         self._accepted_at[token] = now_s
         if len(self._accepted_at) > TOKENS_MAX:

@@ -15,6 +15,13 @@ RIGHTS = "test_host.py::test_rights"
 
 MUTATIONS = [
     of(
+        "deny-keeps-no-old-answers",
+        "agent/outage",
+        "min(kept_s, trust_s(host))",
+        "kept_s",
+        "test_settings.py::test_down_policy",
+    ),
+    of(
         "writes-are-sent-once",
         "agent/nodes",
         "if failed.sent and not repeatable:",

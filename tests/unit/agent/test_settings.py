@@ -17,6 +17,7 @@ from coordinator.agent.command import agent as command
 from coordinator.agent.control import Monitors
 from coordinator.agent.nodes import Nodes, Unavailable
 from coordinator.errors import ConfigError
+from coordinator.state.commands import DeleteUser
 from coordinator_client._shared.tls import Tls
 from tests.certificates import Authority
 from tests.unit.agent import consul_settings
@@ -195,6 +196,17 @@ async def test_down_policy(consul, cable, tmp_path, impatient, acl, wanted):
         )
         assert tuple(each.status for each in replies) == wanted
         assert (await agent.get("agent/self", X_Consul_Token="r")).status == 200
+
+
+async def test_a_token_is_checked_again_after_its_ttl(consul, tmp_path):
+    user, own = await consul.user("user"), await machine_user(consul, "db1")
+    # No heartbeat tells this agent of the change.
+    agent = Agent(tmp_path, consul.port, ttl_s=600)
+    agent.write("acl", acl={"token_ttl": "0s", "tokens": {"agent": own["X_Consul_Token"]}})
+    async with agent.running():
+        assert (await agent.get("agent/services", **user)).status == 200
+        await consul.change(DeleteUser("user"))
+        assert (await agent.get("agent/services", **user)).status == 403
 
 
 async def test_the_age_of_old_answers_is_limited(cable, tmp_path, impatient):
