@@ -156,8 +156,8 @@ MUTATIONS = [
     of(
         "passing-hides-critical-instances",
         "gateways/consul/services/health",
-        "return healthy and on_node",
-        "return on_node",
+        "if found and passes else",
+        "if found else",
         "services checks_run_and_count_in_every_interface",
     ),
     of(

@@ -1,10 +1,19 @@
 from __future__ import annotations
 
 import asyncio
+import json
 
 import pytest
 
-from coordinator_client import Cause, ChangeType, Closed, DeadlineExceeded, Unavailable, aio
+from coordinator_client import (
+    Cause,
+    ChangeType,
+    Closed,
+    DeadlineExceeded,
+    InvalidArgument,
+    Unavailable,
+    aio,
+)
 from tests.ports import NOWHERE
 from tests.unit.client.stage import Stage
 from tests.waiting import until
@@ -38,6 +47,36 @@ async def test_a_view_is_complete_at_the_start_and_kept_current(client: aio.Clie
             assert view.revision == removed.revision
             assert ids(view) == ["z"]
         assert ids(view) == ["z"]
+
+
+async def test_a_view_of_a_prefix(client: aio.Client) -> None:
+    for service in ("Pay_A", "paz"):
+        await client.register(service, "127.0.0.1", 1, id="1").open()
+    async with client.discover_all("pay_") as view:
+        before, changes = view.services(), view.changes()
+        assert list(before) == ["pay-a"] and view.instances("Pay_A") == before["pay-a"]
+        async with client.register("pay-b", "127.0.0.1", 2, id="1"):
+            await until(lambda: view.instances("pay-b"))
+            # The same id in two services is two instances.
+            added = [(await changes.next(WAIT_S)).instance.port for _ in range(2)]
+            assert added == [1, 2] and list(before) == ["pay-a"]
+        removed = await changes.next(WAIT_S)
+        assert (removed.instance.service, removed.cause) == ("pay-b", Cause.SESSION_CLOSED)
+        assert view.services() == before and not view.stale
+    with pytest.raises(InvalidArgument, match="prefix"):
+        client.discover_all("pay/")
+
+
+async def test_guarded_checks_make_an_instance_a_last_resort(client: aio.Client) -> None:
+    definition = {
+        "address": "127.0.0.1",
+        "port": 1,
+        "checks": {"up": {"kind": "ttl", "ttl_ms": 500}},
+    }
+    await client.put("/services/pay/instances/a", json.dumps(definition))
+    await client.put("/services/pay/checks/a/up", '{"state": "critical", "guarded": true}')
+    async with client.discover("pay", healthy=True) as view:
+        assert ids(view) == ["a"]
 
 
 async def test_all_clients_see_the_same_order(stage: Stage, client: aio.Client) -> None:
