@@ -160,6 +160,20 @@ MUTATIONS = [
         "min(lost, until)",
         "catalog",
     ),
+    Mutation(
+        "a-restarted-node-knows-when-an-instance-was-deleted",
+        "coordinator/catalog/index.py",
+        "            self._services[name].revision = revision\n",
+        "",
+        "tests/unit/catalog/test_catalog.py",
+    ),
+    Mutation(
+        "a-follower-loses-its-right",
+        "coordinator/access/user_catalog.py",
+        "                follower.revoke()\n",
+        "                pass\n",
+        "tests/unit/access/test_following.py",
+    ),
     of_services(
         "a-state-counts-as-a-change",
         "catalog/index",

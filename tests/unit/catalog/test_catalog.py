@@ -4,11 +4,13 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import random
 from collections.abc import AsyncIterator
 
 import pytest
 
 from coordinator.catalog.catalog import Catalog
+from coordinator.catalog.endpoints import Signal, Wanted
 from coordinator.catalog.subscriptions import EVERY
 from coordinator.errors import RequestError
 from coordinator.node.reads.watches import WatchStream
@@ -247,3 +249,58 @@ async def test_subscribers_start_again_with_the_catalog() -> None:
         assert ids(catalog) == ["b", "c"]
         catalog.unsubscribe(subscription)
         assert not catalog._subscriptions._subscriptions
+
+
+def indexes(catalog: Catalog) -> object:
+    changes = [
+        catalog.revision,
+        catalog.defined_at,
+        *map(catalog.changed_at, ("pay", "mail", "never")),
+    ]
+    return [max(each, catalog.horizon, 1) for each in changes], catalog.emptied()
+
+
+@pytest.mark.parametrize("seed", range(5))
+async def test_a_catalog_that_starts_has_the_indexes_of_one_that_ran(seed: int) -> None:
+    chance = random.Random(seed)
+    puts = [
+        definition("a"),
+        definition("b"),
+        definition("a", service="mail"),
+        state("a", "draining"),
+    ]
+    puts += [Put(b"/services/mail/settings", b'{"proxies": [{"address": "::1", "port": 1}]}')]
+    puts += [Put(b"/services/mail/instances/a", b"invalid"), Put(b"/elsewhere", b"")]
+    async with Bus() as bus, following(bus) as running:
+        await running.wait_ready()
+        for _ in range(60):
+            put = chance.choice(puts)
+            revision = await write(bus, chance.choice([put, delete(put.key.decode())]))
+            if chance.random() < 0.1:
+                await bus.nodes[0].propose(Compact(revision - chance.randrange(3)), soon())
+                await bus.settle()
+            started = Catalog(bus.nodes[2])
+            task = asyncio.create_task(started.run())
+            await started.reach(revision, soon())
+            assert indexes(started) == indexes(running)
+            task.cancel()
+
+
+async def test_followers_of_endpoints_get_what_a_rebuilt_catalog_has_missed() -> None:
+    async with Bus(limits=Limits(watch_backlog_batches_max=1)) as bus, following(bus) as catalog:
+        await catalog.wait_ready()
+        await write(bus, definition("a"))
+        with catalog.follow(Wanted(), "", "") as follower:
+            assert (await follower.next("")).service == "pay"
+            assert await follower.next("") is Signal.COMPLETE
+            bus.behind.add(2)
+            await write(bus, delete("/services/pay/instances/a"))
+            await write(bus, definition("x", service="mail"))
+            revision = await write(bus, definition("y", service="mail"))
+            await bus.nodes[0].propose(Compact(revision), soon())
+            bus.behind.clear()
+            bus.apply(bus.members[1])
+            await bus.settle()
+            lists = [await follower.next("") for _ in range(2)]
+            assert {each.service: len(each.endpoints) for each in lists} == {"pay": 0, "mail": 2}
+            assert await follower.next("") is Signal.HEARTBEAT

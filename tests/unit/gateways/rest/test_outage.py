@@ -63,3 +63,16 @@ async def test_log_in_and_rights_without_a_leader(rest: Rest) -> None:
     assert (await rest.get("/me", **ann)).json["user"] == "ann"
     assert (await rest.get("/keys/a/1", **ann)).body == b"1"
     assert (await rest.get("/keys/b/1", **ann)).status == 403
+
+
+async def test_a_stale_node_ends_streams_of_endpoints_and_begins_none(
+    rest: Rest, monkeypatch
+) -> None:
+    monkeypatch.setattr(rest.node.freshness, "patience_s", lambda: 3600.0)
+    async with rest.events("/endpoints/web") as events:
+        await events.next()
+        rest.bus.elect(None)
+        name, problem = await events.next()
+        assert (name, problem["reason"]) == ("failed", "NO_LEADER")
+    hurry(monkeypatch)
+    assert (await rest.get("/endpoints/web")).reason == "NO_LEADER"
