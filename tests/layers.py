@@ -145,6 +145,7 @@ PACKAGES = {
         "aiohttp coordinator_client._shared.diagnosis.troubles prometheus_client",
     ),
     "gateways.redis": allow(f"access.changes audit.entries {GATEWAY}", "msgspec structlog"),
+    "gateways.xds": allow(f"net.protobuf {GATEWAY}", "google.protobuf prometheus_client structlog"),
     "gateways.zookeeper": allow(
         f"access.logins metrics.families metrics.measures state.znodes {GATEWAY}",
         "msgspec prometheus_client structlog",

@@ -69,7 +69,9 @@ class Subscriber(Struct, kw_only=True, gc=False):
     address: Annotated[str | None, Meta(description="null: likewise.")]
     interface: Annotated[
         str,
-        Meta(description="`grpc` (the client library), `http`, `etcd`, `consul`, `eureka`, `dns`."),
+        Meta(
+            description="`grpc` (the client library), `http`, `etcd`, `consul`, `eureka`, `dns`, `xds`."
+        ),
     ]
     services: Annotated[
         tuple[str, ...],

@@ -150,13 +150,13 @@ class EndpointFollower:
         self._revoked = True
         self._wake.set()
 
-    async def next(self, user: str) -> EndpointList | Signal:
+    async def next(self, user: str, *, heartbeats: bool = True) -> EndpointList | Signal:
         """Returns the present list of a service that is new to the caller, or else a signal. Raises RequestError.
 
         The list is that of `Services.seen` at the moment of the return. Nothing is lost if the call is cancelled.
         """
         scheduler, loop = current_scheduler(), asyncio.get_running_loop()
-        silent_until = loop.time() + HEARTBEAT_S
+        silent_until = loop.time() + HEARTBEAT_S if heartbeats else None
         while True:
             if self._first is None and not self._changed and not self._revoked:
                 self._wake.clear()
@@ -168,7 +168,7 @@ class EndpointFollower:
                 raise revoked(self.wanted.service, self.wanted.prefix)
             if (found := self._take()) is not None:
                 return found
-            if loop.time() >= silent_until:
+            if silent_until is not None and loop.time() >= silent_until:
                 return Signal.HEARTBEAT
 
     def _take(self) -> EndpointList | Signal | None:

@@ -10,6 +10,7 @@ from coordinator.gateways.dns.settings import DnsSettings
 from coordinator.gateways.eureka.settings import EurekaSettings
 from coordinator.gateways.interface import Gateway
 from coordinator.gateways.redis.settings import RedisSettings
+from coordinator.gateways.xds.settings import XdsSettings
 from coordinator.gateways.zookeeper.settings import ZooKeeperSettings
 
 GATEWAYS = (
@@ -30,6 +31,7 @@ GATEWAYS = (
     ),
     Gateway("Eureka clients", "coordinator.gateways.eureka.gateway", EurekaSettings),
     Gateway("DNS", "coordinator.gateways.dns.gateway", DnsSettings, "dns_address"),
+    Gateway("xDS", "coordinator.gateways.xds.gateway", XdsSettings),
     Gateway("configuration", "coordinator.features.configuration.gateway"),
     Gateway("health checks", "coordinator.checks.runner", CheckSettings),
     Gateway("doctor", "coordinator.features.doctor.gateway"),

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import threading
+from collections.abc import Sequence
 from pathlib import Path
 
 from coordinator.tools.localcluster.cluster import LocalCluster, Spawn
@@ -82,6 +83,17 @@ class Cluster:
         """Changes the peer address of node `i` at its next start."""
         with self._lock:
             self._cluster.move(i, peer)
+
+    def use_one_port(self, hosts: Sequence[str]) -> int:
+        """Restarts the nodes at these hosts with the same client port, as on separate machines; returns it."""
+        port, folder = self.endpoints[0].rpartition(":")[2], self._cluster.folder
+        self.stop()
+        with self._lock, folder.locked():
+            for node, host in zip(folder.nodes, hosts, strict=True):
+                node.client = f"{host}:{port}"
+            folder.write()
+        self.start(len(hosts))
+        return int(port)
 
     def end(self, i: int) -> None:
         """Stops node `i` gracefully."""

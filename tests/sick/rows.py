@@ -10,7 +10,7 @@ import json
 import math
 import re
 from collections.abc import AsyncIterator, Callable
-from contextlib import asynccontextmanager, suppress
+from contextlib import aclosing, asynccontextmanager, suppress
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
@@ -33,6 +33,7 @@ from coordinator.gateways.etcd.pb import concurrency_pb2, kv_pb2, lease_pb2, wat
 from coordinator.tools.localcluster.layout import Node
 from coordinator_client import aio
 from coordinator_client.pb import subtree_pb2, subtree_pb2_grpc
+from tests.clients.xds.wire import XdsStream
 
 TTL_S = 12
 """Of locks. A busy machine must not end them."""
@@ -410,6 +411,26 @@ class Dns(Eureka):
         )
 
 
+class Xds(Row):
+    reconnects = True
+
+    async def write(self, node: Node, client: aio.Client, value: int) -> None:
+        await self.register(node, value)
+
+    async def read(self, node: Node) -> Answer:
+        async with asyncio.timeout(REQUEST_S), aclosing(self.follow(node)) as values:
+            return Answer(await anext(values))
+
+    async def follow(self, node: Node) -> AsyncIterator[int]:
+        async with grpc.aio.insecure_channel(node.client) as channel:
+            stream = XdsStream(channel)
+            # If the node has ended the call already, reading tells why.
+            with suppress(asyncio.InvalidStateError):
+                await stream.ask("xds")
+            while True:
+                yield sum(await stream.ports("xds"))
+
+
 class Spring(Row):
     async def write(self, node: Node, client: aio.Client, value: int) -> None:
         await client.put(f"/config/{self.name}/default.properties", f"value={value}")
@@ -540,6 +561,7 @@ ROWS: dict[str, tuple[type[Row], ...]] = {
     "ZooKeeper clients": (ZooKeeper,),
     "Eureka clients": (Eureka,),
     "DNS": (Dns,),
+    "xDS": (Xds,),
     "configuration": (Spring,),
     "health checks": (Checks,),
     "doctor": (Doctor,),

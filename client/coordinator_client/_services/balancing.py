@@ -19,6 +19,7 @@ from coordinator_client._process import forks
 from coordinator_client._services.instances import Instance
 from coordinator_client._services.service_table import accepting, usable
 from coordinator_client._shared import validation
+from coordinator_client._shared.service_rules import WEIGHT_DEFAULT
 from coordinator_client.errors import InvalidArgument, NoInstance
 
 __all__ = [
@@ -34,8 +35,6 @@ __all__ = [
     "ZoneFirst",
 ]
 
-WEIGHT = 1
-"""The weight of an instance that specifies none."""
 RING_POINTS = 64
 """The number of points on the ring of a consistent hash for an instance of weight 1."""
 RING_WEIGHT_MAX = 16
@@ -398,7 +397,7 @@ def _identity(instance: Instance) -> tuple[str, int]:
 
 
 def _weight(instance: Instance) -> int:
-    return WEIGHT if instance.weight is None else instance.weight
+    return WEIGHT_DEFAULT if instance.weight is None else instance.weight
 
 
 def _pressure(instance: Instance, load: Load) -> float:

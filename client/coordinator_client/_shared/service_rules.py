@@ -178,6 +178,8 @@ def label_fault(value: object) -> str | None:
 
 ADDRESS_PATTERN = re.compile(r"[A-Za-z0-9_.:%-]{1,253}")
 PORT_MAX = 65_535
+WEIGHT_DEFAULT = 1
+"""The weight of an instance that specifies none."""
 WEIGHT_MAX = 65_535
 TAGS_MAX = 64
 PORTS_MAX = 32

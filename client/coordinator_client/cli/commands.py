@@ -45,6 +45,7 @@ COMMANDS = {
     "maintenance": "services:maintenance",
     "deregister": "services:deregister",
     "machine": "machines:machine",
+    "xds": "xds:xds",
     "context": "contexts:context",
     "login": "accounts:login",
     "logout": "accounts:logout",

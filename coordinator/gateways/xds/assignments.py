@@ -1,0 +1,120 @@
+"""Arranges the endpoints of a service by zone and weight, once for all callers of a zone.
+
+Clients ignore the weights of endpoints, but not those of localities. So the endpoints with the same weight form a
+locality. Clients also reject a whole assignment for one host name, or one address that is listed twice.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections import Counter, defaultdict
+from typing import NamedTuple
+
+from coordinator.catalog.endpoints import EndpointList
+from coordinator.catalog.instances import Instance
+from coordinator.gateways.xds import resources
+from coordinator.gateways.xds.reports import Reports
+from coordinator.work.steps import Pace
+from coordinator_client._shared.service_rules import WEIGHT_DEFAULT
+
+ENDPOINTS_MAX = 10_000
+"""Clients connect to all of them, and the sum of their weights must fit into 31 bits."""
+ZONES_MAX = 64
+"""With more zones in a service, none is preferred, as each needs an encoding of its own."""
+
+_NEAR, _FAR, _WEIGHTLESS = range(3)
+_MAPPED = bytes(10) + b"\xff\xff"
+"""The beginning of an IPv6 address that stands for one of IPv4."""
+
+
+class Assignment(NamedTuple):
+    """Where the calls to a target go."""
+
+    content: bytes
+    """The resource without its name."""
+    reachable: bool = False
+    """Whether it has an endpoint."""
+    redundant: bool = False
+    """See `resources.cluster`."""
+
+
+class _Endpoint(NamedTuple):
+    zone: str
+    weight: int
+    encoded: bytes
+
+
+async def assignment_of(found: EndpointList, zone: str, user: str, reports: Reports) -> Assignment:
+    """Returns the assignment for callers in a zone. The first of them does the work, in slices."""
+    shared = found.rendered.get(_Assignments)
+    if not isinstance(shared, _Assignments):
+        shared = found.rendered[_Assignments] = _Assignments(found.endpoints)
+    return await shared.of(zone, user, reports)
+
+
+class _Assignments:
+    """Those of one list of endpoints."""
+
+    def __init__(self, instances: tuple[Instance, ...]) -> None:
+        self._instances = instances
+        self._lock = asyncio.Lock()
+        self._endpoints: list[_Endpoint] | None = None
+        self._preferred: set[str] = set()
+        """The zones with enough endpoints for their own callers."""
+        self._made: dict[str, Assignment] = {}
+
+    async def of(self, zone: str, user: str, reports: Reports) -> Assignment:
+        async with self._lock:
+            if self._endpoints is None:
+                self._endpoints = await _endpoints_of(self._instances, Pace(user), reports)
+                self._preferred = _preferred(self._endpoints)
+            zone = zone if zone in self._preferred else ""
+            if zone not in self._made:
+                self._made[zone] = await _arrange(self._endpoints, zone, Pace(user))
+            return self._made[zone]
+
+
+async def _endpoints_of(
+    instances: tuple[Instance, ...], pace: Pace, reports: Reports
+) -> list[_Endpoint]:
+    """Returns the instances that clients accept. Of several with one address and port, the newest counts."""
+    found: dict[tuple[bytes, int], _Endpoint] = {}
+    for each in instances:
+        place = each.packed.removeprefix(_MAPPED), each.port
+        if not all(place):
+            reports.omitted(each, "it needs an IP address and a port")
+        elif len(found) >= ENDPOINTS_MAX:
+            reports.omitted(each, f"the service has more than {ENDPOINTS_MAX} endpoints")
+            break
+        else:
+            weight = WEIGHT_DEFAULT if each.weight is None else each.weight
+            found[place] = _Endpoint(each.zone or "", weight, resources.endpoint(*place))
+        if pace.due:
+            await pace.pause()
+    return list(found.values())
+
+
+def _preferred(endpoints: list[_Endpoint]) -> set[str]:
+    """Returns the zones with at least half as many endpoints as the average one. Their callers would swamp others."""
+    sizes = Counter(each.zone for each in endpoints if each.weight)
+    if len(sizes) > ZONES_MAX:
+        return set()
+    return {zone for zone, size in sizes.items() if 2 * size * len(sizes) >= sizes.total()}
+
+
+async def _arrange(endpoints: list[_Endpoint], zone: str, pace: Pace) -> Assignment:
+    tiers = defaultdict[int, defaultdict[int, list[bytes]]](lambda: defaultdict(list))
+    for each in endpoints:
+        tier = _WEIGHTLESS if not each.weight else _NEAR if zone and each.zone == zone else _FAR
+        tiers[tier][each.weight].append(each.encoded)
+        if pace.due:
+            await pace.pause()
+    localities = []
+    # Priorities must have no gaps.
+    for priority, tier in enumerate(sorted(tiers)):
+        place = zone if tier == _NEAR else ""
+        for weight, group in sorted(tiers[tier].items()):
+            total = max(weight, 1) * len(group)
+            localities.append(resources.locality(place, f"weight {weight}", priority, total, group))
+            await pace.step()
+    return Assignment(b"".join(localities), bool(endpoints), len(endpoints) > len(tiers))

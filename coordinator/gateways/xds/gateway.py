@@ -1,0 +1,37 @@
+"""Serves the catalog to the xDS clients that are built into gRPC, on the client port."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from coordinator.gateways.interface import Host, User
+from coordinator.gateways.xds.pb.discovery_pb2 import DiscoveryRequest, DiscoveryResponse
+from coordinator.gateways.xds.reports import Reports
+from coordinator.gateways.xds.settings import XdsSettings
+from coordinator.gateways.xds.streams import DiscoveryStream, unserved
+from coordinator.net.rpc import Bidi, Service
+
+SERVICE = "envoy.service.discovery.v3.AggregatedDiscoveryService"
+
+
+def setup(host: Host) -> None:
+    """Adds the Aggregated Discovery Service."""
+    settings, reports = host.settings.of(XdsSettings), Reports()
+
+    def services(user: User) -> tuple[Service]:
+        async def serve(stream: Any) -> None:
+            await DiscoveryStream(stream, user, settings, reports).run()
+
+        messages = DiscoveryRequest, DiscoveryResponse
+        methods = (
+            Bidi("StreamAggregatedResources", *messages, serve, watches=True),
+            Bidi("DeltaAggregatedResources", *messages, _refuse_delta),
+        )
+        return (Service(SERVICE, methods, described=False),)
+
+    host.grpc(services, lambda error, call: error)
+    host.metrics(reports)
+
+
+async def _refuse_delta(stream: Any) -> None:
+    raise unserved("delta xDS")

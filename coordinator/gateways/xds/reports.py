@@ -1,0 +1,81 @@
+"""Tells the operator what xDS can't tell callers: in the log, at a limited rate, and in metrics."""
+
+from __future__ import annotations
+
+import time
+from collections import Counter
+from collections.abc import Iterator
+
+import structlog
+from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, Metric
+from prometheus_client.registry import Collector
+
+from coordinator.catalog.instances import Instance
+from coordinator.limit_log import LINES_MAX, PERIOD_S
+
+TEXT_SIZE_MAX = 1_000
+"""Of a client's text in the log."""
+
+log = structlog.get_logger()
+
+
+class Reports(Collector):
+    """The figures of all streams of a node."""
+
+    def __init__(self) -> None:
+        self.streams = 0
+        self.targets = Counter[str]()
+        """By user."""
+        self.target_count = 0
+        self._rejections = 0
+        self._omissions = 0
+        self._logged: dict[str, tuple[float, set[str]]] = {}
+        """For each message: when its period began, and about whom it was logged since."""
+
+    def count_targets(self, user: str, more: int) -> None:
+        """Notes that a user follows more targets, or fewer."""
+        self.target_count += more
+        self.targets[user] += more
+        if not self.targets[user]:
+            del self.targets[user]
+
+    def rejected(self, client: str, user: str, type_url: str, why: str) -> None:
+        """Notes that a client has rejected a response, and goes on with an older one."""
+        self._rejections += 1
+        kind, message = type_url.rpartition(".")[2], "an xDS client rejects an update"
+        if self._may_log(message, client):
+            log.warning(message, client=client, user=user, type=kind, why=why[:TEXT_SIZE_MAX])
+
+    def omitted(self, instance: Instance, why: str) -> None:
+        """Notes that an instance is missing in an assignment."""
+        self._omissions += 1
+        message = "xDS clients don't get an instance"
+        if self._may_log(message, instance.service):
+            log.warning(message, service=instance.service, instance=instance.id, why=why)
+
+    def _may_log(self, message: str, subject: str) -> bool:
+        now = time.monotonic()
+        if message not in self._logged or now - self._logged[message][0] >= PERIOD_S:
+            self._logged[message] = now, set()
+        subjects = self._logged[message][1]
+        if subject in subjects or len(subjects) >= LINES_MAX:
+            return False
+        subjects.add(subject)
+        return True
+
+    def collect(self) -> Iterator[Metric]:
+        """Yields all metrics."""
+        yield GaugeMetricFamily("coordinator_xds_streams", "Streams of xDS clients.", self.streams)
+        yield GaugeMetricFamily(
+            "coordinator_xds_targets", "Targets that xDS clients follow.", self.target_count
+        )
+        yield CounterMetricFamily(
+            "coordinator_xds_rejections",
+            "Updates that xDS clients rejected. The log has their reasons.",
+            self._rejections,
+        )
+        yield CounterMetricFamily(
+            "coordinator_xds_omissions",
+            "How often an instance was left out of an update for xDS clients. The log names the service.",
+            self._omissions,
+        )

@@ -1,0 +1,94 @@
+"""Encodes the three resources of a target, each of which has the target's name.
+
+A client asks for the *listener*, whose route names a *cluster*, whose *assignment* lists the endpoints. The numbers are
+those of the fields in Envoy's API, version 3.
+"""
+
+from __future__ import annotations
+
+import ipaddress
+from collections.abc import Iterable
+
+from coordinator.net.protobuf import field, field_head, varint_field
+
+_TYPES = "type.googleapis.com/envoy."
+LISTENER = _TYPES + "config.listener.v3.Listener"
+CLUSTER = _TYPES + "config.cluster.v3.Cluster"
+ASSIGNMENT = _TYPES + "config.endpoint.v3.ClusterLoadAssignment"
+_MANAGER = _TYPES + "extensions.filters.network.http_connection_manager.v3.HttpConnectionManager"
+_ROUTER = _TYPES + "extensions.filters.http.router.v3.Router"
+
+EJECTION_S = 10
+"""Clients multiply it by the number of ejections in a row."""
+FAILED_PERCENT = 85
+"""An endpoint is ejected if more of its calls in one second have failed."""
+CALLS_MIN = 2
+"""In that second."""
+
+
+def _text(number: int, text: str) -> bytes:
+    return field(number, text.encode())
+
+
+def _wrapped(number: int, value: int) -> bytes:
+    """Returns a field that is a UInt32Value, or a Duration in seconds."""
+    return field(number, varint_field(1, value))
+
+
+def head_of(type_url: str, size_bytes: int) -> bytes:
+    """Returns what comes before a resource of this size in a response."""
+    inner = _text(1, type_url) + field_head(2, size_bytes)
+    return field_head(2, len(inner) + size_bytes) + inner
+
+
+def name_of(name: str) -> bytes:
+    """Returns the name, which is the first field of all three resources."""
+    return _text(1, name)
+
+
+def listener(name: str, cluster_name: str) -> bytes:
+    """Returns a listener without its name, which sends all calls to a cluster."""
+    every_path, to_cluster = field(1, _text(1, "")), field(2, _text(1, cluster_name))
+    route = field(3, every_path + to_cluster)
+    routes = field(4, _text(1, name) + field(2, _text(1, name) + _text(2, "*") + route))
+    router = field(5, _text(1, "router") + field(4, _text(1, _ROUTER)))
+    return field(19, field(1, _text(1, _MANAGER) + field(2, routes + router)))
+
+
+def cluster(*, redundant: bool) -> bytes:
+    """Returns a cluster without its name. `redundant`: some priority has several endpoints.
+
+    Clients eject endpoints of each priority separately, and the only one of a priority too. That is allowed only if
+    another priority keeps some: an application's errors count as failures, and must not cause an outage.
+    """
+    from_this_stream = varint_field(2, 3) + field(3, field(1, field(3, b"")))
+    # By default, clients fail all calls beyond 1,024 at a time.
+    calls_max = field(10, field(1, _wrapped(4, 2**31 - 1)))
+    outlier_detection = (
+        _wrapped(2, 1),  # interval
+        _wrapped(3, EJECTION_S),  # base_ejection_time
+        _wrapped(4, 50),  # max_ejection_percent
+        _wrapped(6, 0),  # enforcing_success_rate
+        _wrapped(16, FAILED_PERCENT),  # failure_percentage_threshold
+        _wrapped(17, 100),  # enforcing_failure_percentage
+        _wrapped(19, 1 if redundant else 2),  # failure_percentage_minimum_hosts
+        _wrapped(20, CALLS_MIN),  # failure_percentage_request_volume
+    )
+    return from_this_stream + calls_max + field(19, b"".join(outlier_detection))
+
+
+def endpoint(packed: bytes, port: int) -> bytes:
+    """Returns an endpoint of a locality; `packed`: its IP address."""
+    address = str(ipaddress.ip_address(packed))
+    return field(2, field(1, field(1, field(1, _text(2, address) + varint_field(3, port)))))
+
+
+def locality(zone: str, name: str, priority: int, weight: int, endpoints: Iterable[bytes]) -> bytes:
+    """Returns a group of endpoints in an assignment. Clients use a higher `priority` if the lower ones fail."""
+    place = field(1, _text(2, zone) + _text(3, name))
+    return field(2, place + b"".join(endpoints) + _wrapped(3, weight) + varint_field(5, priority))
+
+
+def refusal(why: str) -> bytes:
+    """Returns an assignment without its name that drops all calls. Some clients put `why` into the error of each."""
+    return field(4, field(2, _text(1, why) + field(2, varint_field(1, 100))))

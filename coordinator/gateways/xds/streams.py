@@ -1,0 +1,239 @@
+"""One client's stream of the Aggregated Discovery Service, in the variant "state of the world".
+
+Each request names all resources of one type that the client wants. A response with listeners or clusters must have all
+of these, as a missing one counts as deleted. One with assignments has only those that are new to the client.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Sequence
+from typing import NoReturn
+
+from coordinator.catalog import listing
+from coordinator.catalog.endpoints import EndpointList, Wanted
+from coordinator.catalog.instances import portable_service
+from coordinator.errors import RequestError, Status, too_large
+from coordinator.gateways.interface import User
+from coordinator.gateways.xds import resources
+from coordinator.gateways.xds.assignments import Assignment, assignment_of
+from coordinator.gateways.xds.pb.discovery_pb2 import DiscoveryRequest, DiscoveryResponse
+from coordinator.gateways.xds.reports import Reports
+from coordinator.gateways.xds.resources import ASSIGNMENT, CLUSTER, LISTENER
+from coordinator.gateways.xds.settings import XdsSettings
+from coordinator.net.protobuf import PartlyEncoded
+from coordinator.net.rpc import Message, Stream, deadline_of
+from coordinator.work.steps import Pace
+from coordinator_client._shared.service_rules import FULL_SERVICE_SIZE_MAX, service_fault
+
+NAME_SIZE_BYTES_MAX = 512
+"""Of a target. So the listeners of a stream fit into the 4 MiB that clients accept."""
+NOWHERE = "/no instance that this caller may use"
+"""A target that never has an endpoint, as it names no service. Java shows it in the error of a call."""
+RIGHTS_CHECK_S = 1.0
+"""How often a target that was refused is tried again."""
+
+
+def unserved(what: str) -> RequestError:
+    """Returns the error for a part of xDS that this gateway lacks."""
+    return RequestError(
+        Status.UNIMPLEMENTED,
+        "UNIMPLEMENTED",
+        f"Coordinator does not serve {what}: its xDS is for gRPC clients with targets like xds:///payments",
+    )
+
+
+class DiscoveryStream:
+    """Has a task for each target, which sends its changes."""
+
+    def __init__(
+        self,
+        stream: Stream[DiscoveryRequest, Message],
+        user: User,
+        settings: XdsSettings,
+        reports: Reports,
+    ) -> None:
+        self._stream = stream
+        self._node, self._catalog = user.node, user.catalog
+        self._settings = settings
+        self._reports = reports
+        self._zone = ""
+        self._agent = ""
+        self._wanted: dict[str, frozenset[str]] = dict.fromkeys(
+            (LISTENER, CLUSTER, ASSIGNMENT), frozenset()
+        )
+        self._owed: set[str] = set()
+        """LISTENER and CLUSTER, if the client lacks the present ones."""
+        self._group = asyncio.TaskGroup()
+        self._tasks: dict[str, asyncio.Task[None]] = {}
+        self._assignments: dict[str, Assignment] = {}
+        """By target. A new one is missing until its task has begun."""
+        self._sending = asyncio.Lock()
+        self._nonce = 0
+
+    async def run(self) -> None:
+        """Serves the stream until the client ends it. Raises RequestError."""
+        self._node.require_user()
+        self._reports.streams += 1
+        try:
+            async with self._group:
+                while (request := await self._stream.receive()) is not None:
+                    await Pace(self._node.user).step()
+                    await self._take(request)
+                for task in self._tasks.values():
+                    task.cancel()
+        except ExceptionGroup as errors:
+            raise errors.exceptions[0] from None
+        finally:
+            self._reports.streams -= 1
+            self._reports.count_targets(self._node.user, -len(self._tasks))
+
+    # --- requests -----------------------------------------------------------------------------------
+
+    async def _take(self, request: DiscoveryRequest) -> None:
+        type_url = request.type_url
+        if type_url not in self._wanted:
+            raise unserved(f"resources of the type {type_url[:200]!r}")
+        if not self._tasks and request.HasField("node"):
+            self._zone = request.node.locality.zone[:FULL_SERVICE_SIZE_MAX]
+            self._agent = request.node.user_agent_name[:FULL_SERVICE_SIZE_MAX]
+        if request.HasField("error_detail"):
+            why = request.error_detail.message
+            self._reports.rejected(self._stream.peer, self._node.user, type_url, why)
+        names, before = self._names(request), self._wanted[type_url]
+        if names == before:
+            return
+        if not names <= self._tasks.keys():
+            deadline = deadline_of(self._stream, self._node.timing)
+            await listing.catch_up(self._node, self._catalog, deadline, local=False)
+        self._wanted[type_url] = names
+        self._follow_wanted()
+        if type_url != ASSIGNMENT:
+            self._owe(type_url)
+            return
+        for name in (names - before) & self._assignments.keys():
+            await self._send_assignment(name)
+            await Pace(self._node.user).step()
+
+    def _names(self, request: DiscoveryRequest) -> frozenset[str]:
+        count, count_max = len(request.resource_names), self._settings.xds_targets_per_stream_max
+        if count > count_max:
+            raise too_large("the number of xDS targets of one client", count, count_max)
+        names = frozenset(request.resource_names)
+        # For gRPC, no names mean none. Others ask for everything in this way.
+        everything = not (names or request.response_nonce or self._agent.startswith("gRPC"))
+        if everything or "*" in names:
+            raise unserved("requests for all resources of a type, as Envoy sends them")
+        if (size := max(map(len, map(str.encode, names)), default=0)) > NAME_SIZE_BYTES_MAX:
+            raise too_large("the size of an xDS target in bytes", size, NAME_SIZE_BYTES_MAX)
+        return names
+
+    def _follow_wanted(self) -> None:
+        """Starts and ends tasks, so that each name in the last request of any type has one."""
+        node, reports, count_max = self._node, self._reports, self._settings.xds_targets_max
+        names = frozenset[str]().union(*self._wanted.values())
+        if len(names) > (own_max := self._settings.xds_targets_per_stream_max):
+            raise too_large("the number of xDS targets of one client", len(names), own_max)
+        if (more := len(names) - len(self._tasks)) > 0:
+            if (total := reports.target_count) + more > count_max:
+                raise too_large("the number of xDS targets of this node", total + more, count_max)
+            node.require_share(
+                "xDS targets", count_max, total, lambda: reports.targets[node.user], more
+            )
+        for name in self._tasks.keys() - names:
+            self._tasks.pop(name).cancel()
+            self._assignments.pop(name, None)
+        for name in names - self._tasks.keys():
+            self._tasks[name] = self._group.create_task(self._follow(name))
+        reports.count_targets(node.user, more)
+
+    # --- targets ------------------------------------------------------------------------------------
+
+    async def _follow(self, name: str) -> None:
+        """A target that is refused must not end the stream, which a program shares among all its targets."""
+        await Pace(self._node.user).step()
+        service, _, tag = name.partition("/")
+        if (fault := service_fault(service)) is not None:
+            await self._update(name, Assignment(resources.refusal(f"the service {fault}")))
+            return
+        wanted = Wanted(portable_service(service), tag=tag)
+        while True:
+            try:
+                await self._follow_endpoints(name, wanted)
+            except RequestError as error:
+                if error.status is not Status.PERMISSION_DENIED:
+                    raise
+                await self._update(name, Assignment(resources.refusal(error.message)))
+            await asyncio.sleep(RIGHTS_CHECK_S)
+            while not self._catalog.shows(wanted.service):
+                await asyncio.sleep(RIGHTS_CHECK_S)
+
+    async def _follow_endpoints(self, name: str, wanted: Wanted) -> NoReturn:
+        user = self._node.user
+        with self._catalog.follow(wanted, "xds", self._stream.peer) as follower:
+            while True:
+                found = await follower.next(user, heartbeats=False)
+                assert isinstance(found, EndpointList)
+                await self._update(
+                    name, await assignment_of(found, self._zone, user, self._reports)
+                )
+
+    async def _update(self, name: str, new: Assignment) -> None:
+        old = self._assignments.get(name)
+        if new == old:
+            return
+        self._assignments[name] = new
+        if name in self._wanted[LISTENER] and (not old or self._routed(old) != self._routed(new)):
+            self._owe(LISTENER)
+        if name in self._wanted[CLUSTER] and (not old or old.redundant != new.redundant):
+            self._owe(CLUSTER)
+        await self._send_assignment(name)
+
+    def _routed(self, assignment: Assignment) -> bool:
+        """Java ignores an empty assignment, and keeps calling the last endpoints. So its route leads NOWHERE."""
+        return assignment.reachable or self._agent != "gRPC Java"
+
+    # --- responses ----------------------------------------------------------------------------------
+
+    async def _send_assignment(self, name: str) -> None:
+        """Sends one alone, as several large ones could be more than the client accepts."""
+        async with self._sending:
+            if name in self._wanted[ASSIGNMENT] and name in self._assignments:
+                await self._respond(ASSIGNMENT, self._resource(ASSIGNMENT, name))
+
+    def _owe(self, type_url: str) -> None:
+        """Has all listeners or all clusters sent soon: once for many targets that change together."""
+        if type_url not in self._owed:
+            self._owed.add(type_url)
+            self._group.create_task(self._send_all(type_url))
+
+    async def _send_all(self, type_url: str) -> None:
+        parts, pace = list[bytes](), Pace(self._node.user)
+        await pace.pause()
+        async with self._sending:
+            self._owed.remove(type_url)
+            if not self._wanted[type_url] <= self._assignments.keys():
+                # The client may have the rest from an earlier stream. Their tasks will owe it again.
+                return
+            for name in sorted(self._wanted[type_url]):
+                if name in self._assignments:
+                    parts.append(b"".join(self._resource(type_url, name)))
+                await pace.step()
+            await self._respond(type_url, parts)
+
+    def _resource(self, type_url: str, name: str) -> Sequence[bytes]:
+        assignment, named = self._assignments[name], resources.name_of(name)
+        if type_url == LISTENER:
+            content = resources.listener(name, name if self._routed(assignment) else NOWHERE)
+        elif type_url == CLUSTER:
+            content = resources.cluster(redundant=assignment.redundant)
+        else:
+            content = assignment.content
+        return resources.head_of(type_url, len(named) + len(content)) + named, content
+
+    async def _respond(self, type_url: str, parts: Sequence[bytes]) -> None:
+        self._nonce += 1
+        head = DiscoveryResponse(
+            version_info=str(self._catalog.seen), type_url=type_url, nonce=str(self._nonce)
+        )
+        await self._stream.send(PartlyEncoded(head, parts))

@@ -1,0 +1,160 @@
+"""Runs instances, and callers with the unmodified xDS clients of four languages."""
+
+from __future__ import annotations
+
+import functools
+import json
+import os
+import shutil
+import socketserver
+import subprocess
+import sys
+import threading
+from collections import Counter
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager
+from pathlib import Path
+
+import dns.message
+import dns.rdatatype
+import dns.rrset
+from click.testing import CliRunner
+
+from coordinator_client import Client
+from coordinator_client.cli.commands import root
+from tests.clients import packages
+from tests.clients.xds import instance
+from tests.waiting import wait_until
+
+HERE = Path(__file__).parent
+WAIT_S = 60.0
+UNAVAILABLE = "!14 "
+
+
+@functools.cache
+def command_of(language: str) -> list[str]:
+    """Builds the caller of a language."""
+    if language == "js":
+        folder = packages.npm("@grpc/grpc-js@1.14", "@grpc/grpc-js-xds@1.14", name="xds-js")
+        return ["node", shutil.copy(HERE / "caller.js", folder)]
+    if language == "go":
+        return [packages.go(HERE / "caller.go", "xds-go", "google.golang.org/grpc/xds@v1.83.2")]
+    if language == "java":
+        return packages.java(HERE / "Caller.java", "xds-java")
+    return [sys.executable, str(HERE / "caller.py")]
+
+
+def bootstrap(*options: str) -> dict:
+    done = CliRunner(catch_exceptions=False).invoke(root, ["xds", "bootstrap", *options])
+    assert done.exit_code == 0, done.stderr
+    return json.loads(done.stdout)
+
+
+class Caller:
+    """A program that makes one call at a time."""
+
+    def __init__(self, process: subprocess.Popen[str]) -> None:
+        self._process = process
+
+    def call(self, timeout_s: float = WAIT_S) -> str:
+        """Returns the name of the instance that answered, or an error that begins with "!" and its code."""
+        print(round(1000 * timeout_s), file=self._process.stdin, flush=True)
+        outcome = self._process.stdout.readline().strip()
+        assert outcome, "the caller has ended"
+        return outcome
+
+    def calls(self, count: int) -> Counter[str]:
+        return Counter(self.call() for _ in range(count))
+
+    def reaches(self, *names: str) -> Counter[str]:
+        """Waits until a series of calls reaches these instances and no other; returns the outcomes of all calls."""
+        series = []
+
+        def settled() -> bool:
+            series.append(self.calls(30))
+            return series[-1].keys() == set(names)
+
+        wait_until(settled, WAIT_S, lambda: f"calls reach {series[-1]}, not {names}")
+        return sum(series, Counter())
+
+    @contextmanager
+    def busy(self) -> Iterator[list[str]]:
+        """Calls without a pause; yields the outcomes so far."""
+        outcomes, done = [], threading.Event()
+
+        def run() -> None:
+            while not done.is_set():
+                outcomes.append(self.call())
+
+        thread = threading.Thread(target=run)
+        thread.start()
+        try:
+            yield outcomes
+            assert thread.is_alive()
+        finally:
+            done.set()
+            thread.join()
+
+
+class Programs(ExitStack):
+    """The instances and callers of one service, which end with the block."""
+
+    def __init__(self, language: str, client: Client, service: str) -> None:
+        super().__init__()
+        self.client, self.service = client, service
+        self._command = command_of(language)
+
+    def start(self, *command: str, **variables: str) -> subprocess.Popen[str]:
+        pipe, environment = subprocess.PIPE, os.environ | variables
+        process = subprocess.Popen(command, stdin=pipe, stdout=pipe, text=True, env=environment)
+        self.enter_context(process)
+        self.callback(process.kill)
+        return process
+
+    def caller(self, file: dict, tag: str = "", **variables: str) -> Caller:
+        """`file`: the content of its bootstrap file."""
+        target = f"xds:///{self.service}/{tag}".removesuffix("/")
+        variables["GRPC_XDS_BOOTSTRAP_CONFIG"] = json.dumps(file)
+        return Caller(self.start(*self._command, target, **variables))
+
+    def list(self, name: str, port: int, **details: object) -> None:
+        """Registers an instance without a session, so that it stays listed whatever happens to it."""
+        definition = {"address": "127.0.0.1", "port": port, **details}
+        self.client.put(f"/services/{self.service}/instances/{name}", json.dumps(definition))
+
+    def unlist(self, name: str) -> None:
+        self.client.delete(f"/services/{self.service}/instances/{name}")
+
+    def serve(self, name: str):
+        """Returns a server in this process, and its port."""
+        server, port = instance.serve(name)
+        self.callback(server.stop, 0)
+        return server, port
+
+    def add(self, name: str, **details: object) -> int:
+        """Starts and registers an instance; returns its port."""
+        _, port = self.serve(name)
+        self.list(name, port, **details)
+        return port
+
+    def add_process(self, name: str, **details: object) -> subprocess.Popen[str]:
+        """Like `add`, for an instance that can be killed and frozen."""
+        process = self.start(sys.executable, instance.__file__, name)
+        self.list(name, int(process.stdout.readline()), **details)
+        return process
+
+    def name_server(self, *addresses: str) -> str:
+        """Starts a DNS server in which every name has these addresses; returns its own."""
+
+        class Answering(socketserver.BaseRequestHandler):
+            def handle(self) -> None:
+                packet, socket = self.request
+                reply = dns.message.make_response(dns.message.from_wire(packet), True)
+                if (question := reply.question[0]).rdtype == dns.rdatatype.A:
+                    reply.answer = [dns.rrset.from_text(question.name, 60, "IN", "A", *addresses)]
+                socket.sendto(reply.to_wire(), self.client_address)
+
+        server = self.enter_context(socketserver.UDPServer(("127.0.0.1", 0), Answering))
+        threading.Thread(target=server.serve_forever, args=(0.05,), daemon=True).start()
+        self.callback(server.shutdown)
+        return f"127.0.0.1:{server.server_address[1]}"

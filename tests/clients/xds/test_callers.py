@@ -1,0 +1,226 @@
+"""The xDS clients of grpcio, grpc-js, grpc-go and grpc-java, with the file of `coordctl xds bootstrap`."""
+
+from __future__ import annotations
+
+import signal
+import time
+import urllib.request
+from collections.abc import Iterator
+from contextlib import closing
+
+import pytest
+from click.testing import CliRunner
+
+from coordinator_client import Tls, connect
+from coordinator_client.cli.commands import root
+from tests.certificates import Authority
+from tests.clients.xds.programs import UNAVAILABLE, WAIT_S, Programs, bootstrap
+from tests.cluster.harness import Cluster
+from tests.ports import NOWHERE
+from tests.waiting import wait_until
+
+pytestmark = pytest.mark.timeout(600)
+
+LANGUAGES = (
+    *(pytest.param(name, marks=pytest.mark.ci) for name in ("python", "js")),
+    *(pytest.param(name, marks=pytest.mark.full) for name in ("go", "java")),
+)
+
+
+@pytest.fixture(params=LANGUAGES)
+def language(request) -> str:
+    return request.param
+
+
+@pytest.fixture
+def programs(language, node, request) -> Iterator[Programs]:
+    service = f"{language}-{request.function.__name__[5:35]}".replace("_", "-").strip("-")
+    with (
+        connect(node.client, timeout_s=WAIT_S) as client,
+        Programs(language, client, service) as made,
+    ):
+        yield made
+    with urllib.request.urlopen(f"http://{node.client}/metrics") as metrics:
+        assert b"\ncoordinator_xds_rejections_total 0.0\n" in metrics.read()
+
+
+@pytest.fixture
+def file(node) -> dict:
+    return bootstrap("--endpoints", node.client)
+
+
+def test_a_rolling_deployment_with_draining_fails_no_call(programs, file):
+    def deploy(name):
+        server, port = programs.serve(name)
+        registration = programs.client.register(programs.service, "127.0.0.1", port, ttl=WAIT_S)
+        return server, programs.enter_context(registration)
+
+    running = {name: deploy(name) for name in ("old1", "old2", "old3")}
+    caller = programs.caller(file)
+    caller.reaches(*running)
+    with caller.busy() as outcomes:
+        for number in "123":
+            old, new = f"old{number}", f"new{number}"
+            running[new] = deploy(new)
+            wait_until(lambda new=new: new in outcomes, WAIT_S)
+            server, registration = running.pop(old)
+            registration.set_state("draining")
+            # It still serves, and gets no new calls.
+            wait_until(lambda: set(outcomes[-50:]) == running.keys(), WAIT_S)
+            server.stop(0)
+            registration.close()
+    assert set(outcomes) <= {f"{age}{number}" for age in ("old", "new") for number in "123"}
+    assert caller.calls(30).keys() == running.keys()
+
+
+def test_a_killed_instance_fails_at_most_its_running_call(programs, file):
+    programs.add("a")
+    doomed, caller = programs.add_process("doomed"), programs.caller(file)
+    caller.reaches("a", "doomed")
+    with caller.busy() as outcomes:
+        wait_until(lambda: len(outcomes) > 20, WAIT_S)
+        doomed.kill()
+        doomed.wait()
+        count = len(outcomes)
+        wait_until(lambda: len(outcomes) > count + 200, WAIT_S)
+    failed = [each for each in outcomes if each.startswith("!")]
+    assert len(failed) <= 1, failed
+
+
+def test_calls_follow_weights(programs, file):
+    weights = {"light": 1, "heavy": 3}
+    for name, weight in (weights | {"idle": 0}).items():
+        programs.add(name, weight=weight)
+    caller = programs.caller(file)
+    caller.reaches(*weights)
+    # Clients choose at random. With so many calls, 10 % of the smaller share are more than four standard deviations.
+    counts = caller.calls(6_000)
+    assert counts == pytest.approx({"light": 1_500, "heavy": 4_500}, rel=0.1)
+
+
+def test_the_own_zone_and_a_tag(programs, node):
+    programs.add("far", zone="b", tags=["canary"])
+    programs.add("elsewhere", tags=["canary"])
+    programs.add("untagged", zone="a")
+    near = programs.add_process("near", zone="a", tags=["canary"])
+    caller = programs.caller(bootstrap("--endpoints", node.client, "--zone", "a"), "canary")
+    assert caller.calls(30).keys() == {"near"}
+    near.kill()
+    caller.reaches("far", "elsewhere")
+    programs.add("next", zone="a", tags=["canary"])
+    caller.reaches("next")
+
+
+def test_a_frozen_instance_is_ejected(programs, file):
+    programs.add("a")
+    frozen, caller = programs.add_process("frozen"), programs.caller(file)
+    caller.reaches("a", "frozen")
+    frozen.send_signal(signal.SIGSTOP)
+    began, timeout_s, outcomes = time.monotonic(), 0.2, []
+
+    def ejected():
+        outcomes.append(caller.call(timeout_s))
+        return outcomes[-20:] == ["a"] * 20
+
+    wait_until(ejected, WAIT_S, poll_s=0)
+    print(f"ejected within {time.monotonic() - began:.1f} s")
+    # Counted in calls, of which a busy machine makes fewer.
+    assert 0 < sum(each != "a" for each in outcomes) * timeout_s < 3
+
+
+def test_an_empty_service_fails_calls_at_once(programs, file):
+    caller = programs.caller(file)
+    # Clients wait 15 s for a resource that is missing.
+    assert caller.call(14).startswith(UNAVAILABLE)
+    for name in ("first", "second"):
+        programs.add(name)
+        caller.reaches(name)
+        programs.unlist(name)
+        wait_until(lambda: caller.call().startswith(UNAVAILABLE), WAIT_S)
+
+
+def test_no_instance_spoils_the_list(programs, file):
+    port = programs.add("a")
+    programs.list("twin", port)
+    programs.list("mapped", port, address="::ffff:127.0.0.1")
+    programs.list("named", programs.serve("named")[1], address="localhost")
+    caller = programs.caller(file)
+    caller.reaches("a")
+    programs.add("b")
+    caller.reaches("a", "b")
+
+
+@pytest.mark.full
+def test_the_file_for_several_endpoints_works_in_every_language(programs, node):
+    programs.add("a")
+    programs.caller(bootstrap("--endpoints", f"{node.client},{NOWHERE}")).reaches("a")
+
+
+def test_changes_arrive_while_each_node_is_killed(language, tmp_path):
+    hosts = ("127.0.0.2", "127.0.0.3", "127.0.0.4")
+    with closing(Cluster(tmp_path / "cluster")) as cluster:
+        cluster.start(3)
+        port = cluster.use_one_port(hosts)
+        with (
+            connect(cluster.endpoints, timeout_s=WAIT_S) as client,
+            Programs(language, client, "payments") as programs,
+        ):
+            file, variables = bootstrap("--server", f"nodes.test:{port}"), {}
+            if language == "go":
+                (server,) = file["xds_servers"]
+                server["server_uri"] = f"dns://{programs.name_server(*hosts)}/nodes.test:{port}"
+            elif language == "java":
+                (tmp_path / "hosts").write_text("".join(f"{h} nodes.test\n" for h in hosts))
+                variables = {"JAVA_TOOL_OPTIONS": f"-Djdk.net.hosts.file={tmp_path}/hosts"}
+            else:
+                file = bootstrap("--endpoints", ",".join(cluster.endpoints))
+            programs.add("0")
+            caller = programs.caller(file, **variables)
+            caller.reaches("0")
+            for number in (1, 2, 3):
+                cluster.kill(number)
+                programs.add(str(number))
+                programs.unlist(str(number - 1))
+                assert caller.reaches(str(number)).keys() <= {str(number - 1), str(number)}
+                cluster.restart(number)
+
+
+@pytest.mark.parametrize("language", LANGUAGES[::2])
+def test_a_caller_is_known_by_its_certificate(language, tmp_path, monkeypatch):
+    """Only grpcio and grpc-go take certificates from the file."""
+    authority = Authority(tmp_path)
+    own, admin, shop = (authority.issue(n, "127.0.0.1") for n in ("node", "root", "shop"))
+    names = ("TLS_CERT_FILE", "TLS_KEY_FILE", "CERT", "KEY", "TLS_CLIENT_CA_FILE", "CACERT")
+    for name, path in zip(names, (*own, *admin, authority.file, authority.file), strict=True):
+        monkeypatch.setenv(f"COORDINATOR_{name}", str(path))
+    monkeypatch.setenv("COORDINATOR_GRPC_HOST", "front")
+
+    def coordctl(command):
+        words = ["--endpoints", cluster.endpoints[0], "--timeout", "60", *command.split()]
+        done = CliRunner(catch_exceptions=False).invoke(root, words)
+        assert done.exit_code == 0, done.stderr
+        return done.stdout
+
+    with closing(Cluster(tmp_path / "cluster")) as cluster:
+        cluster.start(1)
+        cluster.wait_accounts()
+        for command in (
+            *("user add root --no-password", "user grant root root", "auth enable"),
+            *("user add shop --no-password", "role add shop", "user grant shop shop"),
+        ):
+            coordctl(command)
+        with (
+            connect(cluster.endpoints, timeout_s=WAIT_S, tls=Tls.from_environment()) as client,
+            Programs(language, client, "payments") as programs,
+        ):
+            programs.add("a")
+            options = "--cert", str(shop[0]), "--key", str(shop[1])
+            caller = programs.caller(bootstrap("--endpoints", cluster.endpoints[0], *options))
+            refused = caller.call(14)
+            print(refused)
+            assert refused.startswith(UNAVAILABLE)
+            coordctl("role grant shop --discover payments")
+            caller.reaches("a")
+            assert coordctl("subscribers payments").split()[7:10] == ["shop", "127.0.0.1", "xds"]
+            coordctl("role revoke shop --discover payments")
+            wait_until(lambda: caller.call().startswith(UNAVAILABLE), WAIT_S)

@@ -1,0 +1,268 @@
+"""What the xDS gateway sends and refuses. `tests/clients/xds/` tests what real clients make of it."""
+
+from __future__ import annotations
+
+import json
+
+import grpc
+import pytest
+from structlog.testing import capture_logs
+
+from coordinator.access import tokens
+from coordinator.gateways.xds import assignments, resources, streams
+from coordinator.gateways.xds.resources import CLUSTER, LISTENER
+from coordinator.gateways.xds.settings import XdsSettings
+from coordinator.settings.core import Limits, Settings
+from coordinator.state import commands
+from coordinator.state.model import SYSTEM, Access, Permission
+from coordinator.state.view import prefix_end
+from tests.bus import Bus
+from tests.clients.xds.wire import XdsStream, fields, localities
+from tests.hosting import Hosted, listed
+from tests.hosts import grpc_server
+from tests.unit.access.teams import HASH
+from tests.waiting import soon, until
+
+Code = grpc.StatusCode
+
+
+class Stage:
+    def __init__(self, node, hosted, channel):
+        self.node, self.hosted, self.channel = node, hosted, channel
+
+    def stream(self, user="", **options):
+        if user:
+            token = tokens.issue(self.node.state.accounts, user, 3_600_000)
+            options["metadata"] = [("token", token)]
+        return XdsStream(self.channel, **options)
+
+    async def put(self, key, value):
+        put = commands.Put(f"/services/{key}".encode(), json.dumps(value).encode())
+        await self.node.propose(commands.Write(put, None, SYSTEM), soon())
+
+    async def add(self, service, number, **details):
+        """Nothing connects to these instances."""
+        instance = {"address": "192.0.2.1", "port": number} | details
+        await self.put(f"{service}/instances/{number}", instance)
+
+    async def change(self, *changes):
+        for change in changes:
+            await self.node.propose(commands.ChangeAccounts(change, SYSTEM), soon())
+
+    async def add_users(self, *users):
+        await self.change(commands.AddUser("root", HASH), commands.GrantRole("root", "root"))
+        for user in users:
+            await self.change(commands.AddUser(user, HASH), commands.AddRole(user))
+            await self.change(commands.GrantRole(user, user), grant(user, user))
+        await self.change(commands.EnableAuth(b"s" * 32))
+
+    def metric(self, name):
+        samples = (sample for family in self.hosted.host.collect() for sample in family.samples)
+        return next(each.value for each in samples if each.name == f"coordinator_xds_{name}")
+
+
+def grant(user, service):
+    prefix = f"/services/{service}/".encode()
+    return commands.GrantPermission(user, Permission(prefix, prefix_end(prefix), Access.READ))
+
+
+@pytest.fixture
+async def stage():
+    config = Settings().having(XdsSettings(xds_targets_max=20, xds_targets_per_stream_max=8))
+    async with Bus("a") as bus, Hosted(bus.nodes[0], *listed("xDS"), config=config) as hosted:
+        server = grpc_server(hosted.host.services, Limits())
+        async with grpc.aio.insecure_channel(f"127.0.0.1:{server.bind('127.0.0.1:0')}") as channel:
+            await server.start()
+            await server.set_serving(True)
+            yield Stage(bus.nodes[0], hosted, channel)
+        await server.stop(0)
+
+
+async def refusal(stream, *names, **more):
+    """Without arguments, no request is sent: grpcio would hide the status of a call that has ended meanwhile."""
+    if names or more:
+        await stream.ask(*names, **more)
+    return await stream.call.code(), await stream.call.details()
+
+
+async def test_only_changes_are_sent(stage):
+    await stage.add("a", 1)
+    stream = stage.stream()
+    await stream.ask("a")
+    assert await stream.ports("a") == [1]
+    await stream.ask("a")
+    await stage.add("a", 1, metadata={"of": "no concern"})
+    await stream.ask("a", "b")
+    assert await stream.ports("b") == []
+    await stage.put("a/state/1", {"state": "draining"})
+    assert await stream.ports("a") == []
+    await stream.ask("b")
+    await until(lambda: stage.metric("targets") == 1)
+    await stage.add("a", 2)
+    await stage.add("b", 3)
+    assert await stream.ports("b") == [3]
+    await stream.ask("a", "b")
+    assert await stream.ports("a") == [2]
+    await stream.call.done_writing()
+    assert await stream.call.code() == Code.OK
+    assert stage.metric("targets") == stage.metric("streams") == 0
+
+
+@pytest.mark.parametrize("type_url", [LISTENER, CLUSTER])
+async def test_no_listener_or_cluster_is_ever_missing(stage, type_url):
+    stream, names = stage.stream(), {"a", "b", "c/tag", "..", ""}
+    await stream.ask(*names, type_url=type_url)
+    assert (await stream.next(type_url)).keys() == names
+    await stream.ask("a", "d", type_url=type_url)
+    assert (await stream.next(type_url)).keys() == {"a", "d"}
+
+
+async def test_a_name_has_any_spelling_and_a_tag(stage):
+    await stage.add("pay-ments", 1)
+    await stage.add("pay-ments", 2, tags=["v1.2"])
+    stream = stage.stream()
+    for name, ports in {"PAY_MENTS": [1, 2], "pay.ments/v1.2": [2], "pay-ments/v": []}.items():
+        await stream.ask(name)
+        assert await stream.ports(name) == ports
+
+
+@pytest.mark.parametrize(
+    ("zone", "expected"),
+    [
+        ("a", [(0, 1, [1]), (0, 6, [2, 3]), (1, 5, [4, 5, 6, 7, 8]), (2, 1, [9])]),
+        *(
+            (zone, [(0, 6, [1, 4, 5, 6, 7, 8]), (0, 6, [2, 3]), (1, 1, [9])])
+            for zone in ("small", "weightless", "unknown", "")
+        ),
+    ],
+)
+async def test_zones_and_weights(stage, zone, expected):
+    instances = [("a", 1), ("a", 3), ("a", 3), *[("b", 1)] * 4, ("small", 1), ("weightless", 0)]
+    for port, (own, weight) in enumerate(instances, 1):
+        await stage.add("a", port, zone=own, weight=weight)
+    stream = stage.stream(zone=zone)
+    await stream.ask("a")
+    assert localities((await stream.next())["a"]) == expected
+
+
+async def test_the_only_instance_is_never_ejected(stage):
+    await stage.add("a", 1)
+    stream = stage.stream()
+    await stream.ask("a", type_url=CLUSTER)
+    assert fields((await stream.next(CLUSTER))["a"], 19, 19, 1) == [2]
+    await stage.add("a", 2)
+    assert fields((await stream.next(CLUSTER))["a"], 19, 19, 1) == [1]
+
+
+async def test_an_update_is_encoded_once_for_a_zone(stage, monkeypatch):
+    await stage.add("a", 1, zone="x")
+    callers = [stage.stream(zone=zone) for zone in "xxxyyy"]
+    for stream in callers:
+        await stream.ask("a")
+        await stream.next()
+    made = []
+    for name in ("endpoint", "locality"):
+
+        def counted(*arguments, name=name, encode=getattr(resources, name)):  # noqa: B008
+            made.append(name)
+            return encode(*arguments)
+
+        monkeypatch.setattr(resources, name, counted)
+    await stage.add("a", 2, zone="y")
+    assert [await each.ports("a") for each in callers] == [[1, 2]] * 3 + [[2, 1]] * 3
+    assert sorted(made) == ["endpoint"] * 2 + ["locality"] * 4
+
+
+async def test_omitted_instances_are_reported(stage, monkeypatch):
+    monkeypatch.setattr(assignments, "ENDPOINTS_MAX", 2)
+    for port, address in enumerate(("host.example", "fe80::1%eth0", "2001:DB8::0:1"), 1):
+        await stage.add("a", port, address=address)
+    await stage.add("a", 4)
+    await stage.add("a", 5)
+    stream = stage.stream()
+    with capture_logs() as logs:
+        await stream.ask("a")
+        found = (await stream.next())["a"]
+    assert fields(found, 2, 2, 1, 1, 1, 2) == [b"2001:db8::1", b"192.0.2.1"]
+    assert [(each["service"], each["instance"]) for each in logs] == [("a", "1")]
+    assert stage.metric("omissions_total") == 3
+
+
+async def test_a_rejection_is_reported_and_not_answered(stage):
+    stream = stage.stream()
+    await stream.ask("a")
+    await stream.next()
+    with capture_logs() as logs:
+        for _ in range(3):
+            await stream.ask("a", error_detail={"message": "bad" * 1_000})
+        await until(lambda: stage.metric("rejections_total") == 3)
+    assert [(each["why"][:3], len(each["why"])) for each in logs] == [("bad", 1_000)]
+    await stage.add("a", 1)
+    assert await stream.ports("a") == [1]
+
+
+@pytest.mark.parametrize(
+    ("options", "names", "type_url", "code", "words"),
+    [
+        ({"agent": "envoy"}, [], CLUSTER, Code.UNIMPLEMENTED, "as Envoy sends them"),
+        ({}, ["*"], LISTENER, Code.UNIMPLEMENTED, "all resources"),
+        ({}, ["a"], "x.RouteConfiguration", Code.UNIMPLEMENTED, "x.RouteConfiguration"),
+        ({}, "abcdefghi", LISTENER, Code.RESOURCE_EXHAUSTED, "is 9, the limit is 8"),
+        ({}, ["é" * 257], LISTENER, Code.RESOURCE_EXHAUSTED, "is 514, the limit is 512"),
+    ],
+)
+async def test_refusals_say_why(stage, options, names, type_url, code, words):
+    found, message = await refusal(stage.stream(**options), *names, type_url=type_url)
+    assert found == code and words in message
+    assert stage.metric("targets") == stage.metric("streams") == 0
+
+
+async def test_delta_xds_is_refused(stage):
+    code, message = await refusal(stage.stream(method="DeltaAggregatedResources"))
+    assert code == Code.UNIMPLEMENTED and "delta xDS" in message
+
+
+async def test_the_targets_of_a_node_are_limited(stage):
+    held = [stage.stream(), stage.stream()]
+    for stream in held:
+        await stream.ask(*"abcdefgh")
+        await stream.next()
+    assert "is 21, the limit is 20" in (await refusal(stage.stream(), *"abcde"))[1]
+    held[0].call.cancel()
+    await until(lambda: stage.metric("targets") == 8)
+
+
+async def test_a_user_leaves_targets_for_others(stage):
+    await stage.add_users("bank", "shop")
+    held = [stage.stream("shop"), stage.stream("shop")]
+    for stream in held:
+        await stream.ask(*(f"shop/{tag}" for tag in "abcdefgh"))
+        await stream.next()
+    assert "fair share" in (await refusal(stage.stream("shop"), *"abcd"))[1]
+    other = stage.stream("bank")
+    await other.ask("bank")
+    assert await other.ports("bank") == []
+
+
+async def test_a_missing_right_concerns_only_its_target(stage, monkeypatch):
+    monkeypatch.setattr(streams, "RIGHTS_CHECK_S", 0.01)
+    await stage.add("bank", 1)
+    await stage.add_users("shop")
+    assert (await refusal(stage.stream()))[0] == Code.UNAUTHENTICATED
+    stream = stage.stream("shop")
+
+    async def is_refused():
+        found = (await stream.next())["bank"]
+        return not localities(found) and b"permission denied" in fields(found, 4, 2, 1)[0]
+
+    await stream.ask("bank")
+    assert await is_refused()
+    await stage.change(grant("shop", "bank"))
+    assert await stream.ports("bank") == [1]
+    await stage.change(commands.RevokeRole("shop", "shop"))
+    assert await is_refused()
+    await stage.add("bank", 2)
+    await stage.change(commands.AddRole("own"), grant("own", "shop"))
+    await stage.change(commands.GrantRole("shop", "own"))
+    await stream.ask("bank", "shop")
+    assert await stream.ports("shop") == []
