@@ -9,9 +9,11 @@ import pytest
 from coordinator.catalog.health import is_lost
 from coordinator.catalog.instances import NODES
 from coordinator.gateways.consul.acl import sweeping
-from coordinator.state.commands import Compact
-from coordinator.state.model import SYSTEM
+from coordinator.state.commands import Compact, DeleteUser
+from coordinator.state.model import FORMER_RIGHTS_VERSION, SYSTEM
 from tests.unit.agent.conftest import Agent
+from tests.unit.agent.test_host import WEB, machine_user
+from tests.unit.gateways.consul.conftest import serving
 from tests.waiting import until
 
 HOSTS, TEAMS = ("db1", "db2", "db3"), ("shop", "bank")
@@ -190,3 +192,28 @@ async def test_the_catalog_has_the_true_health_whatever_becomes_of_tokens(
     finally:
         for stack in fleet.running.values():
             await stack.aclose()
+
+
+async def test_before_the_upgrade_is_finalized_an_agent_writes_its_record_again(tmp_path):
+    async with serving(version=FORMER_RIGHTS_VERSION - 1) as consul:
+        old, root = await machine_user(consul, "db1"), await consul.user("root")
+        agent, catalog = Agent(tmp_path, consul.port), consul.hosted.catalog
+        agent.write("acl", acl={"tokens": {"agent": old["X_Consul_Token"]}})
+        async with agent.running():
+            await agent.put("agent/token/agent", {"Token": root["X_Consul_Token"]}, **root)
+            await consul.change(DeleteUser("db1"))
+            await until(lambda: catalog.record("db1", ["web"]))
+
+
+async def test_a_new_token_ends_the_maintenance_of_a_service_whose_token_is_gone(consul, agent):
+    owner, web = await machine_user(consul, "db1"), await consul.user("web", b"/services/web/")
+    root, catalog = await consul.user("root"), consul.hosted.catalog
+    agent.write("acl", acl={"tokens": {"agent": owner["X_Consul_Token"]}})
+    async with agent.running():
+        await agent.put("agent/service/register", WEB, **web)
+        await consul.change(DeleteUser("web"))
+        await agent.put("agent/service/maintenance/web?enable=true", **root)
+        await until(lambda: not catalog.service("web")[0].healthy)
+        agent.host.registry.maintenance.clear()
+        await agent.put("agent/service/register", WEB, **root)
+        await until(lambda: catalog.service("web")[0].healthy)

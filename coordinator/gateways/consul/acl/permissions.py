@@ -105,6 +105,8 @@ def _grants(rule: Rule, access: Access, consul_prefix: str) -> Iterator[tuple[Se
     kind = resource.removesuffix("_prefix")
     select = Selector if kind == resource else with_prefix
     writes = access is Access.READ_WRITE
+    if resource in ("service", "event", "query") and not name:
+        return  # As in Consul, where nothing has this name.
     if kind == "key":
         yield select((consul_prefix + name).encode()), access
     elif resource == "service" and services.portable_service(name) != services.NODES:

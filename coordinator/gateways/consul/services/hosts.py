@@ -119,7 +119,11 @@ class Hosts:
             if old is not None and service.enable_tag_override and old.own.enable_tag_override:
                 service.tags = list(old.fields.tags)
             maintained = old is not None and old.own.maintained
-            _follow(node, node.register(service.service, service), wanted, maintained)
+            draft = node.register(service.service, service)
+            # `old` is None if the service's last token had fewer rights, or is no longer known.
+            if draft.before is not None and (before := own_of(draft.before)) is not None:
+                maintained = before.maintained
+            _follow(node, draft, wanted, maintained)
 
         await self._editor.edit(call, call.name, "", change)
         return await self._mark(call, service.id)

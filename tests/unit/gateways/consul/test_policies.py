@@ -62,7 +62,7 @@ async def access(consul, token, key="app/a"):
         (rule("query_prefix", "a", "write"), Status.UNIMPLEMENTED),
         ('key_prefix = "write"', Status.INVALID_ARGUMENT),
         (rule("key", "a", "wrote"), Status.INVALID_ARGUMENT),
-        (rule("service", "", "write"), Status.INVALID_ARGUMENT),
+        (rule("service", "a" * 300, "write"), Status.INVALID_ARGUMENT),
         ('key "a" { policy = "read" sentinel { code = "x" } }', Status.INVALID_ARGUMENT),
         ('{"key": {"\\ud800": {"policy": "read"}}}', Status.INVALID_ARGUMENT),
         (policies.CHANGED, Status.INVALID_ARGUMENT),
@@ -181,6 +181,7 @@ def test_usual_policies_of_other_programs():
         'acl = "write"\noperator = "write"\nmesh = "write"\nkeyring = "read"\n'
         + rule("agent_prefix", "", "read")
         + rule("key_prefix", "", "deny")
+        + rule("query", "", "read")
         + rule("service_prefix", "", "write")
         + f'namespace_prefix "" {{\n{READS}}}'
     )
