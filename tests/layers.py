@@ -127,7 +127,7 @@ PACKAGES = {
     ),
     "gateways.etcd": allow(
         f"metrics.measures net.protobuf net.http access metrics.families state.digest state.frozen_state {GATEWAY}",
-        "aiohttp google.protobuf prometheus_client structlog xxhash",
+        "msgspec coordinator_client._shared.printing aiohttp google.protobuf prometheus_client structlog xxhash",
     ),
     "features.flags": allow(
         f"net.http access audit.entries gateways.rest.keys gateways.rest.ranges gateways.rest.subtrees {GATEWAY}",

@@ -23,6 +23,11 @@ from coordinator.state.model import Acl, ApiToken, Cause, Identity, Permission, 
 FORMAT_VERSION = 1
 TIMED_FORMAT_VERSION = 2
 """The time of the leader precedes the proposals."""
+VISITED_KEYS_MAX = 100_000
+"""The number of keys that one command may read in ranges and in compares over ranges, and delete.
+
+A constant and no setting: every node must refuse the same commands.
+"""
 DEPTH_MAX = 16
 """The most levels of nested transactions; a command with more is refused."""
 SEQUENCE_DIGITS = 10

@@ -11,6 +11,7 @@ from typing import NamedTuple
 from coordinator.state import schemas
 from coordinator.state.commands import (
     DEPTH_MAX,
+    VISITED_KEYS_MAX,
     Compare,
     DeleteRange,
     DetailedPut,
@@ -34,11 +35,6 @@ from coordinator.state.view import Meter, Metered, View, bounds, holds, read_ran
 
 RANGES_SIZE_BYTES_MAX = 3 * 1024 * 1024
 """Of all range results of one transaction together, plus one item each. Further items are left out, with `more`."""
-VISITED_KEYS_MAX = 100_000
-"""The number of keys that one command may read in ranges and in compares over ranges, and delete.
-
-A constant and no setting: every node must refuse the same commands.
-"""
 SEQUENCE_MAX = 9_999_999_999
 
 UNDECODABLE = Failure(Code.UNDECODABLE, "the command can't be decoded, or nests too deep")

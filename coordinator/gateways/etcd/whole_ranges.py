@@ -12,9 +12,8 @@ from typing import Literal
 
 from coordinator.metrics.measures import LargeRange
 from coordinator.node.interface import Node
-from coordinator.state.commands import DeleteRange, Op, Range, Selector, leaves_of
+from coordinator.state.commands import VISITED_KEYS_MAX, DeleteRange, Op, Range, Selector, leaves_of
 from coordinator.state.results import RangeResult
-from coordinator.state.transaction import VISITED_KEYS_MAX
 from coordinator.state.view import filters, size_of
 from coordinator_client._shared.printing import spell_key
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -236,10 +237,8 @@ async def test_the_first_progress_message_comes_after_one_interval(
     etcd: Etcd, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     intervals = asyncio.Semaphore(0)
-    sleep, interval_s = asyncio.sleep, etcd.node.timing.etcd_progress_ms / 1000
-    monkeypatch.setattr(
-        asyncio, "sleep", lambda s: intervals.acquire() if s == interval_s else sleep(s)
-    )
+    stepped = SimpleNamespace(**vars(asyncio) | {"sleep": lambda _: intervals.acquire()})
+    monkeypatch.setattr(watch_module, "asyncio", stepped)
     watch = Watch(etcd)
     await watch.create(b"a", progress_notify=True, watch_id=5)
     assert (await watch.next()).created
