@@ -85,6 +85,7 @@ def test_the_command_of_consul(cluster, processes, real, tmp_path):
     assert "false" in consul(api.address, "operator", "autopilot", "get-config")
     consul(api.address, "operator", "autopilot", "set-config", "-max-trailing-logs=77")
     assert "77" in consul(api.address, "operator", "autopilot", "get-config")
+    consul(api.address, "exec", "true", status=1)
 
     assert "verified" in consul(api.address, "snapshot", "save", saved)
     assert api.put("kv/later", b"1").json

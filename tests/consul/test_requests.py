@@ -31,6 +31,8 @@ SAME_TEXT = [
 SAME_STATUS = [
     ("GET", "kv//a", None),
     ("GET", "nothing", None),
+    ("PUT", "session/create", {"Node": "unknown"}),
+    *(("PUT", f"event/fire/a?{query}", None) for query in ("tag=t", "node=(", "service=(")),
     ("PUT", "kv/large", b"x" * (512 * 1024 + 1)),
     ("PUT", "kv/large", b"x" * 512 * 1024),
     *(

@@ -1,5 +1,6 @@
 """The watches and callers of an agent get each event of their host once."""
 
+import asyncio
 import json
 
 import pytest
@@ -37,8 +38,11 @@ async def test_old_events_reach_no_handler(consul, agent, tmp_path):
         await agent.put("agent/reload")
         await handles("c", "a", "for-blue", "b")
     async with agent.running():
-        assert (await agent.get("event/list")).json == []
+        assert (empty := await agent.get("event/list")).json == []
+        waiting = asyncio.create_task(agent.get(f"event/list?index={empty.index}"))
+        await consul.put("event/fire/other?node=web")
         await handles("d", "a", "for-blue", "b", "c")
+        assert [event["Name"] for event in (await waiting).json] == ["d"]
 
 
 def test_without_a_revision_at_the_start_the_first_result_is_old():
