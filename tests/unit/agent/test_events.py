@@ -38,7 +38,8 @@ async def test_old_events_reach_no_handler(consul, agent, tmp_path):
         await agent.put("agent/reload")
         await handles("c", "a", "for-blue", "b")
     async with agent.running():
-        assert (empty := await agent.get("event/list")).json == []
+        empty = await agent.get("event/list")
+        assert empty.json == []
         waiting = asyncio.create_task(agent.get(f"event/list?index={empty.index}"))
         await consul.put("event/fire/other?node=web")
         await handles("d", "a", "for-blue", "b", "c")
