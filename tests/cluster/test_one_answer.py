@@ -26,6 +26,7 @@ from coordinator.server.gateways import GATEWAYS
 from coordinator_client import aio
 from coordinator_client.pb import kv_pb2, kv_pb2_grpc, registry_pb2_grpc
 from coordinator_client.pb import registry_pb2 as pb
+from tests.clients.xds.wire import XdsStream
 from tests.cluster.harness import Cluster
 
 SERVICES = ("pay", "pay-a", "pay-b")
@@ -199,6 +200,18 @@ def registry_follow(*, several: bool, **more: bool):
     return open
 
 
+async def xds(caller: Caller, service: str, tag: str) -> Look:
+    async def read(ports: set[int]) -> None:
+        stream, target = XdsStream(caller.channel), f"{service}/{tag}".removesuffix("/")
+        await stream.ask(target)
+        while True:
+            found = await stream.ports(target)
+            ports.clear()
+            ports.update(found)
+
+    return caller.following(read)
+
+
 def events(path: str):
     async def open(caller: Caller, service: str, tag: str) -> Look:
         async def read(ports: set[int]) -> None:
@@ -296,6 +309,7 @@ ROWS = (
         document("/api/v1/prometheus/targets?healthy=1&service={service}&tag={tag}", of_prometheus),
         proxies=False,
     ),
+    Row("xDS", xds),
     Row("DNS", srv("coordinator")),
     Row("DNS", srv("consul")),
     Row(
