@@ -50,7 +50,7 @@ class Catalog:
         self._seen = 0
         self._ready = asyncio.Event()
         self._subscriptions = Subscriptions()
-        self._followers = EndpointFollowers(self._index)
+        self._followers = EndpointFollowers(self._index, node.limits.watches_max)
         self._follower: Follower | None = None
         self._busy = False
         """Whether it is applying events that it has already taken from its watch."""

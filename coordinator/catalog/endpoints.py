@@ -23,6 +23,7 @@ from weakref import WeakValueDictionary
 from coordinator.catalog.index import Index
 from coordinator.catalog.instances import ROOT, Instance
 from coordinator.catalog.subscriptions import revoked
+from coordinator.errors import RequestError, Status
 from coordinator.work.scheduler import Kind, current_scheduler
 from coordinator.work.steps import Pace
 from coordinator_client._shared.service_rules import usable as usable
@@ -145,6 +146,11 @@ class EndpointFollower:
         for service in (*self._reported, *self._followers.names(self.wanted)):
             self.note(service)
 
+    def close(self) -> None:
+        """Forgets all lists."""
+        self._followers.count(0 if self.wanted.service else -len(self._reported))
+        self._reported.clear()
+
     def revoke(self) -> None:
         """Ends the follower, as its user may not read the services any more."""
         self._revoked = True
@@ -185,8 +191,12 @@ class EndpointFollower:
         found, before = self._followers.list_of(service, self.wanted), self._reported.get(service)
         if self.wanted.service:
             self._first = None
-        self._reported[service] = found
-        if not self.wanted.service and not self._followers.exists(service):
+            self._reported[service] = found
+        elif self._followers.exists(service):
+            self._followers.count(before is None)
+            self._reported[service] = found
+        elif before is not None:
+            self._followers.count(-1)
             del self._reported[service]
         same = before is found or (before is not None and before.endpoints == found.endpoints)
         return None if same else found
@@ -195,8 +205,10 @@ class EndpointFollower:
 class EndpointFollowers:
     """All followers. Services without one cost nothing."""
 
-    def __init__(self, index: Index) -> None:
+    def __init__(self, index: Index, services_max: int) -> None:
+        """`services_max`: of all followers of prefixes together, as each takes memory for each of its services."""
         self._index = index
+        self._room = services_max
         self._by_service: dict[str, dict[EndpointFollower, None]] = {}
         self._by_prefix: dict[str, dict[EndpointFollower, None]] = {}
         self._lists = WeakValueDictionary[tuple[str, str, str, bool], EndpointList]()
@@ -211,6 +223,7 @@ class EndpointFollowers:
         try:
             yield follower
         finally:
+            follower.close()
             del groups[name][follower]
             if not groups[name]:
                 del groups[name]
@@ -230,6 +243,16 @@ class EndpointFollowers:
         for group in (*self._by_service.values(), *self._by_prefix.values()):
             for follower in group:
                 follower.note_all()
+
+    def count(self, more: int) -> None:
+        """Notes that a follower of a prefix has more services, or fewer. Raises RequestError beyond the limit."""
+        if more > self._room:
+            raise RequestError(
+                Status.RESOURCE_EXHAUSTED,
+                "LIMIT_EXCEEDED",
+                "the streams of this member follow too many services: use a longer prefix, or raise watches_max",
+            )
+        self._room -= more
 
     def exists(self, service: str) -> bool:
         """Returns whether a service has an instance or a proxy."""

@@ -304,3 +304,21 @@ async def test_followers_of_endpoints_get_what_a_rebuilt_catalog_has_missed() ->
             lists = [await follower.next("") for _ in range(2)]
             assert {each.service: len(each.endpoints) for each in lists} == {"pay": 0, "mail": 2}
             assert await follower.next("") is Signal.HEARTBEAT
+
+
+async def test_followers_of_prefixes_have_a_limit() -> None:
+    async with (
+        Bus(limits=Limits(watches_max=3, watches_per_stream_max=3)) as bus,
+        following(bus) as catalog,
+    ):
+        await catalog.wait_ready()
+        await write(bus, definition("a"), definition("a", service="mail"))
+        for _ in range(2):
+            with (
+                catalog.follow(Wanted(), "", "") as first,
+                catalog.follow(Wanted(), "", "") as second,
+            ):
+                for follower in (first, first, second):
+                    await follower.next("")
+                with pytest.raises(RequestError, match="watches_max"):
+                    await second.next("")
