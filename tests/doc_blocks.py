@@ -14,7 +14,7 @@ FENCE = re.compile(r"^(?P<indent> *)(?P<marks>`{3,})(?P<words>[^`]*)$")
 RUNNABLE = ("sh", "python")
 OF_EXAMPLES = ("checkout", "kubernetes", "machines", "needs", "own-cluster", "slow", "ssh", "until")
 """Words of the first block, which apply to the whole example."""
-OF_STEPS = ("background", "continued", "each", "file", "password", "wait")
+OF_STEPS = ("background", "continued", "each", "file", "from", "password", "wait")
 """Words that apply to their own block."""
 
 

@@ -10,6 +10,7 @@ import shutil
 import signal
 import subprocess
 import sys
+import textwrap
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -297,12 +298,19 @@ def test_toml_is_a_configuration(block: Block, tmp_path: Path) -> None:
     load({}, environment={}, file=str(file), sections=SECTIONS)
 
 
+@pytest.mark.parametrize("block", [block for block in BLOCKS if "from" in block.words], ids=str)
+def test_an_excerpt_is_in_its_file(block: Block) -> None:
+    lines = (ROOT / block.words["from"]).read_text(encoding="utf-8").splitlines(keepends=True)
+    size = block.text.count("\n")
+    assert block.text in (textwrap.dedent("".join(lines[n : n + size])) for n in range(len(lines)))
+
+
 def test_every_block_has_a_language_that_is_tested() -> None:
     known = {*RUNNABLE, "json", "toml", "text"}
     strange = [
         str(block)
         for block in BLOCKS
-        if (block.language not in known and "file" not in block.words)
+        if (block.language not in known and not {"file", "from"} & block.words.keys())
         or block.words.keys() - {*OF_EXAMPLES, *OF_STEPS}
     ]
     assert not strange, "see CONTRIBUTING.md for what a block may be"

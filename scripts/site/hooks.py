@@ -21,7 +21,16 @@ FILES = (
     "LICENSE",
     "proto/*/pb/*.proto",
 )
-EXAMPLES = ("examples/*.py", "examples/eureka/*.*", "examples/monitoring/*", "deploy/*")
+EXAMPLES = (
+    "examples/*.py",
+    "examples/eureka/*.*",
+    "examples/monitoring/*",
+    "examples/go/*/*.go",
+    "examples/grpc/*.js",
+    "examples/java/*.java",
+    "examples/node/*.js",
+    "deploy/*",
+)
 DESIGNS = (
     "coordinator/**/DESIGN.md",
     "client/**/DESIGN.md",

@@ -1,0 +1,53 @@
+// Keeps a streaming call of the gRPC service Registry open. See docs/guides/languages.md.
+const { randomInt } = require("node:crypto");
+const { readFileSync } = require("node:fs");
+const { setTimeout: sleep } = require("node:timers/promises");
+const grpc = require("@grpc/grpc-js");
+const loader = require("@grpc/proto-loader");
+
+const definition = loader.loadSync("coordinator_client/pb/registry.proto", {
+  includeDirs: [`${__dirname}/../../proto`],
+  longs: String, // a Number would round the ids of sessions
+  enums: String,
+  defaults: true,
+});
+const { Registry } = Object(grpc.loadPackageDefinition(definition)).coordinator.v1;
+const { INVALID_ARGUMENT, PERMISSION_DENIED, UNAUTHENTICATED } = grpc.status;
+const REFUSALS = [INVALID_ARGUMENT, PERMISSION_DENIED, UNAUTHENTICATED];
+
+const { env } = process;
+const nodes = (env.COORDINATOR_ENDPOINTS || "127.0.0.1:2379").split(",");
+const files = [env.COORDINATOR_CACERT, env.COORDINATOR_KEY, env.COORDINATOR_CERT];
+const [ca, key, cert] = files.map((file) => (file ? readFileSync(file) : null));
+const credentials = ca
+  ? grpc.credentials.createSsl(ca, key, cert)
+  : grpc.credentials.createInsecure();
+const metadata = new grpc.Metadata();
+if (env.COORDINATOR_TOKEN) metadata.set("token", env.COORDINATOR_TOKEN);
+
+// Yields the responses of a call, and throws if a node refuses the request.
+// Whenever the call fails, ends or falls silent, it calls the next node.
+async function* responses(method, request) {
+  for (let n = randomInt(nodes.length); ; n++) {
+    const node = nodes[n % nodes.length];
+    const registry = new Registry(node, credentials, { "grpc.use_local_subchannel_pool": 1 });
+    const call = registry[method](request, metadata).on("error", () => {});
+    const silence = setTimeout(() => call.cancel(), 5000); // a node sends a response every 2 s
+    try {
+      for await (const response of call) {
+        silence.refresh();
+        yield response;
+      }
+    } catch (error) {
+      if (REFUSALS.includes(Object(error).code)) throw error;
+      console.error(node, String(error));
+    } finally {
+      clearTimeout(silence);
+      call.cancel();
+      registry.close();
+    }
+    await sleep(200);
+  }
+}
+
+module.exports = { responses };

@@ -1,0 +1,42 @@
+import static java.nio.charset.StandardCharsets.UTF_8;
+
+import java.io.BufferedReader;
+import java.io.IOException;
+import java.io.InputStreamReader;
+import java.net.HttpURLConnection;
+import java.util.Random;
+import java.util.function.BiConsumer;
+
+/** Keeps a streaming call to Coordinator open. See docs/guides/languages.md. */
+class Cluster {
+    /**
+     * Passes the events of a call to the handler, and throws if a node refuses the request.
+     * Whenever the call fails, ends or falls silent, it calls the next node. With a body, the call is a POST.
+     */
+    static void events(String path, String body, BiConsumer<String, String> handler) throws Exception {
+        for (int n = new Random().nextInt(Settings.NODES.length); ; n++) {
+            HttpURLConnection call = Settings.open(Settings.NODES[n % Settings.NODES.length], path);
+            call.setConnectTimeout(5000);
+            call.setReadTimeout(5000); // a node sends a line every 2 s
+            call.setDoOutput(body != null);
+            try {
+                if (body != null) call.getOutputStream().write(body.getBytes(UTF_8));
+                int status = call.getResponseCode();
+                if (status == 400 || status == 401 || status == 403) {
+                    String reason = new String(call.getErrorStream().readAllBytes(), UTF_8);
+                    throw new IllegalStateException("status " + status + ": " + reason);
+                }
+                var lines = new BufferedReader(new InputStreamReader(call.getInputStream(), UTF_8));
+                for (String line, event = ""; (line = lines.readLine()) != null; ) {
+                    if (line.startsWith("event: ")) event = line.substring(7);
+                    if (line.startsWith("data: ")) handler.accept(event, line.substring(6));
+                }
+            } catch (IOException error) {
+                System.err.println(call.getURL() + " " + error);
+            } finally {
+                call.disconnect();
+            }
+            Thread.sleep(200);
+        }
+    }
+}

@@ -1,0 +1,50 @@
+// Keeps a streaming call to Coordinator open. See docs/guides/languages.md.
+const { randomInt } = require("node:crypto");
+const { once } = require("node:events");
+const { readFileSync } = require("node:fs");
+const { createInterface } = require("node:readline");
+const { text } = require("node:stream/consumers");
+const { setTimeout: sleep } = require("node:timers/promises");
+
+const { env } = process;
+const nodes = (env.COORDINATOR_ENDPOINTS || "127.0.0.1:2379").split(",");
+const read = (file) => (file ? readFileSync(file) : undefined);
+const tls = {
+  ca: read(env.COORDINATOR_CACERT),
+  cert: read(env.COORDINATOR_CERT),
+  key: read(env.COORDINATOR_KEY),
+};
+const scheme = tls.ca ? "https" : "http";
+const { request } = require(`node:${scheme}`);
+const headers = { "content-type": "application/json" };
+if (env.COORDINATOR_TOKEN) headers["authorization"] = `Bearer ${env.COORDINATOR_TOKEN}`;
+
+// Yields the events of a call, and throws if a node refuses the request.
+// Whenever the call fails, ends or falls silent, it calls the next node.
+async function* events(method, path, body) {
+  for (let n = randomInt(nodes.length); ; n++) {
+    const url = `${scheme}://${nodes[n % nodes.length]}${path}`;
+    const call = request(url, { method, headers, ...tls }).on("error", () => {});
+    const silence = setTimeout(() => call.destroy(), 5000); // a node sends a line every 2 s
+    let status, event;
+    try {
+      const [response] = await once(call.end(JSON.stringify(body)), "response");
+      status = response.statusCode;
+      if (status !== 200) throw new Error(`status ${status}: ${await text(response)}`);
+      for await (const line of createInterface(response)) {
+        silence.refresh();
+        if (line.startsWith("event: ")) event = line.slice(7);
+        if (line.startsWith("data: ")) yield [event, JSON.parse(line.slice(6))];
+      }
+    } catch (error) {
+      if ([400, 401, 403].includes(status)) throw error;
+      console.error(url, String(error));
+    } finally {
+      clearTimeout(silence);
+      call.destroy();
+    }
+    await sleep(200);
+  }
+}
+
+module.exports = { events };
