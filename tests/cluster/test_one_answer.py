@@ -407,7 +407,11 @@ async def connect(cluster: Cluster, stack: AsyncExitStack) -> list[Caller]:
 
 
 @pytest.mark.parametrize(
-    "rounds", [pytest.param(3, marks=pytest.mark.ci), pytest.param(20, marks=pytest.mark.full)]
+    "rounds",
+    [
+        pytest.param(3, marks=pytest.mark.ci),
+        pytest.param(20, marks=[pytest.mark.full, pytest.mark.timeout(600)]),
+    ],
 )
 async def test_all_interfaces_of_all_nodes_agree(cluster: Cluster, rounds: int) -> None:
     seed = int(os.environ.get("SEED") or random.randrange(1 << 30))
