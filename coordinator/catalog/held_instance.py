@@ -25,8 +25,9 @@ from coordinator.catalog.instances import parse_state
 from coordinator.errors import OutcomeUnknown, RequestError, Status, too_large
 from coordinator.node.interface import Node
 from coordinator.node.serving.client_sessions import open_session
-from coordinator.state.commands import Put, Selector, Txn
+from coordinator.state.commands import Put, Range, Selector, Txn
 from coordinator.state.model import Cause, KeyValue, Session, is_system
+from coordinator.state.results import RangeResult
 
 TTL_MS = 10_000
 """The default."""
@@ -85,7 +86,8 @@ class HeldInstance:
         """Finds the session of this run, or opens it."""
         node, deadline = self._node, self._node.timing.deadline()
         await node.read(local=False, min_revision=0, deadline=deadline)
-        self._listing = None
+        if self._listing is not Listing.REMOVED:
+            self._listing = None
         found = node.state.get(self.keys[0])
         if found is not None and (owner := self._own(found.session)) is not None:
             if owner.author != node.user:
@@ -126,7 +128,7 @@ class HeldInstance:
             if (session := self._own(self.session)) is None:
                 return None
             found, state = map(self._node.state.get, self.keys)
-            if (listing := self._listing_of(session, found)) is None:
+            if (listing := self._listing_of(session, found, state)) is None:
                 await self._write(found, state)
                 continue
             self._begun, self._listing = True, listing
@@ -137,7 +139,9 @@ class HeldInstance:
             return Standing(listing, self.session, own.status, own.note)
         raise writes.changed_meanwhile()
 
-    def _listing_of(self, session: Session, found: KeyValue | None) -> Listing | None:
+    def _listing_of(
+        self, session: Session, found: KeyValue | None, state: KeyValue | None
+    ) -> Listing | None:
         """Returns what a definition means for this instance; None: it has to be written."""
         if found is not None and found.session == session.id:
             changed = not self._begun and found.value != self._definition
@@ -148,7 +152,7 @@ class HeldInstance:
             return None if self._listing is None or self._successor_left() else Listing.REMOVED
         # Only a new run takes the id from another program. Otherwise, two programs would take turns.
         is_newer = not self._begun and found.mod_revision <= session.open_revision
-        return None if is_newer or self._is_orphan(found) else Listing.REPLACED
+        return None if is_newer or self._is_orphan(found, state) else Listing.REPLACED
 
     def _successor_left(self) -> bool:
         """Returns whether the instance is missing because one that had replaced it has ended."""
@@ -158,18 +162,29 @@ class HeldInstance:
             return self._listing is Listing.REPLACED
         return cause not in _FOR_GOOD
 
-    def _is_orphan(self, found: KeyValue) -> bool:
+    def _is_orphan(self, found: KeyValue, state: KeyValue | None) -> bool:
         """Returns whether the cluster keeps an instance whose session has ended, as the guard does."""
+        if state is not None and parse_state(state.value).guarded:
+            return True
+        # The mark is missing if the state changed just then. Only root sees whose session this is.
         owner = self._node.state.session(found.session)
         return owner is not None and is_system(owner)
+
+    def _is_of_this_run(self, found: KeyValue, state: KeyValue) -> bool:
+        """Returns whether this run has registered a definition, under this session or another."""
+        if not self._is_orphan(found, state):
+            return session_with(self._node, self._metadata, found.session) is not None
+        # The session that has ended had the same id. Without history, only the definition tells.
+        past = self._node.state.range(Range(Selector(found.key), found.mod_revision - 1))
+        if isinstance(past, RangeResult) and past.kvs:
+            return past.kvs[0].session == self.session
+        return found.value == self._definition
 
     async def _write(self, found: KeyValue | None, state: KeyValue | None) -> None:
         """Writes both keys, unless they have changed."""
         node, session, value = self._node, self.session, self._state
-        if found is not None and state is not None:
-            returns = found.value == self._definition and self._is_orphan(found)
-            if returns or found.session == session:
-                value = state_kept(state.value, value)
+        if found is not None and state is not None and self._is_of_this_run(found, state):
+            value = state_kept(state.value, value)
         txn = Txn(
             tuple(map(writes.unchanged, self.keys, (found, state))),
             (Put(self.keys[0], self._definition, session), Put(self.keys[1], value, session)),

@@ -154,13 +154,14 @@ class Holds:
 
     def _report(self, hold: Hold) -> None:
         """Reports the end of a call, unless a renewal is under way: that would end the grace."""
-        if hold._open or hold._rounds or not hold._attachment:
+        if hold._open or hold._rounds or not hold.sessions:
             return
         # A program that was left waiting has given up on this member, and may take a while to find another.
         was_served = hold._loop.time() - hold._told_at <= 2 * hold.ping_s
         (session,) = hold.sessions
-        if hold._broken and was_served and hold._error is None:
+        if hold._attachment and hold._broken and was_served and hold._error is None:
             self._node.connection_lost({session: hold._attachment})
+        # Also without a number: the leader may have given it one, in an answer that was lost.
         self._node.call_ended(session)
 
     async def _follow(self) -> None:
@@ -188,8 +189,9 @@ class Holds:
         self._attach(hold)
 
     def _take_over(self, session: int) -> None:
-        for hold in self._by_session.get(session, ()):
-            self._attach(hold)
+        # One call is enough, as its own end is reported too.
+        if holds := self._by_session.get(session):
+            self._attach(next(iter(holds)))
 
     def _attach(self, hold: Hold) -> None:
         if len(self._unattached) % ROUND_LENGTH_MAX == 0:

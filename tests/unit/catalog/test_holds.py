@@ -11,13 +11,25 @@ import pytest
 from coordinator.access.user_node import UserNode
 from coordinator.catalog import registration
 from coordinator.catalog.encoding import definition_key, state_key
+from coordinator.catalog.guard import Guard
 from coordinator.catalog.held_instance import HeldInstance, Listing
 from coordinator.catalog.holds import Holds
-from coordinator.catalog.instances import parse_state
+from coordinator.catalog.instances import ROOT, parse_state
 from coordinator.errors import ENDED_BY_SERVER, RequestError
+from coordinator.node.messages import KeepAliveReply, decode_message
 from coordinator.node.serving.client_sessions import close_session, open_session
-from coordinator.state.commands import Selector
-from coordinator.state.model import Cause
+from coordinator.settings.core import Limits
+from coordinator.state.commands import (
+    AddRole,
+    AddUser,
+    ChangeAccounts,
+    EnableAuth,
+    GrantPermission,
+    GrantRole,
+    Selector,
+    UseVersion,
+)
+from coordinator.state.model import Access, Cause, Permission
 from tests.bus import Bus
 from tests.waiting import idle, soon, until
 
@@ -34,7 +46,7 @@ class Call:
             service="pay", id=id, **{"address": "10.0.0.1", "port": 80, **fields}
         )
         self.told, self.lines = [], []
-        held = HeldInstance(UserNode(stage.bus.nodes[member], ""), instance, ttl_ms, run)
+        held = HeldInstance(UserNode(stage.bus.nodes[member], stage.user), instance, ttl_ms, run)
         self.task = asyncio.create_task(self._run(stage.holds[member], held))
 
     async def _run(self, holds: Holds, instance: HeldInstance) -> None:
@@ -57,6 +69,7 @@ class Call:
 class Stage:
     def __init__(self, bus: Bus) -> None:
         self.bus, self.node, self.calls = bus, bus.nodes[0], []
+        self.user = ""
         self.holds = [Holds(node) for node in bus.nodes]
 
     def begin(self, member=1, run="one", id="a", ttl_ms=10_000, **fields) -> Call:
@@ -78,7 +91,32 @@ class Stage:
         return [cause for _, cause in self.node.state.versions_of(KEY) if cause is not Cause.NONE]
 
     async def drain(self) -> None:
-        await registration.set_state(self.node, "pay", "a", "draining", "by hand", soon())
+        operator = UserNode(self.node, "root" if self.user else "")
+        await registration.set_state(operator, "pay", "a", "draining", "by hand", soon())
+
+    async def log_in(self) -> None:
+        """Makes further calls those of a user who may only use the service."""
+        await self.node.propose(UseVersion(2), soon())
+        for change in (
+            AddUser("root", "hash"),
+            GrantRole("root", "root"),
+            AddUser("pay"),
+            AddRole("pay"),
+            GrantRole("pay", "pay"),
+            GrantPermission("pay", Permission(ROOT + b"pay/", ROOT + b"pay0", Access.READ_WRITE)),
+            EnableAuth(b"secret"),
+        ):
+            await self.node.propose(ChangeAccounts(change), soon())
+        assert self.node.state.accounts.enabled
+        self.user = "pay"
+
+    async def crash_under_guard(self, call: Call) -> None:
+        for node in self.bus.nodes:
+            node._expirer._policy = Guard(Limits(guard_instances_min=1), node.timing)
+        call.close()
+        await idle(2)
+        states = self.node.state.versions_of(state_key("pay", "a"))
+        assert any(parse_state(each.value).guarded for each, _ in states)
 
     async def time_until_gone(self) -> float:
         began = soon(0)
@@ -301,3 +339,82 @@ async def test_many_calls_are_renewed_in_few_rounds(stage) -> None:
     stage.bus.before_confirm = before_confirm
     await idle(10)
     assert len(rounds) <= 41 and all(len(call.lines) >= 5 for call in calls)
+
+
+@pytest.mark.parametrize("as_user", [False, True])
+@pytest.mark.parametrize(("run", "status"), [("one", "draining"), ("two", "passing")])
+async def test_only_the_same_run_gets_the_drain_that_the_guard_kept(
+    stage, as_user, run, status
+) -> None:
+    if as_user:
+        await stage.log_in()
+    first = await stage.call(1, "one")
+    await stage.drain()
+    await stage.crash_under_guard(first)
+    await stage.call(2, run)
+    assert (stage.status, stage.causes) == (status, [])
+
+
+@pytest.mark.parametrize("as_user", [False, True])
+async def test_a_replaced_program_returns_when_the_guard_keeps_its_successor(
+    stage, as_user
+) -> None:
+    if as_user:
+        await stage.log_in()
+    old = await stage.call(1, "old", port=1)
+    new = await stage.call(1, "new", port=2)
+    await old.is_told(Listing.REPLACED)
+    await stage.crash_under_guard(new)
+    assert stage.status == "passing" and b'"port":1' in stage.node.state.get(KEY).value
+
+
+async def test_a_run_changes_its_ttl_and_keeps_the_state(stage) -> None:
+    first = await stage.call(1)
+    await stage.drain()
+    first.close()
+    await stage.call(2, ttl_ms=20_000)
+    await idle(30)
+    assert (stage.status, stage.causes) == ("draining", [])
+
+
+async def test_a_removed_instance_stays_removed_after_the_end_of_its_session(stage) -> None:
+    call = await stage.call()
+    await registration.deregister(stage.node, "pay", "a", soon())
+    await call.is_told(Listing.REMOVED)
+    await close_session(stage.node, call.told[0].session, soon())
+    await idle(30)
+    assert stage.status is None and call.told[-1].listing is Listing.REMOVED
+
+
+async def test_the_end_of_a_call_costs_one_renewal_however_many_its_run_has(
+    stage, monkeypatch
+) -> None:
+    staying = [await stage.call(1) for _ in range(30)]
+    leaving = [await stage.call(2) for _ in range(30)]
+    attached, keep_alive = [], stage.bus.nodes[1].keep_alive
+
+    async def counting(ids, deadline, numbers):
+        attached.extend(number for number in numbers if number == 0)
+        return await keep_alive(ids, deadline, numbers)
+
+    monkeypatch.setattr(stage.bus.nodes[1], "keep_alive", counting)
+    for call in leaving:
+        call.close()
+    await idle(5)
+    assert len(attached) <= len(leaving) and stage.causes == []
+    for call in staying:
+        call.close()
+    assert await stage.time_until_gone() < 1.3
+
+
+async def test_a_call_that_failed_to_attach_does_not_hide_a_later_crash(stage) -> None:
+    call = await stage.call(1)
+    # The leader gets the keep-alives of the third member, but its answers are lost.
+    stage.bus.tap = lambda origin, member, payload: (
+        not (member == 3 and isinstance(decode_message(payload), KeepAliveReply))
+    )
+    with pytest.raises(RequestError, match="no leader"):
+        await stage.call(2)
+    await idle(3)
+    call.close()
+    assert await stage.time_until_gone() < 1.3
