@@ -24,6 +24,7 @@ from coordinator.agent.registry import Registry
 from coordinator.agent.serving import Address, Places, serve
 from coordinator.agent.sync import Identity
 from coordinator.errors import ConfigError
+from coordinator.gateways.dns.settings import check_domain
 from coordinator.net.naming import is_loopback
 from coordinator.server import logs
 from coordinator_client._shared.service_rules import id_fault
@@ -53,6 +54,9 @@ class Plan:
             raise ConfigError("the agent needs a data folder: set data_dir, or -data-dir")
         if options.log_level.lower() not in LEVELS:
             raise ConfigError(f"log_level must be one of {', '.join(LEVELS)}")
+        check_domain("domain", options.domain)
+        if options.alt_domain:
+            check_domain("alt_domain", options.alt_domain)
         self._nodes = addresses.nodes_of(link.nodes, [*options.retry_join, *options.start_join])
         self._tls = _tls_of(options, self._nodes, link.insecure)
         self._folder = Folder(options.data_dir)

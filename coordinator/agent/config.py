@@ -13,6 +13,7 @@ import msgspec
 from msgspec import field, inspect
 
 from coordinator.agent import known_settings
+from coordinator.agent.dns_config import DnsConfig
 from coordinator.agent.files import LISTS, Source, merged
 from coordinator.agent.registry import LocalCheck, Registry
 from coordinator.agent.watches import Watch
@@ -96,6 +97,8 @@ class Options(Certificates):
     tagged_addresses: dict[str, str] = field(default_factory=dict)
     datacenter: str = ""
     domain: str = "consul."
+    alt_domain: str = ""
+    dns_config: DnsConfig = field(default_factory=DnsConfig)
     data_dir: str = ""
     bind_addr: str = ""
     advertise_addr: str = ""

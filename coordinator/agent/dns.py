@@ -14,12 +14,19 @@ import structlog
 from coordinator.agent.host import Host
 from coordinator.agent.memory import LastAnswers
 from coordinator.agent.nodes import ANONYMOUS, Reply
+from coordinator.agent.outage import staleness, trust_s
 from coordinator.agent.recursors import Recursors
 from coordinator.gateways.consul.errors import ConsulError
-from coordinator.gateways.consul.services.host_protocol import ADDRESSES_MAX, DNS, HOSTS, PARTIAL
+from coordinator.gateways.consul.services.host_protocol import (
+    ADDRESSES_MAX,
+    DNS,
+    FOLLOWED,
+    HOSTS,
+    PARTIAL,
+)
 from coordinator.gateways.dns.forwarding import Address, Forwarder
 from coordinator.gateways.dns.messages import STALE_ANSWER, code_of
-from coordinator.gateways.dns.names import read_domain
+from coordinator.gateways.dns.names import Labels, read_domain
 from coordinator.gateways.dns.queries import (
     AA,
     NOERROR,
@@ -28,12 +35,12 @@ from coordinator.gateways.dns.queries import (
     QUESTION_AT,
     RA,
     SERVFAIL,
+    TC,
     Query,
 )
 from coordinator.gateways.interface import STALE
 
 ATTEMPT_S = 1.0
-RECURSOR_S = 2.0
 QUESTIONS_MAX = 256
 """In progress at the same time; further ones get SERVFAIL, or the last answer."""
 REMEMBERED_SIZE_BYTES_MAX = 2 * 1024 * 1024
@@ -41,6 +48,7 @@ REFUSED_S = 2.0
 """How long a refused token is not sent again."""
 LOG_PERIOD_S = 60.0
 
+_USUAL_DOMAIN = (b"consul",)
 _EMPTY_OPTIONS = struct.Struct(">BH6xH")
 _HINT = "set acl.tokens.dns to a token with the policy builtin/dns, or let the user dns discover the services"
 
@@ -51,10 +59,14 @@ class Answers(Forwarder):
     """Asks the cluster; and the recursors for names that are not its own."""
 
     def __init__(self, host: Host, recursors: Sequence[Address]) -> None:
-        super().__init__(recursors, RECURSOR_S, QUESTIONS_MAX)
+        self._config = config = host.options.dns_config
+        timeout_s, shuffled = config.recursor_timeout.seconds, config.recursor_strategy == "random"
+        super().__init__(recursors, timeout_s, QUESTIONS_MAX, shuffled=shuffled)
         self._host = host
-        self._recursors = Recursors(recursors, RECURSOR_S, QUESTIONS_MAX)
+        self._recursors = Recursors(recursors, timeout_s, QUESTIONS_MAX, shuffled=shuffled)
         self._domain = read_domain(host.options.domain)
+        named = filter(None, (host.options.domain, host.options.alt_domain))
+        self._domains = sorted(map(read_domain, named), key=len, reverse=True)
         self._remembered: LastAnswers[bytes] = LastAnswers(REMEMBERED_SIZE_BYTES_MAX)
         self._waiting = 0
         self._token = ""
@@ -64,23 +76,41 @@ class Answers(Forwarder):
         self._logged_at: dict[str, float] = {}
 
     async def ask(self, query: Query, packet: bytes, *, stream: bool) -> bytes | None:
-        own = query.labels[-len(self._domain) :] == self._domain
+        own = next((each for each in self._domains if query.labels[-len(each) :] == each), ())
         if own or not self._resolvers or query.labels[-1:] == (b"arpa",):
-            answer = await self._ask_cluster(query, packet, stream)
+            answer = await self._ask_cluster(query, packet, stream, own)
             if own or not self._resolvers or (answer is not None and code_of(answer) == NOERROR):
-                return answer and _with_flags(answer, add=RA if self._resolvers else 0)
+                hidden = TC if self._config.enable_truncate is False else 0
+                return answer and _with_flags(answer, RA if self._resolvers else 0, hidden)
         return await super().ask(query, packet, stream=stream)
 
-    async def _ask_cluster(self, query: Query, packet: bytes, stream: bool) -> bytes | None:
+    def _wishes(self, query: Query, stream: bool, own: Labels) -> dict[str, object]:
+        """Returns the parameters for the agent's settings. `own`: the domain that the name is in, if any."""
+        name = query.labels[: -len(own)]
+        found: dict[str, object] = {**self._config.parameters(query, name, stream=stream)}
+        if (domain := own or self._domain) != _USUAL_DOMAIN:
+            found["domain"] = b".".join(domain).decode()
+        return found
+
+    async def _ask_cluster(
+        self, query: Query, packet: bytes, stream: bool, own: Labels
+    ) -> bytes | None:
         if (token := self._host.token_of_caller(self._host.tokens["dns"])) != self._token:
             self._token, self._remembered = token, LastAnswers(REMEMBERED_SIZE_BYTES_MAX)
         question = query.question.lower(), query.flags, query.edns, query.udp_size, stream
-        last, nodes, answer = self._remembered.get(question), self._host.nodes, None
+        age_s_max = min(self._config.age_s_max, trust_s(self._host))
+        last, nodes, answer = self._remembered.get(question, age_s_max), self._host.nodes, None
         if (last is None or not nodes.down) and self._waiting < QUESTIONS_MAX:
             self._waiting += 1
             try:
-                reply = await self._find(packet, "&tcp" * stream)
+                wishes = self._wishes(query, stream, own)
+                parameters = [*(staleness(age_s_max) or ["consistent"]), *["tcp"] * stream]
+                parameters += (f"{name}={value}" for name, value in wishes.items())
+                reply = await self._find(packet, "&".join(parameters))
                 answer = reply.checked()
+                if wishes and FOLLOWED not in reply.headers:
+                    hint = "upgrade the nodes, and give them a dns_consul_domain"
+                    self._warn("a node ignores dns_config and the agent's domains", hint=hint)
             except ConsulError as error:
                 if error.code == 403:
                     self._warn("the cluster refuses the agent's DNS queries", reason=error.message)
@@ -117,7 +147,7 @@ class Answers(Forwarder):
         host, token, now = self._host, self._token, asyncio.get_running_loop().time()
         send = partial(host.nodes.ask, "PUT", repeatable=True, attempt_s=ATTEMPT_S, patience_s=0)
         if now >= self._refused.get(token, now):
-            reply = await send(f"{DNS}?stale&own{parameters}", packet, token=token)
+            reply = await send(f"{DNS}?{parameters}&own", packet, token=token)
             if reply.status != 403:
                 self._refused = {}
                 return reply
@@ -127,7 +157,7 @@ class Answers(Forwarder):
             if token != ANONYMOUS:
                 reason = reply.body.decode(errors="replace")
                 self._warn("the cluster refuses the token for DNS", reason=reason, hint=_HINT)
-        return await send(f"{DNS}?stale{parameters}", packet, token=host.own_token)
+        return await send(f"{DNS}?{parameters}", packet, token=host.own_token)
 
     def _warn(self, event: str, **fields: str) -> None:
         now = asyncio.get_running_loop().time()

@@ -51,9 +51,16 @@ GROUPS = (
           "both need `ca_file`. With TLS, the agent always verifies a node's certificate and its name"),
     Group(HONOURED, _tls("tls_min_version tls_cipher_suites"),
           "at least TLS 1.2. With a list of cipher suites, only TLS 1.3, which such a list does not limit"),
-    Group(HONOURED, "recursors domain",
-          "the recursors get all names outside of `domain`, which must be the nodes' `dns_consul_domain`. They also "
-          "resolve the host names of instances; if they find none, a node tries"),
+    Group(HONOURED, "domain alt_domain recursors dns_config.recursor_strategy dns_config.recursor_timeout",
+          "the recursors get all names outside of the domains. They also resolve the host names of instances; if they "
+          "find none, a node tries. With the default `domain`, the nodes must have the default `dns_consul_domain`"),
+    Group(HONOURED, "dns_config.node_ttl dns_config.service_ttl dns_config.soa.min_ttl",
+          "at most a week; by default, the nodes' `dns_ttl_s` and `dns_negative_ttl_s`. A prepared query without a "
+          "TTL gets that of `*`"),
+    Group(HONOURED, "dns_config.only_passing dns_config.allow_stale dns_config.max_stale dns_config.a_record_limit "
+          "dns_config.udp_answer_limit dns_config.enable_truncate",
+          "by default, an answer has all records that fit, and is marked as truncated if some don't. Changes of "
+          "`dns_config` need a restart"),
     Group(HONOURED, "http_config.block_endpoints http_config.allow_write_http_from http_config.response_headers",
           "web pages can't use the API, whatever the headers say"),
     Group(HONOURED, "http_config.use_cache discovery_max_stale", f"see {_OUTAGE}"),
@@ -73,10 +80,14 @@ GROUPS = (
     Group(REFUSED, "disable_remote_exec", "there is no `consul exec`, so it must be `true`", (True,)),
     Group(REFUSED, "limits.kv_max_value_size limits.txn_max_req_len",
           "a request may have 512 KiB, so it must be 524288", (0, 512 * 1024)),
+    Group(REFUSED, "dns_config.enable_additional_node_meta_txt", "only answers of the type TXT have a node's metadata"),
     Group(REFUSED, "audit.enabled", "the nodes write the audit log"),
-    Group(REFUSED, "partition segment segments", "there are no partitions or segments"),
+    Group(REFUSED, "partition segment segments dns_config.prefer_namespace",
+          "there are no partitions, segments or namespaces"),
 
-    Group(HARMLESS, "alt_domain dns_config", ""),
+    Group(HARMLESS, "dns_config.cache_max_age dns_config.disable_compression dns_config.soa.expire "
+          "dns_config.soa.refresh dns_config.soa.retry dns_config.use_cache",
+          "tuning of DNS, and of zone transfers, of which there are none"),
     Group(HARMLESS, "advertise_reconnect_timeout disable_coordinates disable_keyring_file encrypt "
           "encrypt_verify_incoming encrypt_verify_outgoing gossip_lan gossip_wan ports.serf_lan ports.serf_wan "
           "protocol reconnect_timeout reconnect_timeout_wan rejoin_after_leave serf_lan serf_lan_allowed_cidrs "

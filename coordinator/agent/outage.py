@@ -44,6 +44,12 @@ def ages_s_max(host: Host, request: web.Request) -> tuple[float, float]:
     return min(lag_s, trust_s(host)), min(kept_s, trust_s(host))
 
 
+def staleness(lag_s_max: float) -> list[str]:
+    """Returns the parameters with which a node may give an answer of this age. Earlier releases only know `stale`."""
+    limit = [f"max_stale={lag_s_max:.9f}s"] if lag_s_max < math.inf else []
+    return ["stale", *limit] if lag_s_max > 0 else []
+
+
 class KnownTokens:
     """Remembers when the cluster has last accepted each token."""
 

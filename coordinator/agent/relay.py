@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import math
 from collections.abc import Mapping
 from urllib.parse import quote, unquote_plus
 
@@ -14,7 +13,7 @@ from coordinator.access.browsers import HEADERS
 from coordinator.agent.host import Host
 from coordinator.agent.memory import LastAnswers
 from coordinator.agent.nodes import PATIENCE_S, Reply, Unavailable
-from coordinator.agent.outage import ages_s_max
+from coordinator.agent.outage import ages_s_max, staleness
 from coordinator.agent.watches import INDEX
 from coordinator.gateways.consul.calls import wait_s_of
 from coordinator.gateways.consul.errors import ConsulError
@@ -93,9 +92,7 @@ class Relay:
         lag_s, kept_s = (0, 0) if "consistent" in query else ages_s_max(self._host, request)
         if "consistent" not in query:
             pairs = [pair for pair in pairs if _name(pair) not in ("stale", "max_stale")]
-            # Earlier releases only know `stale`.
-            lag = ["stale"] * (lag_s > 0) + [f"max_stale={lag_s:.9f}s"] * (0 < lag_s < math.inf)
-            target = f"{path}?{'&'.join([*pairs, *lag])}"
+            target = f"{path}?{'&'.join([*pairs, *staleness(lag_s)])}"
         if not kept_s:
             reply = await self._nodes.ask(
                 "GET", target, token=token, repeatable=True, wait_s=wait_s

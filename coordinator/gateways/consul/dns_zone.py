@@ -12,10 +12,13 @@ The addresses of what Consul's clients have registered point to these names.
 
 from __future__ import annotations
 
+import copy
+import dataclasses
 import hashlib
 import ipaddress
+import random
 from collections.abc import Callable, Hashable, Sequence
-from typing import Self
+from typing import NamedTuple, Self
 
 import msgspec
 from msgspec.structs import replace
@@ -54,6 +57,7 @@ from coordinator.gateways.dns.names import (
 )
 from coordinator.gateways.dns.queries import AAAA, NXDOMAIN, SERVFAIL, TXT, A, Query
 from coordinator.gateways.dns.settings import DnsSettings
+from coordinator.gateways.dns.subsets import ring_of
 from coordinator.gateways.dns.zone import INSTANCES_MAX, Zone
 from coordinator.gateways.dns.zones import Zones
 from coordinator.gateways.interface import Host
@@ -80,6 +84,18 @@ def add_zone(host: Host) -> None:
         )
 
 
+class Wishes(NamedTuple):
+    """What an agent's settings ask of an answer; the defaults ask for nothing."""
+
+    domain: Labels = ()
+    ttl_s: int | None = None
+    negative_ttl_s: int | None = None
+    only_passing: bool = False
+    records_max: int = 0
+    truncates: bool = False
+    """Whether an answer that `records_max` shortens is marked."""
+
+
 class ConsulZone(Zone):
     """Answers queries about Consul's domain, and passes all others on."""
 
@@ -94,13 +110,42 @@ class ConsulZone(Zone):
         server_addresses: Callable[[], Sequence[bytes]],
         prepared: PreparedQueries | None = None,
     ) -> None:
+        self._datacenter = datacenter.encode()
+        self._wishes = Wishes()
         super().__init__(catalog, domain, ttl_s, negative_ttl_s, server_addresses)
         self._others = others
         self.note_lookup = others.note_lookup
         self._prepared = prepared
         self._on_node, self._record = catalog.on_node, catalog.record
-        self._datacenter = datacenter.encode()
+
+    def _name(self, domain: Labels) -> None:
+        super()._name(domain)
         self._addresses_name = write_name((b"addr", self._datacenter, *domain))
+
+    def following(self, wishes: Wishes) -> Self:
+        """Returns the zone as an agent is set up to serve it."""
+        zone = copy.copy(self)
+        zone._wishes, zone._variant = wishes, (wishes.domain, wishes.ttl_s, wishes.only_passing)
+        if wishes.domain and wishes.domain != self._others.domain:
+            zone._name(wishes.domain)
+        if wishes.ttl_s is not None:
+            zone._ttl = wishes.ttl_s
+        if wishes.negative_ttl_s is not None:
+            zone._negative_ttl = wishes.negative_ttl_s
+        return zone
+
+    def resolve(self, query: Query) -> Answer | None:
+        answer = super().resolve(query)
+        return answer and self._limited(answer)
+
+    def complete(self, query: Query, answer: Answer, addresses: Sequence[bytes]) -> Answer:
+        return self._limited(super().complete(query, answer, addresses))
+
+    def _limited(self, answer: Answer) -> Answer:
+        if not 0 < self._wishes.records_max < len(answer.records):
+            return answer
+        some = ring_of(random.sample(answer.records, self._wishes.records_max), render.wire_of)
+        return dataclasses.replace(answer, records=some, more=self._wishes.truncates)
 
     def seen_through(self, catalog: CheckedServices) -> Self:
         zone = super().seen_through(catalog)
@@ -211,9 +256,15 @@ class ConsulZone(Zone):
 
     def _instances_of(self, named: ParsedName, revision: int) -> Sequence[Instance] | None:
         found = super()._instances_of(named, revision)
-        key = (named.service, named.tag, named.port, named.protocol)
+        strict = self._wishes.only_passing
+        key = (named.service, named.tag, named.port, named.protocol, strict)
+
+        def usable() -> Sequence[Instance]:
+            chosen = choose(found or ())
+            return [each for each in chosen if each.state.status != "warning"] if strict else chosen
+
         # Consul says NXDOMAIN if no instance is healthy.
-        return found and (self._chosen.get(key, revision, lambda: choose(found)) or None)
+        return found and (self._chosen.get(key, revision, usable) or None)
 
     def _of_instances(
         self,
@@ -224,7 +275,8 @@ class ConsulZone(Zone):
         revision: int,
         ttl: int,
     ) -> Answer:
-        placed = self._chosen.get((key, "placed"), revision, lambda: [*map(self._placed, every)])
+        asked = key, "placed", self._variant
+        placed = self._chosen.get(asked, revision, lambda: [*map(self._placed, every)])
         return super()._of_instances(query, named, placed, key, revision, ttl)
 
     def _placed(self, instance: Instance) -> Instance:

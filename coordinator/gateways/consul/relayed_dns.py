@@ -8,17 +8,39 @@ from aiohttp import web
 
 from coordinator.catalog.instances import pack_address
 from coordinator.catalog.subscriptions import EVERY
+from coordinator.errors import ConfigError
 from coordinator.gateways.consul.calls import Call, Route
+from coordinator.gateways.consul.dns_zone import ConsulZone, Wishes
 from coordinator.gateways.consul.errors import ConsulError
 from coordinator.gateways.consul.services import host_protocol as protocol
 from coordinator.gateways.dns.host_lookup import HostLookup
 from coordinator.gateways.dns.listener import Listener
 from coordinator.gateways.dns.messages import ServerInfo, code_of
+from coordinator.gateways.dns.names import read_domain
 from coordinator.gateways.dns.queries import NXDOMAIN, REFUSED
 from coordinator.gateways.dns.responder import Responder
-from coordinator.gateways.dns.settings import DnsSettings
+from coordinator.gateways.dns.settings import TTL_S_MAX, DnsSettings, check_domain
 from coordinator.gateways.dns.zones import Zones
 from coordinator.gateways.interface import Host
+
+
+def _wishes_of(call: Call) -> Wishes:
+    if domain := call.text("domain"):
+        try:
+            check_domain("domain", domain)
+        except ConfigError as error:
+            raise ConsulError(400, str(error)) from None
+    ttl_s, negative_ttl_s = (
+        each and min(each, TTL_S_MAX) for each in map(call.number, ("ttl", "negative-ttl"))
+    )
+    return Wishes(
+        domain=read_domain(domain) if domain else (),
+        ttl_s=ttl_s,
+        negative_ttl_s=negative_ttl_s,
+        only_passing=call.boolean("passing"),
+        records_max=call.number("limit") or 0,
+        truncates=call.boolean("truncate"),
+    )
 
 
 class RelayedDns:
@@ -34,9 +56,14 @@ class RelayedDns:
 
     async def answer(self, call: Call) -> web.Response:
         call.node.require_user()
+        wishes, first = _wishes_of(call), self._zones.first
+        if call.has("consistent") or call.has("max_stale"):
+            await call.read(catalog=True)
         packet, client = await call.body(), pack_address(call.address)
         given = [*map(pack_address, call.texts("address")[: protocol.ADDRESSES_MAX])]
         headers: dict[str, str] = {}
+        if isinstance(first, ConsulZone) and wishes != Wishes():
+            first, headers[protocol.FOLLOWED] = first.following(wishes), "yes"
 
         async def look_up(hosts: Sequence[str]) -> list[bytes]:
             if call.has("hosts"):
@@ -45,7 +72,7 @@ class RelayedDns:
             return given or await self._hosts.find(hosts)
 
         for catalog in *([call.catalog] if call.has("own") else []), self._zones.catalog:
-            zone = self._zones.first.seen_through(catalog)
+            zone = first.seen_through(catalog)
             responder = Responder(zone, self._info, None, looks_up_hosts=True)
             listener = Listener(responder, None, 0)
             answer = await listener.answer(packet, client, stream=call.has("tcp"), look_up=look_up)

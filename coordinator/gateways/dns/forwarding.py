@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import random
 import secrets
 from collections.abc import Sequence
 from typing import cast
@@ -17,7 +18,15 @@ _LENGTH_SIZE = 2
 class Forwarder:
     """Asks resolvers one after the other, each with a timeout."""
 
-    def __init__(self, resolvers: Sequence[Address], timeout_s: float, questions_max: int) -> None:
+    def __init__(
+        self,
+        resolvers: Sequence[Address],
+        timeout_s: float,
+        questions_max: int,
+        *,
+        shuffled: bool = False,
+    ) -> None:
+        self._shuffled = shuffled
         self._resolvers = resolvers
         self._timeout_s = timeout_s
         self._questions_max = questions_max
@@ -32,7 +41,8 @@ class Forwarder:
             return None
         self._asking += 1
         try:
-            for resolver in self._resolvers:
+            order = self._resolvers
+            for resolver in random.sample(order, len(order)) if self._shuffled else order:
                 # A new random id, as an attacker who forges answers might know the client's.
                 number = secrets.token_bytes(2)
                 ask = self._ask_by_stream if stream else self._ask_by_datagram

@@ -34,7 +34,8 @@ def _check_forwarder(name: str, forwarder: str) -> None:
         raise ConfigError(f"{name}: {host} is not an IP address") from None
 
 
-def _check_domain(name: str, domain: str) -> None:
+def check_domain(name: str, domain: str) -> None:
+    """Raises ConfigError unless the value of a setting can be the domain of services."""
     labels = domain.lower().removesuffix(".").split(".")
     if len(domain) > DOMAIN_LENGTH_MAX or not all(map(LABEL_PATTERN.fullmatch, labels)):
         raise ConfigError(
@@ -113,8 +114,8 @@ class DnsSettings(Section):
     )
 
     def check(self, settings: Settings) -> None:
-        _check_domain("dns_domain", self.dns_domain)
+        check_domain("dns_domain", self.dns_domain)
         if self.dns_consul_domain:
-            _check_domain("dns_consul_domain", self.dns_consul_domain)
+            check_domain("dns_consul_domain", self.dns_consul_domain)
         if self.dns_address in self.dns_forwarders:
             raise ConfigError("dns_forwarders: this node would forward queries to itself")

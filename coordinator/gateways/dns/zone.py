@@ -112,17 +112,22 @@ class Zone:
         self.note_lookup: Callable[[str, bytes], None] = lambda service, client: None
         """Called for each query about a service."""
         self._catalog = catalog
+        self._name(domain)
+        self._ttl = ttl_s
+        self._negative_ttl = negative_ttl_s
+        self._server_addresses = server_addresses
+        self._variant: Hashable = None
+        """Keeps the records of copies apart, which share the caches."""
+        self._chosen: RevisionCache[Sequence[Instance]] = RevisionCache(CACHED_INSTANCES_MAX)
+        self._groups: RevisionCache[InstanceGroups] = RevisionCache(CACHED_INSTANCES_MAX)
+        self._rendered: RevisionCache[Sequence[Record]] = RevisionCache(CACHED_RECORDS_MAX)
+
+    def _name(self, domain: Labels) -> None:
         self._domain = domain
         self._domain_name = write_name(domain)
         self._addresses_name = write_name((b"addr", *domain))
         self._server_name = write_name((b"ns", *domain))
         self._mailbox_name = write_name((b"hostmaster", *domain))
-        self._ttl = ttl_s
-        self._negative_ttl = negative_ttl_s
-        self._server_addresses = server_addresses
-        self._chosen: RevisionCache[Sequence[Instance]] = RevisionCache(CACHED_INSTANCES_MAX)
-        self._groups: RevisionCache[InstanceGroups] = RevisionCache(CACHED_INSTANCES_MAX)
-        self._rendered: RevisionCache[Sequence[Record]] = RevisionCache(CACHED_RECORDS_MAX)
 
     @property
     def ready(self) -> bool:
@@ -270,7 +275,7 @@ class Zone:
         wrong_type = named.kind in _ONLY_SRV and query.type != SRV
         if not every or wrong_type or query.type not in _SERVICE_TYPES:
             return self._positive(query, ())
-        asked = (key, query.type)
+        asked = (key, query.type, self._variant)
         chosen = self._chosen.get(asked, revision, partial(_choose, every, query.type))
         if query.type in _ADDRESS_SIZES and chosen and not chosen[0].packed:
             return self._hosts(chosen)

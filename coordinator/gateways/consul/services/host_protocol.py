@@ -27,8 +27,10 @@ DNS = "coordinator/dns"
 
 Parameters: `tcp`: as over TCP. `own`: also with what the caller may discover. `hosts`: if the answer needs the
 addresses of host names, the reply only has these names, in the header HOSTS. `address`, repeated: what the agent found
-for them.
+for them. `consistent`, `max_stale`: as for other reads. `domain`, `ttl`, `negative-ttl`, `passing`, `limit`,
+`truncate`: the `Wishes` of `dns_zone.py`; a node that follows them adds the header FOLLOWED.
 """
+FOLLOWED = "X-Coordinator-Followed"
 HOSTS = "X-Coordinator-Hosts"
 ADDRESSES_MAX = 64
 PARTIAL = "X-Coordinator-Partial"
