@@ -18,6 +18,7 @@ from coordinator.gateways.dns.rate_limit import ResponseRateLimit
 from coordinator.gateways.dns.responder import Responder
 from coordinator.gateways.dns.zone import Zone
 from coordinator.node.interface import Node
+from coordinator.settings.core import Limits
 from coordinator.state.machine import StateMachine
 from coordinator.state.model import KeyValue
 
@@ -29,7 +30,7 @@ class Stock(Catalog):
     """A catalog that tests fill directly."""
 
     def __init__(self) -> None:
-        super().__init__(cast(Node, SimpleNamespace(state=StateMachine())))
+        super().__init__(cast(Node, SimpleNamespace(state=StateMachine(), limits=Limits())))
         self._revision = 1
         self._ready.set()
 
