@@ -1,8 +1,9 @@
 """What a change costs the nodes for xDS streams, beside views of the library: `python benchmarks/xds_streams.py`.
 
-Each stream and each view has a connection of its own. The streams follow one service and the views another, of the same
-size. The two services change in alternating slices, so that a busy machine affects both alike. The study prints the
-processor time of all nodes for one change, beyond that at rest. It exits with 1 if streams cost over twice as much.
+One cluster has the streams, which grpcio opens and which acknowledge each update, and another has the views. Each has a
+connection of its own. The service of the two clusters changes in alternating slices, so that a busy machine affects
+both alike. The study prints the processor time of all nodes for one change, beyond that of a cluster without
+changes. It exits with 1 if streams cost over twice as much as views.
 """
 
 from __future__ import annotations
@@ -12,10 +13,8 @@ import asyncio
 import gc
 import json
 import logging
-import statistics
 import sys
 import tempfile
-from collections.abc import Callable
 from contextlib import AsyncExitStack, closing
 from pathlib import Path
 
@@ -30,102 +29,134 @@ from tests.clients.xds.wire import XdsStream
 from tests.cluster.harness import Cluster
 from tests.waiting import until
 
+SERVICE = "payments"
 TIMEOUT_S = 120.0
-CHANGES = 6
+CHANGES = 10
 """In one slice."""
-REST_S = 1.0
+FIRST_PORT = 30_000
+"""Each change gives the first instance the next port."""
 RATIO_MAX = 2.0
 
 
-class Study:
-    """A cluster and the followers of the services `streams` and `views`."""
+class Side:
+    """A cluster, and the followers of its service."""
 
-    def __init__(self, cluster: Cluster, client: aio.Client, stack: AsyncExitStack) -> None:
-        self._cluster, self._client, self._stack = cluster, client, stack
-        self._views: list[aio.ServiceView] = []
-        self._updates: list[int] = []
-        """How many each stream has acknowledged."""
-        self._changes = {"streams": 0, "views": 0}
+    def __init__(self, cluster: Cluster, stack: AsyncExitStack) -> None:
+        self.pids = [node.pid or 0 for node in cluster.nodes]
+        self._endpoints, self._stack = cluster.endpoints, stack
+        self._client: aio.Client
+        self._changes = 0
+        self.busy_s = self.busy_for_s = self.resting_s = self.resting_for_s = 0.0
+
+    async def _follow(self, endpoint: str, zone: str) -> None:
+        raise NotImplementedError
+
+    def _is_current(self) -> bool:
+        raise NotImplementedError
+
+    async def _connect(self, endpoints: str | list[str]) -> aio.Client:
+        return await self._stack.enter_async_context(aio.connect(endpoints, timeout_s=TIMEOUT_S))
+
+    async def _put(self, number: int, port: int) -> None:
+        instance = {"address": "192.0.2.1", "port": port, "zone": f"zone-{number % 3}"}
+        await self._client.put(f"/services/{SERVICE}/instances/{number}", json.dumps(instance))
 
     async def start(self, followers: int, instances: int) -> None:
         """Returns when all followers have the first list."""
-        enter, endpoints = self._stack.enter_async_context, self._cluster.endpoints
-        for service in self._changes:
-            for number in range(instances):
-                await self._put(service, number, 1 + number)
+        self._client = await self._connect(self._endpoints)
+        for number in range(instances):
+            await self._put(number, FIRST_PORT - number)
         for number in range(followers):
-            endpoint = endpoints[number % len(endpoints)]
-            client = await enter(aio.connect(endpoint, timeout_s=TIMEOUT_S))
-            self._views.append(await enter(client.discover("views")))
-            own_connection = [("grpc.use_local_subchannel_pool", 1)]
-            channel = await enter(grpc.aio.insecure_channel(endpoint, own_connection))
-            self._updates.append(0)
-            self._stack.callback(asyncio.create_task(self._follow(channel, number)).cancel)
-        await until(lambda: all(self._updates), TIMEOUT_S)
+            await self._follow(self._endpoints[number % 3], f"zone-{number // 3 % 3}")
+        await until(self._is_current, TIMEOUT_S)
 
-    async def _put(self, service: str, number: int, port: int) -> None:
-        instance = {"address": "192.0.2.1", "port": port, "zone": f"zone-{number % 3}"}
-        await self._client.put(f"/services/{service}/instances/{number}", json.dumps(instance))
-
-    async def _follow(self, channel: grpc.aio.Channel, number: int) -> None:
-        stream = XdsStream(channel, zone=f"zone-{number // 3 % 3}")
-        await stream.ask("streams")
-        while await stream.read():
-            await stream.ask("streams")
-            self._updates[number] += 1
-
-    def _arrived(self, service: str, port: int) -> Callable[[], bool]:
-        if service == "streams":
-            return lambda: min(self._updates) > self._changes[service]
-        return lambda: all(view.instances()[0].port == port for view in self._views)
-
-    async def _change(self, service: str) -> None:
+    async def change(self) -> None:
+        """Makes the changes of a slice, each when all followers have the one before."""
         for _ in range(CHANGES):
-            self._changes[service] += 1
-            await self._put(service, 0, port := 30_000 + self._changes[service])
-            await until(self._arrived(service, port), TIMEOUT_S)
+            self._changes += 1
+            await self._put(0, FIRST_PORT + self._changes)
+            await until(self._is_current, TIMEOUT_S)
         # For the last acknowledgements.
-        await asyncio.sleep(0.2)
+        await asyncio.sleep(0.5)
 
-    async def slice_ms(self, service: str) -> float:
-        """Returns the processor time for one change of a service."""
-        pids = [node.pid or 0 for node in self._cluster.nodes]
-        resting_s, rested_s = await used_s(pids, asyncio.sleep(REST_S))
-        changing_s, passed_s = await used_s(pids, self._change(service))
-        return 1000 * (sum(changing_s) - sum(resting_s) * passed_s / rested_s) / CHANGES
+    def change_ms(self, idle_cores: float) -> float:
+        """Returns the processor time for one change, beyond that of an idle cluster."""
+        return 1000 * (self.busy_s - idle_cores * self.busy_for_s) / self._changes
 
 
-async def measure(cluster: Cluster, options: argparse.Namespace) -> float:
-    """Prints the medians of the slices, and returns their ratio."""
-    async with (
-        aio.connect(cluster.endpoints, timeout_s=TIMEOUT_S) as client,
-        AsyncExitStack() as stack,
-    ):
-        study = Study(cluster, client, stack)
-        await study.start(options.followers, options.instances)
-        slices = [
-            (await study.slice_ms("streams"), await study.slice_ms("views"))
-            for _ in range(options.slices)
-        ]
-        streams_ms, views_ms = map(statistics.median, zip(*slices, strict=True))
-        figures = {"streams_ms": streams_ms, "views_ms": views_ms, "ratio": streams_ms / views_ms}
+class Views(Side):
+    def __init__(self, cluster: Cluster, stack: AsyncExitStack) -> None:
+        super().__init__(cluster, stack)
+        self._views: list[aio.ServiceView] = []
+
+    async def _follow(self, endpoint: str, zone: str) -> None:
+        client = await self._connect(endpoint)
+        self._views.append(await self._stack.enter_async_context(client.discover(SERVICE)))
+
+    def _is_current(self) -> bool:
+        return all(view.instances()[0].port == FIRST_PORT + self._changes for view in self._views)
+
+
+class Streams(Side):
+    def __init__(self, cluster: Cluster, stack: AsyncExitStack) -> None:
+        super().__init__(cluster, stack)
+        self._updates: dict[XdsStream, int] = {}
+
+    async def _follow(self, endpoint: str, zone: str) -> None:
+        channel = grpc.aio.insecure_channel(endpoint, [("grpc.use_local_subchannel_pool", 1)])
+        stream = XdsStream(await self._stack.enter_async_context(channel), zone)
+        self._updates[stream] = 0
+        self._stack.callback(asyncio.create_task(self._acknowledge(stream)).cancel)
+
+    async def _acknowledge(self, stream: XdsStream) -> None:
+        await stream.ask(SERVICE)
+        while await stream.read():
+            await stream.ask(SERVICE)
+            self._updates[stream] += 1
+
+    def _is_current(self) -> bool:
+        return min(self._updates.values()) > self._changes
+
+
+async def measure(first: Cluster, second: Cluster, options: argparse.Namespace) -> bool:
+    """Prints the figures; returns whether they meet the target."""
+    async with AsyncExitStack() as stack:
+        streams, views = Streams(first, stack), Views(second, stack)
+        for side in (streams, views):
+            await side.start(options.followers, options.instances)
+        for busy, resting in ((streams, views), (views, streams)) * options.slices:
+            times_s, passed_s = await used_s(busy.pids + resting.pids, busy.change())
+            busy.busy_s += sum(times_s[:3])
+            busy.busy_for_s += passed_s
+            resting.resting_s += sum(times_s[3:])
+            resting.resting_for_s += passed_s
+        # Views cost more at rest, as they probe a silent connection. Changes replace these probes.
+        idle_cores = min(side.resting_s / side.resting_for_s for side in (streams, views))
+        streams_ms, views_ms = streams.change_ms(idle_cores), views.change_ms(idle_cores)
+        ratio = streams_ms / views_ms
+        figures = {"streams_ms": streams_ms, "views_ms": views_ms, "ratio": ratio}
         print(json.dumps({name: round(value, 2) for name, value in figures.items()}), flush=True)
-    return float(streams_ms / views_ms)
+    return 0 < ratio <= RATIO_MAX
 
 
 def main() -> None:
     """Prints one line of JSON."""
     parser = argparse.ArgumentParser(description=__doc__.partition("\n")[0])
     parser.add_argument("--followers", type=int, default=1_000, help="of each kind")
-    parser.add_argument("--instances", type=int, default=20, help="of each service")
-    parser.add_argument("--slices", type=int, default=7, help="of each kind")
+    parser.add_argument("--instances", type=int, default=20)
+    parser.add_argument("--slices", type=int, default=6, help="of each kind")
     options = parser.parse_args()
     logging.disable(logging.WARNING)
     gc.disable()  # Real programs don't share a heap, so they don't share its pauses.
-    with tempfile.TemporaryDirectory() as folder, closing(Cluster(Path(folder) / "c")) as cluster:
-        cluster.start(3)
-        if uvloop.run(measure(cluster, options)) > RATIO_MAX:
-            sys.exit(f"streams cost more than {RATIO_MAX:g} times as much as views")
+    with (
+        tempfile.TemporaryDirectory() as folder,
+        closing(Cluster(Path(folder) / "streams")) as first,
+        closing(Cluster(Path(folder) / "views")) as second,
+    ):
+        first.start(3)
+        second.start(3)
+        if not uvloop.run(measure(first, second, options)):
+            sys.exit(f"streams must cost at most {RATIO_MAX:g} times as much as views")
 
 
 if __name__ == "__main__":
