@@ -166,9 +166,12 @@ class EndpointFollower:
         while True:
             if self._first is None and not self._changed and not self._revoked:
                 self._wake.clear()
-                with suppress(TimeoutError):
-                    async with asyncio.timeout_at(silent_until):
-                        await self._wake.wait()
+                if silent_until is None:
+                    await self._wake.wait()
+                else:
+                    with suppress(TimeoutError):
+                        async with asyncio.timeout_at(silent_until):
+                            await self._wake.wait()
             await scheduler.turn(user, Kind.EVENTS if self._first is None else Kind.LONG)
             if self._revoked:
                 raise revoked(self.wanted.service, self.wanted.prefix)

@@ -8,12 +8,14 @@ from __future__ import annotations
 
 import asyncio
 from collections import Counter, defaultdict
+from dataclasses import dataclass, field
 from typing import NamedTuple
 
 from coordinator.catalog.endpoints import EndpointList
 from coordinator.catalog.instances import Instance
 from coordinator.gateways.xds import resources
 from coordinator.gateways.xds.reports import Reports
+from coordinator.net.protobuf import EncodedMessage
 from coordinator.work.steps import Pace
 from coordinator_client._shared.service_rules import WEIGHT_DEFAULT
 
@@ -27,7 +29,8 @@ _MAPPED = bytes(10) + b"\xff\xff"
 """The beginning of an IPv6 address that stands for one of IPv4."""
 
 
-class Assignment(NamedTuple):
+@dataclass(slots=True)
+class Assignment:
     """Where the calls to a target go."""
 
     content: bytes
@@ -36,6 +39,14 @@ class Assignment(NamedTuple):
     """Whether it has an endpoint."""
     redundant: bool = False
     """See `resources.cluster`."""
+    _last: tuple[str, EncodedMessage] | None = field(default=None, compare=False)
+
+    def response(self, name: str, revision: int) -> EncodedMessage:
+        """Returns the message for a target: the same one for all callers in a row who spell its name alike."""
+        if self._last is None or self._last[0] != name:
+            named = resources.resource(resources.ASSIGNMENT, name, self.content)
+            self._last = name, resources.response(resources.ASSIGNMENT, revision, (named,))
+        return self._last[1]
 
 
 class _Endpoint(NamedTuple):
@@ -49,7 +60,7 @@ async def assignment_of(found: EndpointList, zone: str, user: str, reports: Repo
     shared = found.rendered.get(_Assignments)
     if not isinstance(shared, _Assignments):
         shared = found.rendered[_Assignments] = _Assignments(found.endpoints)
-    return await shared.of(zone, user, reports)
+    return shared.known(zone) or await shared.make(zone, user, reports)
 
 
 class _Assignments:
@@ -63,7 +74,10 @@ class _Assignments:
         """The zones with enough endpoints for their own callers."""
         self._made: dict[str, Assignment] = {}
 
-    async def of(self, zone: str, user: str, reports: Reports) -> Assignment:
+    def known(self, zone: str) -> Assignment | None:
+        return self._made.get(zone if zone in self._preferred else "")
+
+    async def make(self, zone: str, user: str, reports: Reports) -> Assignment:
         async with self._lock:
             if self._endpoints is None:
                 self._endpoints = await _endpoints_of(self._instances, Pace(user), reports)

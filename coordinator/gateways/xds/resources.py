@@ -9,7 +9,8 @@ from __future__ import annotations
 import ipaddress
 from collections.abc import Iterable
 
-from coordinator.net.protobuf import field, field_head, varint_field
+from coordinator.gateways.xds.pb.discovery_pb2 import DiscoveryResponse
+from coordinator.net.protobuf import EncodedMessage, field, varint_field
 
 _TYPES = "type.googleapis.com/envoy."
 LISTENER = _TYPES + "config.listener.v3.Listener"
@@ -35,15 +36,15 @@ def _wrapped(number: int, value: int) -> bytes:
     return field(number, varint_field(1, value))
 
 
-def head_of(type_url: str, size_bytes: int) -> bytes:
-    """Returns what comes before a resource of this size in a response."""
-    inner = _text(1, type_url) + field_head(2, size_bytes)
-    return field_head(2, len(inner) + size_bytes) + inner
+def resource(type_url: str, name: str, content: bytes) -> bytes:
+    """Returns a resource of a response. `content`: its fields but the first, which is the name in all three."""
+    return field(2, _text(1, type_url) + field(2, _text(1, name) + content))
 
 
-def name_of(name: str) -> bytes:
-    """Returns the name, which is the first field of all three resources."""
-    return _text(1, name)
+def response(type_url: str, revision: int, resources: Iterable[bytes]) -> EncodedMessage:
+    """Returns a response. Its version and its nonce are the revision, so that many streams can get the same one."""
+    head = DiscoveryResponse(version_info=str(revision), type_url=type_url, nonce=str(revision))
+    return EncodedMessage(b"".join((head.SerializeToString(), *resources)))
 
 
 def listener(name: str, cluster_name: str) -> bytes:

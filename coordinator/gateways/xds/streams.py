@@ -7,7 +7,6 @@ of these, as a missing one counts as deleted. One with assignments has only thos
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Sequence
 from typing import NoReturn
 
 from coordinator.catalog import listing
@@ -17,11 +16,10 @@ from coordinator.errors import RequestError, Status, too_large
 from coordinator.gateways.interface import User
 from coordinator.gateways.xds import resources
 from coordinator.gateways.xds.assignments import Assignment, assignment_of
-from coordinator.gateways.xds.pb.discovery_pb2 import DiscoveryRequest, DiscoveryResponse
+from coordinator.gateways.xds.pb.discovery_pb2 import DiscoveryRequest
 from coordinator.gateways.xds.reports import Reports
 from coordinator.gateways.xds.resources import ASSIGNMENT, CLUSTER, LISTENER
 from coordinator.gateways.xds.settings import XdsSettings
-from coordinator.net.protobuf import PartlyEncoded
 from coordinator.net.rpc import Message, Stream, deadline_of
 from coordinator.work.steps import Pace
 from coordinator_client._shared.service_rules import FULL_SERVICE_SIZE_MAX, service_fault
@@ -69,7 +67,8 @@ class DiscoveryStream:
         self._assignments: dict[str, Assignment] = {}
         """By target. A new one is missing until its task has begun."""
         self._sending = asyncio.Lock()
-        self._nonce = 0
+        self._unanswered = 0
+        """Responses that the client has not acknowledged yet."""
 
     async def run(self) -> None:
         """Serves the stream until the client ends it. Raises RequestError."""
@@ -78,8 +77,9 @@ class DiscoveryStream:
         try:
             async with self._group:
                 while (request := await self._stream.receive()) is not None:
-                    await Pace(self._node.user).step()
-                    await self._take(request)
+                    if not self._acknowledges(request):
+                        await Pace(self._node.user).step()
+                        await self._take(request)
                 for task in self._tasks.values():
                     task.cancel()
         except ExceptionGroup as errors:
@@ -89,6 +89,14 @@ class DiscoveryStream:
             self._reports.count_targets(self._node.user, -len(self._tasks))
 
     # --- requests -----------------------------------------------------------------------------------
+
+    def _acknowledges(self, request: DiscoveryRequest) -> bool:
+        """Returns whether a request only accepts a response. Most do, and so many need not wait for their turn."""
+        names, wanted = request.resource_names, self._wanted.get(request.type_url)
+        if not (self._unanswered and wanted and len(names) == len(wanted)):
+            return False
+        self._unanswered -= 1
+        return wanted == frozenset(names) and not request.HasField("error_detail")
 
     async def _take(self, request: DiscoveryRequest) -> None:
         type_url = request.type_url
@@ -180,9 +188,10 @@ class DiscoveryStream:
 
     async def _update(self, name: str, new: Assignment) -> None:
         old = self._assignments.get(name)
-        if new == old:
-            return
+        # Even if it is equal, so that the old one is freed.
         self._assignments[name] = new
+        if old and old.content == new.content:
+            return
         if name in self._wanted[LISTENER] and (not old or self._routed(old) != self._routed(new)):
             self._owe(LISTENER)
         if name in self._wanted[CLUSTER] and (not old or old.redundant != new.redundant):
@@ -199,7 +208,8 @@ class DiscoveryStream:
         """Sends one alone, as several large ones could be more than the client accepts."""
         async with self._sending:
             if name in self._wanted[ASSIGNMENT] and name in self._assignments:
-                await self._respond(ASSIGNMENT, self._resource(ASSIGNMENT, name))
+                self._unanswered += 1
+                await self._stream.send(self._assignments[name].response(name, self._catalog.seen))
 
     def _owe(self, type_url: str) -> None:
         """Has all listeners or all clusters sent soon: once for many targets that change together."""
@@ -217,23 +227,15 @@ class DiscoveryStream:
                 return
             for name in sorted(self._wanted[type_url]):
                 if name in self._assignments:
-                    parts.append(b"".join(self._resource(type_url, name)))
+                    parts.append(self._resource(type_url, name))
                 await pace.step()
-            await self._respond(type_url, parts)
+            self._unanswered += 1
+            await self._stream.send(resources.response(type_url, self._catalog.seen, parts))
 
-    def _resource(self, type_url: str, name: str) -> Sequence[bytes]:
-        assignment, named = self._assignments[name], resources.name_of(name)
+    def _resource(self, type_url: str, name: str) -> bytes:
+        assignment = self._assignments[name]
         if type_url == LISTENER:
             content = resources.listener(name, name if self._routed(assignment) else NOWHERE)
-        elif type_url == CLUSTER:
-            content = resources.cluster(redundant=assignment.redundant)
         else:
-            content = assignment.content
-        return resources.head_of(type_url, len(named) + len(content)) + named, content
-
-    async def _respond(self, type_url: str, parts: Sequence[bytes]) -> None:
-        self._nonce += 1
-        head = DiscoveryResponse(
-            version_info=str(self._catalog.seen), type_url=type_url, nonce=str(self._nonce)
-        )
-        await self._stream.send(PartlyEncoded(head, parts))
+            content = resources.cluster(redundant=assignment.redundant)
+        return resources.resource(type_url, name, content)
