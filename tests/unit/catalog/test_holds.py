@@ -173,6 +173,22 @@ async def test_a_call_that_is_closed_during_a_renewal_does_so_too(stage) -> None
     assert await stage.time_until_gone() < 1.3
 
 
+async def test_a_renewal_that_is_still_on_its_way_does_not_end_the_grace(
+    stage, monkeypatch
+) -> None:
+    call = await stage.call(1)
+    keep_alive = stage.bus.nodes[1].keep_alive
+
+    async def delayed(*args):
+        call.close()
+        await idle(0.1)
+        return await keep_alive(*args)
+
+    monkeypatch.setattr(stage.bus.nodes[1], "keep_alive", delayed)
+    await until(call.task.done)
+    assert await stage.time_until_gone() < 1.4
+
+
 async def test_a_call_that_its_member_ends_leaves_the_instance_for_the_ttl(stage) -> None:
     (await stage.call()).lose_member()
     assert await stage.time_until_gone() > 9
