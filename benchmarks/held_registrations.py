@@ -41,6 +41,7 @@ SILENCE_S = 5.0
 PAUSE_S = 0.1
 STARTING_MAX = 16
 INSTANCES_PER_SERVICE = 5
+START_S_MAX = 300
 SLICE_S = 10.0
 SETTLE_S = 15.0
 FAULT_S = 25.0
@@ -140,7 +141,7 @@ def main() -> None:
     parser.add_argument("--slices", type=int, default=3)
     options = parser.parse_args()
     # On a machine with few open files, the gateways would take those that the programs need.
-    os.environ.update({f"COORDINATOR_{name}_CONNECTIONS_MAX": "10" for name in FEWER_FILES})
+    os.environ.update({f"COORDINATOR_LIMITS_{name}_CONNECTIONS_MAX": "10" for name in FEWER_FILES})
     context, results = multiprocessing.get_context("spawn"), dict[str, dict[str, float]]()
     with tempfile.TemporaryDirectory() as folder, contextlib.ExitStack() as running:
         clusters = {way: Cluster(Path(folder) / way) for way in WAYS}
@@ -153,7 +154,8 @@ def main() -> None:
             began, arguments = time.monotonic(), (way, cluster.endpoints, options.programs, child)
             context.Process(target=_run_programs, args=arguments).start()
             child.close()
-            pipes[way].recv()
+            if not pipes[way].poll(START_S_MAX):
+                sys.exit(f"{way}: the programs were not registered within {START_S_MAX} s")
             results[way] = {"start_s": round(time.monotonic() - began, 1)}
         time.sleep(SETTLE_S)
         readings = []
