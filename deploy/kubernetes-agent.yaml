@@ -15,9 +15,6 @@ metadata:
   namespace: coordinator-agent
   labels: {app.kubernetes.io/name: coordinator-agent}
 data:
-  name: coordinator-agent
-  labels: {app.kubernetes.io/name: coordinator-agent}
-data:
   agent.hcl: |
     # The names in the nodes' certificates. The word before .svc is their namespace.
     retry_join = [

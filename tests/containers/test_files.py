@@ -75,3 +75,16 @@ def test_the_image_has_only_pinned_packages(image):
     of_base_and_project = {"pip", "setuptools", "raft-coordinator"}
     assert {name for name, _ in installed.items() - pins().items()} <= of_base_and_project
     assert "grpcio" in installed
+
+
+@pytest.mark.parametrize("path", sorted(ROOT.glob("deploy/*.yaml")), ids=lambda path: path.name)
+def test_no_key_is_given_twice(path) -> None:
+    """kubectl refuses that, while PyYAML takes the last one."""
+    nodes = list(yaml.compose_all(path.read_text()))
+    while nodes:
+        if isinstance(node := nodes.pop(), yaml.MappingNode):
+            keys = [key.value for key, _ in node.value]
+            assert len(keys) == len(set(keys)), node.start_mark
+            nodes += (value for _, value in node.value)
+        elif isinstance(node, yaml.SequenceNode):
+            nodes += node.value
