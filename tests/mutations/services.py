@@ -273,10 +273,10 @@ MUTATIONS = [
         "holds",
     ),
     of_services(
-        "the-end-of-a-held-call-waits-for-its-renewal",
+        "the-end-of-a-held-call-is-reported-after-its-renewal",
         "catalog/holds",
-        "hold._open or hold._rounds or",
-        "hold._open or",
+        "hold._rounds -= 1\n            self._report(hold)",
+        "hold._rounds -= 1",
         "holds",
     ),
     of_services(
