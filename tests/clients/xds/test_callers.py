@@ -128,8 +128,11 @@ def test_a_frozen_instance_is_ejected(programs, file):
     assert 0 < sum(each != "a" for each in outcomes) * timeout_s < 3
 
 
-def test_an_empty_service_fails_calls_at_once(programs, file):
+def test_an_empty_service_fails_calls_at_once(programs, file, language):
     caller = programs.caller(file)
+    if language == "java":
+        # Its first call loads classes for many seconds, so only the text shows that the node has answered.
+        assert "no instance that this caller may use" in caller.call()
     # Clients wait 15 s for a resource that is missing.
     assert caller.call(14).startswith(UNAVAILABLE)
     for name in ("first", "second"):
