@@ -189,7 +189,25 @@ class Changed(Struct, kw_only=True):
     revision: int
 
 
-async def set_state(call: HttpCall, query: Which, body: StateChange) -> Changed:
+class WhoseInstance(Which, kw_only=True):
+    """An instance, and who changes it."""
+
+    session: (
+        Annotated[
+            Id,
+            Meta(
+                description="For the program itself: only change its own instance, not a successor's."
+            ),
+        ]
+        | None
+    ) = None
+
+    def owner(self) -> int:
+        """Returns the session that must own the instance; 0: any. Raises RequestError."""
+        return 0 if self.session is None else session_of(self.session)
+
+
+async def set_state(call: HttpCall, query: WhoseInstance, body: StateChange) -> Changed:
     """Sets the state of an instance, for example to take it out of service."""
     revision = await registration.set_state(
         call.node,
@@ -198,30 +216,14 @@ async def set_state(call: HttpCall, query: Which, body: StateChange) -> Changed:
         _status(body.state),
         body.reason,
         call.deadline_s(),
+        session=query.owner(),
     )
     return Changed(revision=revision)
 
 
-class Deregistration(Struct, kw_only=True):
-    """An instance, and who removes it."""
-
-    service: str
-    instance: str
-    session: (
-        Annotated[
-            Id,
-            Meta(
-                description="For the program itself: only remove its own instance, not a successor's."
-            ),
-        ]
-        | None
-    ) = None
-
-
-async def deregister(call: HttpCall, query: Deregistration) -> Changed:
+async def deregister(call: HttpCall, query: WhoseInstance) -> Changed:
     """Removes an instance."""
-    session = 0 if query.session is None else session_of(query.session)
-    node, service, id = call.node, query.service, query.instance
+    node, service, id, session = call.node, query.service, query.instance, query.owner()
     removed = await registration.deregister(node, service, id, call.deadline_s(), session=session)
     metadata = instance_sessions.metadata_of(service, id)
     await instance_sessions.close_if_unused(node, metadata, removed.session, call.deadline_s())

@@ -55,6 +55,22 @@ async def test_the_events_of_a_call(rest: Rest) -> None:
         assert (await events.next())[0] == "removed"
 
 
+async def test_a_program_that_stops_leaves_its_successor_alone(rest: Rest) -> None:
+    drain = {"state": "draining"}
+    async with held(rest, run="old") as old:
+        own = (await old.next())[1]["session"]
+        async with held(rest, run="new") as new:
+            successor = (await new.next())[1]["session"]
+            for refused in (
+                await rest.ask("POST", f"{PATH}/state?session={own}", drain),
+                await rest.ask("DELETE", f"{PATH}?session={own}"),
+            ):
+                assert refused.reason == "SESSION_MISMATCH"
+            assert [each["state"] for each in (await service(rest))["instances"]] == ["passing"]
+            await rest.ask("POST", f"{PATH}/state?session={successor}", drain)
+            assert (await new.next())[1]["state"] == "draining"
+
+
 async def test_a_closed_request_removes_the_instance(rest: Rest) -> None:
     async with held(rest, ttl_s=2) as events:
         await events.next()
