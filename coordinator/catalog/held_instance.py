@@ -33,8 +33,6 @@ TTL_MS = 10_000
 """The default."""
 RUN_LENGTH_MAX = 256
 
-_FOR_GOOD = (Cause.DEREGISTERED, Cause.CHECK_FAILED)
-
 
 class Listing(enum.Enum):
     """What the catalog has under the id of an instance."""
@@ -60,9 +58,12 @@ class HeldInstance:
     """An instance as one call sees it. The methods raise RequestError."""
 
     def __init__(
-        self, node: Node, instance: registration.Registration, ttl_ms: int, run: str
+        self, node: Node, system: Node, instance: registration.Registration, ttl_ms: int, run: str
     ) -> None:
-        """`node`: that of the caller. `run`: tells runs of a program apart; empty: the definition does."""
+        """`node`: that of the caller. `system`: only to look at sessions, as a user sees no metadata of others'.
+
+        `run`: tells runs of a program apart; empty: the definition does.
+        """
         if len(run) > RUN_LENGTH_MAX:
             raise too_large("run", len(run), RUN_LENGTH_MAX)
         definition, state = registration.puts(node, instance)
@@ -71,6 +72,7 @@ class HeldInstance:
         self.grace_ms = min(DISCONNECT_GRACE_MS, ttl_ms)
         self.session = 0
         self._node = node
+        self._system = system
         self._definition = definition.value
         self._state = state.value
         """With which it is registered: at first that of the request, and later the one that it had last."""
@@ -119,7 +121,7 @@ class HeldInstance:
         return opened.session.id
 
     def _own(self, id: int) -> Session | None:
-        found = session_with(self._node, self._metadata, id)
+        found = session_with(self._system, self._metadata, id)
         return found if found is not None and found.ttl_ms == self.ttl_ms else None
 
     async def settle(self) -> Standing | None:
@@ -128,7 +130,7 @@ class HeldInstance:
             if (session := self._own(self.session)) is None:
                 return None
             found, state = map(self._node.state.get, self.keys)
-            if (listing := self._listing_of(session, found, state)) is None:
+            if (listing := self._listing_of(session, found)) is None:
                 await self._write(found, state)
                 continue
             self._begun, self._listing = True, listing
@@ -139,9 +141,7 @@ class HeldInstance:
             return Standing(listing, self.session, own.status, own.note)
         raise writes.changed_meanwhile()
 
-    def _listing_of(
-        self, session: Session, found: KeyValue | None, state: KeyValue | None
-    ) -> Listing | None:
+    def _listing_of(self, session: Session, found: KeyValue | None) -> Listing | None:
         """Returns what a definition means for this instance; None: it has to be written."""
         if found is not None and found.session == session.id:
             changed = not self._begun and found.value != self._definition
@@ -152,28 +152,25 @@ class HeldInstance:
             return None if self._listing is None or self._successor_left() else Listing.REMOVED
         # Only a new run takes the id from another program. Otherwise, two programs would take turns.
         is_newer = not self._begun and found.mod_revision <= session.open_revision
-        return None if is_newer or self._is_orphan(found, state) else Listing.REPLACED
+        return None if is_newer or self._is_orphan(found) else Listing.REPLACED
 
     def _successor_left(self) -> bool:
         """Returns whether the instance is missing because one that had replaced it has ended."""
         deletions = self._node.state.deletions(Selector(self.keys[0]), 1)
         cause = deletions[0][1] if deletions else Cause.DELETED
-        if cause is Cause.DELETED:
+        if cause in (Cause.DELETED, Cause.CHECK_FAILED):
             return self._listing is Listing.REPLACED
-        return cause not in _FOR_GOOD
+        return cause is not Cause.DEREGISTERED
 
-    def _is_orphan(self, found: KeyValue, state: KeyValue | None) -> bool:
+    def _is_orphan(self, found: KeyValue) -> bool:
         """Returns whether the cluster keeps an instance whose session has ended, as the guard does."""
-        if state is not None and parse_state(state.value).guarded:
-            return True
-        # The mark is missing if the state changed just then. Only root sees whose session this is.
-        owner = self._node.state.session(found.session)
+        owner = self._system.state.session(found.session)
         return owner is not None and is_system(owner)
 
-    def _is_of_this_run(self, found: KeyValue, state: KeyValue) -> bool:
+    def _is_of_this_run(self, found: KeyValue) -> bool:
         """Returns whether this run has registered a definition, under this session or another."""
-        if not self._is_orphan(found, state):
-            return session_with(self._node, self._metadata, found.session) is not None
+        if not self._is_orphan(found):
+            return session_with(self._system, self._metadata, found.session) is not None
         # The session that has ended had the same id. Without history, only the definition tells.
         past = self._node.state.range(Range(Selector(found.key), found.mod_revision - 1))
         if isinstance(past, RangeResult) and past.kvs:
@@ -183,7 +180,7 @@ class HeldInstance:
     async def _write(self, found: KeyValue | None, state: KeyValue | None) -> None:
         """Writes both keys, unless they have changed."""
         node, session, value = self._node, self.session, self._state
-        if found is not None and state is not None and self._is_of_this_run(found, state):
+        if found is not None and state is not None and self._is_of_this_run(found):
             value = state_kept(state.value, value)
         txn = Txn(
             tuple(map(writes.unchanged, self.keys, (found, state))),

@@ -18,6 +18,7 @@ from typing import TypeVar
 
 from coordinator.catalog.held_instance import HeldInstance, Standing
 from coordinator.catalog.instances import ROOT
+from coordinator.catalog.registration import Registration
 from coordinator.errors import ENDED_BY_SERVER, RequestError, Status
 from coordinator.node.interface import Node
 from coordinator.node.messages import NOT_ATTACHED
@@ -129,8 +130,12 @@ class Holds:
         node.on_call_ended(self._take_over)
 
     @contextmanager
-    def hold(self, instance: HeldInstance) -> Iterator[Hold]:
-        """Encloses a call. If the client ends it, which cancels the block or fails a write, the grace begins."""
+    def hold(self, node: Node, wanted: Registration, ttl_ms: int, run: str) -> Iterator[Hold]:
+        """Encloses a call. If the client ends it, which cancels the block or fails a write, the grace begins.
+
+        See `HeldInstance` for the arguments. Raises RequestError.
+        """
+        instance = HeldInstance(node, self._node, wanted, ttl_ms, run)
         hold = Hold(self, instance)
         if self._follower is None:
             self._follower = asyncio.create_task(self._follow())

@@ -10,7 +10,6 @@ from coordinator.api.registry.messages import STATES, registration_of
 from coordinator.api.session import Renewing
 from coordinator.catalog import held_instance
 from coordinator.catalog.encoding import field_errors
-from coordinator.catalog.held_instance import HeldInstance
 from coordinator.catalog.holds import Holds
 from coordinator.net.protobuf import EncodedMessage
 from coordinator.net.rpc import Message, WatchedStream
@@ -33,9 +32,12 @@ class RegistryHolds:
         node, ttl_ms = self._node, request.ttl_ms or held_instance.TTL_MS
         Converter(node.limits).check_size(request)
         with field_errors("instance."):
-            instance = HeldInstance(node, registration_of(request.instance), ttl_ms, request.run)
+            instance = registration_of(request.instance)
         last = b""
-        with self._holds.hold(instance) as hold, self._renewing(stream.peer, hold.sessions):
+        with (
+            self._holds.hold(node, instance, ttl_ms, request.run) as hold,
+            self._renewing(stream.peer, hold.sessions),
+        ):
             while True:
                 if (standing := await hold.next()) is not None:
                     stream.expect_acknowledgements(hold.unacknowledged_s_max)

@@ -10,7 +10,7 @@ from msgspec import Meta
 
 from coordinator.catalog import held_instance
 from coordinator.catalog.encoding import field_errors
-from coordinator.catalog.held_instance import HeldInstance, Listing, Standing
+from coordinator.catalog.held_instance import Listing, Standing
 from coordinator.catalog.holds import Hold, Holds
 from coordinator.gateways.kit.calls import HttpCall
 from coordinator.gateways.kit.endpoints import Endpoint
@@ -62,8 +62,7 @@ class HoldApi:
         with field_errors():
             instance = instance_of(query, body)
             instance.definition()  # So that errors name the fields of this body.
-        held = HeldInstance(call.node, instance, milliseconds(body.ttl_s), body.run)
-        with self._holds.hold(held) as hold:
+        with self._holds.hold(call.node, instance, milliseconds(body.ttl_s), body.run) as hold:
             return await send_events(call, _events(call, hold))
 
 

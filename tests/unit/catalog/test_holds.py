@@ -12,7 +12,7 @@ from coordinator.access.user_node import UserNode
 from coordinator.catalog import registration
 from coordinator.catalog.encoding import definition_key, state_key
 from coordinator.catalog.guard import Guard
-from coordinator.catalog.held_instance import HeldInstance, Listing
+from coordinator.catalog.held_instance import Listing
 from coordinator.catalog.holds import Holds
 from coordinator.catalog.instances import ROOT, parse_state
 from coordinator.errors import ENDED_BY_SERVER, RequestError
@@ -23,11 +23,13 @@ from coordinator.state.commands import (
     AddRole,
     AddUser,
     ChangeAccounts,
+    DeleteRange,
     EnableAuth,
     GrantPermission,
     GrantRole,
     Selector,
     UseVersion,
+    Write,
 )
 from coordinator.state.model import Access, Cause, Permission
 from tests.bus import Bus
@@ -46,11 +48,13 @@ class Call:
             service="pay", id=id, **{"address": "10.0.0.1", "port": 80, **fields}
         )
         self.told, self.lines = [], []
-        held = HeldInstance(UserNode(stage.bus.nodes[member], stage.user), instance, ttl_ms, run)
-        self.task = asyncio.create_task(self._run(stage.holds[member], held))
+        node = UserNode(stage.bus.nodes[member], stage.user)
+        self.task = asyncio.create_task(
+            self._run(stage.holds[member].hold(node, instance, ttl_ms, run))
+        )
 
-    async def _run(self, holds: Holds, instance: HeldInstance) -> None:
-        with holds.hold(instance) as hold:
+    async def _run(self, holding) -> None:
+        with holding as hold:
             while True:
                 if (standing := await hold.next()) is not None:
                     self.told.append(standing)
@@ -197,8 +201,8 @@ async def test_a_call_that_its_member_ends_leaves_the_instance_for_the_ttl(stage
 
 async def test_a_program_that_got_no_pings_has_its_ttl_to_find_another_member(stage) -> None:
     instance = registration.Registration(service="pay", id="a", address="10.0.0.1", port=80)
-    held = HeldInstance(stage.bus.nodes[1], instance, 10_000, "")
-    with pytest.raises(ConnectionError), stage.holds[1].hold(held) as hold:
+    holding = stage.holds[1].hold(stage.bus.nodes[1], instance, 10_000, "")
+    with pytest.raises(ConnectionError), holding as hold:
         await hold.next()
         await idle(5)
         raise ConnectionResetError
@@ -434,3 +438,13 @@ async def test_a_call_that_failed_to_attach_does_not_hide_a_later_crash(stage) -
     await idle(3)
     call.close()
     assert await stage.time_until_gone() < 1.3
+
+
+async def test_a_replaced_program_returns_if_a_check_removes_its_successor(stage) -> None:
+    old = await stage.call(1, "old")
+    new = await stage.call(1, "new")
+    await old.is_told(Listing.REPLACED)
+    removal = DeleteRange(Selector(KEY), cause=Cause.CHECK_FAILED)
+    await stage.node.propose(Write(removal), soon())
+    await old.is_told(Listing.REGISTERED, "passing")
+    assert new.told[-1].listing in (Listing.REMOVED, Listing.REPLACED)

@@ -131,7 +131,7 @@ async def test_it_needs_the_right_to_register(rest: Rest) -> None:
 async def test_a_run_goes_on_with_the_credentials_of_another_user(rest: Rest) -> None:
     await with_ann_registering(rest)
     sessions = set()
-    for user in ("ann", "root"):
+    for user in ("root", "ann"):
         async with held(rest, headers={"Authorization": basic(user, "secret")}) as events:
             sessions.add((await events.next())[1]["session"])
     assert len(sessions) == 1
