@@ -73,7 +73,7 @@ from coordinator.node.reads.snapshot_downloads import (
 )
 from coordinator.node.reads.watches import Allows, Filter, Watcher, WatchHub, WatchStream
 from coordinator.node.sessions.attachments import Attachments
-from coordinator.node.sessions.deadlines import SessionExpirer
+from coordinator.node.sessions.expirer import SessionExpirer
 from coordinator.node.sessions.expiry import ExpiryPolicy, KeepNothing
 from coordinator.node.sessions.keepalives import KeepAlives
 from coordinator.node.sessions.roll_call import RollCall

@@ -20,7 +20,7 @@ from coordinator.consensus.interface import ConsensusStatus, Role
 from coordinator.consensus.journal import Journal
 from coordinator.node.health.clock import ClusterClock
 from coordinator.node.reads.watches import WatchHub
-from coordinator.node.sessions.deadlines import SessionExpirer
+from coordinator.node.sessions.expirer import SessionExpirer
 from coordinator.node.writes.proposals import Proposals
 from coordinator.state.commands import EntryPut, Verb
 from coordinator.state.consul import entries
@@ -116,11 +116,11 @@ def keep_deadlines_of_an_old_term(patch: pytest.MonkeyPatch) -> None:
 
     def term_opened(self: SessionExpirer, term: int, silent_s: dict[int, float]) -> None:
         start(self, term, silent_s)
-        for session_id in self._deadlines:
+        for session_id in self._deadlines.ends:
             session = self._state.session(session_id)
             assert session is not None
-            self._deadlines[session_id] -= 0.9 * session.ttl_ms / 1_000
-            self._push(session_id)
+            self._deadlines.ends[session_id] -= 0.9 * session.ttl_ms / 1_000
+            self._deadlines.push(session_id)
 
     patch.setattr(SessionExpirer, "term_opened", term_opened)
 

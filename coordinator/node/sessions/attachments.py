@@ -17,7 +17,7 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 
 from coordinator.consensus.interface import Consensus, Role
 from coordinator.node.messages import ConnectionLost, encode_message
-from coordinator.node.sessions.deadlines import SessionExpirer
+from coordinator.node.sessions.expirer import SessionExpirer
 from coordinator.state.machine import StateMachine
 from coordinator.thresholds import OUTAGE_S, PROMISE_SHARE
 from coordinator.work.jobs import Job, Jobs, parts
@@ -147,9 +147,9 @@ class Attachments:
         """Takes the report of a member. Most of it concerns only a leader."""
         for session_id in message.ended:
             self._announce_end(session_id)
-        self._expirer.renewed_before(member, message.renewed)
-        self._expirer.still_attached(message.open)
-        self._expirer.connection_lost(message.attachments)
+        self._expirer.reports.renewed_before(member, message.renewed)
+        self._expirer.reports.still_attached(message.open)
+        self._expirer.reports.connection_lost(message.attachments)
 
     def _drop_old(self, now: float) -> None:
         while self._broken and self._broken[0][0] < now - KEEP_S:

@@ -19,7 +19,7 @@ from coordinator.node.messages import (
     Renewal,
     encode_message,
 )
-from coordinator.node.sessions.deadlines import SessionExpirer
+from coordinator.node.sessions.expirer import SessionExpirer
 from coordinator.state.machine import StateMachine
 
 ATTEMPT_S = 1.0
@@ -173,7 +173,7 @@ class KeepAlives:
     async def _ask(self, ids: tuple[int, ...], attachments: tuple[int, ...]) -> Renewals | None:
         status = self._consensus.status
         if status.role is Role.LEADER:
-            return await self._expirer.keep_alive(ids, attachments, ATTEMPT_S)
+            return await self._expirer.renewer.keep_alive(ids, attachments, ATTEMPT_S)
         if status.leader is None:
             return None
         self._number += 1
@@ -209,7 +209,7 @@ class KeepAlives:
         self._tasks.discard(task)
 
     async def _answer(self, member: int, message: KeepAlive) -> None:
-        renewals = await self._expirer.keep_alive(
+        renewals = await self._expirer.renewer.keep_alive(
             message.ids, message.attachments, ATTEMPT_S, member
         )
         self._consensus.send(member, encode_message(KeepAliveReply(message.number, renewals)))

@@ -8,7 +8,7 @@ from collections.abc import AsyncIterator, Iterable, Sequence
 import pytest
 
 from coordinator.errors import OutcomeUnknown
-from coordinator.node.sessions.deadlines import EXPIRE_IDS_MAX, EXPIRE_KEYS_MAX
+from coordinator.node.sessions.endings import EXPIRE_IDS_MAX, EXPIRE_KEYS_MAX
 from coordinator.node.sessions.expiry import Inheritance, KeepNothing
 from coordinator.state.commands import Heir, Keep, Put, Range, Selector, SessionOpen, Write
 from coordinator.state.machine import StateMachine
@@ -63,7 +63,7 @@ async def ended(bus: Bus, session_id: int) -> None:
 
 async def test_a_leader_asks_the_policy_before_it_ends_sessions(bus: Bus) -> None:
     policy = KeepOne()
-    bus.nodes[0]._expirer._policy = policy
+    bus.nodes[0]._expirer._endings._policy = policy
     for id, key in ((7, b"/a"), (8, b"/b")):
         await bus.nodes[1].propose(SessionOpen(id, TTL_MS), soon())
         await bus.nodes[1].propose(Write(Put(key, b"v", session=id)), soon())
@@ -85,7 +85,7 @@ async def test_a_leader_asks_the_policy_before_it_ends_sessions(bus: Bus) -> Non
 
 async def test_one_command_ends_sessions_with_a_limited_number_of_keys(bus: Bus) -> None:
     policy = KeepOne()
-    bus.nodes[0]._expirer._policy = policy
+    bus.nodes[0]._expirer._endings._policy = policy
     size = EXPIRE_KEYS_MAX // 2 + 1
     bus.held = True
     opening = [
@@ -115,7 +115,7 @@ async def test_a_repeated_expiry_spares_a_new_session_with_the_same_id(bus: Bus)
     unknown: asyncio.Future[Outcome] = asyncio.get_running_loop().create_future()
     unknown.set_exception(OutcomeUnknown("nobody knows"))
     # Session 7 was closed meanwhile, and this is a new one with the same id.
-    expirer._ended(expirer._term, [7], Cause.SESSION_EXPIRED, unknown, False)
+    expirer._endings._ended(expirer._deadlines.term, [7], Cause.SESSION_EXPIRED, unknown, False)
     await bus.nodes[1].propose(Write(Put(b"/later", b"")), soon())
     assert bus.nodes[1].state.session(7) is not None
 
@@ -134,7 +134,7 @@ async def test_many_expiries_do_not_block_the_event_loop(bus: Bus) -> None:
             asyncio.get_running_loop().call_soon(turn)
             return Inheritance()
 
-    bus.nodes[0]._expirer._policy = KeepSlowly()
+    bus.nodes[0]._expirer._endings._policy = KeepSlowly()
     count = 3 * EXPIRE_IDS_MAX
     bus.held = True
     opening = [

@@ -20,7 +20,7 @@ from coordinator.node.messages import (
     decode_message,
     encode_message,
 )
-from coordinator.node.sessions import deadlines, silences
+from coordinator.node.sessions import deadlines, endings, silences, survey
 from coordinator.settings.core import Limits, Timing
 from coordinator.state.commands import (
     Put,
@@ -51,8 +51,8 @@ def short_turns(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(jobs, "TURN_SESSIONS", TURN)
     for module in (jobs, deadlines):
         monkeypatch.setattr(module, "PART_SESSIONS", 2)
-    monkeypatch.setattr(deadlines, "EXPIRE_IDS_MAX", TURN)
-    monkeypatch.setattr(deadlines, "SURVEY_SESSIONS_MAX", TURN)
+    monkeypatch.setattr(endings, "EXPIRE_IDS_MAX", TURN)
+    monkeypatch.setattr(survey, "SURVEY_SESSIONS_MAX", TURN)
     monkeypatch.setattr(silences, "DECLARED_IDS_MAX", TURN)
 
 
@@ -126,7 +126,7 @@ async def test_a_large_keep_alive_takes_several_turns(
     bus: Bus, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     looks = count_looks(bus, monkeypatch)
-    renewals = await bus.nodes[0]._expirer.keep_alive(IDS, [0] * len(IDS), 1.0)
+    renewals = await bus.nodes[0]._expirer.renewer.keep_alive(IDS, [0] * len(IDS), 1.0)
     assert renewals is not None and all(each.ttl_ms for each in renewals)
     assert max(looks.values()) <= LOOKS_MAX
 
@@ -138,8 +138,8 @@ async def test_a_new_leader_knows_a_session_that_it_has_not_reached_yet(
     bus.elect(2)
     await bus.settle(3)
     expirer = bus.nodes[1]._expirer
-    assert expirer._term and IDS[-1] not in expirer._deadlines
-    renewals = await expirer.keep_alive(IDS[-1:], [number], 1.0)
+    assert expirer._deadlines.term and IDS[-1] not in expirer._deadlines.ends
+    renewals = await expirer.renewer.keep_alive(IDS[-1:], [number], 1.0)
     assert renewals is not None and renewals[0].left_ms == 1000 * TTL_S
 
 
@@ -172,8 +172,8 @@ async def test_a_keep_alive_that_waits_for_its_turn_comes_before_an_expiry(bus: 
         message = decode_message(payload)
         if isinstance(message, ProgressQuestion) and message.overloads and not answers:
             # Others are before it, for more turns than ending all sessions takes.
-            expirer._renewals.add(iter([100 * TURN] * 10 * len(IDS)))
-            renew = expirer.keep_alive(IDS, [0] * len(IDS), 1.0)
+            expirer.renewer._renewals.add(iter([100 * TURN] * 10 * len(IDS)))
+            renew = expirer.renewer.keep_alive(IDS, [0] * len(IDS), 1.0)
             answers.append(asyncio.create_task(renew))
         return True
 
@@ -193,8 +193,8 @@ async def test_keep_alives_that_wait_too_long_are_refused_and_their_wait_is_excu
             freeze(0.005)
             yield 100 * TURN
 
-    expirer._renewals.add(others())
-    assert await expirer.keep_alive(IDS, [0] * len(IDS), 2 * TTL_S) is None
+    expirer.renewer._renewals.add(others())
+    assert await expirer.renewer.keep_alive(IDS, [0] * len(IDS), 2 * TTL_S) is None
     await until(lambda: bus.nodes[0].state.session_count < len(IDS), 2 * TTL_S)
     assert now() - began == pytest.approx(TTL_S + wait_s, abs=0.1)
 
@@ -209,7 +209,7 @@ async def test_a_report_that_waits_does_not_undo_a_later_keep_alive(bus: Bus) ->
 
 
 async def test_the_guard_judges_all_sessions_that_end_together(bus: Bus) -> None:
-    bus.nodes[1]._expirer._policy = Guard(Limits(), Timing())
+    bus.nodes[1]._expirer._endings._policy = Guard(Limits(), Timing())
     bus.elect(2)
     state = bus.nodes[1].state
     await until(lambda: all(map(is_system, state.sessions())), 2 * TTL_S)
@@ -217,7 +217,7 @@ async def test_the_guard_judges_all_sessions_that_end_together(bus: Bus) -> None
 
 
 async def test_a_leader_that_is_deposed_while_it_judges_leaves_nothing_behind(bus: Bus) -> None:
-    guard = bus.nodes[0]._expirer._policy = Guard(Limits(), Timing())
+    guard = bus.nodes[0]._expirer._endings._policy = Guard(Limits(), Timing())
     is_guarded = guard._is_guarded
 
     def depose(*arguments):
@@ -234,8 +234,8 @@ async def test_a_leader_that_is_deposed_while_it_judges_leaves_nothing_behind(bu
 async def test_keep_alives_do_not_wait_for_a_backlog_of_expiries(bus: Bus) -> None:
     expirer, state = bus.nodes[0]._expirer, bus.nodes[0].state
     bus.held = True
-    await until(lambda: len(expirer._under_way) == deadlines.UNDER_WAY_MAX, 2 * TTL_S)
-    renewals = await expirer.keep_alive(IDS[-1:], [0], 0.1)
+    await until(lambda: len(expirer._endings._under_way) == endings.UNDER_WAY_MAX, 2 * TTL_S)
+    renewals = await expirer.renewer.keep_alive(IDS[-1:], [0], 0.1)
     assert renewals is not None and renewals[0].ttl_ms
     bus.held = False
     bus.commit()
@@ -247,10 +247,10 @@ async def test_keep_alives_do_not_wait_for_a_backlog_of_expiries(bus: Bus) -> No
 async def test_a_session_is_renewed_while_another_of_its_batch_is_being_ended(bus: Bus) -> None:
     expirer, live = bus.nodes[0]._expirer, IDS[-1]
     await asyncio.sleep(TTL_S / 4)
-    await expirer.keep_alive([live], [0], 1.0)
+    await expirer.renewer.keep_alive([live], [0], 1.0)
     bus.held = True
-    await until(lambda: expirer._under_way, TTL_S)
-    batch = asyncio.create_task(expirer.keep_alive([IDS[0], live], [0, 0], TTL_S))
+    await until(lambda: expirer._endings._under_way, TTL_S)
+    batch = asyncio.create_task(expirer.renewer.keep_alive([IDS[0], live], [0, 0], TTL_S))
     await asyncio.sleep(TTL_S / 2)
     bus.held = False
     bus.commit()
@@ -261,7 +261,7 @@ async def test_a_session_is_renewed_while_another_of_its_batch_is_being_ended(bu
 @pytest.mark.parametrize("at_once", [True, False])
 async def test_an_expiry_stays_open_if_its_repetition_is_refused(bus: Bus, at_once: bool) -> None:
     expirer, loop = bus.nodes[0]._expirer, asyncio.get_running_loop()
-    expire, commands = expirer._expire, []
+    expire, commands = expirer._endings._expire, []
 
     def refuse(command):
         if commands and command.ids != commands[0].ids:
@@ -276,10 +276,10 @@ async def test_an_expiry_stays_open_if_its_repetition_is_refused(bus: Bus, at_on
         loop.call_later(0.01, future.set_exception, error)
         return future
 
-    expirer._expire = refuse
+    expirer._endings._expire = refuse
     await until(lambda: commands, 2 * TTL_S)
-    assert await expirer.keep_alive(commands[0].ids[:1], [0], 0.2) is None
-    expirer._expire = expire
+    assert await expirer.renewer.keep_alive(commands[0].ids[:1], [0], 0.2) is None
+    expirer._endings._expire = expire
     await until(lambda: not bus.nodes[0].state.session_count, 1.0)
 
 
@@ -297,12 +297,14 @@ def fail_once(patch: pytest.MonkeyPatch, owner: object, name: str, call: int = 1
     return errors
 
 
-@pytest.mark.parametrize("name", ["_first_is_due", "_still_due", "_groups"])
+@pytest.mark.parametrize("name", ["first_is_due", "_still_due", "_groups"])
 async def test_a_check_that_fails_loses_no_session(
     bus: Bus, monkeypatch: pytest.MonkeyPatch, name: str
 ) -> None:
     await asyncio.sleep(TTL_S / 2)
-    errors = fail_once(monkeypatch, bus.nodes[0]._expirer, name, 1 if name == "_groups" else 20)
+    expirer = bus.nodes[0]._expirer
+    owner = {"first_is_due": expirer._deadlines, "_groups": expirer._endings}.get(name, expirer)
+    errors = fail_once(monkeypatch, owner, name, 1 if name == "_groups" else 20)
     await until(lambda: not bus.nodes[0].state.session_count, TTL_S)
     assert len(errors) == 1
 
@@ -311,7 +313,7 @@ async def test_a_check_that_fails_loses_no_session(
 async def test_a_policy_that_fails_keeps_no_session_from_ending(
     bus: Bus, monkeypatch: pytest.MonkeyPatch, name: str
 ) -> None:
-    guard = bus.nodes[0]._expirer._policy = Guard(Limits(), Timing())
+    guard = bus.nodes[0]._expirer._endings._policy = Guard(Limits(), Timing())
     monkeypatch.setattr(guard, name, lambda *_: 1 / 0)
     await until(lambda: not bus.nodes[0].state.session_count, 2 * TTL_S)
     assert not guard._expiring
@@ -324,7 +326,7 @@ async def test_closed_sessions_leave_the_heap_before_their_ttl(bus: Bus) -> None
             bus.append(encode_bundle([encode_proposal(0, 0, each)]))
     await asyncio.sleep(TTL_S / 2)
     assert bus.nodes[0].measures.sessions_ended == 3 * len(IDS)
-    assert len(bus.nodes[0]._expirer._heap) == len(IDS)
+    assert len(bus.nodes[0]._expirer._deadlines.heap) == len(IDS)
     await until(lambda: not bus.nodes[0].state.session_count, 2 * TTL_S)
 
 
@@ -334,7 +336,7 @@ async def test_postponed_sessions_are_estimated_from_a_few(
     bus.elect(2)
     await asyncio.sleep(0.75 * TTL_S)
     expirer, looks = bus.nodes[1]._expirer, count_looks(bus, monkeypatch)
-    expirer._surveyed_at -= deadlines.SURVEY_S
+    expirer._survey._surveyed_at -= survey.SURVEY_S
     assert [each.sessions for each in expirer.postponements()] == [len(IDS)]
     assert looks.total() <= TURN
 

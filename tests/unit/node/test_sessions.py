@@ -94,7 +94,7 @@ async def test_a_deposed_leader_ends_no_session(bus: Bus) -> None:
     await bus.settle()
     await bus.nodes[1].propose(SessionExpire(term, (8,)), soon())
     assert bus.nodes[0].state.session(8) is not None
-    assert stale._term == 0
+    assert stale._deadlines.term == 0
 
 
 async def test_no_keep_alive_is_confirmed_before_the_term_is_opened(bus: Bus) -> None:
@@ -125,8 +125,8 @@ async def test_a_keep_alive_on_the_leader_waits_for_an_expiry_in_progress(bus: B
     await opened(bus, 7)
     expirer = bus.nodes[0]._expirer
     bus.held = True
-    await until(lambda: expirer._ending, 5)
-    answer = asyncio.create_task(expirer.keep_alive([7], [-1], 5.0))
+    await until(lambda: expirer._endings.due, 5)
+    answer = asyncio.create_task(expirer.renewer.keep_alive([7], [-1], 5.0))
     await bus.settle()
     assert not answer.done()
     bus.held = False
@@ -140,10 +140,10 @@ async def test_no_keep_alive_is_confirmed_if_an_expiry_began_meanwhile(bus: Bus)
 
     async def expire() -> None:
         bus.held = True
-        await until(lambda: expirer._ending, 5)
+        await until(lambda: expirer._endings.due, 5)
 
     bus.before_confirm = expire
-    assert await expirer.keep_alive([7], [-1], 5.0) is None
+    assert await expirer.renewer.keep_alive([7], [-1], 5.0) is None
 
 
 async def test_the_opening_of_an_earlier_term_starts_no_deadlines(bus: Bus) -> None:
@@ -152,9 +152,9 @@ async def test_the_opening_of_an_earlier_term_starts_no_deadlines(bus: Bus) -> N
     bus.elect(1)
     expirer = bus.nodes[0]._expirer
     expirer.term_opened(bus.term - 1, {})
-    assert expirer._term == 0
+    assert expirer._deadlines.term == 0
     expirer.term_opened(bus.term, {})
-    assert expirer._term == bus.term
+    assert expirer._deadlines.term == bus.term
 
 
 async def test_a_keep_alive_counts_from_its_arrival_not_from_its_confirmation(bus: Bus) -> None:
@@ -210,7 +210,7 @@ async def test_a_leader_that_lost_its_term_meanwhile_confirms_nothing(bus: Bus, 
     if when == "waiting":
         bus.held = True
         await asyncio.sleep(0.8)  # its expiry is in progress
-        answer = asyncio.create_task(expirer.keep_alive([7], [0], 5.0))
+        answer = asyncio.create_task(expirer.renewer.keep_alive([7], [0], 5.0))
         await bus.settle()
         bus.lose()
         bus.elect(2)
@@ -226,7 +226,7 @@ async def test_a_leader_that_lost_its_term_meanwhile_confirms_nothing(bus: Bus, 
             await bus.settle()
 
         bus.before_confirm = change
-        assert await expirer.keep_alive([7], [0], 5.0) is None
+        assert await expirer.renewer.keep_alive([7], [0], 5.0) is None
 
 
 async def graceful(bus: Bus, ttl_ms: int = 10_000, grace_ms: int = 200) -> int:
@@ -366,9 +366,9 @@ async def test_a_grace_does_not_extend_the_ttl(bus: Bus) -> None:
     start = now()
     number = await graceful(bus, ttl_ms=600, grace_ms=600)
     await asyncio.sleep(0.3)
-    deadline = bus.nodes[0]._expirer._deadlines[7]
+    deadline = bus.nodes[0]._expirer._deadlines.ends[7]
     bus.nodes[1].connection_lost({7: number})
     await bus.settle()
-    assert bus.nodes[0]._expirer._deadlines[7] == deadline
+    assert bus.nodes[0]._expirer._deadlines.ends[7] == deadline
     ended = await wait_until_ended(bus, 7, 5.0)
     assert ended - start < 0.6 + SLACK_S

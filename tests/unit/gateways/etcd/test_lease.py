@@ -60,12 +60,12 @@ async def test_a_lease_is_granted_renewed_and_revoked(etcd: Etcd) -> None:
 async def test_reading_the_remaining_ttl_does_not_renew(etcd: Etcd) -> None:
     granted = await lease(etcd, "LeaseGrant", pb.LeaseGrantRequest(TTL=60))
     leader = etcd.bus.nodes[0]
-    expirer = leader._expirer if leader._expirer._term else etcd.node._expirer
-    before = dict(expirer._deadlines)
+    expirer = leader._expirer if leader._expirer._deadlines.term else etcd.node._expirer
+    before = dict(expirer._deadlines.ends)
     await lease(etcd, "LeaseTimeToLive", pb.LeaseTimeToLiveRequest(ID=granted.ID))
-    assert expirer._deadlines == before and granted.ID in before
+    assert expirer._deadlines.ends == before and granted.ID in before
     await keep_alive(etcd, granted.ID)
-    assert expirer._deadlines[granted.ID] > before[granted.ID]
+    assert expirer._deadlines.ends[granted.ID] > before[granted.ID]
 
 
 async def test_the_lease_that_ends_first_is_listed_first(etcd: Etcd) -> None:

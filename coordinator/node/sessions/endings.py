@@ -1,0 +1,212 @@
+"""The commands that end expired sessions.
+
+Such a command carries the term. While its outcome is open, keep-alives of these sessions wait. Until it is proposed,
+they still renew them.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from collections import deque
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from itertools import chain
+
+import structlog
+
+from coordinator.errors import OutcomeUnknown, RequestError
+from coordinator.metrics.measures import Measures
+from coordinator.node.sessions.deadlines import Deadlines
+from coordinator.node.sessions.expiry import ExpiryPolicy, Inheritance
+from coordinator.settings.core import Timing
+from coordinator.state.commands import SessionExpire
+from coordinator.state.machine import StateMachine
+from coordinator.state.model import Cause
+from coordinator.state.results import Outcome
+from coordinator.work.jobs import Job, Jobs
+
+EXPIRE_IDS_MAX = 100
+"""The most sessions that one command ends, so that no entry takes long to apply."""
+
+EXPIRE_KEYS_MAX = 1_000
+"""The most keys that the sessions of one command own. A session with more is ended by a command of its own."""
+
+UNDER_WAY_MAX = 2
+"""Open commands that end sessions: while one is applied and sent to watchers, the next one can be replicated."""
+
+CAUSES = {Cause.SESSION_EXPIRED: "silent", Cause.CONNECTION_LOST: "connection_lost"}
+"""In the metrics, why sessions expired."""
+
+log = structlog.get_logger()
+
+
+class Endings:
+    """The sessions that were found due, until they have ended or were renewed."""
+
+    def __init__(
+        self,
+        state: StateMachine,
+        timing: Timing,
+        expire: Callable[[SessionExpire], asyncio.Future[Outcome]],
+        policy: ExpiryPolicy,
+        deadlines: Deadlines,
+        jobs: Jobs,
+        measures: Measures,
+    ) -> None:
+        self._state = state
+        self._timing = timing
+        self._expire = expire
+        self._policy = policy
+        self._deadlines = deadlines
+        self._jobs = jobs
+        self._measures = measures
+        self._loop = asyncio.get_running_loop()
+        # Sessions that were found due, and those of them that a command may end.
+        self.due: set[int] = set()
+        self.proposed: set[int] = set()
+        self.settled = asyncio.Event()
+        # Groups of sessions in `due` for which no command was proposed yet.
+        self._groups_due: deque[tuple[list[int], Cause]] = deque()
+        self._end_scheduled = False
+        self._under_way: set[asyncio.Future[Outcome]] = set()
+
+    def drop(self) -> None:
+        """Ends no more sessions, as this member has stopped leading."""
+        if self.due:
+            self._jobs.add(self._settle(self.due))
+        self.due = set()
+        self.proposed.clear()
+        self._groups_due.clear()
+        self._under_way.clear()
+        self._wake_keep_alives()
+
+    def _settle(self, ids: set[int]) -> Job:
+        while ids:
+            self._policy.settled(self._state, ids.pop())
+            yield 1
+
+    def _wake_keep_alives(self) -> None:
+        self.settled.set()
+        self.settled.clear()
+
+    def any_proposed(self, ids: Sequence[int]) -> bool:
+        """Returns whether a command may end any of these sessions."""
+        return bool(self.proposed) and not self.proposed.isdisjoint(ids)
+
+    def finish(self, ids: Iterable[int]) -> None:
+        """Called when sessions have ended, or do not end now."""
+        for session_id in ids:
+            if session_id in self.due:
+                self.due.remove(session_id)
+                self.proposed.discard(session_id)
+                self._policy.settled(self._state, session_id)
+        self._wake_keep_alives()
+
+    def end(self, silent: list[int], lost: list[int]) -> Job:
+        """Ends sessions that are in `due`: those whose TTL is over, and those whose stream broke."""
+        if silent or lost:
+            due = filter(self.due.__contains__, chain(silent, lost))
+            with _policy_may_fail():
+                yield from self._policy.judge(self._state, due, self._loop.time())
+        for ids, cause in ((silent, Cause.SESSION_EXPIRED), (lost, Cause.CONNECTION_LOST)):
+            for group in self._groups(ids):
+                self._groups_due.append((group, cause))
+                yield len(group)
+        if not self._end_scheduled:
+            self._end_next()
+
+    def _end_next(self) -> None:
+        """Ends one group of sessions. The next one follows in a later turn of the loop, while few commands are open."""
+        self._end_scheduled = False
+        if self._groups_due and len(self._under_way) < UNDER_WAY_MAX:
+            group, cause = self._groups_due.popleft()
+            # Leaves out sessions that were renewed meanwhile, or ended: a new one may have the same id by now.
+            ids = [i for i in group if i in self.due and i not in self.proposed]
+            self.proposed.update(ids)
+            self._end(self._deadlines.term, ids, cause, repeated=False)
+            self._schedule_end_next()
+
+    def _schedule_end_next(self) -> None:
+        if self._groups_due and not self._end_scheduled:
+            self._end_scheduled = True
+            self._loop.call_soon(self._end_next)
+
+    def _groups(self, ids: Iterable[int]) -> Iterator[list[int]]:
+        """Yields the sessions in groups that one command may end."""
+        group: list[int] = []
+        keys = 0
+        for session_id in ids:
+            count = self._state.session_key_count(session_id)
+            if group and (len(group) == EXPIRE_IDS_MAX or keys + count > EXPIRE_KEYS_MAX):
+                yield group
+                group, keys = [], 0
+            group.append(session_id)
+            keys += count
+        if group:
+            yield group
+
+    def _end(self, term: int, ids: Sequence[int], cause: Cause, repeated: bool) -> None:
+        """Proposes the end of sessions. `repeated`: an earlier command for them may still be applied."""
+        ids = [session_id for session_id in ids if session_id in self.proposed]
+        if not ids or term != self._deadlines.term:
+            return
+        inheritance = Inheritance()
+        with _policy_may_fail():
+            inheritance = self._policy.keep(self._state, ids, cause)
+        command = SessionExpire(term, tuple(ids), cause, inheritance.heirs, inheritance.kept)
+        try:
+            future = self._expire(command)
+        except RequestError:
+            self._refused(ids, cause, repeated)
+        else:
+            self._under_way.add(future)
+            future.add_done_callback(lambda f: self._ended(term, ids, cause, f, repeated))
+
+    def _refused(self, ids: Sequence[int], cause: Cause, repeated: bool) -> None:
+        """Handles a command that is certainly not applied. That says nothing about an earlier one."""
+        if repeated:
+            pause_s = self._timing.session_check_ms / 1000
+            self._loop.call_later(pause_s, self._end, self._deadlines.term, ids, cause, True)
+        else:
+            self.restore(ids)
+
+    def _ended(
+        self,
+        term: int,
+        ids: Sequence[int],
+        cause: Cause,
+        future: asyncio.Future[Outcome],
+        repeated: bool,
+    ) -> None:
+        """Handles the outcome of the command that ends these sessions."""
+        self._under_way.discard(future)
+        if future.cancelled():
+            return
+        error = future.exception()
+        if self._deadlines.term != term:
+            return  # The deadlines were dropped since.
+        if error is None:
+            self._measures.sessions_expired[CAUSES[cause]] += len(ids)
+            self.finish(ids)
+        elif isinstance(error, OutcomeUnknown):
+            # It may still be applied, so no keep-alive may be confirmed. Ending the sessions again does no harm.
+            self._end(term, ids, cause, repeated=True)
+        else:
+            self._refused(ids, cause, repeated)
+        self._schedule_end_next()
+
+    def restore(self, ids: Sequence[int]) -> None:
+        """Restores the deadlines of sessions that were certainly not ended."""
+        for session_id in ids:
+            if session_id in self._deadlines.ends:
+                self._deadlines.push(session_id)
+        self.finish(ids)
+
+
+@contextlib.contextmanager
+def _policy_may_fail() -> Iterator[None]:
+    """Logs an error of the expiry policy, which must not keep sessions from ending."""
+    try:
+        yield
+    except Exception:
+        log.exception("could not decide which keys of expired sessions to keep")

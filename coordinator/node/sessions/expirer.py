@@ -1,0 +1,267 @@
+"""Follows the leadership of this member, and on a leader finds the sessions that are due.
+
+`deadlines` and `streams` hold what is known of each session. `renewer` and `reports` change that, `survey` counts it,
+and `endings` ends the sessions that are found here.
+
+Whatever concerns many sessions runs as a job (`jobs`). Keep-alives have a queue of their own. Sessions are only ended
+after all keep-alives and reports that arrived before the end of the roll call.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import heapq
+import math
+from collections.abc import Callable, Iterable, Mapping
+from functools import partial
+
+from coordinator.consensus.interface import Consensus, ConsensusStatus, Role
+from coordinator.metrics.measures import Measures
+from coordinator.node.health.load import Load
+from coordinator.node.sessions.deadlines import Deadlines
+from coordinator.node.sessions.endings import Endings
+from coordinator.node.sessions.excuses import Route
+from coordinator.node.sessions.expiry import ExpiryPolicy
+from coordinator.node.sessions.renewer import Renewer
+from coordinator.node.sessions.reports import Reports
+from coordinator.node.sessions.roll_call import RollCall
+from coordinator.node.sessions.silences import SilenceNotes
+from coordinator.node.sessions.streams import Streams
+from coordinator.node.sessions.survey import Survey
+from coordinator.settings.core import Timing
+from coordinator.state.commands import SessionExpire
+from coordinator.state.machine import StateMachine
+from coordinator.state.results import Applied, Outcome, SessionResult
+from coordinator.thresholds import OUTAGE_S
+from coordinator.work.jobs import Job, Jobs, parts
+
+CHECK_PAUSE_S = 0.005
+"""The shortest time between two checks of the deadlines."""
+
+RESEND_S = 0.2
+"""Silence in earlier terms ends no session this soon after an election, as keep-alives may have waited for that."""
+
+
+class SessionExpirer:
+    """Ends the sessions that are not renewed in time; does nothing on a member that does not lead."""
+
+    def __init__(
+        self,
+        consensus: Consensus,
+        state: StateMachine,
+        timing: Timing,
+        expire: Callable[[SessionExpire], asyncio.Future[Outcome]],
+        policy: ExpiryPolicy,
+        roll_call: RollCall,
+        member_id: int,
+        load: Load,
+        jobs: Jobs,
+        measures: Measures | None = None,
+    ) -> None:
+        self._consensus = consensus
+        self._state = state
+        self._timing = timing
+        self._expire = expire
+        self._roll_call = roll_call
+        self._member_id = member_id
+        self._load = load
+        self._jobs = jobs
+        self._measures = measures = measures or Measures()
+        self._loop = asyncio.get_running_loop()
+        self._streams = streams = Streams(jobs)
+        self._deadlines = deadlines = Deadlines(state, streams, load, jobs)
+        self._endings = endings = Endings(state, timing, expire, policy, deadlines, jobs, measures)
+        self._survey = Survey(state, roll_call, deadlines, streams, endings)
+        self.postponements = self._survey.postponements
+        self.renewer = Renewer(consensus, state, member_id, load, deadlines, streams, endings)
+        self.reports = Reports(deadlines, streams, endings)
+        self._spared_until = -math.inf
+        # Since when this member has known no leader.
+        self._leaderless_since: float | None = -math.inf
+        # The term of the last LeaderElected that it applied, and that of the first leader after the last outage.
+        self._opened_term = self._term_after_outage = 0
+        # Whether sessions that are due are being looked for, or judged.
+        self._checking = False
+        self._timer: asyncio.TimerHandle | None = None
+        """Runs if a deadline is due before the next regular check."""
+
+    def term_opened(self, term: int, silent_s: Mapping[int, float]) -> None:
+        """Called after applying a LeaderElected: starts all deadlines if it is from this member, else drops them.
+
+        `silent_s`: see `SilenceLedger.close_term`.
+        """
+        status, now = self._consensus.status, self._loop.time()
+        outage = (
+            self._term_after_outage > self._opened_term
+            or now - self._load.outage_ended_at(now) < OUTAGE_S
+        )
+        self._opened_term = term
+        self._drop()
+        if status.role is not Role.LEADER or status.term != term:
+            return
+        silent_s = {} if outage else silent_s
+        any_silent = any(silent_s.values())
+        self._spared_until = now + RESEND_S if any_silent else now
+        notes = SilenceNotes(
+            term,
+            any_silent,
+            self._expire,
+            lambda: self._consensus.status.applied_index,
+            self._load,
+            self._measures.journal_sync.last_s,
+        )
+        self._deadlines.begin(term, notes, silent_s, outage, now)
+
+    def leadership_changed(self, status: ConsensusStatus) -> None:
+        """Drops all deadlines when this member no longer leads in the term in which they were started."""
+        now, since = self._loop.time(), self._leaderless_since
+        if status.leader is None:
+            self._leaderless_since = now if since is None else since
+        elif since is not None:
+            self._leaderless_since = None
+            if now - since >= OUTAGE_S:
+                self._term_after_outage = status.term
+        if status.role is not Role.LEADER or status.term != self._deadlines.term:
+            self._drop()
+
+    def peer_connected(self) -> None:
+        """Called when another member has connected, which may have forgotten the notes of this term."""
+        if self._deadlines.notes is not None:
+            self._deadlines.notes.repeat()
+
+    def stop(self) -> None:
+        """Drops all deadlines, as this member stops."""
+        self._drop()
+
+    def state_replaced(self, term: int) -> None:
+        """Drops all deadlines: a snapshot of this term has replaced the state, so this member is a follower."""
+        self._opened_term = term
+        self._drop()
+
+    def _drop(self) -> None:
+        self._deadlines.drop()
+        self._streams.drop()
+        self._endings.drop()
+        self._survey.drop()
+        self._checking = False
+        self._roll_call.cancel()
+        if self._timer is not None:
+            self._timer.cancel()
+            self._timer = None
+
+    def applied(self, applied: Applied) -> None:
+        """Takes the sessions that an applied entry opened and ended."""
+        if self._deadlines.notes is None:
+            return
+        now = self._loop.time()
+        # In this order, so that a session whose id was ended and reused within one entry has a deadline.
+        for session_id in applied.ended:
+            self._deadlines.ended(session_id)
+            self._streams.ended(session_id)
+            self._deadlines.notes.ended(session_id)
+        self._endings.finish(applied.ended)
+        openers = {
+            outcome.result.session.id: outcome.origin
+            for outcome in applied.outcomes
+            if isinstance(outcome.result, SessionResult)
+        }
+        for session in applied.opened:
+            if self._state.session(session.id) is not None:
+                self._deadlines.start(session, now)
+                self._deadlines.routes[session.id] = Route(
+                    openers.get(session.id, self._member_id), sure=False
+                )
+
+    def check(self) -> None:
+        """Proposes the end of sessions whose deadline has passed. Called every `session_check_ms`."""
+        if self._deadlines.notes is None:
+            return
+        self._deadlines.restart_after_outage()
+        self._deadlines.notes.write()
+        if self._deadlines.heap and not self._checking and self._loop.time() >= self._spared_until:
+            self._checking = True
+            reached: list[int] = []
+            self._deadlines.run(self._recovering(self._find_due(reached), reached))
+
+    def _check_again(self) -> None:
+        self._timer = None
+        self.check()
+
+    def _recovering(self, job: Job, taken: Iterable[int]) -> Job:
+        """Runs a part of a check. If it fails, the next check finds the sessions that were taken from the heap."""
+        try:
+            yield from job
+        except Exception:
+            self._checking = False
+            self._endings.restore([i for i in taken if i not in self._endings.proposed])
+            raise
+
+    def _find_due(self, reached: list[int]) -> Job:
+        """Takes the sessions from the heap that are due as far as overloads are known, and begins a roll call."""
+        yield from self._deadlines.prune_heap()
+        now = self._loop.time()
+        while self._deadlines.heap and self._deadlines.heap[0][0] <= now:
+            if self._deadlines.first_is_due(now, self._endings.due):
+                session_id = heapq.heappop(self._deadlines.heap)[1]
+                del self._deadlines.queued[session_id]
+                reached.append(session_id)
+            yield 1
+        suspects: dict[int, None] = {}
+        for part in parts(reached):
+            suspects.update(dict.fromkeys(self._still_due(part, now)))
+            yield 2 * len(part)
+        if suspects:
+            self._survey.suspects = suspects
+            end_due = self._recovering(self._end_due(suspects, now), suspects)
+            self._roll_call.begin(partial(self._end_after_renewals, end_due))
+        else:
+            yield from self._end_check()
+
+    def _end_check(self) -> Job:
+        """Sets a timer if a session may end before the next check. Moves renewed ones back, so that they need none."""
+        next_at = self._loop.time() + self._timing.session_check_ms / 1000
+        while (
+            self._timer is None
+            and self._deadlines.heap
+            and (at := self._deadlines.heap[0][0]) < next_at
+        ):
+            if self._deadlines.first_is_due(at, self._endings.due):
+                at = max(at, self._loop.time() + CHECK_PAUSE_S)
+                self._timer = self._loop.call_at(at, self._check_again)
+                break
+            yield 1
+        self._checking = False
+
+    def _still_due(self, ids: list[int], now: float) -> list[int]:
+        """Returns those of the sessions that are due in spite of overloads; puts the others back on the heap."""
+        due: list[int] = []
+        excuses = self._roll_call.excuses() if ids else None
+        for session_id in ids:
+            if session_id not in self._deadlines.ends or session_id in self._endings.due:
+                continue
+            self._streams.steady.pop(session_id, None)
+            if (end := self._deadlines.end_of(session_id, excuses)) > now:
+                self._deadlines.push(session_id, end)
+                self._deadlines.excused.add(session_id)
+            else:
+                due.append(session_id)
+        return due
+
+    def _end_after_renewals(self, job: Job) -> None:
+        if self._deadlines.notes is not None:
+            self.renewer.then(
+                partial(self._jobs.add, self._deadlines.while_leading(self._deadlines.notes, job))
+            )
+
+    def _end_due(self, suspects: Iterable[int], due_at: float) -> Job:
+        """Runs after a roll call: ends the sessions that were due before it began."""
+        silent, lost = list[int](), list[int]()
+        for part in parts(suspects):
+            self._deadlines.restart_after_outage()
+            for session_id in self._still_due(part, due_at):
+                self._endings.due.add(session_id)
+                (lost if session_id in self._streams.lost else silent).append(session_id)
+            yield 2 * len(part)
+        self._survey.suspects = {}
+        yield from self._endings.end(silent, lost)
+        yield from self._end_check()

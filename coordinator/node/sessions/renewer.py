@@ -1,0 +1,176 @@
+"""Renews sessions on the leader.
+
+A keep-alive is recorded when it arrives. Then a majority must confirm that this member still leads in the same term,
+and only then is it answered. So no later leader can have started its deadlines earlier than the reply assumes.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import math
+from collections.abc import Callable, Sequence
+
+from coordinator.consensus.interface import Consensus
+from coordinator.node.health.load import Load
+from coordinator.node.messages import ONLY_LOOK, Renewal
+from coordinator.node.sessions.deadlines import Deadlines
+from coordinator.node.sessions.endings import Endings
+from coordinator.node.sessions.excuses import NO_ROUTE, ROAMING_TTLS, Route
+from coordinator.node.sessions.silences import SilenceNotes
+from coordinator.node.sessions.streams import Steady, Streams
+from coordinator.state.machine import StateMachine
+from coordinator.state.model import is_system
+from coordinator.work.jobs import Job, Jobs
+
+RENEWAL_SHARES = 3
+"""Keep-alives get this many times as much of a turn as other jobs."""
+RENEWAL_WAIT_S_MAX = 0.5
+"""Keep-alives that have waited longer are refused: their answer would come too late, and so would all later ones."""
+STEADY_PER_SESSION = 8
+"""In a job, this many keep-alives that only move a deadline count as one session."""
+
+_ENDING = -1
+"""In place of the number of a stream: the session was not renewed, as it is about to end."""
+
+
+class Renewer:
+    """Takes the keep-alives of all members, in a queue of their own."""
+
+    def __init__(
+        self,
+        consensus: Consensus,
+        state: StateMachine,
+        member_id: int,
+        load: Load,
+        deadlines: Deadlines,
+        streams: Streams,
+        endings: Endings,
+    ) -> None:
+        self._consensus = consensus
+        self._state = state
+        self._member_id = member_id
+        self._load = load
+        self._deadlines = deadlines
+        self._streams = streams
+        self._endings = endings
+        self._loop = asyncio.get_running_loop()
+        self._renewals = Jobs(RENEWAL_SHARES)
+
+    def then(self, call: Callable[[], object]) -> None:
+        """Calls a function when all keep-alives that have arrived are recorded."""
+        self._renewals.then(call)
+
+    async def keep_alive(
+        self, ids: Sequence[int], attachments: Sequence[int], timeout_s: float, member: int = 0
+    ) -> tuple[Renewal, ...] | None:
+        """As leader: renews sessions; see `node.messages.KeepAlive` for the attachments.
+
+        `member`: the one that received the keep-alives; 0: this one. Returns None if this member does not lead, or
+        could not confirm in time that it does.
+        """
+        term, notes = self._deadlines.term, self._deadlines.notes
+        if notes is None:
+            return None
+        deadline = self._loop.time() + timeout_s
+        member = member or self._member_id
+        # Before any wait, as the other sessions must not expire meanwhile.
+        numbers = await self._renew_in_turn(ids, attachments, member, notes)
+        if _ENDING in numbers:
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout_at(deadline):
+                    while self._deadlines.notes is notes and self._endings.any_proposed(ids):
+                        await self._endings.settled.wait()
+            numbers = await self._renew_in_turn(ids, attachments, member, notes)
+        if self._deadlines.notes is not notes or len(numbers) < len(ids) or _ENDING in numbers:
+            return None
+        if not await notes.retracted(ids, deadline):
+            return None
+        left = max(0.0, deadline - self._loop.time())
+        if await self._consensus.confirm(left) != term or self._deadlines.term != term:
+            return None
+        steady = self._streams.steady
+        if any(self._state.session(i) is None for i in ids if i not in steady):
+            # It may have been opened by an entry that another member has applied, but this one has not yet.
+            left = max(0.0, deadline - self._loop.time())
+            if not await self._consensus.read_barrier(left) or self._deadlines.term != term:
+                return None
+        if self._endings.any_proposed(ids):
+            return None
+        return tuple(
+            known.renewal
+            if (known := steady.get(i)) is not None and known.renewal.attachment == number
+            else self._renewal(i, number, asked == ONLY_LOOK)
+            for i, number, asked in zip(ids, numbers, attachments, strict=True)
+        )
+
+    async def _renew_in_turn(
+        self, ids: Sequence[int], attachments: Sequence[int], member: int, notes: SilenceNotes
+    ) -> list[int]:
+        numbers: list[int] = []
+        renew = self._renew(ids, attachments, member, notes, numbers, self._loop.time())
+        self._renewals.add(self._deadlines.while_leading(notes, renew))
+        await self._renewals.finished()
+        return numbers
+
+    def _renewal(self, session_id: int, number: int, looked: bool) -> Renewal:
+        session = (
+            self._state.session(session_id) if looked else self._deadlines.renewable(session_id)
+        )
+        if session is None or session_id not in self._deadlines.ends:
+            return Renewal(0, number)
+        left_s = max(self._deadlines.end_of(session_id) - self._loop.time(), 0.0)
+        return Renewal(session.ttl_ms, number, round(1000 * left_s))
+
+    def _renew(
+        self,
+        ids: Sequence[int],
+        attachments: Sequence[int],
+        member: int,
+        notes: SilenceNotes,
+        numbers: list[int],
+        queued_at: float,
+    ) -> Job:
+        """Extends the deadlines of sessions, unless it is too late, and adds their streams' numbers to `numbers`."""
+        now = self._loop.time()
+        self._load.kept_waiting(queued_at, now)
+        if now - queued_at > RENEWAL_WAIT_S_MAX:
+            return
+        for session_id, number in zip(ids, attachments, strict=True):
+            known = self._streams.steady.get(session_id)
+            if known is not None and known.renewal.attachment == number and known.member == member:
+                self._deadlines.ends[session_id] = now + known.ttl_s
+                numbers.append(number)
+                continue
+            yield 1
+            now, session = self._loop.time(), self._deadlines.session(session_id)
+            if session_id in self._endings.proposed:
+                numbers.append(_ENDING)
+                continue
+            if session is None or is_system(session) or number == ONLY_LOOK:
+                numbers.append(0)
+                continue
+            self._deadlines.ends[session_id] = now + session.ttl_ms / 1000
+            self._streams.lost.pop(session_id, None)
+            self._deadlines.excused.discard(session_id)
+            if session_id in self._endings.due:
+                self._endings.restore((session_id,))
+            notes.heard(session_id)
+            route = self._deadlines.routes.get(session_id, NO_ROUTE)
+            if route.member != member or not route.sure:
+                roams_s = ROAMING_TTLS * session.ttl_ms / 1000 if route.sure and number < 0 else 0
+                self._deadlines.routes[session_id] = Route(
+                    member, True, now + roams_s if roams_s else -math.inf
+                )
+            if number >= 0 and (not number or self._streams.attachments.get(session_id) != number):
+                self._streams.attachment_count += 1
+                # With the term in the upper bits, no number of an earlier leader is used again.
+                number = (self._deadlines.term << 32) + self._streams.attachment_count
+                self._streams.attachments[session_id] = number
+            if number > 0:
+                renewal = Renewal(session.ttl_ms, number, session.ttl_ms)
+                self._streams.steady[session_id] = Steady(member, session.ttl_ms / 1000, renewal)
+            else:
+                self._streams.steady.pop(session_id, None)
+            numbers.append(max(number, 0))
+        yield len(ids) // STEADY_PER_SESSION

@@ -1,0 +1,99 @@
+"""Counts the sessions whose end is postponed, for metrics and `coordctl doctor`."""
+
+from __future__ import annotations
+
+import asyncio
+import math
+from collections import defaultdict
+from collections.abc import Collection, Iterator
+from itertools import chain, islice
+
+from coordinator.metrics.measures import PostponedSessions
+from coordinator.node.sessions.deadlines import Deadlines
+from coordinator.node.sessions.endings import Endings
+from coordinator.node.sessions.roll_call import RollCall
+from coordinator.node.sessions.streams import Streams
+from coordinator.state.machine import StateMachine
+
+SURVEY_S = 1.0
+"""How long the list of postponements is used again."""
+SURVEY_SESSIONS_MAX = 250
+"""If more sessions may be postponed for one kind of reason, the list is estimated from at most this many."""
+
+
+class Survey:
+    """The postponed sessions, by cause and member."""
+
+    def __init__(
+        self,
+        state: StateMachine,
+        roll_call: RollCall,
+        deadlines: Deadlines,
+        streams: Streams,
+        endings: Endings,
+    ) -> None:
+        self._state = state
+        self._roll_call = roll_call
+        self._deadlines = deadlines
+        self._streams = streams
+        self._endings = endings
+        self._loop = asyncio.get_running_loop()
+        # The sessions that wait for the roll call.
+        self.suspects: dict[int, None] = {}
+        self._surveyed_at = -math.inf
+        self._survey: tuple[PostponedSessions, ...] = ()
+
+    def drop(self) -> None:
+        """Forgets all sessions."""
+        self._surveyed_at, self.suspects = -math.inf, {}
+
+    def postponements(self) -> tuple[PostponedSessions, ...]:
+        """Returns why sessions have not ended that would have without the cluster's own trouble."""
+        now = self._loop.time()
+        if now - self._surveyed_at >= SURVEY_S:
+            counts = defaultdict[tuple[str, int], float](float)
+            delays_s = defaultdict[tuple[str, int], float](float)
+            for cause, member, delay_s, count in self._postponed(now):
+                counts[cause, member] += count
+                delays_s[cause, member] = max(delays_s[cause, member], delay_s)
+            self._surveyed_at = now
+            self._survey = tuple(
+                PostponedSessions(cause, member, round(count), delays_s[cause, member])
+                for (cause, member), count in sorted(counts.items())
+            )
+        return self._survey
+
+    def _postponed(self, now: float) -> Iterator[tuple[str, int, float, float]]:
+        """Yields the cause, the member and the delay of postponed sessions, and for how many each one stands."""
+        if self._deadlines.notes is None:
+            return
+        excuses, excused = self._roll_call.excuses(), self._deadlines.excused
+        suspects = self.suspects if self._roll_call.under_way else {}
+        waiting = (each for each in _sample(suspects) if each[0] not in excused)
+        for session_id, count in chain(_sample(excused), waiting):
+            session = self._state.session(session_id)
+            if session is None or session_id in self._endings.due:
+                continue
+            if (delay_s := now - self._deadlines.end_of(session_id)) <= 0:
+                continue
+            if session_id not in excused:
+                yield "silent_member", self._roll_call.slowest(), delay_s, count
+            elif session_id in self._streams.lost and self._streams.returned_at > now:
+                yield "reconnects", 0, delay_s, count
+            else:
+                heard_at = self._deadlines.deadline_of(session) - session.ttl_ms / 1000
+                member = excuses.cause(*self._deadlines.way_of(session, excuses), heard_at)
+                yield "overload", member, delay_s, count
+        # Of these, nobody knows when they were due. Live clients would have renewed them by now.
+        for session_id, count in _sample(self._deadlines.notes.all_unheard()):
+            session = self._deadlines.renewable(session_id)
+            if session is None or session_id in excused or session_id in suspects:
+                continue
+            if self._deadlines.deadline_of(session) - now < session.ttl_ms / 2000:
+                yield self._deadlines.started_for, 0, 0.0, count
+
+
+def _sample(ids: Collection[int]) -> Iterator[tuple[int, float]]:
+    """Yields evenly spaced sessions, each with the number of those that it stands for."""
+    some = list(islice(ids, 0, None, max(math.ceil(len(ids) / SURVEY_SESSIONS_MAX), 1)))
+    return ((session_id, len(ids) / len(some)) for session_id in some)
