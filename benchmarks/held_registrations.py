@@ -156,6 +156,7 @@ def main() -> None:
             child.close()
             if not pipes[way].poll(START_S_MAX):
                 sys.exit(f"{way}: the programs were not registered within {START_S_MAX} s")
+            print(f"{way}: {pipes[way].recv()}", file=sys.stderr)
             results[way] = {"start_s": round(time.monotonic() - began, 1)}
         time.sleep(SETTLE_S)
         readings = []
