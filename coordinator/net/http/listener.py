@@ -157,8 +157,8 @@ class HttpListener:
             if isinstance(error, ConnectionError) and (
                 request.transport is None or request.transport.is_closing()
             ):
-                # The client is gone, which aiohttp takes note of.
-                raise
+                # The client is gone, so this is never sent. aiohttp would log an exception as an error.
+                return web.Response(status=503)
             log.exception("an HTTP request failed", path=request.path)
             return web.json_response({"error": "internal error", "code": 500}, status=500)
         finally:

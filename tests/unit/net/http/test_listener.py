@@ -164,6 +164,31 @@ async def test_a_connection_without_a_request_is_closed() -> None:
             assert await answer.text() == "done", "a request that arrived in time has no time limit"
 
 
+@pytest.mark.parametrize("begun", [False, True])
+async def test_a_write_to_a_client_that_is_gone_logs_no_error(begun: bool, caplog) -> None:
+    ended = asyncio.Event()
+
+    async def stream(request: web.Request) -> web.StreamResponse:
+        asyncio.current_task().add_done_callback(lambda _: ended.set())
+        response = web.StreamResponse()
+        if begun:
+            await response.prepare(request)
+        # The connection is closed, but the handler is not cancelled yet.
+        request.transport.close()
+        await response.prepare(request)
+        await response.write(b"late")
+        return response
+
+    listener = HttpListener(100, 10, 10.0)
+    listener.route("GET", "/", stream)
+    async with listening(listener) as port:
+        _, writer = await asyncio.open_connection("127.0.0.1", port)
+        writer.write(b"GET / HTTP/1.1\r\nHost: a\r\n\r\n")
+        await asyncio.wait_for(ended.wait(), 5)
+        writer.close()
+    assert [each.message for each in caplog.records if each.levelname == "ERROR"] == []
+
+
 async def test_a_closed_connection_leaves_no_memory() -> None:
     def held() -> int:
         gc.collect()
