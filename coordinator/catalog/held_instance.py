@@ -22,7 +22,7 @@ from coordinator.catalog.instance_sessions import (
     session_with,
 )
 from coordinator.catalog.instances import parse_state
-from coordinator.errors import OutcomeUnknown, RequestError, Status, too_large
+from coordinator.errors import OutcomeUnknown, RequestError, Status, invalid
 from coordinator.node.interface import Node
 from coordinator.node.serving.client_sessions import open_session
 from coordinator.state.commands import Put, Range, Selector, Txn
@@ -65,7 +65,7 @@ class HeldInstance:
         `run`: tells runs of a program apart; empty: the definition does.
         """
         if len(run) > RUN_LENGTH_MAX:
-            raise too_large("run", len(run), RUN_LENGTH_MAX)
+            raise invalid("run", f"has {len(run)} characters, the limit is {RUN_LENGTH_MAX}")
         definition, state = registration.puts(node, instance)
         self.keys = definition.key, state.key
         self.ttl_ms = ttl_ms

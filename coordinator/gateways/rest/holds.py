@@ -16,7 +16,7 @@ from coordinator.gateways.kit.calls import HttpCall
 from coordinator.gateways.kit.endpoints import Endpoint
 from coordinator.gateways.kit.server_sent_events import EVENT_STREAM, event, ping, send_events
 from coordinator.gateways.rest.instances import Registration, Which, instance_of, may_change
-from coordinator.gateways.rest.sessions import TtlSeconds, milliseconds
+from coordinator.gateways.rest.sessions import TtlSeconds, ttl_ms_of
 from coordinator.net.dead_peers import expect_acknowledgements
 
 
@@ -31,9 +31,9 @@ class HeldRegistration(Registration, kw_only=True, forbid_unknown_fields=True):
         str | None, Meta(description="The first state. A later call of the run keeps the state.")
     ] = None
     run: Annotated[
-        str,
+        str | None,
         Meta(description="Any text that is new with each start of the program, such as a UUID."),
-    ] = ""
+    ] = None
 
 
 class HoldApi:
@@ -62,7 +62,8 @@ class HoldApi:
         with field_errors():
             instance = instance_of(query, body)
             instance.definition()  # So that errors name the fields of this body.
-        with self._holds.hold(call.node, instance, milliseconds(body.ttl_s), body.run) as hold:
+        ttl_ms = ttl_ms_of(call, body.ttl_s)
+        with self._holds.hold(call.node, instance, ttl_ms, body.run or "") as hold:
             return await send_events(call, _events(call, hold))
 
 

@@ -18,7 +18,7 @@ from coordinator.errors import RequestError, Status, invalid
 from coordinator.gateways.kit.calls import HttpCall
 from coordinator.gateways.kit.endpoints import Endpoint, Reply
 from coordinator.gateways.kit.values import Id, session_of
-from coordinator.gateways.rest.sessions import Alive, TtlSeconds, milliseconds, renew
+from coordinator.gateways.rest.sessions import Alive, TtlSeconds, renew, ttl_ms_of
 from coordinator.state.model import Access, KeyValue, signed_id
 
 UP = "up"
@@ -49,13 +49,16 @@ class Registration(Struct, kw_only=True, forbid_unknown_fields=True):
         TtlSeconds,
         Meta(description="The instance is removed after this time without a keep-alive."),
     ] = 30.0
-    ports: dict[str, int | PortDefinition] = {}
-    metadata: dict[str, str] = {}
-    tags: list[str] = []
+    # Encoders write null for what was never set, such as a nil map in Go.
+    ports: dict[str, int | PortDefinition] | None = None
+    metadata: dict[str, str] | None = None
+    tags: list[str] | None = None
     weight: int | None = None
-    zone: str = ""
-    version: str = ""
-    checks: Annotated[dict[str, dict[str, Any]], Meta(description="Health checks, by name.")] = {}
+    zone: str | None = None
+    version: str | None = None
+    checks: Annotated[
+        dict[str, dict[str, Any]] | None, Meta(description="Health checks, by name.")
+    ] = None
     state: Annotated[
         str | None,
         Meta(
@@ -63,7 +66,7 @@ class Registration(Struct, kw_only=True, forbid_unknown_fields=True):
             "address, port or version have changed."
         ),
     ] = None
-    note: Annotated[str, Meta(description="The reason for the state.")] = ""
+    note: Annotated[str | None, Meta(description="The reason for the state.")] = None
 
 
 class Registered(Struct, kw_only=True):
@@ -88,7 +91,7 @@ async def register(call: HttpCall, query: Which, body: Registration) -> Reply[Re
         key = definition_key(query.service, query.instance)
         definition = instance.definition()
     found = await _find(call, key)
-    node, ttl_ms, keep_state = call.node, milliseconds(body.ttl_s), body.state is None
+    node, ttl_ms, keep_state = call.node, ttl_ms_of(call, body.ttl_s), body.state is None
     revision = session = 0
     metadata = instance_sessions.metadata_of(instance.service, instance.id)
     # A successor gets a session of its own, so that its predecessor can't remove it.
@@ -119,7 +122,7 @@ def instance_of(query: Which, body: Registration) -> registration.Registration:
         name: registration.Port(_unsigned(f"ports[{name}]", port))
         if isinstance(port, int)
         else registration.Port(_unsigned(f"ports[{name}]", port.port), port.protocol)
-        for name, port in body.ports.items()
+        for name, port in (body.ports or {}).items()
     }
     return registration.Registration(
         service=query.service,
@@ -127,14 +130,14 @@ def instance_of(query: Which, body: Registration) -> registration.Registration:
         address=body.address,
         port=_unsigned("port", body.port),
         ports=ports,
-        metadata=body.metadata,
-        tags=body.tags,
+        metadata=body.metadata or {},
+        tags=body.tags or [],
         weight=None if body.weight is None else _unsigned("weight", body.weight),
-        zone=body.zone,
-        version=body.version,
+        zone=body.zone or "",
+        version=body.version or "",
         status=_status(UP if body.state is None else body.state),
-        note=body.note,
-        checks={name: stored_check(name, fields) for name, fields in body.checks.items()},
+        note=body.note or "",
+        checks={name: stored_check(name, fields) for name, fields in (body.checks or {}).items()},
     )
 
 

@@ -228,7 +228,7 @@ async def _time_left(call: HttpCall, id: int) -> float | None:
 
 async def open_session(call: HttpCall, body: Opening) -> Reply[Alive]:
     """Opens a session. Keys that are written with `?session=` are deleted when it ends."""
-    ttl_ms = milliseconds(body.ttl_s)
+    ttl_ms = ttl_ms_of(call, body.ttl_s)
     opened = await client_sessions.open_session(call.node, ttl_ms, body.metadata, call.deadline_s())
     return Reply(Alive(session=str(opened.session.id), ttl_s=ttl_ms / 1000), 201)
 
@@ -261,9 +261,12 @@ def _not_found(session: int) -> RequestError:
     )
 
 
-def milliseconds(seconds: float) -> int:
-    """Returns a TTL in whole milliseconds."""
-    return round(seconds * 1000)
+def ttl_ms_of(call: HttpCall, ttl_s: float) -> int:
+    """Returns the field `ttl_s` in whole milliseconds. Raises RequestError if no session can have this TTL."""
+    least, most = call.node.limits.session_ttl_ms_min, call.node.limits.session_ttl_ms_max
+    if not least <= (ttl_ms := round(ttl_s * 1000)) <= most:
+        raise invalid("ttl_s", f"must be from {least / 1000:.12g} to {most / 1000:.12g}")
+    return ttl_ms
 
 
 ENDPOINTS = (

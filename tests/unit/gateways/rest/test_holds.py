@@ -71,6 +71,24 @@ async def test_a_program_that_stops_leaves_its_successor_alone(rest: Rest) -> No
             assert (await new.next())[1]["state"] == "draining"
 
 
+async def test_null_is_a_missing_field(rest: Rest) -> None:
+    nulls = dict.fromkeys(("ports", "metadata", "tags", "zone", "version", "checks", "note"))
+    plain = await rest.put(PATH, BODY)
+    assert (await rest.put(PATH, BODY | nulls)).json == plain.json
+    async with held(rest, **nulls, run=None) as first, held(rest) as second:
+        assert (await first.next())[1]["session"] == (await second.next())[1]["session"]
+
+
+async def test_a_ttl_check_is_reported_under_a_session_of_its_own(rest: Rest) -> None:
+    async with held(rest, checks={"alive": {"kind": "ttl", "ttl_ms": 5000}}) as events:
+        await events.next()
+        session = (await rest.ask("POST", "/sessions", {"ttl_s": 5})).json["session"]
+        await rest.put(f"/keys/services/web/checks/a/alive?session={session}", {"state": "passing"})
+        assert (await service(rest))["instances"][0]["state"] == "passing"
+        await rest.ask("DELETE", f"/sessions/{session}")
+        assert (await service(rest))["instances"][0]["state"] == "critical"
+
+
 async def test_a_closed_request_removes_the_instance(rest: Rest) -> None:
     async with held(rest, ttl_s=2) as events:
         await events.next()
@@ -106,7 +124,7 @@ async def test_a_request_that_the_node_ends_starts_no_grace(rest: Rest, how, mon
     [
         ({"port": 0}, "port"),
         ({"address": ""}, "address"),
-        ({"ttl_s": 0.01}, "ttl"),
+        ({"ttl_s": 0.01}, "ttl_s: must be from 0.5 to 86400"),
         ({"run": "x" * 257}, "run"),
         ({"state": "fine"}, "state"),
         ({"checks": {"c": {"kind": "smoke"}}}, "checks"),
@@ -115,7 +133,8 @@ async def test_a_request_that_the_node_ends_starts_no_grace(rest: Rest, how, mon
 )
 async def test_an_invalid_request_leaves_nothing(rest: Rest, fields, word) -> None:
     reply = await rest.ask("POST", f"{PATH}/hold", BODY | fields)
-    assert reply.status in (400, 413) and word in reply.body.decode()
+    # After any other status, the loop of a client calls the next node, for ever.
+    assert reply.status == 400 and word in reply.body.decode()
     assert rest.node.state.session_count == 0
 
 

@@ -141,7 +141,7 @@ async def test_invalid_registrations(rest: Rest) -> None:
         ("web/1", {**WEB, "address": "http://x"}, "address: "),
         ("web%20/1", WEB, "service: "),
         ("web/%0A", WEB, "id: "),
-        ("web/1", {**WEB, "ttl_s": 0.1}, "ttl_ms: must be from 500"),
+        ("web/1", {**WEB, "ttl_s": 0.1}, "ttl_s: must be from 0.5 to 86400"),
         ("web/1", {**WEB, "state": "great"}, "state: is none of up, starting"),
         ("web/1", {**WEB, "checks": {"a": {}}}, "checks[a]: has no kind"),
         ("web/1", {**WEB, "checks": {"a": {"kind": "tcp", "timeout": 1}}}, "checks[a].timeout"),
