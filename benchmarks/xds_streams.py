@@ -98,8 +98,9 @@ class Views(Side):
 
 
 class Streams(Side):
-    def __init__(self, cluster: Cluster, stack: AsyncExitStack) -> None:
+    def __init__(self, cluster: Cluster, stack: AsyncExitStack, acknowledges: bool) -> None:
         super().__init__(cluster, stack)
+        self._acknowledges = acknowledges
         self._updates: dict[XdsStream, int] = {}
 
     async def _follow(self, endpoint: str, zone: str) -> None:
@@ -111,7 +112,8 @@ class Streams(Side):
     async def _acknowledge(self, stream: XdsStream) -> None:
         await stream.ask(SERVICE)
         while await stream.read():
-            await stream.ask(SERVICE)
+            if self._acknowledges:
+                await stream.ask(SERVICE)
             self._updates[stream] += 1
 
     def _is_current(self) -> bool:
@@ -121,7 +123,10 @@ class Streams(Side):
 async def measure(first: Cluster, second: Cluster, options: argparse.Namespace) -> bool:
     """Prints the figures; returns whether they meet the target."""
     async with AsyncExitStack() as stack:
-        streams, views = Streams(first, stack), Views(second, stack)
+        streams, views = (
+            Streams(first, stack, not options.no_acknowledgements),
+            Views(second, stack),
+        )
         for side in (streams, views):
             await side.start(options.followers, options.instances)
         for busy, resting in ((streams, views), (views, streams)) * options.slices:
@@ -145,6 +150,7 @@ def main() -> None:
     parser.add_argument("--followers", type=int, default=1_000, help="of each kind")
     parser.add_argument("--instances", type=int, default=20)
     parser.add_argument("--slices", type=int, default=6, help="of each kind")
+    parser.add_argument("--no-acknowledgements", action="store_true", help="to see what they cost")
     options = parser.parse_args()
     logging.disable(logging.WARNING)
     gc.disable()  # Real programs don't share a heap, so they don't share its pauses.
