@@ -3,6 +3,14 @@
 A keep-alive needs the member that receives it, the leader, and a majority that confirms the leader. So their overload
 excuses a session, and that of other members does not. But a client that may have lost its member can be on its way to
 any other one; then all overloads excuse it.
+
+A leads B and C. A session with a TTL of 10 s gets its last keep-alive at 0 s, through B:
+
+    2 to 4 s  B is overloaded. That is excused: the end moves from 10 s to 12 s.
+    5 to 9 s  C lags. A and B are a majority without it, so the end stays at 12 s.
+
+Had the stream to B broken at 1 s, and the session no disconnect grace, the client might have tried C. Then 3 of C's
+4 s would count (`UNSURE_S_MAX`), and the end be at 15 s. Had B failed at 4 s, all 4 s would count: 16 s.
 """
 
 from __future__ import annotations

@@ -7,6 +7,16 @@ every later leader knows it. That happens once for each session and term; when a
 
 The notes are not part of the state. A member that lacks some, because it loaded a snapshot, gives those sessions their
 full TTL, so the leader repeats its declarations when a member connects.
+
+A session with a TTL of 10 s, whose client sends its last keep-alive at 0 s:
+
+     2.0 s  A is elected. It can't know of that keep-alive, so the TTL runs until 12.0 s.
+     2.1 s  A declares the session: silent since 0 on its clock, which began with the term.
+     7.5 s  A's last note says that its clock reads 5.5 s.
+     8.0 s  A fails. The 0.5 s since the note are forgotten.
+     9.0 s  B is elected, and deducts 5.5 s: the session ends at 13.5 s, not at 19.0 s.
+
+Had a keep-alive reached A at 7.0 s, A would have noted "heard" before it answered, and B would wait until 19.0 s.
 """
 
 from __future__ import annotations
@@ -126,7 +136,7 @@ class SilenceNotes:
         self._began_at = self._read_at = self._loop.time()
         self._clock_s = 0.0
         self._restarted_ms: int | None = None
-        """The reading at which all silence began anew."""
+        """The clock's reading after this leader's last outage. Earlier silence does not count."""
         self._unheard: dict[int, int] = {}
         """The sessions that were not renewed in this term, with the clock's reading when their silence began."""
         self._to_declare: set[int] = set()
