@@ -405,6 +405,9 @@ class UserNode:
                 self.require_session(id, Access.WRITE)
                 self._require_machines(None, [id])
 
+    def explain_expiry(self, revision: int) -> str | None:
+        return self._node.explain_expiry(revision)
+
     def connection_lost(self, attachments: Mapping[int, int]) -> None:
         self._node.connection_lost(attachments)
 

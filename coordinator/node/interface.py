@@ -347,6 +347,10 @@ class Node(Protocol):
         """
         ...
 
+    def explain_expiry(self, revision: int) -> str | None:
+        """Returns why the session expired whose keys a revision deleted; None: there is none, or it is not known."""
+        ...
+
     def connection_lost(self, attachments: Mapping[int, int]) -> None:
         """Reports that the stream of a client broke; `attachments` has the newest number of each session on it.
 

@@ -75,6 +75,7 @@ from coordinator.node.reads.watches import Allows, Filter, Watcher, WatchHub, Wa
 from coordinator.node.sessions.attachments import Attachments
 from coordinator.node.sessions.expirer import SessionExpirer
 from coordinator.node.sessions.expiry import ExpiryPolicy, KeepNothing
+from coordinator.node.sessions.explanations import Explanations
 from coordinator.node.sessions.keepalives import KeepAlives
 from coordinator.node.sessions.roll_call import RollCall
 from coordinator.node.sessions.silences import SilenceLedger
@@ -207,6 +208,7 @@ class MemberNode:
         self._time_correction: TimeCorrection
         self._barriers: Barriers
         self._proposals: Proposals
+        self._explanations = Explanations()
         self._roll_call: RollCall
         self._expirer: SessionExpirer
         self._keep_alives: KeepAlives
@@ -638,6 +640,9 @@ class MemberNode:
         age_s = self.freshness.age_s_min
         return min((self._attachments.patience_s(id, age_s) for id in ids), default=0.0)
 
+    def explain_expiry(self, revision: int) -> str | None:
+        return self._explanations.of(revision, self._consensus.members)
+
     def connection_lost(self, attachments: Mapping[int, int]) -> None:
         # If this member ended the stream, because it stops, the client is alive and connects to another one.
         if not self._draining:
@@ -784,6 +789,9 @@ class MemberNode:
             self.measures.sessions_ended += len(applied.ended)
             self._expirer.applied(applied)
             self._attachments.forget(applied.ended)
+        if applied.expired:
+            news = index > self._recovered_index
+            self._explanations.applied(applied.expired, self._consensus.members, news)
         if applied.check is not None:
             self._integrity.checked(index, applied.check)
         self._admission.applied()

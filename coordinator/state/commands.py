@@ -362,6 +362,32 @@ class Silences(msgspec.Struct, frozen=True, gc=False, array_like=True):
     """Sessions that are not silent any more."""
 
 
+class Explanation(msgspec.Struct, frozen=True, gc=False, array_like=True):
+    """Why the leader ends a session (`node/sessions/explanations.py`)."""
+
+    session: int
+    ttl_ms: int
+    last: str
+    """What it last had of the session: `keep_alive`, `opened`, or nothing since an `earlier_term`."""
+    member: int
+    """Through which that came; 0: not known."""
+    silent_ms: int
+    """How long ago."""
+    broke_ms: int | None
+    """How long ago its stream broke, if its disconnect grace is running."""
+    grace_ms: int
+    outage: bool
+    """Whether its TTL began again after an outage."""
+    crowd: bool
+    """Whether many streams broke together with its own."""
+    excused_ms: int
+    """The overload that did not count against its grace, if that is running, or else against its TTL."""
+    overloaded: int
+    """The member that contributed most to that."""
+    limit: str
+    """Why no more was excused: `route`, `moving`, `unsure` or `window`."""
+
+
 class SessionExpire(msgspec.Struct, frozen=True, array_like=True, tag="se"):
     """Ends sessions whose deadline has passed, each in a revision of its own if it owns keys.
 
@@ -377,6 +403,8 @@ class SessionExpire(msgspec.Struct, frozen=True, array_like=True, tag="se"):
     kept: tuple[Keep, ...] = ()
     silences: Silences | None = None
     """Does not change the state, so members of earlier releases, which ignore it, can apply it."""
+    explanations: tuple[Explanation, ...] = ()
+    """Likewise."""
 
 
 class LeaderElected(msgspec.Struct, frozen=True, array_like=True, tag="le"):

@@ -798,9 +798,14 @@ class StateMachine:
     def _expire(self, command: SessionExpire) -> Result:
         if self._leader_term and command.term == self._leader_term:
             transfers = transfers_by_session(command)
+            explained = {each.session: each for each in command.explanations}
             for id in command.ids:
                 if id in self._sessions:
+                    before = self.revision
                     self._end(id, command.cause, self._stamp_of(SYSTEM), transfers.get(id))
+                    if id in explained:
+                        revision = 0 if self.revision == before else self.revision
+                        self._applied.expired.append((revision, explained[id]))
         return Done()
 
     def _end(

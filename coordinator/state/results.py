@@ -7,7 +7,7 @@ from typing import NamedTuple
 
 import msgspec
 
-from coordinator.state.commands import Silences
+from coordinator.state.commands import Explanation, Silences
 from coordinator.state.model import Batch, KeyValue, Session
 
 
@@ -241,3 +241,5 @@ class Applied(msgspec.Struct, frozen=True):
     """The digest version in the last DigestCheck in the entry, if there was one."""
     silences: tuple[Silences, ...] = ()
     """The notes of the current leader in the entry, in order."""
+    expired: list[tuple[int, Explanation]] = []
+    """The expiries that the leader has explained, each with its revision; 0: the session had no keys."""

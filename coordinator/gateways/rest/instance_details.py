@@ -59,6 +59,9 @@ class InstanceChange(Struct, kw_only=True):
     time: Time | UnsetType = UNSET
     author: str | UnsetType = UNSET
     cause: Annotated[str, Meta(description="Why it was removed.")] | UnsetType = UNSET
+    explanation: (
+        Annotated[str, Meta(description="Why its session expired, if this node knows.")] | UnsetType
+    ) = UNSET
     fields: Annotated[list[str], Meta(description="What was changed.")] | UnsetType = UNSET
     check: str | UnsetType = UNSET
     check_id: str | UnsetType = UNSET
@@ -119,7 +122,7 @@ class InstanceReader:
             interface=interface_of(self._system, found),
             checks=[_check(call, found, name) for name in found.checks],
             changes=[
-                _change(found, each)
+                _change(node, found, each)
                 for each in await past.changes_of(node, found, CHANGES_SHOWN, node.user)
             ],
         )
@@ -173,13 +176,16 @@ def _probe(
     return f"{host}:{target.port}", check.interval_s
 
 
-def _change(instance: instances.Instance, change: past.InstanceChange) -> InstanceChange:
+def _change(
+    node: Node, instance: instances.Instance, change: past.InstanceChange
+) -> InstanceChange:
     found = InstanceChange(kind=change.kind, revision=change.kv.mod_revision)
     found.author, found.time = signature(change.kv.stamp)
     if change.check:
         found.check, found.check_id = change.check, check_id(instance, change.check)
     if change.kind == "removed":
         found.cause = change.cause.name.lower()
+        found.explanation = node.explain_expiry(change.kv.mod_revision) or UNSET
     if change.fields:
         found.fields = list(change.fields)
     if change.state is not None:

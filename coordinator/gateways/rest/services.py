@@ -157,6 +157,9 @@ class Removal(Struct, kw_only=True):
     time: str | None
     cause: Annotated[str, Meta(description="Such as `session_expired` or `deregistered`.")]
     author: Annotated[str | None, Meta(description="The user who removed it.")]
+    explanation: (
+        Annotated[str, Meta(description="Why its session expired, if this node knows.")] | UnsetType
+    ) = UNSET
 
 
 class ServiceQuery(Struct, kw_only=True):
@@ -384,6 +387,7 @@ async def _removals(call: HttpCall, service: str, limit: int) -> list[Removal]:
                 port=None if last is None else last.port,
                 time=time,
                 cause=cause.name.lower(),
+                explanation=call.node.explain_expiry(kv.mod_revision) or UNSET,
                 author=author,
             )
         )

@@ -19,7 +19,7 @@ from coordinator.metrics.measures import Measures
 from coordinator.node.sessions.deadlines import Deadlines
 from coordinator.node.sessions.expiry import ExpiryPolicy, Inheritance
 from coordinator.settings.core import Timing
-from coordinator.state.commands import SessionExpire
+from coordinator.state.commands import Explanation, SessionExpire
 from coordinator.state.machine import StateMachine
 from coordinator.state.model import Cause
 from coordinator.state.results import Outcome
@@ -49,6 +49,7 @@ class Endings:
         timing: Timing,
         expire: Callable[[SessionExpire], asyncio.Future[Outcome]],
         policy: ExpiryPolicy,
+        explain: Callable[[Sequence[int]], tuple[Explanation, ...]],
         deadlines: Deadlines,
         jobs: Jobs,
         measures: Measures,
@@ -57,6 +58,7 @@ class Endings:
         self._timing = timing
         self._expire = expire
         self._policy = policy
+        self._explain = explain
         self._deadlines = deadlines
         self._jobs = jobs
         self._measures = measures
@@ -153,7 +155,9 @@ class Endings:
         inheritance = Inheritance()
         with _policy_may_fail():
             inheritance = self._policy.keep(self._state, ids, cause)
-        command = SessionExpire(term, tuple(ids), cause, inheritance.heirs, inheritance.kept)
+        command = SessionExpire(
+            term, tuple(ids), cause, inheritance.heirs, inheritance.kept, None, self._explain(ids)
+        )
         try:
             future = self._expire(command)
         except RequestError:

@@ -12,7 +12,7 @@ from __future__ import annotations
 import asyncio
 import heapq
 import math
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import partial
 
 from coordinator.consensus.interface import Consensus, ConsensusStatus, Role
@@ -22,6 +22,7 @@ from coordinator.node.sessions.deadlines import Deadlines
 from coordinator.node.sessions.endings import Endings
 from coordinator.node.sessions.excuses import Route
 from coordinator.node.sessions.expiry import ExpiryPolicy
+from coordinator.node.sessions.explanations import explain
 from coordinator.node.sessions.renewer import Renewer
 from coordinator.node.sessions.reports import Reports
 from coordinator.node.sessions.roll_call import RollCall
@@ -29,7 +30,7 @@ from coordinator.node.sessions.silences import SilenceNotes
 from coordinator.node.sessions.streams import Streams
 from coordinator.node.sessions.survey import Survey
 from coordinator.settings.core import Timing
-from coordinator.state.commands import SessionExpire
+from coordinator.state.commands import Explanation, SessionExpire
 from coordinator.state.machine import StateMachine
 from coordinator.state.results import Applied, Outcome, SessionResult
 from coordinator.thresholds import OUTAGE_S
@@ -70,7 +71,9 @@ class SessionExpirer:
         self._loop = asyncio.get_running_loop()
         self._streams = streams = Streams(jobs)
         self._deadlines = deadlines = Deadlines(state, streams, load, jobs)
-        self._endings = endings = Endings(state, timing, expire, policy, deadlines, jobs, measures)
+        self._endings = endings = Endings(
+            state, timing, expire, policy, self._explain, deadlines, jobs, measures
+        )
         self._survey = Survey(state, roll_call, deadlines, streams, endings)
         self.postponements = self._survey.postponements
         self.renewer = Renewer(consensus, state, member_id, load, deadlines, streams, endings)
@@ -265,3 +268,11 @@ class SessionExpirer:
         self._survey.suspects = {}
         yield from self._endings.end(silent, lost)
         yield from self._end_check()
+
+    def _explain(self, ids: Sequence[int]) -> tuple[Explanation, ...]:
+        excuses, now = self._roll_call.excuses(), self._loop.time()
+        return tuple(
+            explain(session, self._deadlines, self._streams, excuses, now)
+            for session in map(self._deadlines.renewable, ids)
+            if session is not None
+        )

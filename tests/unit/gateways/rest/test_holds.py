@@ -99,6 +99,10 @@ async def test_a_closed_request_removes_the_instance(rest: Rest) -> None:
 
     await until(removals)
     assert [each["cause"] for each in await removals()] == ["connection_lost"]
+    (removal,) = await removals()
+    assert "The stream broke" in removal["explanation"]
+    changes = (await rest.get(f"/services/web/{removal['id']}")).json["changes"]
+    assert changes[0]["explanation"] == removal["explanation"]
 
 
 @pytest.mark.parametrize("how", ["stale", "stopped", "password"])

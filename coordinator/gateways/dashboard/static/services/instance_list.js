@@ -94,7 +94,10 @@ function removals(removed, linked, listing) {
     "Recently removed",
     table("Recently removed", shown, ({ id }) => id, [
       { title: "Instance", cell: (each) => [linked(each), below(endpointOf(each))] },
-      { title: "Reason", cell: causeOf },
+      {
+        title: "Reason",
+        cell: (each) => [causeOf(each), each.explanation && below(each.explanation)],
+      },
       { title: "By", cell: authorOf },
       { title: "Removed", cell: (each) => ago(each.time), kind: "short" },
     ]),

@@ -118,5 +118,8 @@ const CHANGES = {
     stateBadge(state),
     below(clipped(note, 300)),
   ],
-  removed: (change) => `Removed: ${causeOf(change)}`,
+  removed: (change) => [
+    `Removed: ${causeOf(change)}`,
+    change.explanation && below(change.explanation),
+  ],
 };

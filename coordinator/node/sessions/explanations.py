@@ -1,0 +1,153 @@
+"""Says why each session expired: when it was last heard, through which member, what was excused, and why no more.
+
+The leader adds these facts to the command that ends the session, so every member learns them. They are not part of the
+state: a member knows those of the last entries that it has applied, and none from a leader of an earlier release.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import math
+from collections import OrderedDict
+from collections.abc import Iterable, Sequence
+
+import structlog
+
+from coordinator.consensus.interface import Peer
+from coordinator.node.health.load import WINDOW_S
+from coordinator.node.sessions.deadlines import Deadlines
+from coordinator.node.sessions.excuses import UNSURE_S_MAX, Excuses
+from coordinator.node.sessions.streams import Streams
+from coordinator.state.commands import Explanation
+from coordinator.state.model import Session, signed_id
+
+KEPT_MAX = 10_000
+"""Explanations that a member remembers."""
+
+LOGGED_MAX = 100
+LOG_WINDOW_S = 10.0
+"""So many expiries are logged within this time. Further ones are only counted."""
+
+_LAST = {
+    "keep_alive": "The last keep-alive arrived {time} before the expiry, through {member}.",
+    "opened": "No keep-alive arrived since the session was opened through {member}, {time} before the expiry.",
+    "earlier_term": "No keep-alive arrived for at least {time}, and none since the change of leader.",
+}
+_LIMITS = {
+    "route": "Only the overload of the session's node, the leader or a majority counts.",
+    "moving": "The client may have been changing nodes, so all overload that the nodes reported was counted.",
+    "unsure": f"The lag of nodes that the client may only have tried counts for at most {UNSURE_S_MAX:g} s.",
+    "window": f"Only the overload of the last {WINDOW_S:g} s counts.",
+}
+
+log = structlog.get_logger()
+
+
+def explain(
+    session: Session, deadlines: Deadlines, streams: Streams, excuses: Excuses, now: float
+) -> Explanation:
+    """Returns what the leader knows of a session that it ends now."""
+    ttl_s, notes = session.ttl_ms / 1000, deadlines.notes
+    route, moving = deadlines.way_of(session, excuses)
+    if notes is not None and notes.unheard(session.id):
+        last = "earlier_term"
+    else:
+        last = "keep_alive" if route.sure or session.id in streams.attachments else "opened"
+    heard_at, broke_at = deadlines.ends[session.id] - ttl_s, streams.lost.get(session.id)
+    began_at = max(heard_at if broke_at is None else broke_at, deadlines.restarted_at)
+    excuse = excuses.of(route, moving)
+    excused_s = excuse.since(began_at)
+    if excused_s < excuse.possible.since(began_at):
+        limit = "unsure"
+    elif excused_s and began_at < now - WINDOW_S:
+        limit = "window"
+    else:
+        limit = "moving" if moving else "route"
+    return Explanation(
+        session=session.id,
+        ttl_ms=session.ttl_ms,
+        last=last,
+        member=route.member,
+        silent_ms=round(1000 * (now - heard_at)),
+        broke_ms=None if broke_at is None else round(1000 * (now - broke_at)),
+        grace_ms=session.disconnect_grace_ms or 0,
+        outage=deadlines.restarted_at > heard_at
+        or (last == "earlier_term" and deadlines.started_for == "outage"),
+        crowd=broke_at is not None and broke_at <= streams.scattered_at,
+        excused_ms=round(1000 * excused_s),
+        overloaded=excuses.cause(route, moving, began_at) if excused_s else 0,
+        limit=limit,
+    )
+
+
+def in_words(facts: Explanation, members: Iterable[Peer]) -> str:
+    """Returns an explanation for operators."""
+    names = {peer.id: peer.name for peer in members}
+    member, overloaded = (names.get(i, "a former member") for i in (facts.member, facts.overloaded))
+    found = [_LAST.get(facts.last, "").format(time=_seconds(facts.silent_ms), member=member)]
+    if facts.last == "earlier_term" and facts.member:
+        found.append(f"Before that, they came through {member}.")
+    found.append(f"The TTL was {_seconds(facts.ttl_ms)}.")
+    if facts.outage:
+        found.append("It began again after an outage of the cluster.")
+    if facts.broke_ms is not None:
+        others = ", together with many others" if facts.crowd else ""
+        found.append(f"The stream broke {_seconds(facts.broke_ms)} before the expiry{others}.")
+        found.append(f"The disconnect grace was {_seconds(facts.grace_ms)}.")
+    if facts.excused_ms:
+        found.append(
+            f"{_seconds(facts.excused_ms)} of overload were excused, mostly of {overloaded}."
+        )
+    else:
+        found.append("No overload was excused.")
+    found.append(_LIMITS.get(facts.limit, ""))
+    return " ".join(filter(None, found))
+
+
+def _seconds(time_ms: int) -> str:
+    return f"{time_ms / 1000:.2f}".rstrip("0").rstrip(".") + " s"
+
+
+class Explanations:
+    """The explanations of the last expiries. Every member keeps and logs them."""
+
+    def __init__(self) -> None:
+        self._loop = asyncio.get_running_loop()
+        self._by_revision: OrderedDict[int, Explanation] = OrderedDict()
+        self._window_ends_at = -math.inf
+        self._logged = self._left_out = 0
+
+    def of(self, revision: int, members: Iterable[Peer]) -> str | None:
+        """See `Node.explain_expiry`."""
+        facts = self._by_revision.get(revision)
+        return None if facts is None else in_words(facts, members)
+
+    def applied(
+        self, expired: Iterable[tuple[int, Explanation]], members: Sequence[Peer], news: bool
+    ) -> None:
+        """Takes `Applied.expired`. `news`: false for entries that are applied again after a start."""
+        for revision, facts in expired:
+            if revision:
+                self._by_revision[revision] = facts
+                if len(self._by_revision) > KEPT_MAX:
+                    self._by_revision.popitem(last=False)
+            if news:
+                self._log(revision, facts, members)
+
+    def _log(self, revision: int, facts: Explanation, members: Sequence[Peer]) -> None:
+        if (now := self._loop.time()) >= self._window_ends_at:
+            self._window_ends_at, self._logged = now + LOG_WINDOW_S, 0
+        if self._logged < LOGGED_MAX:
+            self._logged += 1
+            why = in_words(facts, members)
+            log.info(
+                "session expired", session=signed_id(facts.session), revision=revision, why=why
+            )
+            return
+        if not self._left_out:
+            self._loop.call_at(self._window_ends_at, self._log_left_out)
+        self._left_out += 1
+
+    def _log_left_out(self) -> None:
+        log.info("more sessions expired", count=self._left_out)
+        self._left_out = 0
