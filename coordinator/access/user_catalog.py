@@ -72,9 +72,14 @@ class UserCatalogs:
             self.subscribers.end(use)
 
     def _check_subscriptions(self, concerned: Concerned) -> None:
+        # Not in steps, as no later change may be shown. But thousands of subscriptions may be to the same service.
+        shown: dict[tuple[str, str], bool] = {}
         for subscription, (catalog, user) in self._subscriptions.items():
-            if user in concerned.rights and not catalog.shows(subscription.service):
-                subscription.revoke()
+            if user in concerned.rights:
+                if (pair := (user, subscription.service)) not in shown:
+                    shown[pair] = catalog.shows(subscription.service)
+                if not shown[pair]:
+                    subscription.revoke()
         for follower, node in self.followers.items():
             keys = Range(with_prefix(follower.wanted.key_prefix))
             if node.user in concerned.rights and node.rights.missing(keys) is not None:

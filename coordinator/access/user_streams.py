@@ -16,6 +16,7 @@ from coordinator.errors import ENDED_BY_SERVER, RequestError, permission_denied
 from coordinator.net.rpc import Call, DrainingStream
 from coordinator.node.interface import Node
 from coordinator.state.accounts import Concerned
+from coordinator.work.jobs import Rechecks
 
 Identify = Callable[[Call], str]
 """Returns the user of a call, or raises RequestError."""
@@ -52,6 +53,7 @@ class UserStreams:
         self._node = node
         self._seconds_left = seconds_left
         self._streams: dict[_OpenStream, None] = {}
+        self._rechecks = Rechecks(self._check)
         node.on_accounts_change(self._accounts_changed)
 
     @contextmanager
@@ -96,15 +98,18 @@ class UserStreams:
             stream.timer.cancel()
         if (left_s := self._seconds_left(stream.call)) is not None:
             wait_s = min(max(left_s, CHECK_S_MIN), CHECK_S_MAX)
-            stream.timer = asyncio.get_running_loop().call_later(wait_s, self._check, stream)
+            # All streams of one token expire together.
+            loop = asyncio.get_running_loop()
+            stream.timer = loop.call_later(wait_s, self._rechecks.add, (stream,))
 
     def _accounts_changed(self, concerned: Concerned) -> None:
         if users := concerned.credentials:
-            for stream in [each for each in self._streams if each.user in users]:
-                self._check(stream)
+            self._rechecks.add(each for each in self._streams if each.user in users)
 
     def _check(self, stream: _OpenStream) -> None:
         """Ends a stream if its credentials have ended, or belong to another user now."""
+        if stream not in self._streams:
+            return
         accounts = self._node.state.accounts
         existed, stream.exists = stream.exists, accounts.user(stream.user) is not None
         try:

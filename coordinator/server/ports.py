@@ -21,6 +21,7 @@ from coordinator.net.naming import split_address
 from coordinator.net.rpc import CLIENT
 from coordinator.server.callers import Client
 from coordinator.shares.connections import Connections
+from coordinator.work.jobs import Rechecks
 
 BACKLOG = 1024
 """How many connections the system queues until they are accepted."""
@@ -152,6 +153,7 @@ class TcpPort:
         self.stopped = False
         self._sockets: list[socket.socket] = []
         self._acceptors: list[Acceptor] = []
+        self._rechecks: Rechecks[_Connection] | None = None
 
     def bind(self) -> None:
         """Binds the address. Raises ConfigError."""
@@ -159,6 +161,7 @@ class TcpPort:
 
     async def start(self) -> None:
         """Begins to serve."""
+        self._rechecks = Rechecks(_Connection.identify_again)
         while self._sockets:
             bound = self._sockets.pop()
             # Accepted connections inherit this.
@@ -186,8 +189,8 @@ class TcpPort:
 
     def credentials_changed(self, users: Container[str]) -> None:
         """Identifies these users' clients again, and cuts off those whose credentials are not valid any more."""
-        for connection in list(self.connections):
-            connection.identify_again(users)
+        if self._rechecks is not None:
+            self._rechecks.add(each for each in self.connections if each.may_be_of(users))
 
     async def stop(self, grace_s: float) -> None:
         """Stops listening, lets the gateway finish its requests, and closes all connections. Idempotent."""
@@ -277,13 +280,16 @@ class _Connection(asyncio.Protocol):
                 )
                 self._refuse(transport)
 
-    def identify_again(self, users: Container[str]) -> None:
+    def may_be_of(self, users: Container[str]) -> bool:
+        """Returns whether a change of these users' credentials may concern the connection."""
+        client = self._client
+        if client is None or not (self._port.endpoint.log_in or client.identified):
+            return False
+        return not client.known or client.node.user in users
+
+    def identify_again(self) -> None:
         """Closes the connection if the credentials of its client are not valid any more."""
         if self._client is None or self.transport is None:
-            return
-        if not (self._port.endpoint.log_in or self._client.identified):
-            return
-        if self._client.known and self._client.node.user not in users:
             return
         try:
             self._client.identify()

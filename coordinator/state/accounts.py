@@ -552,11 +552,15 @@ class Accounts:
         )
         return None
 
-    def _delete_user(self, change: DeleteUser) -> Failure | None:
-        if self.enabled and change.name == ROOT:
+    def refuse_deletion(self, name: str) -> Failure | None:
+        """Returns why a user can't be deleted; None if it can."""
+        if self.enabled and name == ROOT:
             return _PROTECTED
-        if change.name not in self._users:
-            return _NO_USER
+        return None if name in self._users else _NO_USER
+
+    def _delete_user(self, change: DeleteUser) -> Failure | None:
+        if (refused := self.refuse_deletion(change.name)) is not None:
+            return refused
         self._changed(user=change.name, credentials=change.name)
         self._remove(self._users, change.name)
         return None

@@ -464,9 +464,11 @@ class AddUser(msgspec.Struct, frozen=True, gc=False, array_like=True, tag="ua"):
 
 
 class DeleteUser(msgspec.Struct, frozen=True, gc=False, array_like=True, tag="ud"):
-    """Deletes a user."""
+    """Deletes a user. One with many sessions takes several such commands; see `user_deletion.py`."""
 
     name: str
+    sessions_left: int = 0
+    """After the previous command; 0: this is the first."""
 
 
 class ChangePassword(msgspec.Struct, frozen=True, gc=False, array_like=True, tag="up"):

@@ -17,6 +17,7 @@ from coordinator.state import (
     revision_jump,
     schemas,
     snapshot,
+    user_deletion,
 )
 from coordinator.state.accounts import DENIED, Accounts
 from coordinator.state.archive import ROOTS, Archive, Gap, Scope
@@ -61,6 +62,7 @@ from coordinator.state.holdings import Holdings
 from coordinator.state.keyspace import Keyspace, parent_of
 from coordinator.state.model import (
     ARCHIVE_VERSION,
+    DELETION_STEPS_VERSION,
     DETAILS_VERSION,
     FORMER_RIGHTS_VERSION,
     IDENTITY_VERSION,
@@ -655,6 +657,10 @@ class StateMachine:
         change = command.change
         if self._version < IDENTITY_VERSION:
             return self.accounts.change(change)
+        if isinstance(change, DeleteUser) and self._version >= DELETION_STEPS_VERSION:
+            unfinished = user_deletion.take_step(self.accounts, self._sessions, change)
+            if unfinished is not None:
+                return unfinished
         if self._version < FORMER_RIGHTS_VERSION:
             result = self.accounts.change(change, self.revision)
         else:

@@ -13,8 +13,8 @@ VERSION = 4
 1. keys, sessions, results and counters;
 2. users and roles, who changed a key and when, alarms that operators raise, and schemas of documents;
 3. the archive of earlier versions of documents and flags, details of keys, and znodes;
-4. nonces of numbered writes, a time that can be set back, writes that restore keys with their ACLs and counters, and
-   the former rights of authors.
+4. users deleted in steps, nonces of numbered writes, a time that can be set back, writes that restore keys with their
+   ACLs and counters, and the former rights of authors.
 
 A cluster uses a version when all its members know it. From then on, older programs can't take part: they stop when they
 receive an entry that requires the version (`Consensus.propose`), and refuse files with such entries.
@@ -33,6 +33,8 @@ RESTORING_VERSION = 4
 """The version of the state from which on there is `commands.RestoringTxn`."""
 FORMER_RIGHTS_VERSION = 4
 """The version of the state from which on there are `FormerRights`, and Consul's sessions outlast their token."""
+DELETION_STEPS_VERSION = 4
+"""The version of the state from which on a user with many sessions is deleted in steps."""
 SET_BACK_VERSION = 4
 """The version from which on the time of the state can go back (`stamp_time.py`), and its jumps end no lock delay."""
 

@@ -58,16 +58,18 @@ class Code(enum.IntEnum):
     """Another write has the number of the request."""
     REQUEST_ACKNOWLEDGED = 30
     """The client acknowledged the result already: the outcome is unknown."""
+    UNFINISHED = 31
+    """Only a step of the command was done. Its proposer continues it, so no client sees this."""
 
 
 class Failure(msgspec.Struct, frozen=True, gc=False, array_like=True, tag="f"):
-    """The command changed nothing. `message` is for people; the meaning of `value` depends on the code."""
+    """The command changed nothing, unless it is UNFINISHED. `message` is for people; `value` depends on the code."""
 
     code: Code
     message: str
     value: int = 0
     """COMPACTED: the compacted revision; FUTURE_REVISION: the current one; SESSION_*: the session;
-    REQUEST_REUSED: the nonce of the refused request.
+    REQUEST_REUSED: the nonce of the refused request; UNFINISHED: the sessions that are left.
     """
 
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
+from itertools import islice
 from typing import Any, TypeVar
 
 import msgspec
@@ -318,9 +319,9 @@ class Sessions:
             self.hash_of_results -= hash_of_floor(id, results.floor)
         return session
 
-    def disown(self, author: str) -> None:
+    def disown(self, author: str, count_max: int | None = None) -> None:
         """Takes the sessions of a deleted user from it, and drops their results. They last until they expire."""
-        for session in list(self.of(author, 0)):
+        for session in list(islice(self.of(author, 0), count_max)):
             self.end(session.id)
             self.open(msgspec.structs.replace(session, author=DELETED))
 

@@ -9,7 +9,7 @@ import asyncio
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator
 from itertools import islice
-from typing import Any, TypeVar
+from typing import Any, Generic, TypeVar
 
 TURN_SESSIONS = 1_000
 """The work of one turn. Looking at a session takes about 5 µs."""
@@ -17,6 +17,9 @@ PART_SESSIONS = 250
 """Sessions that a job handles without a pause, if it has a fixed cost for each part."""
 FREED_PER_SESSION = 10
 """Freeing this many entries counts as looking at one session."""
+
+RECHECK_SESSIONS = 10
+"""A recheck counts as looking at so many sessions, as it may end a stream or a connection."""
 
 Job = Iterator[int]
 """Yields wherever it may pause: how many sessions it has looked at since the last time."""
@@ -86,6 +89,28 @@ class Jobs:
     def _next_turn(self) -> None:
         self._scheduled, self._done = False, 0
         self._run()
+
+
+class Rechecks(Generic[ItemT]):
+    """Checks streams or connections again, in steps. One that is added again before its turn is checked once."""
+
+    def __init__(self, check: Callable[[ItemT], None]) -> None:
+        """`check` may get an item that has ended meanwhile."""
+        self._check = check
+        self._jobs = Jobs()
+        self._waiting: set[ItemT] = set()
+
+    def add(self, items: Iterable[ItemT]) -> None:
+        """Checks the first items at once, and the others in the next turns."""
+        if new := [item for item in items if item not in self._waiting]:
+            self._waiting.update(new)
+            # Unlike a generator, this goes on after a check that raised.
+            self._jobs.add(map(self._step, new))
+
+    def _step(self, item: ItemT) -> int:
+        self._waiting.remove(item)
+        self._check(item)
+        return RECHECK_SESSIONS
 
 
 def parts(items: Iterable[ItemT]) -> Iterator[list[ItemT]]:

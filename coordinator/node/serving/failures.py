@@ -32,6 +32,7 @@ _STATUS = {
     Code.INVALID_NAME: (Status.INVALID_ARGUMENT, ""),
     Code.OLD_VERSION: (Status.FAILED_PRECONDITION, ""),
     Code.UNPROVEN: (Status.FAILED_PRECONDITION, ""),
+    Code.UNFINISHED: (Status.INTERNAL, ""),
     Code.OUT_OF_ORDER: (Status.FAILED_PRECONDITION, ""),
     Code.ACCOUNTS_FULL: (Status.RESOURCE_EXHAUSTED, "limit"),
 }

@@ -37,6 +37,7 @@ from coordinator.state.commands import (
 )
 from coordinator.state.results import Outcome
 from coordinator.state.schemas import UNPROVEN
+from coordinator.state.user_deletion import next_step
 
 REFUSED_PAUSE_S = 0.05
 """The pause after the leader refused proposals, in which news of another leader can arrive."""
@@ -403,6 +404,9 @@ class Proposals:
                         self._fail(pending, pending.denied())
                     elif outcome.result is UNPROVEN and self._prove is not None:
                         self._prove_later(pending, self._prove)
+                    elif (step := next_step(pending.command, outcome.result)) is not None:
+                        pending.command = step
+                        self._enqueue_again(pending)
                     else:
                         pending.future.set_result(outcome)
         if term > self._applied_term:
