@@ -152,7 +152,8 @@ class HttpSite:
         if not stale and self._freshness.is_behind():
             raise self._freshness.error()
         client = await self._identify(request, user)
-        self._scheduler.admit(client.node.user, reads=reads or request.method == hdrs.METH_GET)
+        reads = reads or request.method == hdrs.METH_GET
+        self._scheduler.admit(client.node.user, reads=reads, begun=False)
         if not self._scheduler.has_time():
             await self._scheduler.turn(client.node.user, Kind.REQUESTS)
         client.accepts_stale = stale

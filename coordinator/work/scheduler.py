@@ -183,9 +183,13 @@ class Scheduler:
 
     # --- too much work ------------------------------------------------------------------------------
 
-    def admit(self, user: str, *, reads: bool = False) -> None:
-        """Raises RequestError if a new request would wait for too long. Call it before the request has any effect."""
-        if wait_ms := self.retry_after_ms(user, reads=reads):
+    def admit(self, user: str, *, reads: bool = False, begun: bool = True) -> None:
+        """Raises RequestError if a new request would wait for too long. Call it before the request has any effect.
+
+        `begun` False: a read still has to pass the queue of new requests.
+        """
+        wait_ms = self.retry_after_ms(user, reads=reads)
+        if wait_ms := wait_ms or (self.retry_after_ms(user) if reads and not begun else 0):
             raise overloaded(wait_ms)
 
     def retry_after_ms(self, user: str, start: Kind = Kind.REQUESTS, *, reads: bool = False) -> int:

@@ -128,8 +128,8 @@ MUTATIONS = [
     of(
         "users-list-only-their-sessions",
         "gateways/consul/sessions",
-        "root = call.node.rights.root",
-        "root = True",
+        "return self._answer(selector, [*filter(shown, map(_found, records))])",
+        "return self._answer(selector, [*map(_found, self._records(selector))])",
         "kv rights",
     ),
     of(

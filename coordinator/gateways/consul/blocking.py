@@ -42,6 +42,7 @@ class LongList(NamedTuple):
     items: Sequence[Any]
     """They must not change meanwhile."""
     document_of: Callable[[Any], object]
+    """Returns None for an item that is left out."""
     size_bytes: int
     """About that of the JSON."""
     around: tuple[bytes, bytes] = (b"[", b"]")
@@ -49,13 +50,16 @@ class LongList(NamedTuple):
     def parts(self) -> Iterator[bytes]:
         count = max(len(self.items) * PART_SIZE_BYTES // max(self.size_bytes, 1), 1)
         for start in range(0, len(self.items), count):
-            yield encoded([*map(self.document_of, self.items[start : start + count])])[1:-1]
+            documents = map(self.document_of, self.items[start : start + count])
+            yield encoded([each for each in documents if each is not None])[1:-1]
 
     async def stream(self, pace: Pace) -> AsyncIterator[bytes]:
-        before = self.around[0]
+        yield self.around[0]
+        before = b""
         for part in self.parts():
-            yield before + part
-            before = b","
+            if part:
+                yield before + part
+                before = b","
             await pace.pause()
         yield self.around[1]
 

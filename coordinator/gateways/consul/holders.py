@@ -24,14 +24,19 @@ KNOWN_S = 0.1
 class Holders:
     """The sessions that an answer shows."""
 
-    def __init__(self, sessions: Iterable[int], *, delayed: bool) -> None:
-        """`delayed`: their lock delays keep others out. That holds for the key of a lock, but not for a semaphore."""
-        self._sessions = frozenset(sessions) - {0}
+    def __init__(self, sessions: Iterable[int] | None, *, delayed: bool) -> None:
+        """`delayed`: their lock delays keep others out. That holds for the key of a lock, but not for a semaphore.
+
+        `sessions` None: too many to look at, so any of them may be about to end.
+        """
+        self._sessions = None if sessions is None else frozenset(sessions) - {0}
         self._delayed = delayed
         self._known_at, self._known_s = -math.inf, 0.0
 
     def patience_s(self, system: UserNode) -> float:
         """Returns the staleness up to which none of them can have lost a lock to another session."""
+        if self._sessions is None:
+            return 0.0
         now = asyncio.get_running_loop().time()
         if now - self._known_at > KNOWN_S:
             each_s = (self._patience_of(system, session) for session in self._sessions)

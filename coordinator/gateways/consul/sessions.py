@@ -43,6 +43,11 @@ SECONDS_BELOW = 1000
 """A smaller lock delay is a number of seconds, not of nanoseconds."""
 DOCUMENT_SIZE_BYTES = 1024
 """This much JSON is encoded in about the same time as a session."""
+AT_ONCE_MAX = 1_000
+"""Sessions that a list looks at without a pause."""
+
+Found = tuple[int, KeyValue]
+"""The id of a session, and its record."""
 
 
 class ServiceCheck(Document):
@@ -113,7 +118,7 @@ class Sessions:
         if (stored := await self._stored(call, id)) is not None:
             (renewal,) = await call.node.keep_alive([id], call.deadline)
             if renewal.ttl_ms:
-                return reply([_document_of((session_of(stored.key), stored))])
+                return reply([_document_of(_found(stored))])
         raise ConsulError(404, f"Session id '{call.name}' not found")
 
     async def _stored(self, call: Call, id: int) -> KeyValue | None:
@@ -125,7 +130,9 @@ class Sessions:
     async def info(self, call: Call) -> web.Response:
         # Every user who knows the id may ask: that is how the contenders for a lock find its holder.
         selector = Selector(record_key(_named_session(call)))
-        return await call.query(lambda: self._answer(selector, self._records(selector)))
+        return await call.query(
+            lambda: self._answer(selector, [*map(_found, self._records(selector))])
+        )
 
     async def list_of_node(self, call: Call) -> web.Response:
         if not call.name:
@@ -136,36 +143,57 @@ class Sessions:
         call.node.require_user()
         selector, node = with_prefix(RECORDS), call.name.lower()
 
+        def shown(found: Found) -> bool:
+            id, kv = found
+            if node and record_in(kv).node.lower() != node:
+                return False
+            if call.node.rights.root:
+                return True
+            session = self._node.state.session(id)
+            return session is not None and session.author == call.node.user
+
         def look() -> Answer:
-            root = call.node.rights.root
-            records = self._records(selector) if root else self._own_records(call, selector)
-            if node:
-                records = [kv for kv in records if record_in(kv).node.lower() == node]
-            return self._answer(selector, records)
+            records = self._candidates(call, selector)
+            if len(records) <= AT_ONCE_MAX:
+                return self._answer(selector, [*filter(shown, map(_found, records))])
+            # These are chosen while they are encoded, so the index also rises with the others, as in Consul.
+            document = LongList(
+                records,
+                lambda kv: _document_of(found) if shown(found := _found(kv)) else None,
+                DOCUMENT_SIZE_BYTES * len(records),
+            )
+            index, holders = self._index(selector, records), Holders(None, delayed=True)
+            return Answer(document, index=index, keys=(selector,), holders=holders)
 
         return await call.query(look)
 
-    def _own_records(self, call: Call, selector: Selector) -> Sequence[KeyValue]:
-        """Goes through the sessions of the caller's user, or through the records if these are fewer."""
-        state, user = self._node.state, call.node.user
-        count = read(state, Range(selector, count_only=True)).count
-        own = list(islice(call.node.state.sessions(), count + 1))
-        if len(own) <= count:
-            return [kv for session in own if (kv := state.get(record_key(session.id))) is not None]
-        pairs = ((kv, state.session(session_of(kv.key))) for kv in self._records(selector))
-        return [kv for kv, session in pairs if session is not None and session.author == user]
+    def _candidates(self, call: Call, selector: Selector) -> Sequence[KeyValue]:
+        """Returns the records of the caller's user if it has few sessions, or else all."""
+        state = self._node.state
+        if not call.node.rights.root:
+            most = min(read(state, Range(selector, count_only=True)).count, AT_ONCE_MAX)
+            own = list(islice(call.node.state.sessions(), most + 1))
+            if len(own) <= most:
+                return [kv for each in own if (kv := state.get(record_key(each.id))) is not None]
+        return self._records(selector)
 
     def _records(self, selector: Selector) -> Sequence[KeyValue]:
         return read(self._node.state, Range(selector)).kvs
 
-    def _answer(self, selector: Selector, records: Sequence[KeyValue]) -> Answer:
+    def _index(self, selector: Selector, records: Sequence[KeyValue]) -> int:
         state = self._node.state
         deleted = last_deletion(state, selector) or (0 if records else state.compacted_revision)
-        index = max(deleted, max([kv.mod_revision for kv in records], default=0))
-        found = [(session_of(kv.key), kv) for kv in records]
-        document = LongList(found, _document_of, DOCUMENT_SIZE_BYTES * len(records))
+        return max(deleted, max([kv.mod_revision for kv in records], default=0))
+
+    def _answer(self, selector: Selector, found: Sequence[Found]) -> Answer:
+        document = LongList(found, _document_of, DOCUMENT_SIZE_BYTES * len(found))
         holders = Holders((id for id, _ in found), delayed=True)
+        index = self._index(selector, [kv for _, kv in found])
         return Answer(document, index=index, keys=(selector,), holders=holders)
+
+
+def _found(stored: KeyValue) -> Found:
+    return session_of(stored.key), stored
 
 
 def _named_session(call: Call) -> int:
@@ -207,7 +235,7 @@ def _record_of(wanted: NewSession, node: str) -> Record:
     )
 
 
-def _document_of(found: tuple[int, KeyValue]) -> dict[str, object]:
+def _document_of(found: Found) -> dict[str, object]:
     id, stored = found
     record = record_in(stored)
     return {
