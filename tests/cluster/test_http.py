@@ -102,7 +102,8 @@ def test_no_request_makes_a_node_fail(shared_cluster: Cluster, tmp_path: Path) -
     address = url(shared_cluster, 1)
     description = httpx.get(f"{address}{API}/openapi.json").json()
     # These responses never end.
-    for endless in ("/cluster/live", "/subscribe", "/endpoints", "/endpoints/{service}"):
+    hold = "/services/{service}/{instance}/hold"
+    for endless in ("/cluster/live", "/subscribe", "/endpoints", "/endpoints/{service}", hold):
         del description["paths"][API + endless]
     for path in description["paths"].values():
         for operation in path.values():

@@ -19,11 +19,12 @@ from coordinator.gateways.etcd.whole_ranges import WholeRanges
 from coordinator.gateways.interface import Host
 from coordinator.net.rpc import Service
 from coordinator.node.interface import Node
+from coordinator.state.model import SYSTEM
 
 
 def setup(host: Host) -> None:
     """Serves etcd's API: over gRPC on the client port, and as JSON over HTTP."""
-    etcd = EtcdGateway(host.node, host.logins, encrypted=host.encrypted_only)
+    etcd = EtcdGateway(host.acting_as(SYSTEM).node, host.logins, encrypted=host.encrypted_only)
     services = host.grpc(lambda user: etcd.services(user.node), translate_refusal, is_patient)
     as_json = JsonGateway(
         host.node, services, host.require_user, encrypted_only=host.encrypted_only
@@ -37,7 +38,7 @@ class EtcdGateway:
     """etcd's services on this node. Revisions are those of the node, and leases are sessions."""
 
     def __init__(self, node: Node, logins: Logins, *, encrypted: bool = False) -> None:
-        """`encrypted`: whether the client ports of members use TLS."""
+        """`node`: one that may read all keys. `encrypted`: whether the client ports of members use TLS."""
         self._logins = logins
         self._encrypted = encrypted
         self._interceptor = Interceptor(node)

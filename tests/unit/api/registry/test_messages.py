@@ -168,6 +168,7 @@ def test_messages_have_all_fields_of_definitions() -> None:
     parts = [message, *(getattr(message, kind) for kind in KINDS)]
     names = {field.name for part in parts for field in part.DESCRIPTOR.fields}
     for_consul = {"body", "id", "loopback", "node", "redirects", "warning_status"}
+    for_consul |= {"failures_before_warning", "server_name"}
     assert names - set(KINDS) == CHECK_FIELDS - {"kind"} - for_consul
     for kind, fields in declared_checks.KINDS.items():
         assert list(fields) == [field.name for field in getattr(message, kind).DESCRIPTOR.fields]
