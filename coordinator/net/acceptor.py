@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import math
 import socket
 import ssl
 from collections.abc import Callable
@@ -13,9 +14,18 @@ import structlog
 
 from coordinator.limit_log import Excess, report_closed
 from coordinator.net.encryption import Encryption
+from coordinator.net.listening import has_given_up, waiting_connections
 
 ACCEPTED_PER_TURN = 16
 """How many connections are accepted in one turn of the event loop. Each brings about a millisecond of work."""
+STANDING_S = 1.0
+"""If connections have waited for so long without a break, and a client has given up, the queue is kept short."""
+WAIT_S_MAX = 0.1
+"""From then on, until the queue is empty, connections that have waited for longer are refused."""
+REFUSED_PER_TURN = 256
+"""Each takes four system calls."""
+REQUEST_BYTES_MAX = 16 * 1024
+"""So much is read from a refused connection: closing it with unread input would reset it, and lose the refusal."""
 TLS_HANDSHAKE = b"\x16"
 """The first byte of a TLS connection (RFC 8446, section 5.1)."""
 RETRY_S = 0.1
@@ -57,12 +67,22 @@ class Acceptor:
         *,
         http2: bool = True,
         refusal: bytes = b"",
+        try_again: Callable[[bytes], bytes] | None = None,
     ) -> None:
         """`bound`: a listening socket, which is closed with this object; `timeout_s`: for each handshake.
 
         `full`: for the log, about a connection beyond the limit. `refusal`: sent to its client, if there is no TLS.
-        `http2`: offer HTTP/2 in the handshake.
+        `http2`: offer HTTP/2 in the handshake. `try_again` returns the reply to the input of a connection that has
+        waited for too long; None: `refusal`.
         """
+        self._try_again = try_again or (lambda _: refusal)
+        self._standing_since = math.inf
+        """Since when the queue has not been empty."""
+        self._sheds = False
+        self._marked, self._marked_at = 0, 0.0
+        """How many of the connections that waited at that time still do."""
+        self.refused_at = -math.inf
+        """When a connection was last refused for having waited too long."""
         self._full = full
         self._http2 = http2
         self._refusal = refusal if encryption is None else b""
@@ -79,6 +99,31 @@ class Acceptor:
         self._loop.add_reader(self._socket, self._accept)
 
     def _accept(self) -> None:
+        now = self._loop.time()
+        if self._sheds and now - self._marked_at > WAIT_S_MAX:
+            self._refuse_marked(now)
+        self._accept_some(now)
+        if not (waiting := waiting_connections(self._socket)):
+            self._standing_since, self._sheds, self._marked = math.inf, False, 0
+        elif self._marked <= 0:
+            self._standing_since = min(self._standing_since, now)
+            self._marked, self._marked_at = waiting, now
+
+    def _refuse_marked(self, now: float) -> None:
+        """Without this, each client might give up just before its turn, and none would be served."""
+        for _ in range(min(self._marked, REFUSED_PER_TURN)):
+            try:
+                accepted, _address = self._socket.accept()
+            except OSError:
+                return
+            self._marked, self.refused_at = self._marked - 1, now
+            with accepted, contextlib.suppress(OSError):
+                accepted.setblocking(False)
+                received = accepted.recv(REQUEST_BYTES_MAX)
+                if self._encryption is None:
+                    accepted.send(self._try_again(received))
+
+    def _accept_some(self, now: float) -> None:
         for _ in range(ACCEPTED_PER_TURN):
             try:
                 accepted, address = self._socket.accept()
@@ -90,6 +135,9 @@ class Acceptor:
                 self._loop.remove_reader(self._socket)
                 self._retry = self._loop.call_later(RETRY_S, self._listen)
                 return
+            self._marked -= 1
+            if not self._sheds and now - self._standing_since > STANDING_S:
+                self._sheds = has_given_up(accepted)
             accepted.setblocking(False)
             connection = self._make_connection()
             if not connection.register():

@@ -13,6 +13,8 @@ PORT_TRIES = 20
 _NOT_HERE = frozenset({errno.EADDRNOTAVAIL, errno.EAFNOSUPPORT})
 _UNACKED = struct.Struct("24xI")
 """`tcpi_unacked` of Linux's `tcp_info`, which for a listening socket is the length of its queue."""
+_ESTABLISHED = b"\x01"
+"""`tcpi_state`, the first byte of `tcp_info`."""
 
 SockAddr = tuple[socket.AddressFamily, tuple[str | int | bytes, ...]]
 
@@ -47,6 +49,16 @@ def waiting_connections(listening: socket.socket) -> int:
         return int(_UNACKED.unpack(info)[0])
     except (OSError, struct.error):
         return 0
+
+
+def has_given_up(accepted: socket.socket) -> bool:
+    """Returns whether the client of a new connection has closed it already; False if the system does not tell."""
+    if sys.platform != "linux":
+        return False
+    try:
+        return accepted.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, 1) != _ESTABLISHED
+    except OSError:
+        return False
 
 
 def _listen(

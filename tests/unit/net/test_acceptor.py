@@ -7,6 +7,7 @@ import contextlib
 import errno
 import socket
 import struct
+import sys
 from typing import Any
 
 import pytest
@@ -16,6 +17,7 @@ from coordinator.net import acceptor
 from coordinator.net.encryption import Encryption
 from coordinator.net.grpc.front import server
 from coordinator.settings.core import Limits, Timing
+from coordinator_client._shared.http2.frames import PREFACE, goaway, settings
 from tests.certificates import Authority, needs_openssl
 from tests.unit.net.grpc.echoing import put, serving
 from tests.unit.net.grpc.front.raw_client import connected, framed
@@ -147,3 +149,28 @@ async def test_the_listener_continues_after_a_lack_of_file_descriptors(
         async with connected(port, context=authority.client_context("h2")) as client:
             assert (await client.call(ECHO, framed(put(b"x")))).status == "0"
         assert failures
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="other systems don't report the queue")
+@pytest.mark.parametrize("impatient", [False, True])
+async def test_connections_that_wait_too_long_are_refused_if_clients_give_up(impatient) -> None:
+    loop: Any = asyncio.get_running_loop()
+    async with serving() as (front, _, port):
+        with contextlib.ExitStack() as stack:
+            address = ("127.0.0.1", port)
+            clients = [stack.enter_context(socket.create_connection(address)) for _ in range(120)]
+            clients[-2].sendall(b"GET / HTTP/1.1\r\n\r\n")
+            clients[-1].sendall(PREFACE)
+            if impatient:
+                clients[60].close()
+            while front.statistics.connections_accepted < 120 and front.backlog() < server.BACKLOG:
+                loop.jump(0.6 * acceptor.STANDING_S)
+                await asyncio.sleep(0)
+            if not impatient:
+                assert front.statistics.connections_accepted == 120
+                return
+            assert front.statistics.connections_accepted == 4 * acceptor.ACCEPTED_PER_TURN
+            assert b"503" in (reply := clients[-2].recv(1024)) and b"Retry-After: 1" in reply
+            assert clients[-1].recv(1024) == settings([]) + goaway(0, 0, b"overloaded")
+        async with connected(port) as client:
+            assert (await client.call(ECHO, framed(put(b"x")))).status == "0"

@@ -10,7 +10,8 @@ from coordinator.limit_log import address_of
 from coordinator.net.encryption import ALPN_HTTP1
 from coordinator.net.grpc.front.connection import FrontConnection
 from coordinator.net.grpc.front.server_state import ServerState
-from coordinator_client._shared.http2.frames import PREFACE
+from coordinator_client._shared.http2.errors import ErrorCode
+from coordinator_client._shared.http2.frames import PREFACE, goaway, settings
 
 QUIET_S = 0.1
 """A server that stops closes connections that are older than this and have sent nothing."""
@@ -28,6 +29,10 @@ HTTP1_METHODS = (
 HTTP1_NOT_SERVED = (
     b"HTTP/1.1 404 Not Found\r\nConnection: close\r\nContent-Type: text/plain\r\nContent-Length: 50\r\n\r\n"
     b"This port speaks gRPC; HTTP/1 is not served here.\n"
+)
+HTTP1_OVERLOADED = (
+    b"HTTP/1.1 503 Service Unavailable\r\nConnection: close\r\n"
+    b"Retry-After: 1\r\nContent-Length: 0\r\n\r\n"
 )
 
 
@@ -50,6 +55,13 @@ def detect_protocol(data: bytes) -> ClientProtocol:
     if any(word.startswith(data) for word in (PREFACE, *HTTP1_METHODS)):
         return ClientProtocol.UNKNOWN
     return ClientProtocol.UNSUPPORTED
+
+
+def try_again(data: bytes) -> bytes:
+    """Returns the refusal of a connection that began with these bytes. It says that no request was processed."""
+    if detect_protocol(data) is ClientProtocol.HTTP1:
+        return HTTP1_OVERLOADED
+    return settings([]) + goaway(0, ErrorCode.NO_ERROR, b"overloaded")
 
 
 class NewConnection(asyncio.Protocol):

@@ -11,12 +11,12 @@ import structlog
 from grpc_health.v1 import health_pb2
 
 from coordinator.errors import listen_error
-from coordinator.net.acceptor import Acceptor
+from coordinator.net.acceptor import STANDING_S, Acceptor
 from coordinator.net.encryption import Encryption
 from coordinator.net.grpc import health, reflection
 from coordinator.net.grpc.common import STOP_EXCESS_S
 from coordinator.net.grpc.front.metrics import Statistics
-from coordinator.net.grpc.front.new_connection import NewConnection
+from coordinator.net.grpc.front.new_connection import NewConnection, try_again
 from coordinator.net.grpc.front.server_state import Http1Factory, OpenConnection, ServerState
 from coordinator.net.grpc.front.users import Users
 from coordinator.net.listening import listen, waiting_connections
@@ -116,6 +116,7 @@ class FrontServer:
                 self._encryption,
                 handshake_timeout_s,
                 state.users.connections.full,
+                try_again=try_again,
             )
             for bound in self._sockets
         ]
@@ -125,7 +126,12 @@ class FrontServer:
         self._check_connections()
 
     def backlog(self) -> int:
-        """Returns how many connections wait to be accepted."""
+        """Returns how many connections wait to be accepted; all that may, while some are refused for that."""
+        state = self._state
+        if state and any(
+            state.loop.time() - each.refused_at < STANDING_S for each in self._acceptors
+        ):
+            return BACKLOG
         return sum(map(waiting_connections, self._listening or self._sockets))
 
     def _check_connections(self) -> None:
