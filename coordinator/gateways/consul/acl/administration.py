@@ -41,6 +41,12 @@ async def serve(route: Route, call: Call) -> web.StreamResponse:
     node, needed = call.node, _needed_for(route)
     if needed is None or node.rights.root or not _has(node, *needed):
         return await route.handler(call)
+    # No later step checks the caller. It chooses when its body arrives, and this member may lag.
+    await call.body()
+    await node.read(local=False, min_revision=0, deadline=call.deadline)
+    call.caller.check()
+    if not _has(node, *needed):
+        raise node.refusal(None)
     call.node = node.as_root()
     response = await route.handler(call)
     # A query may have waited for long.

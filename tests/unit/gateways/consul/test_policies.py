@@ -1,18 +1,20 @@
 """Consul's policies and roles as accounts: a token can do what its rules say, and what can't be kept is refused."""
 
+import asyncio
 import itertools
 import random
 
 import pytest
 
 from coordinator.access.tokens import TokenVerifier
+from coordinator.access.user_node import UserNode
 from coordinator.catalog import ownership
 from coordinator.errors import RequestError, Status
-from coordinator.gateways.consul.acl import anonymous, policies
+from coordinator.gateways.consul.acl import administration, anonymous, policies
 from coordinator.gateways.consul.acl.permissions import granted_by, permissions_of, require_additive
 from coordinator.gateways.consul.rules import Rule
 from coordinator.state.accounts import Need, Rights
-from coordinator.state.commands import Put, Range, RevokePermission, Selector, Write
+from coordinator.state.commands import DeleteRole, Put, Range, RevokePermission, Selector, Write
 from coordinator.state.model import Access
 from coordinator.work.workers import Workers
 
@@ -228,6 +230,36 @@ async def test_the_rule_acl_manages_accounts(consul, admin):
     assert (await consul.put("kv/a", **writer)).status == 403
     await admin("DELETE", f"policy/{(await admin('GET', 'policy/name/writes')).json['ID']}")
     assert (await consul.put("acl/token", {}, **writer)).status == 403
+
+
+async def test_the_rule_acl_must_last_until_the_body_has_arrived(consul, admin, monkeypatch):
+    secret = (await token_with(admin, 'acl = "write"'))["X_Consul_Token"]
+    checked, has = asyncio.Event(), administration._has
+    monkeypatch.setattr(administration, "_has", lambda *given: checked.set() or has(*given))
+
+    async def body():
+        yield b'{"Policies": '
+        await checked.wait()
+        await consul.change(DeleteRole("consul-policy:p"))
+        yield b'[{"Name": "global-management"}]}'
+
+    url = f"http://127.0.0.1:{consul.port}/v1/acl/token"
+    async with consul.client.put(url, data=body(), headers={"X-Consul-Token": secret}) as answer:
+        assert answer.status == 403
+
+
+@pytest.mark.parametrize("query", ["", "?stale"])
+async def test_the_rule_acl_counts_by_the_current_state(consul, admin, monkeypatch, query):
+    writer, read = await token_with(admin, 'acl = "write"'), UserNode.read
+
+    async def catch_up(node, **how):
+        if not how["local"] and consul.node.state.accounts.role("consul-policy:p"):
+            await consul.change(DeleteRole("consul-policy:p"))
+        return await read(node, **how)
+
+    monkeypatch.setattr(UserNode, "read", catch_up)
+    wanted = {"Policies": [{"Name": "global-management"}]}
+    assert (await consul.put(f"acl/token{query}", wanted, **writer)).status == 403
 
 
 async def test_a_session_outlasts_its_token(consul, admin):
