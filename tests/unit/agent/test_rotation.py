@@ -217,3 +217,30 @@ async def test_a_new_token_ends_the_maintenance_of_a_service_whose_token_is_gone
         agent.host.registry.maintenance.clear()
         await agent.put("agent/service/register", WEB, **root)
         await until(lambda: catalog.service("web")[0].healthy)
+
+
+async def test_an_agent_reports_only_for_the_service_with_the_name(consul, agent):
+    owner, web = await machine_user(consul, "db1"), await consul.user("web", b"/services/web/")
+    bank, root = await consul.user("bank", b"/services/bank/"), await consul.user("root")
+    catalog = consul.hosted.catalog
+    agent.write("acl", acl={"tokens": {"agent": owner["X_Consul_Token"]}})
+    async with agent.running():
+        await agent.put("agent/service/register", WEB, **web)
+        other = {"Node": "db1", "Address": "127.0.0.7", "Service": {"ID": "web", "Service": "bank"}}
+        assert (await consul.put("catalog/register", other, **bank)).status == 200
+        await consul.change(DeleteUser("web"))
+        assert (await agent.put("agent/service/maintenance/web?enable=true", **root)).status == 200
+        await until(lambda: not catalog.service("web")[0].healthy)
+        assert catalog.service("bank")[0].healthy
+
+
+async def test_a_service_that_is_renamed_without_a_token_does_not_stay_passing(consul, agent):
+    owner, web = await machine_user(consul, "db1"), await consul.user("web", b"/services/web/")
+    catalog, service = consul.hosted.catalog, WEB | {"id": "web", "token": web["X_Consul_Token"]}
+    agent.write("acl", acl={"tokens": {"agent": owner["X_Consul_Token"]}})
+    agent.write("web", service=service)
+    async with agent.running():
+        await until(lambda: any(each.healthy for each in catalog.service("web")))
+        agent.write("web", service=service | {"name": "shop"})
+        await agent.host.reload()
+        await until(lambda: not catalog.service("web")[0].healthy)

@@ -407,19 +407,26 @@ class Editor:
         txn = Txn((unchanged(record.key, record.mod_revision),), (put,))
         return (await writes.run(user, txn, None, call.deadline)).result.succeeded
 
-    async def report(self, call: Call, node: str, id: str, change: Callable[[Draft], None]) -> None:
-        """Changes the health of the services with an id, as for the owner of a node. Raises RequestError."""
+    async def report(
+        self, call: Call, node: str, name: str, id: str, change: Callable[[Draft, bool], None]
+    ) -> None:
+        """Changes the health of a service, as for the owner of a node. Raises RequestError.
+
+        If none with the id has the name, `change` gets the others and False: one may be it under a former name.
+        """
 
         def apply(instance: Instance, edited: NodeEdit) -> None:
             if (draft := _reopen(self._system, instance, edited)) is not None:
-                change(draft)
+                change(draft, instance.service == portable(name))
 
         await call.read(catalog=True)
+        found = []
         for each in self._system.catalog.on_node(node.lower()):
             own = own_of(each) if each.interface == INTERFACE and each.service != NODES else None
             if own is not None and own.id == id:
-                user = self._writer_of(each)
-                await self._apply(user, node, "", partial(apply, each), call.deadline)
+                found.append(each)
+        for each in [each for each in found if each.service == portable(name)] or found:
+            await self._apply(self._writer_of(each), node, "", partial(apply, each), call.deadline)
 
     async def try_out(self, call: Call, node: str, address: str, change: Change) -> None:
         """Raises the RequestError with which `edit` would refuse a change, and writes nothing."""

@@ -132,17 +132,20 @@ class Hosts:
         _require_owner(call)
         wanted = await call.document(protocol.HostedService)
 
-        def change(draft: Draft) -> None:
+        def change(draft: Draft, named: bool) -> None:
             if self._record(call) is None:
                 raise ConsulError(409, f'The agent of "{call.name}" has not joined')
-            given = {check_name(check.check_id): check for check in wanted.checks}
+            given = {check_name(check.check_id): check for check in wanted.checks if named}
             for name, known in draft.own.checks.items():
                 if known.agents_type:
                     result = given.get(name, _NOT_RUN)
                     draft.results[name] = reported(result.status, result.output)
-            _maintain(draft, wanted, draft.own.maintained)
+            if named:
+                _maintain(draft, wanted, draft.own.maintained)
 
-        await self._editor.report(call, call.name, wanted.service.id, change)
+        await self._editor.report(
+            call, call.name, wanted.service.service, wanted.service.id, change
+        )
         return await self._mark(call, wanted.service.id)
 
     async def deregister(self, call: Call) -> web.Response:
