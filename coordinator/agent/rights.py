@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import contextlib
 import hmac
 import math
 from collections.abc import Iterable
@@ -45,13 +44,14 @@ class Rights:
         oldest_s = max(now_s - AGE_S_MAX, host.sync.accounts_changed_at_s)
         asked = [n for n in names if n not in known or known[n][1] < oldest_s]
         if asked and not host.nodes.down:
-            with contextlib.suppress(Unavailable):
-                for name in asked:
-                    self._answers.pop((token, name), None)
-                body = await self._ask(token, asked)
-                levels = msgspec.json.decode(body, type=list[int])
-                known |= {name: (level, now_s) for name, level in zip(asked, levels, strict=True)}
-            self._answers |= {(token, name): answer for name, answer in known.items()}
+            try:
+                levels = msgspec.json.decode(await self._ask(token, asked), type=list[int])
+            except Unavailable:
+                # Another request may have been refused meanwhile.
+                return {n: self._answers[token, n][0] for n in names if (token, n) in self._answers}
+            for name, level in zip(asked, levels, strict=True):
+                self._answers.pop((token, name), None)
+                self._answers[token, name] = known[name] = level, now_s
             while len(self._answers) > ANSWERS_MAX:
                 del self._answers[next(iter(self._answers))]
         return {name: level for name, (level, _) in known.items()}
@@ -60,9 +60,12 @@ class Rights:
         try:
             return await self._host.sync.ask("PUT", RIGHTS, msgspec.json.encode(names), token)
         except ConsulError as error:
-            # Otherwise, a revoked token would get its services back in an outage.
+            if error.code != 403:
+                raise
+            # Otherwise, a revoked token would get its rights and its services back in an outage.
+            self._answers = {key: each for key, each in self._answers.items() if key[0] != token}
             for service in self._host.registry.services.values():
-                if error.code == 403 and service.token == token:
+                if service.token == token:
                     self._answers[token, service.definition.name] = NONE, -math.inf
             raise
 

@@ -368,6 +368,25 @@ async def test_a_revoked_token_stays_so_in_an_outage(consul, cable, tmp_path):
         await cable.connect()
 
 
+async def test_a_refused_token_loses_all_its_rights_for_an_outage(consul, cable, tmp_path):
+    owner, old = await machine_user(consul, "db1"), await consul.user("old", b"/")
+    agent = Agent(tmp_path, cable.port)
+    agent.write("acl", acl={"tokens": {"agent": owner["X_Consul_Token"]}})
+    agent.write("web", service=WEB)
+
+    async def refused() -> bool:
+        return (await agent.get("agent/self", **old)).status == 403
+
+    async with agent.running():
+        assert (await agent.put("agent/check/fail/service:web", **old)).status == 200
+        await consul.change(DeleteUser("old"))
+        await until(refused)
+        await cable.cut()
+        await until(lambda: agent.host.nodes.down)
+        assert (await agent.put("agent/check/fail/service:web", **old)).status == 500
+        await cable.connect()
+
+
 async def test_a_revoked_token_can_not_install_a_recovery_token(consul, agent):
     owner = await machine_user(consul, "db1")
     async with agent.running():
