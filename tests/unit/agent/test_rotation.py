@@ -244,3 +244,20 @@ async def test_a_service_that_is_renamed_without_a_token_does_not_stay_passing(c
         agent.write("web", service=service | {"name": "shop"})
         await agent.host.reload()
         await until(lambda: not catalog.service("web")[0].healthy)
+
+
+@pytest.mark.parametrize("checks", [[], [WEB["check"] | {"id": "old"}]])
+async def test_a_check_that_is_added_after_the_token_has_ended_counts(consul, agent, checks):
+    owner, web = await machine_user(consul, "db1"), await consul.user("web", b"/services/web/")
+    root, catalog = await consul.user("root"), consul.hosted.catalog
+    service = {"name": "web", "token": web["X_Consul_Token"]}
+    agent.write("acl", acl={"tokens": {"agent": owner["X_Consul_Token"]}})
+    agent.write("web", service=service | {"checks": checks})
+    async with agent.running():
+        await until(lambda: any(each.healthy for each in catalog.service("web")))
+        await consul.change(DeleteUser("web"))
+        agent.write("web", service=service | {"checks": [*checks, {"id": "new", "ttl": "60s"}]})
+        await agent.host.reload()
+        await until(lambda: not catalog.service("web")[0].healthy)
+        assert (await agent.put("agent/check/pass/new", **root)).status == 200
+        await until(lambda: catalog.service("web")[0].healthy)

@@ -30,7 +30,7 @@ from coordinator.gateways.consul.services.records import (
     check_name,
     own_of,
 )
-from coordinator.gateways.consul.services.replies import ALIVE, ALIVE_STATE, NODE_ALIVE
+from coordinator.gateways.consul.services.replies import ALIVE, ALIVE_STATE, NODE_ALIVE, is_reserved
 from coordinator.gateways.consul.services.requests import too_many_checks
 from coordinator.gateways.consul.status import leader_of
 from coordinator.gateways.interface import User
@@ -136,6 +136,11 @@ class Hosts:
             if self._record(call) is None:
                 raise ConsulError(409, f'The agent of "{call.name}" has not joined')
             given = {check_name(check.check_id): check for check in wanted.checks if named}
+            for name, check in given.items():
+                # Without room, there are checks that are no longer run, which are critical.
+                room = len(draft.own.checks) < CHECKS_MAX - 1
+                if name not in draft.own.checks and room and not is_reserved(check.check_id):
+                    draft.declare(written(replace(check, notes="", definition={}), check.type))
             for name, known in draft.own.checks.items():
                 if known.agents_type:
                     result = given.get(name, _NOT_RUN)
