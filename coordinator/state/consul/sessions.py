@@ -20,6 +20,7 @@ from coordinator.state.model import (
     DELETED,
     FORMER_RIGHTS_VERSION,
     SET_BACK_VERSION,
+    Access,
     Cause,
     Event,
     KeyValue,
@@ -87,13 +88,16 @@ def acting_in(
 ) -> str:
     """Returns as whom a user uses a session: as its author, if the user's token may have replaced that one's.
 
-    That is one with the same policies; or any, once the author is deleted. The rights to its keys are needed anyway.
+    That is one with the same policies; or any, once the author is deleted. It must have some right to write, and
+    those to the session's keys are needed anyway.
     """
     author = session.author
     if version < FORMER_RIGHTS_VERSION or user == author or not user.startswith(TOKEN_USERS):
         return user
     old, new = accounts.user(author), accounts.user(user)
-    if new is None or not new.roles or get(record_key(session.id)) is None:
+    if new is None or get(record_key(session.id)) is None:
+        return user
+    if not accounts.rights(user).ranges(Access.WRITE):
         return user
     same = old is not None and author.startswith(TOKEN_USERS) and old.roles == new.roles
     return author if same or author == DELETED else user

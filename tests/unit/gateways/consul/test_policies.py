@@ -274,6 +274,9 @@ async def test_a_session_outlasts_its_token(consul, admin):
     await admin("DELETE", f"token/{(await consul.get('acl/token/self', **old)).json['AccessorID']}")
     assert (await consul.put(f"session/destroy/{first}", **other)).status == 403
     assert (await consul.put(f"session/renew/{second}", **old)).status == 403
+    await admin("PUT", f"token/{anonymous.TOKEN.id}", Policies=[{"Name": "other"}])
+    for verb, reader in itertools.product(("renew", "destroy"), (other, {})):
+        assert (await consul.put(f"session/{verb}/{second}", **reader)).status == 403
     for id in first, second:
         for verb in "renew", "destroy":
             assert (await consul.put(f"session/{verb}/{id}", **new)).status == 200
