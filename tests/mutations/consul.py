@@ -163,7 +163,7 @@ MUTATIONS = [
     of(
         "no-policy-narrows-another",
         "gateways/consul/acl/accounts",
-        "require_additive([*permissions_in(accounts, found), *implied])",
+        "require_additive([*combined_in(accounts, found, prefix), *implied])",
         "pass",
         "policies no_policy_narrows_another_of_the_same_token",
     ),

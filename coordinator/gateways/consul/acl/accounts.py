@@ -18,7 +18,7 @@ import msgspec
 from coordinator.access.account_changes import change_accounts
 from coordinator.access.user_node import UserNode
 from coordinator.errors import RequestError
-from coordinator.gateways.consul.acl.permissions import require_additive
+from coordinator.gateways.consul.acl.permissions import of_management, require_additive
 from coordinator.gateways.consul.acl.templates import (
     IDENTITY,
     NODE,
@@ -166,7 +166,7 @@ def find(candidates: Iterable[str], link: Link) -> str | None:
 
 
 def linked_policies(
-    accounts: Accounts, links: Collection[Link], identities: Collection[Identity]
+    accounts: Accounts, links: Collection[Link], identities: Collection[Identity], prefix: str
 ) -> set[str]:
     """Returns the roles for the policies and identities of a token or a role. Raises RequestError."""
     if len(links) + len(identities) > LINKS_MAX:
@@ -177,7 +177,7 @@ def linked_policies(
             raise ConsulError(400, f"No such ACL policy: {(link.id or link.name)[:200]!r}")
         found.add(policy)
     implied = [identity.permissions() for identity in identities]
-    require_additive([*permissions_in(accounts, found), *implied])
+    require_additive([*combined_in(accounts, found, prefix), *implied])
     return found | {identity.role for identity in identities}
 
 
@@ -185,6 +185,14 @@ def permissions_in(accounts: Accounts, roles: Iterable[str]) -> list[Sequence[Pe
     """Returns the permissions of each of those roles that are policies or identities."""
     found = (accounts.role(name) for name in roles if name.startswith((POLICY, IDENTITY)))
     return [role.permissions for role in found if role is not None]
+
+
+def combined_in(
+    accounts: Accounts, roles: Collection[str], consul_prefix: str
+) -> list[Sequence[Permission]]:
+    """Like `permissions_in`, with `global-management`, which Consul lets other policies narrow."""
+    management = [of_management(consul_prefix)] if ROOT in roles else []
+    return [*permissions_in(accounts, roles), *management]
 
 
 async def begin(call: Call) -> Accounts:

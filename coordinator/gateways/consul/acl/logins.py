@@ -22,6 +22,7 @@ from coordinator.gateways.consul.calls import Call, Route, reply
 from coordinator.gateways.consul.documents import Document, decode
 from coordinator.gateways.consul.errors import ConsulError
 from coordinator.gateways.consul.services.filters import Filter
+from coordinator.gateways.consul.settings import ConsulSettings
 from coordinator.gateways.interface import STRANGER_SIZE_BYTES_MAX, Host
 from coordinator.state.accounts import ROLES_MAX, TOKENS_MAX
 from coordinator.state.model import SYSTEM
@@ -43,6 +44,7 @@ class Logins:
 
     def __init__(self, host: Host) -> None:
         self._host = host
+        self._prefix = host.settings.of(ConsulSettings).consul_prefix
         self._system = host.acting_as(SYSTEM).node
         self.routes = (
             Route("POST", "acl/login", self.log_in),
@@ -124,7 +126,7 @@ class Logins:
         adds_role = any(system.state.accounts.role(each.role) is None for each in identities)
         if adds_role and system.state.accounts.role_count >= (most := ROLES_MAX - ROLES_RESERVED):
             raise ConsulError(429, f"There are {most} policies and identities: log out")
-        user, roles = tokens.user_for(system.state.accounts, wanted, identities, id)
+        user, roles = tokens.user_for(system.state.accounts, wanted, identities, id, self._prefix)
         text = tokens.FROM_LOGIN.format(method.name)
         text += f": {json.dumps(login.meta)}" if login.meta else ""
         wanted.description = text[: api_tokens.DESCRIPTION_SIZE_BYTES_MAX]

@@ -84,6 +84,13 @@ def granted_by(rules: Sequence[Rule], consul_prefix: str) -> list[Permission]:
     return [Permission(keys.key, keys.end, access) for keys, access in found.items()]
 
 
+def of_management(consul_prefix: str) -> list[Permission]:
+    """Returns the permissions for the rules that `global-management` has in Consul."""
+    kinds = ("key", "service", "node", "agent", "event", "query")
+    resources = ("acl", "operator", *(f"{kind}_prefix" for kind in kinds))
+    return granted_by([Rule(each, "", "write") for each in resources], consul_prefix)
+
+
 def _reach(rule: Rule, consul_prefix: str) -> _Reach | None:
     kind = rule.resource.removesuffix("_prefix")
     try:

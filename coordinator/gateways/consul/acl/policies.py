@@ -141,7 +141,8 @@ async def _require_additive_for_all(call: Call, name: str, new: Sequence[Permiss
     accounts, pace = call.node.state.accounts, Pace(call.node.user)
     for roles in {user.roles for user in accounts.users() if name in user.roles}:
         await pace.step()
-        require_additive([new, *mapped.permissions_in(accounts, set(roles) - {name})])
+        others = mapped.combined_in(accounts, set(roles) - {name}, call.settings.consul_prefix)
+        require_additive([new, *others])
 
 
 def _policy(call: Call, name: str) -> dict[str, object]:
@@ -157,7 +158,9 @@ async def put_role(call: Call) -> web.Response:
     identities = wanted.identities(call.settings.consul_datacenter)
     accounts = await mapped.begin(call)
     name = _account_for(call, mapped.roles_in(accounts), ROLE, wanted)
-    policies = mapped.linked_policies(accounts, wanted.policies, identities)
+    policies = mapped.linked_policies(
+        accounts, wanted.policies, identities, call.settings.consul_prefix
+    )
     with mapped.in_steps():
         await mapped.give_policies(call.node, name, policies)
         await _store(call, name, Texts(wanted.description))

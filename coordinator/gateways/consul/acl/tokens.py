@@ -112,11 +112,11 @@ def _user_or_named(call: Call, wanted: NewToken, id: str) -> tuple[str, set[str]
         if name not in MANAGEMENT and accounts.user(name) is None:
             raise ConsulError(404, f"There is no policy, role or user {name[:200]!r}")
         return ROOT if name in MANAGEMENT else name, set()
-    return user_for(accounts, wanted, identities, id)
+    return user_for(accounts, wanted, identities, id, call.settings.consul_prefix)
 
 
 def user_for(
-    accounts: Accounts, wanted: NewToken, identities: Collection[Identity], id: str
+    accounts: Accounts, wanted: NewToken, identities: Collection[Identity], id: str, prefix: str
 ) -> tuple[str, set[str]]:
     """Returns the user of a token, with its roles if it is the token's own. Raises RequestError."""
     if wanted.roles:
@@ -128,7 +128,7 @@ def user_for(
                 "A token has policies and identities, or else one role: give the role all of them",
             )
         return role, set()
-    policies = mapped.linked_policies(accounts, wanted.policies, identities)
+    policies = mapped.linked_policies(accounts, wanted.policies, identities, prefix)
     return (ROOT, set()) if ROOT in policies else (TOKEN + id, policies)
 
 

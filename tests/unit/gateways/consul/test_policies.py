@@ -303,3 +303,27 @@ async def test_callers_without_a_token_get_the_anonymous_one(consul, admin):
     assert (await admin("PUT", path, Policies=[])).status == 200
     assert (await consul.get("agent/members")).status == 403
     assert [user.name for user in consul.node.state.accounts.users()] == ["root"]
+
+
+@pytest.mark.parametrize(
+    ("rules", "status"),
+    [
+        (rule("key_prefix", "app/", "deny"), 501),
+        (rule("key_prefix", "", "deny"), 501),
+        (rule("service", "db", "deny"), 501),
+        ('acl = "deny"', 501),
+        (SECRETS, 501),
+        (READS + 'acl = "read"\n' + rule("node_prefix", "", "read"), 200),
+        (WRITES + rule("service", "db", "write") + rule("node", "db1", "write"), 200),
+    ],
+)
+async def test_no_policy_narrows_global_management(admin, rules, status):
+    both = {"Policies": [{"Name": "global-management"}, {"Name": "p"}]}
+    both["ServiceIdentities"] = [{"ServiceName": "web"}]
+    path = f"policy/{(await admin('PUT', 'policy', Name='p')).json['ID']}"
+    role = (await admin("PUT", "role", Name="r", **both)).json
+    assert (await admin("PUT", path, Name="p", Rules=rules)).status == status
+    await admin("DELETE", f"role/{role['ID']}")
+    assert (await admin("PUT", path, Name="p", Rules=rules)).status == 200
+    assert (await admin("PUT", "token", **both)).status == status
+    assert (await admin("PUT", "role", Name="r", **both)).status == status
