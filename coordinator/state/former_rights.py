@@ -24,6 +24,9 @@ from coordinator.state.model import Access, FormerRights, LostRight, Permission,
 from coordinator.state.results import Done, Failure
 from coordinator.state.view import bounds, with_prefix
 
+NAMESAKES_MAX = 64
+"""Of the users who have had one name, the lost rights of this many are kept: the last ones."""
+
 _KEPT = (
     (Access.READ, with_prefix(CATALOG)),
     (Access.WRITE, with_prefix(CATALOG)),
@@ -97,4 +100,5 @@ def _with_lost(
     lost = {(each.permission, each.after): each for each in former.lost} if former else {}
     for each in permissions:
         lost[each, user.created_revision] = LostRight(each, user.created_revision, revision)
-    return FormerRights(user.name, tuple(lost.values()))
+    oldest = sorted({each.after for each in lost.values()})[-NAMESAKES_MAX:][0]
+    return FormerRights(user.name, tuple(each for each in lost.values() if each.after >= oldest))

@@ -73,3 +73,18 @@ def test_nothing_is_kept_beside_older_members_or_for_other_keys(version):
     assert bool(machine.accounts.former("ann")) == (version == FORMER_RIGHTS_VERSION)
     assert machine.accounts.former("bob") is None
     assert not machine.accounts.rights("ann").allow(NEEDS[1])
+
+
+def test_only_the_last_users_with_a_name_are_kept(monkeypatch):
+    monkeypatch.setattr(former_rights, "NAMESAKES_MAX", 3)
+    machine, written, sizes = with_ann(FORMER_RIGHTS_VERSION), [], []
+    for number in range(6):
+        change(machine, c.GrantRole("ann", "root"))
+        run(machine, c.Write(c.Put(b"/services/a/%d" % number, b""), author="ann"))
+        written.append(machine.revision)
+        change(machine, c.DeleteUser("ann"), c.AddUser("ann"))
+        sizes.append(len(machine.accounts.former("ann").lost))
+    assert sizes[2] == sizes[-1]
+    revisions = *written, machine.revision + 1
+    counts = [former_rights.since(machine.accounts, "ann", at).allow(NEEDS[1]) for at in revisions]
+    assert counts == [False] * 3 + [True] * 3 + [False]
