@@ -13,6 +13,7 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from itertools import chain
 
 import structlog
+from msgspec.structs import replace
 
 from coordinator.errors import OutcomeUnknown, RequestError
 from coordinator.metrics.measures import Measures
@@ -155,16 +156,26 @@ class Endings:
         inheritance = Inheritance()
         with _policy_may_fail():
             inheritance = self._policy.keep(self._state, ids, cause)
-        command = SessionExpire(
-            term, tuple(ids), cause, inheritance.heirs, inheritance.kept, None, self._explain(ids)
-        )
+        command = SessionExpire(term, tuple(ids), cause, inheritance.heirs, inheritance.kept)
         try:
-            future = self._expire(command)
+            future = self._propose_explained(command) or self._expire(command)
         except RequestError:
             self._refused(ids, cause, repeated)
         else:
             self._under_way.add(future)
             future.add_done_callback(lambda f: self._ended(term, ids, cause, f, repeated))
+
+    def _propose_explained(self, command: SessionExpire) -> asyncio.Future[Outcome] | None:
+        """Proposes a command with explanations; None if that fails, which must not keep sessions from ending."""
+        try:
+            explained = replace(command, explanations=self._explain(command.ids))
+        except Exception:
+            log.exception("could not explain expiries")
+            return None
+        try:
+            return self._expire(explained)
+        except RequestError:
+            return None  # Without them, it is several times smaller, and may be within the limits.
 
     def _refused(self, ids: Sequence[int], cause: Cause, repeated: bool) -> None:
         """Handles a command that is certainly not applied. That says nothing about an earlier one."""

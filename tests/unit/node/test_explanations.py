@@ -11,6 +11,7 @@ import pytest
 from structlog.testing import capture_logs
 
 from coordinator.node.sessions import explanations
+from coordinator.settings.core import Limits
 from coordinator.state.commands import Explanation, Put, SessionExpire, SessionOpen, Write
 from tests.bus import Bus
 from tests.waiting import soon, until
@@ -82,6 +83,23 @@ async def test_the_log_and_the_memory_are_bounded(bus: Bus, monkeypatch) -> None
     node = bus.nodes[2]
     known = [bool(node.explain_expiry(node.state.revision - back)) for back in range(3)]
     assert known == [True, True, False]
+
+
+async def test_an_explanation_that_fails_keeps_no_session_from_ending(
+    bus: Bus, monkeypatch
+) -> None:
+    monkeypatch.setattr(explanations, "Explanation", lambda **_: 1 / 0)
+    with capture_logs() as lines:
+        await until(lambda: not bus.nodes[0].state.session_count, 3)
+    assert "could not explain expiries" in [each["event"] for each in lines]
+
+
+async def test_explanations_that_are_too_large_are_left_out() -> None:
+    async with Bus(limits=Limits(proposals_size_bytes_max=2_048)) as bus:
+        for id in range(1, 101):
+            await bus.nodes[0].propose(SessionOpen(id, 2_000), soon())
+        bus.elect(1)  # So all are due at the same moment.
+        await until(lambda: not bus.nodes[1].state.session_count, 3)
 
 
 def test_earlier_releases_read_the_command_and_write_one_that_is_read() -> None:
