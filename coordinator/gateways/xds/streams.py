@@ -128,13 +128,16 @@ class DiscoveryStream:
         if count > count_max:
             raise too_large("the number of xDS targets of one client", count, count_max)
         names = frozenset(request.resource_names)
-        # For gRPC, no names mean none. Others ask for everything in this way.
-        everything = not (names or request.response_nonce or self._agent.startswith("gRPC"))
-        if everything or "*" in names:
+        # gRPC only asks for its targets. Others ask for everything in these ways.
+        everything = "*" in names or not (names or request.response_nonce)
+        if everything and not self._agent.startswith("gRPC"):
             raise unserved("requests for all resources of a type, as Envoy sends them")
-        if (size := max(map(len, map(str.encode, names)), default=0)) > NAME_SIZE_BYTES_MAX:
+        served = frozenset(name for name in names if len(name.encode()) <= NAME_SIZE_BYTES_MAX)
+        # Only the end of the stream can say why, but that would cut off the program's other targets.
+        if names and not served:
+            size = max(len(name.encode()) for name in names)
             raise too_large("the size of an xDS target in bytes", size, NAME_SIZE_BYTES_MAX)
-        return names
+        return served
 
     def _follow_wanted(self) -> None:
         """Starts and ends tasks, so that each name in the last request of any type has one."""

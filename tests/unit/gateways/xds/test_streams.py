@@ -205,7 +205,7 @@ async def test_a_rejection_is_reported_and_not_answered(stage):
     ("options", "names", "type_url", "code", "words"),
     [
         ({"agent": "envoy"}, [], CLUSTER, Code.UNIMPLEMENTED, "as Envoy sends them"),
-        ({}, ["*"], LISTENER, Code.UNIMPLEMENTED, "all resources"),
+        ({"agent": "envoy"}, ["*"], LISTENER, Code.UNIMPLEMENTED, "all resources"),
         ({}, ["a"], "x.RouteConfiguration", Code.UNIMPLEMENTED, "x.RouteConfiguration"),
         ({}, "abcdefghi", LISTENER, Code.RESOURCE_EXHAUSTED, "is 9, the limit is 8"),
         ({}, ["é" * 257], LISTENER, Code.RESOURCE_EXHAUSTED, "is 514, the limit is 512"),
@@ -215,6 +215,17 @@ async def test_refusals_say_why(stage, options, names, type_url, code, words):
     found, message = await refusal(stage.stream(**options), *names, type_url=type_url)
     assert found == code and words in message
     assert stage.metric("targets") == stage.metric("streams") == 0
+
+
+@pytest.mark.parametrize("odd", ["*", "é" * 257], ids=["star", "long"])
+async def test_an_odd_target_leaves_the_others_of_its_stream_alone(stage, odd):
+    stream = stage.stream()
+    await stream.ask("a")
+    assert await stream.ports("a") == []
+    await stream.ask("a", odd, type_url=LISTENER)
+    assert (await stream.next(LISTENER)).keys() == {"a", odd} & {"a", "*"}
+    await stage.add("a", 1)
+    assert await stream.ports("a") == [1]
 
 
 async def test_delta_xds_is_refused(stage):
