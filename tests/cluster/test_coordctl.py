@@ -315,8 +315,11 @@ def test_sessions(shell: Shell, client: Client) -> None:
 
 def test_register_without_a_command(shell: Shell, client: Client) -> None:
     arguments = ("--address", "10.0.0.1", "--port", "80", "--id", "p-1", "--zone", "z")
-    with shell.running("register", "plain", *arguments, "-o", "json") as registering:
+    with shell.running(
+        "register", "plain", *arguments, "--weight", "0", "-o", "json"
+    ) as registering:
         shown = json.loads(next(lines_of(registering)))
+        assert [each.weight for each in client.instances("plain")] == [0]
         assert (shown["service"], shown["id"], shown["zone"]) == ("plain", "p-1", "z")
         listed = shell.json("services", "plain")
         assert listed["service"] == "plain"

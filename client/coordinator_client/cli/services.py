@@ -25,7 +25,13 @@ from coordinator_client._services.instances import ROOT, service_prefix, unliste
 from coordinator_client._services.service_table import ServiceTable
 from coordinator_client._shared import validation
 from coordinator_client._shared.service_reader import parse_object
-from coordinator_client._shared.service_rules import DEFINITIONS, SERVICE_PATTERN, portable_id
+from coordinator_client._shared.service_rules import (
+    DEFINITIONS,
+    SERVICE_PATTERN,
+    WEIGHT_DEFAULT,
+    WEIGHT_MAX,
+    portable_id,
+)
 from coordinator_client.cli import arguments, completion, output
 from coordinator_client.cli.child import Child
 from coordinator_client.cli.keys import fail_not_found
@@ -85,6 +91,11 @@ STYLES = {ChangeType.ADDED: "green", ChangeType.CHANGED: "yellow", ChangeType.RE
     multiple=True,
     help="A tag that callers can filter by. May be given several times.",
 )
+@click.option(
+    "--weight",
+    type=click.IntRange(0, WEIGHT_MAX),
+    help=f"The instance's relative share of the load.  [default: {WEIGHT_DEFAULT}]",
+)
 @click.option("--zone", type=arguments.text, help="Where the instance runs.")
 @click.option(
     "--version", "instance_version", type=arguments.text, help="Version of the instance's software."
@@ -131,6 +142,7 @@ def register(
     drain: float,
     metadata: dict[str, str],
     tag: tuple[str, ...],
+    weight: int | None,
     zone: str | None,
     instance_version: str | None,
     check_http: str | None,
@@ -174,6 +186,7 @@ def register(
             disconnect_grace=None if no_grace else grace,
             metadata=metadata,
             tags=tag,
+            weight=weight,
             zone=zone,
             version=instance_version,
             checks=checks,
