@@ -5,6 +5,7 @@ from __future__ import annotations
 import fcntl
 import socket
 import struct
+import sys
 from collections.abc import Iterator
 from ipaddress import IPv4Interface, IPv6Interface, ip_interface
 from pathlib import Path
@@ -30,7 +31,9 @@ class Assigned(NamedTuple):
 
 
 def assigned() -> list[Assigned]:
-    """Returns all addresses, in the order of their interfaces. Raises OSError."""
+    """Returns all addresses, in the order of their interfaces; on other systems, none. Raises OSError."""
+    if sys.platform != "linux":
+        return []
     routes = [line.split() for line in Path("/proc/net/route").read_text("utf-8").splitlines()]
     default = next((row[0] for row in routes if row[1] == row[7] == "00000000"), "")
     found = []
@@ -45,6 +48,8 @@ def assigned() -> list[Assigned]:
 
 def _addresses() -> Iterator[tuple[int, tuple[bytes, int]]]:
     """Yields the index of an interface, and an address with the length of its prefix."""
+    if sys.platform != "linux":
+        return
     with socket.socket(socket.AF_NETLINK, socket.SOCK_RAW, socket.NETLINK_ROUTE) as link:
         size = _MESSAGE.size + _ADDRESS.size
         link.send(_MESSAGE.pack(size, _RTM_GETADDR, _REQUEST_ALL, 1, 0) + bytes(_ADDRESS.size))
