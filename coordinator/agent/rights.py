@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-import hmac
+import contextlib
 import math
 from collections.abc import Iterable
 
@@ -91,7 +91,7 @@ class Rights:
 
     async def require_viewer(self, token: str) -> None:
         """Raises unless the caller may see the description of the agent, as every user may."""
-        if not self._is_recovery(token):
+        if not self._host.is_recovery_token(token):
             await self.require(token, HOST, access=READ)
 
     async def require_agent(self, token: str, right: str = CONTROL, *, fresh: bool = False) -> None:
@@ -99,17 +99,13 @@ class Rights:
 
         `fresh`: no earlier answer of the cluster is used, as the caller could give itself lasting rights.
         """
-        if self._is_recovery(token):
+        if self._host.is_recovery_token(token):
             return
         for name in (right, HOST) if fresh else ():
             self._answers.pop((self._host.token_of_caller(token), name), None)
         access = await self._access(token, [right, HOST])
         # Nodes of an earlier release know no rights to agents, and leave them to the owners of hosts.
         _require(access.get(HOST if access.get(right) == NONE else right), WRITE)
-
-    def _is_recovery(self, token: str) -> bool:
-        recovery = self._host.tokens["agent_recovery"]
-        return bool(recovery) and hmac.compare_digest(recovery.encode(), token.encode())
 
     async def require_name(self, token: str, name: str) -> None:
         """Raises if the caller is known not to be allowed to register a service. The cluster checks that again."""
