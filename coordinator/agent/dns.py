@@ -14,7 +14,7 @@ import structlog
 from coordinator.agent.host import Host
 from coordinator.agent.memory import LastAnswers
 from coordinator.agent.nodes import ANONYMOUS, Reply
-from coordinator.agent.outage import staleness, trust_s
+from coordinator.agent.outage import KnownTokens, staleness, trust_s
 from coordinator.agent.recursors import Recursors
 from coordinator.gateways.consul.errors import ConsulError
 from coordinator.gateways.consul.services.host_protocol import (
@@ -58,11 +58,12 @@ log = structlog.get_logger()
 class Answers(Forwarder):
     """Asks the cluster; and the recursors for names that are not its own."""
 
-    def __init__(self, host: Host, recursors: Sequence[Address]) -> None:
+    def __init__(self, host: Host, recursors: Sequence[Address], tokens: KnownTokens) -> None:
         self._config = config = host.options.dns_config
         timeout_s, shuffled = config.recursor_timeout.seconds, config.recursor_strategy == "random"
         super().__init__(recursors, timeout_s, QUESTIONS_MAX, shuffled=shuffled)
         self._host = host
+        self._tokens = tokens
         self._recursors = Recursors(recursors, timeout_s, QUESTIONS_MAX, shuffled=shuffled)
         self._domain = read_domain(host.options.domain)
         named = filter(None, (host.options.domain, host.options.alt_domain))
@@ -99,7 +100,8 @@ class Answers(Forwarder):
             self._token, self._remembered = token, LastAnswers(REMEMBERED_SIZE_BYTES_MAX)
         question = query.question.lower(), query.flags, query.edns, query.udp_size, stream
         age_s_max = min(self._config.age_s_max, trust_s(self._host))
-        last, nodes, answer = self._remembered.get(question, age_s_max), self._host.nodes, None
+        last = self._remembered.get(question, min(age_s_max, self._tokens.age_s_max(token)))
+        nodes, answer = self._host.nodes, None
         if (last is None or not nodes.down) and self._waiting < QUESTIONS_MAX:
             self._waiting += 1
             try:
@@ -150,6 +152,7 @@ class Answers(Forwarder):
             reply = await send(f"{DNS}?{parameters}&own", packet, token=token)
             if reply.status != 403:
                 self._refused = {}
+                await self._tokens.follow(token)
                 return reply
             if token not in self._refused:
                 self._remembered = LastAnswers(REMEMBERED_SIZE_BYTES_MAX)

@@ -3,19 +3,26 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
+import itertools
 import math
 import re
+from typing import NamedTuple
 
+import msgspec
 from aiohttp import hdrs, web
 
 from coordinator.agent.config import TOKEN_TTL_S
 from coordinator.agent.host import Host
 from coordinator.gateways.consul.calls import lag_s_max_of
 from coordinator.gateways.consul.errors import UNKNOWN_TOKEN, ConsulError
-from coordinator.gateways.consul.services.host_protocol import RIGHTS
+from coordinator.gateways.consul.services.host_protocol import LIFETIME, MARK, RIGHTS
 
 TOKENS_MAX = 4_096
+REVIEWS_PER_BEAT_MAX = 4
+"""Limits what a fleet of agents asks of a cluster whose accounts change all the time."""
 
+_ABOUT_TOKEN = msgspec.json.encode([MARK, LIFETIME])
 _DISCOVERY = ("/v1/catalog/", "/v1/health/")
 _DIRECTIVE = re.compile(r"(max-age|stale-if-error|must-revalidate)(?:=([0-9]{1,12}))?")
 
@@ -50,45 +57,105 @@ def staleness(lag_s_max: float) -> list[str]:
     return ["stale", *limit] if lag_s_max > 0 else []
 
 
+class _Known(NamedTuple):
+    """What the cluster has last said of a token."""
+
+    asked_at_s: float
+    mark: int
+    ends_at_s: float
+    changed_at_s: float
+    """When it was last found to have other rights than before."""
+
+
 class KnownTokens:
-    """Remembers when the cluster has last accepted each token."""
+    """Follows the callers' tokens, so that an outage brings back none that has ended, and no right that was revoked."""
 
     def __init__(self, host: Host) -> None:
         self._host = host
-        self._accepted_at: dict[str, float] = {}
+        self._known: dict[str, _Known] = {}
+        """Those that the cluster has accepted at some time, in the order of their last checks."""
+
+    def _has_ended(self, token: str) -> bool:
+        known = self._known.get(token)
+        return known is not None and known.ends_at_s <= asyncio.get_running_loop().time()
+
+    def age_s_max(self, token: str) -> float:
+        """Returns how old an answer to a token may be: older ones were given with rights that it may have lost."""
+        if (known := self._known.get(token)) is None:
+            return math.inf
+        since_s = known.ends_at_s if self._has_ended(token) else known.changed_at_s
+        return asyncio.get_running_loop().time() - since_s
+
+    async def follow(self, token: str) -> None:
+        """Begins to follow a token, as an answer to it is about to be kept."""
+        host, new = self._host, token not in self._known or self._has_ended(token)
+        if new and host.sync.authentication and not host.nodes.down:
+            with contextlib.suppress(ConsulError):
+                await self._check(token)
+
+    async def review(self) -> None:
+        """Checks the tokens again after the accounts have changed, some with each heartbeat, for ever."""
+        sync = self._host.sync
+        while True:
+            await sync.beaten.wait()
+            sync.beaten.clear()
+            due = (
+                token
+                for token, known in self._known.items()
+                if known.asked_at_s < sync.accounts_changed_at_s and not self._has_ended(token)
+            )
+            for token in list(itertools.islice(due, REVIEWS_PER_BEAT_MAX)):
+                with contextlib.suppress(ConsulError):
+                    await self._check(token)
 
     async def require(self, given: str) -> None:
         """Raises ConsulError if a caller's token has ended, or can't be checked and the down policy refuses that."""
         host, now_s = self._host, asyncio.get_running_loop().time()
         policy, ttl_s = _policy(host), host.options.token_ttl_s
-        # `Rights` asks the cluster again after the default TTL by itself.
-        if not (policy or ttl_s < TOKEN_TTL_S) or host.is_recovery_token(given):
+        if host.is_recovery_token(given):
             return
         token = host.token_of_caller(given)
-        if now_s - self._accepted_at.get(token, -math.inf) <= ttl_s:
+        known, ended = self._known.get(token), self._has_ended(token)
+        # `Rights` asks the cluster again after the default TTL by itself.
+        if not (policy or ended or ttl_s < TOKEN_TTL_S):
+            await self.follow(token)
             return
-        if (not host.nodes.down and await self._check(token, now_s)) or not policy:
+        if known is not None and not ended and now_s - known.asked_at_s <= ttl_s:
             return
+        if not host.nodes.down and await self._check(token):
+            return
+        if ended:
+            raise ConsulError(403, UNKNOWN_TOKEN)
         # These were accepted before the agent was restarted.
         earlier = (
             host.token_of_caller(each.token)
             for each in host.registry.remembered().services.values()
         )
-        if policy == "deny" or not (token in self._accepted_at or token in earlier):
+        if policy == "deny" or (policy and known is None and token not in earlier):
             why = f"no node can be reached, and acl.down_policy is {policy}"
             raise ConsulError(403, f"{UNKNOWN_TOKEN}: {why}")
 
-    async def _check(self, token: str, now_s: float) -> bool:
+    async def _check(self, token: str) -> bool:
         """Returns whether the cluster has answered. Raises ConsulError if it refuses the token."""
+        now_s = asyncio.get_running_loop().time()
         try:
-            await self._host.sync.ask("PUT", RIGHTS, b"[]", token)
+            body = await self._host.sync.ask("PUT", RIGHTS, _ABOUT_TOKEN, token)
+            mark, left_ms = msgspec.json.decode(body, type=tuple[int, int])
+        except msgspec.DecodeError:
+            return False
         except ConsulError as error:
             if error.code != 403:
                 return False
-            self._accepted_at.pop(token, None)
+            if token in self._known and not self._has_ended(token):
+                self._known[token] = self._known[token]._replace(mark=-1, ends_at_s=now_s)
             raise
-        self._accepted_at.pop(token, None)
-        self._accepted_at[token] = now_s
-        if len(self._accepted_at) > TOKENS_MAX:
-            del self._accepted_at[next(iter(self._accepted_at))]
+        changed_at_s = -math.inf
+        if (before := self._known.pop(token, None)) is not None:
+            # During an upgrade, some nodes have no marks.
+            mark = mark or max(before.mark, 0)
+            changed_at_s = before.changed_at_s if before.mark in (0, mark) else now_s
+        ends_at_s = now_s + left_ms / 1000 if left_ms else math.inf
+        self._known[token] = _Known(now_s, mark, ends_at_s, changed_at_s)
+        if len(self._known) > TOKENS_MAX:
+            del self._known[next(iter(self._known))]
         return True

@@ -13,7 +13,7 @@ from coordinator.access.browsers import HEADERS
 from coordinator.agent.host import Host
 from coordinator.agent.memory import LastAnswers
 from coordinator.agent.nodes import PATIENCE_S, Reply, Unavailable
-from coordinator.agent.outage import ages_s_max, staleness
+from coordinator.agent.outage import KnownTokens, ages_s_max, staleness
 from coordinator.agent.watches import INDEX
 from coordinator.gateways.consul.calls import wait_s_of
 from coordinator.gateways.consul.errors import ConsulError
@@ -52,8 +52,9 @@ def is_sendable(token: str) -> bool:
 class Relay:
     """Serves all paths that the agent does not."""
 
-    def __init__(self, host: Host) -> None:
+    def __init__(self, host: Host, tokens: KnownTokens) -> None:
         self._host = host
+        self._tokens = tokens
         self._nodes = host.nodes
         self._remembered: LastAnswers[Reply] = LastAnswers(REMEMBERED_SIZE_BYTES_MAX)
 
@@ -138,7 +139,7 @@ class Relay:
         clock = asyncio.get_running_loop().time
         ends_at = clock() + wait_s
         while True:
-            last = self._remembered.get(question, kept_s)
+            last = self._last(question, kept_s)
             if last is None or not self._nodes.down:
                 try:
                     reply = await self._nodes.ask(
@@ -150,9 +151,11 @@ class Relay:
                         patience_s=0 if last else PATIENCE_S,
                     )
                 except Unavailable:
-                    if (last := self._remembered.get(question, kept_s)) is None:
+                    if (last := self._last(question, kept_s)) is None:
                         raise
                 else:
+                    if INDEX in reply.headers:
+                        await self._tokens.follow(question[0])
                     self._remember(question, reply)
                     return _response(reply)
             reply, age_s = last
@@ -163,6 +166,9 @@ class Relay:
                 response.headers.update(marks | {STALE: "yes"})
                 return response
             await asyncio.sleep(min(POLL_S, ends_at - clock()))
+
+    def _last(self, question: tuple[str, ...], kept_s: float) -> tuple[Reply, float] | None:
+        return self._remembered.get(question, min(kept_s, self._tokens.age_s_max(question[0])))
 
     def _remember(self, question: tuple[str, ...], reply: Reply) -> None:
         if INDEX in reply.headers:

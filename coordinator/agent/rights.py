@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import contextlib
 import math
 from collections.abc import Iterable
 
@@ -11,6 +10,7 @@ import msgspec
 
 from coordinator.agent.host import Host
 from coordinator.agent.nodes import Unavailable
+from coordinator.agent.outage import KnownTokens
 from coordinator.agent.registry import HOST
 from coordinator.gateways.consul.errors import ConsulError
 from coordinator.gateways.consul.services.host_protocol import CONTROL, NONE, READ, RIGHTS, WRITE
@@ -30,8 +30,9 @@ def _require(level: int | None, access: int) -> None:
 class Rights:
     """`token`: the one that a caller has sent. The methods raise ConsulError."""
 
-    def __init__(self, host: Host) -> None:
+    def __init__(self, host: Host, tokens: KnownTokens) -> None:
         self._host = host
+        self._tokens = tokens
         self._answers: dict[tuple[str, str], tuple[int, float]] = {}
 
     async def _access(self, token: str, names: Iterable[str]) -> dict[str, int]:
@@ -40,7 +41,7 @@ class Rights:
         names, token = set(names), host.token_of_caller(token)
         if host.sync.authentication is False:
             return dict.fromkeys(names, WRITE)
-        known = {n: self._answers[token, n] for n in names if (token, n) in self._answers}
+        known = self._kept(token, names)
         oldest_s = max(now_s - AGE_S_MAX, host.sync.accounts_changed_at_s)
         asked = [n for n in names if n not in known or known[n][1] < oldest_s]
         if asked and not host.nodes.down:
@@ -48,13 +49,19 @@ class Rights:
                 levels = msgspec.json.decode(await self._ask(token, asked), type=list[int])
             except Unavailable:
                 # Another request may have been refused meanwhile.
-                return {n: self._answers[token, n][0] for n in names if (token, n) in self._answers}
+                return {name: level for name, (level, _) in self._kept(token, names).items()}
             for name, level in zip(asked, levels, strict=True):
                 self._answers.pop((token, name), None)
                 self._answers[token, name] = known[name] = level, now_s
             while len(self._answers) > ANSWERS_MAX:
                 del self._answers[next(iter(self._answers))]
         return {name: level for name, (level, _) in known.items()}
+
+    def _kept(self, token: str, names: Iterable[str]) -> dict[str, tuple[int, float]]:
+        """Returns the answers since the token's rights last changed, and all refusals."""
+        void_s = asyncio.get_running_loop().time() - self._tokens.age_s_max(token)
+        found = {n: self._answers[token, n] for n in names if (token, n) in self._answers}
+        return {n: each for n, each in found.items() if each[1] >= void_s or each[0] == NONE}
 
     async def _ask(self, token: str, names: list[str]) -> bytes:
         try:

@@ -112,8 +112,9 @@ async def running(
         udp = [stack.enter_context(_bound(each, socket.SOCK_DGRAM)) for each in places.dns]
         stack.push_async_callback(host.close)
         await host.start()
+        known = KnownTokens(host)
         runner = web.AppRunner(
-            _application(host, monitors, stop),
+            _application(host, known, monitors, stop),
             access_log=None,
             handler_cancellation=True,
             shutdown_timeout=STOP_S,
@@ -122,7 +123,7 @@ async def running(
         stack.push_async_callback(runner.cleanup)
         for each in http:
             await web.SockSite(runner, each, backlog=BACKLOG).start()
-        listener = _dns_listener(host, places)
+        listener = _dns_listener(host, known, places)
         stack.push_async_callback(listener.drain, STOP_S)
         for each in tcp:
             stack.callback((await loop.create_server(listener.connection, sock=each)).close)
@@ -131,7 +132,7 @@ async def running(
             stack.callback(transport.close)
         log.info("the agent is ready", host=host.identity.name, address=host.identity.address)
         async with asyncio.TaskGroup() as tasks:
-            parts = host.sync.beat(), host.sync.repair(), host.keep_results()
+            parts = host.sync.beat(), host.sync.repair(), host.keep_results(), known.review()
             started = [*map(tasks.create_task, parts)]
             try:
                 yield tasks
@@ -157,17 +158,19 @@ def _bound(address: Address, kind: socket.SocketKind) -> socket.socket:
     return bound
 
 
-def _dns_listener(host: Host, places: Places) -> Listener:
+def _dns_listener(host: Host, known: KnownTokens, places: Places) -> Listener:
     defaults = DnsSettings()
     local = all(is_loopback(address) for address, _ in places.dns)
     rates = None if local else ResponseRateLimit(defaults.dns_large_answers_per_s_max)
     info = ServerInfo(defaults.dns_udp_size_bytes_max, recursive=bool(places.recursors))
-    answers = Answers(host, places.recursors)
+    answers = Answers(host, places.recursors, known)
     return Listener(Responder(None, info, rates), answers, defaults.dns_tcp_idle_ms / 1000)
 
 
-def _application(host: Host, monitors: Monitors, stop: Callable[[], None]) -> web.Application:
-    rights, known = Rights(host), KnownTokens(host)
+def _application(
+    host: Host, known: KnownTokens, monitors: Monitors, stop: Callable[[], None]
+) -> web.Application:
+    rights = Rights(host, known)
 
     def guarded(handler: Handler) -> Handler:
         async def answer(request: web.Request) -> web.StreamResponse:
@@ -205,7 +208,7 @@ def _application(host: Host, monitors: Monitors, stop: Callable[[], None]) -> we
         application.router.add_route("*", pattern, guarded(partial(local, method, handler)))
     application.router.add_get("/", guarded(_greet))
     application.router.add_get("/readyz", guarded(partial(_readiness, host)))
-    application.router.add_route("*", r"/{path:[\s\S]*}", guarded(Relay(host).answer))
+    application.router.add_route("*", r"/{path:[\s\S]*}", guarded(Relay(host, known).answer))
     return application
 
 

@@ -80,6 +80,8 @@ class Sync:
         self._accounts_revision = 0
         self.accounts_changed_at_s = 0.0
         """When the agent last heard of a change of users, roles or tokens."""
+        self.beaten = asyncio.Event()
+        """Set by each heartbeat that the cluster accepts."""
         self.datacenter = identity.datacenter or "dc1"
         self.began = 0
         """The cluster's revision at the first heartbeat; 0: unknown."""
@@ -173,6 +175,7 @@ class Sync:
         if pulse.accounts_revision != self._accounts_revision:
             self._accounts_revision = pulse.accounts_revision
             self.accounts_changed_at_s = asyncio.get_running_loop().time()
+        self.beaten.set()
         self.datacenter, self._leader = pulse.datacenter, pulse.leader
         # The revision falls if the cluster is recovered from a backup.
         self.began = min(self.began or pulse.revision, pulse.revision)

@@ -1,6 +1,7 @@
 """Each setting of Consul's agent is honoured, refused or harmless."""
 
 import asyncio
+import math
 import signal
 import ssl
 from functools import reduce
@@ -16,6 +17,7 @@ from coordinator.agent.assembly import Plan
 from coordinator.agent.command import agent as command
 from coordinator.agent.control import Monitors
 from coordinator.agent.nodes import Nodes, Unavailable
+from coordinator.agent.outage import KnownTokens
 from coordinator.errors import ConfigError
 from coordinator.state.commands import DeleteUser
 from coordinator_client._shared.tls import Tls
@@ -196,6 +198,56 @@ async def test_down_policy(consul, cable, tmp_path, impatient, acl, wanted):
         )
         assert tuple(each.status for each in replies) == wanted
         assert (await agent.get("agent/self", X_Consul_Token="r")).status == 200
+
+
+@pytest.mark.parametrize("acl", [{"enabled": True}, {"default_policy": "deny"}])
+@pytest.mark.parametrize("end", ["token", "policy", pytest.param("expiry", marks=pytest.mark.ci)])
+async def test_an_outage_brings_no_revoked_right_back(
+    consul, cable, tmp_path, impatient, monkeypatch, acl, end
+):
+    known = []
+    monkeypatch.setattr(
+        serving, "KnownTokens", lambda host: known.append(KnownTokens(host)) or known[0]
+    )
+    root, own = await consul.user("root"), await machine_user(consul, "db1")
+
+    async def token(name, **fields):
+        rules = 'key "a" { policy = "read" } service "web" { policy = "write" }'
+        policy = (await consul.put("acl/policy", {"Name": name, "Rules": rules}, **root)).json
+        made = (await consul.put("acl/token", {"Policies": [{"Name": name}]} | fields, **root)).json
+        return made["SecretID"], {"token": made["AccessorID"], "policy": policy["ID"]}
+
+    async def served(secret):
+        read = await agent.get("kv/a?stale", X_Consul_Token=secret)
+        written = await agent.put("agent/check/pass/service:web", b"", X_Consul_Token=secret)
+        return read.status == 200, written.status == 200
+
+    async def found():
+        return bool((await agent.resolve("web.service.consul")).answer)
+
+    async def refused():
+        return await served(ending) == (False, False)
+
+    await consul.put("kv/a", b"1", **root)
+    lasting, _ = await token("lasting")
+    ending, ids = await token("ending", **({"ExpirationTTL": "5s"} if end == "expiry" else {}))
+    agent = Agent(tmp_path, cable.port)
+    tokens = {"agent": own["X_Consul_Token"], "dns": ending}
+    service = {"name": "web", "token": lasting, "check": {"ttl": "1h", "status": "passing"}}
+    agent.write("acl", acl=acl | {"tokens": tokens}, service=service)
+    async with agent.running():
+        await until(found)
+        assert await served(lasting) == await served(ending) == (True, True)
+        if end == "expiry":
+            await cut(agent, cable)
+            await until(refused)
+        else:
+            await consul.ask("DELETE", f"acl/{end}/{ids[end]}", **root)
+            await until(lambda: known[0].age_s_max(ending) < math.inf)
+            await cut(agent, cable)
+        assert await refused()
+        assert not await found()
+        assert await served(lasting) == (True, True)
 
 
 async def test_a_token_is_checked_again_after_its_ttl(consul, tmp_path):

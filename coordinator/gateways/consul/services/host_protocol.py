@@ -38,6 +38,8 @@ PARTIAL = "X-Coordinator-Partial"
 
 CONTROL, LOG = "\0control", "\0log"
 """Names for RIGHTS, to control the agent and read its log. WRITE: the caller may; READ: not; NONE: an older node."""
+MARK, LIFETIME = "\0mark", "\0lifetime"
+"""Names for RIGHTS: a checksum of the caller's permissions, and the milliseconds until its token expires. 0: none."""
 
 NONE, READ, WRITE = range(3)
 """Access. For the host, READ is that of every user."""

@@ -12,6 +12,7 @@ import msgspec
 from aiohttp import web
 from msgspec.structs import replace
 
+from coordinator.access.tokens import api_token_with
 from coordinator.catalog import instance_sessions, ownership
 from coordinator.catalog.health import TTL, has_agent, is_lost
 from coordinator.catalog.instances import NODES, Instance, portable_id, portable_service
@@ -279,11 +280,26 @@ async def cluster(call: Call) -> web.Response:
     return reply(call.node.state.cluster_id if led else 0)
 
 
+def _about_token(call: Call) -> dict[str, int]:
+    accounts, now_ms = call.node.state.accounts, call.node.clock.now_ms()
+    found = api_token_with(accounts, call.caller.metadata.get("token", ""), now_ms)
+    if found is None:
+        return {}
+    user, token = accounts.user(found[0]), found[1]
+    roles = [(name, accounts.role(name)) for name in (() if user is None else user.roles)]
+    held = [(name, role and role.permissions) for name, role in roles]
+    return {
+        protocol.MARK: zlib.crc32(msgspec.msgpack.encode(held)) + 1,
+        protocol.LIFETIME: token.expires_ms and max(token.expires_ms - now_ms, 1),
+    }
+
+
 async def rights(call: Call) -> web.Response:
     names = await call.document(list[str])
     if len(names) > NAMES_MAX:
         raise ConsulError(413, f"A request may have {NAMES_MAX} names")
     owner, agent = _is_owner(call), AGENTS + portable_id(call.name.lower()).encode()
+    about_token = _about_token(call) if protocol.MARK in names else {}
 
     def may(access: Access) -> bool:
         return call.node.rights.allow(Need(access, agent, agent + b"\0"))
@@ -291,6 +307,8 @@ async def rights(call: Call) -> web.Response:
     def access(name: str) -> int:
         if not name:
             return protocol.WRITE if owner else protocol.READ
+        if name in about_token:
+            return about_token[name]
         if name in (protocol.CONTROL, protocol.LOG):
             allowed = may(Access.WRITE) or (name == protocol.LOG and may(Access.READ))
             return protocol.WRITE if allowed else protocol.READ
