@@ -15,6 +15,7 @@ from msgspec import field, inspect
 from coordinator.agent import known_settings
 from coordinator.agent.dns_config import DnsConfig
 from coordinator.agent.files import LISTS, Source, merged
+from coordinator.agent.nodes import check_token
 from coordinator.agent.registry import LocalCheck, Registry
 from coordinator.agent.watches import Watch
 from coordinator.gateways.consul.documents import Document, convert
@@ -138,6 +139,10 @@ class Options(Certificates):
             raise ValueError(
                 "only deny, extend-cache and async-cache are supported as `down_policy`"
             )
+        for kind, token in self.tokens.items():
+            # The recovery token is never sent.
+            if kind != "agent_recovery":
+                check_token(token, kind)
 
     @property
     def tokens(self) -> dict[str, str]:
@@ -270,9 +275,12 @@ def _add_service(registry: Registry, source: Source, block: dict[str, Any], scri
     whole = block | {"check": None, "checks": checks}
     service = _converted(AgentService, source, whole, *_names(block))
     try:
+        check_token(service.token)
         registry.add_service(service, service.token, from_file=True, replace=True, scripts=scripts)
     except ConsulError as error:
         raise source.error(error.message, *_names(block)) from None
+    except ValueError as error:
+        raise source.error(str(error), *_names(block)) from None
 
 
 def _names(block: dict[str, Any]) -> list[str]:

@@ -48,6 +48,12 @@ Sink = Callable[[aiohttp.ClientResponse], Awaitable[None]]
 log = structlog.get_logger()
 
 
+def check_token(token: str, setting: str = "token") -> None:
+    """Raises ValueError if a token from a file can't be sent, as when a template has left a line break in it."""
+    if not token.strip("\t").isprintable():
+        raise ValueError(f"a token has a line break or another invisible character in `{setting}`")
+
+
 class Reply(NamedTuple):
     """The response of a node."""
 

@@ -14,7 +14,7 @@ from msgspec import field
 
 from coordinator.agent import scripts
 from coordinator.agent.events import Events
-from coordinator.agent.nodes import Nodes, Reply
+from coordinator.agent.nodes import Nodes, Reply, check_token
 from coordinator.gateways.consul.calls import WAIT_S_DEFAULT
 from coordinator.gateways.consul.documents import Document
 from coordinator.gateways.consul.durations import SECOND, Duration
@@ -58,6 +58,7 @@ class Watch(Document, forbid_unknown_fields=True):
     http_handler_config: HttpHandler = field(default_factory=HttpHandler)
 
     def __post_init__(self) -> None:
+        check_token(self.token)
         needed = {"key": "key", "keyprefix": "prefix", "service": "service"}.get(self.type)
         if needed and not getattr(self, needed):
             raise ValueError(f"a watch of the type {self.type} needs `{needed}`")

@@ -75,6 +75,13 @@ def test_hcl(tmp_path, content):
         ("a_hcl", "\nserver = true", "line 2: server: this is the file of a server"),
         ("a_hcl", "ports {\nhttps = 8501 }", "line 2: ports.https"),
         ("a_hcl", 'acl {\ndown_policy = "allow" }', "line 2: only deny"),
+        ("a_hcl", 'acl { tokens {\nagent = "a\\n" } }', "line 2: a token has a line break"),
+        ("a_hcl", '\nservice { name = "a" token = "a\\n" }', "line 2: a token has a line break"),
+        (
+            "a_hcl",
+            '\nwatches = [{ type = "nodes" handler = "true" token = "a\\r" }]',
+            "line 2: a token has a line break",
+        ),
         ("a_hcl", '\nhttp_config { allow_write_http_from = ["a"] }', "line 2: 'a' does not"),
         ("a_hcl", "\nverify_outgoin = true", "line 2: verify_outgoin is no setting"),
         ("a_hcl", '\ncheck { name = "a" args = ["true"] interval = "1s" }', "line 2: Scripts are"),
