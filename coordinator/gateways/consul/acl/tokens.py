@@ -231,7 +231,12 @@ async def update(call: Call) -> web.Response:
 
 
 async def delete(call: Call) -> web.Response:
-    found = (await mapped.begin(call)).token(call.name.lower())
+    accounts = await mapped.begin(call)
+    found = accounts.token(call.name.lower())
+    if found is None and accounts.token_with(hash_of_secret(call.name)) is not None:
+        raise ConsulError(
+            400, "This is a token's SecretID: give its AccessorID, from acl/token/self"
+        )
     if call.name == anonymous.TOKEN.id and (found is None or found[1].hash == anonymous.TOKEN.hash):
         raise ConsulError(400, "The anonymous token can't be deleted: take its policies away")
     if found is not None:

@@ -46,6 +46,7 @@ async def test_a_token_acts_as_its_user_until_it_is_revoked(consul):
     watches = consul.node.watch_count
     waiting = asyncio.create_task(consul.get("kv/ann/a?index=999", **own))
     await until(lambda: consul.node.watch_count > watches)
+    assert (await consul.ask("DELETE", f"acl/token/{SECRET}", **root)).status == 400
     assert (await consul.ask("DELETE", f"acl/token/{id}", **root)).json is True
     for refused in (await waiting, await consul.get("kv/ann/a", **own)):
         assert (refused.status, refused.text) == (403, "ACL not found")
