@@ -20,7 +20,6 @@ _ABSENT = {
     "partition": "partitions",
     "peername": "peers",
     "samenessgroup": "peers",
-    "targets": "peers and other datacenters",
 }
 """Fields of many objects. If they were ignored, two objects would become one."""
 

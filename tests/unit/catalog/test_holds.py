@@ -116,7 +116,7 @@ class Stage:
 
     async def crash_under_guard(self, call: Call) -> None:
         for node in self.bus.nodes:
-            node._expirer._policy = Guard(Limits(guard_instances_min=1), node.timing)
+            node._expirer._endings._policy = Guard(Limits(guard_instances_min=1), node.timing)
         call.close()
         await idle(2)
         states = self.node.state.versions_of(state_key("pay", "a"))
