@@ -7,7 +7,11 @@ import contextlib
 from coordinator.agent import config, files
 from coordinator.agent.registry import Registry
 from coordinator.errors import ConfigError, RequestError
-from coordinator.gateways.consul.acl.permissions import permissions_of, require_additive
+from coordinator.gateways.consul.acl.permissions import (
+    of_management,
+    permissions_of,
+    require_additive,
+)
 from tests.fuzz.target import Target
 
 
@@ -28,7 +32,8 @@ def seeds() -> list[bytes]:
 def check_policy(content: bytes) -> None:
     """Rules become permissions, or are refused."""
     with contextlib.suppress(RequestError):
-        require_additive(permissions_of(content.decode(errors="replace"), "/consul/"))
+        policy = permissions_of(content.decode(errors="replace"), "/consul/")
+        require_additive([policy, of_management("/consul/")])
 
 
 def policies() -> list[bytes]:
