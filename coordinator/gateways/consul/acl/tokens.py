@@ -278,11 +278,15 @@ async def get(call: Call) -> web.Response:
     return await call.query(look)
 
 
+def sent_with(call: Call) -> Found | None:
+    """Returns the token that a request was sent with, unless it is unknown or has expired."""
+    node, secret = call.node, call.caller.metadata.get("token", "")
+    return api_token_with(node.state.accounts, secret, node.clock.now_ms())
+
+
 def of_caller(call: Call) -> Found:
     """Returns the token that a request was sent with. Raises ConsulError."""
-    node, secret = call.node, call.caller.metadata.get("token", "")
-    found = api_token_with(node.state.accounts, secret, node.clock.now_ms())
-    if found is None:
+    if (found := sent_with(call)) is None:
         raise ConsulError(403, UNKNOWN_TOKEN)
     return found
 

@@ -12,12 +12,12 @@ import msgspec
 from aiohttp import web
 from msgspec.structs import replace
 
-from coordinator.access.tokens import api_token_with
 from coordinator.catalog import instance_sessions, ownership
 from coordinator.catalog.health import TTL, has_agent, is_lost
 from coordinator.catalog.instances import NODES, Instance, portable_id, portable_service
 from coordinator.errors import RequestError
 from coordinator.gateways.consul.acl.permissions import AGENTS
+from coordinator.gateways.consul.acl.tokens import sent_with
 from coordinator.gateways.consul.calls import Call, Route, reply
 from coordinator.gateways.consul.errors import ConsulError
 from coordinator.gateways.consul.services import host_protocol as protocol
@@ -282,7 +282,7 @@ async def cluster(call: Call) -> web.Response:
 
 def _about_token(call: Call) -> dict[str, int]:
     accounts, now_ms = call.node.state.accounts, call.node.clock.now_ms()
-    found = api_token_with(accounts, call.caller.metadata.get("token", ""), now_ms)
+    found = sent_with(call)
     if found is None:
         return {}
     user, token = accounts.user(found[0]), found[1]
