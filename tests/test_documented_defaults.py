@@ -1,4 +1,4 @@
-"""The table "Expiry and timeouts", to which the guides link for defaults, has those of the settings and the library."""
+"""The defaults in the manual are those of the code: in the table "Expiry and timeouts", and in sentences."""
 
 from __future__ import annotations
 
@@ -7,12 +7,14 @@ import re
 from collections.abc import Callable
 
 import click
+import pytest
 
 from coordinator.gateways.consul.sessions import TTL_FACTOR
 from coordinator.gateways.eureka.details import DURATION_S
 from coordinator.gateways.rest.instances import Registration
 from coordinator.server.gateways import SECTIONS
 from coordinator.settings.load import all_settings
+from coordinator.thresholds import PATIENCE_S, STALE_ELECTIONS
 from coordinator.tools.certs.folder import AUTHORITY_DAYS, CERTIFICATE_DAYS
 from coordinator_client import Client, HttpCheck, connect
 from coordinator_client.cli import services, sessions
@@ -20,7 +22,7 @@ from coordinator_client.cli.options import TIMEOUT_S_DEFAULT
 from scripts.environment import ROOT
 
 DAY_S = 86_400
-UNITS = {"min": 60, "day": DAY_S, "year": 365 * DAY_S, "MiB": 1 << 20}
+UNITS = {"ms": 0.001, "min": 60, "day": DAY_S, "year": 365 * DAY_S, "MiB": 1 << 20}
 WORDS = {
     "a day": "1 day",
     "a year": "1 year",
@@ -114,3 +116,51 @@ def test_the_table_has_the_real_defaults() -> None:
         "the audit log": settings("audit_files_max", "audit_file_size_bytes_max"),
         "a DNS answer in a resolver's cache": [same(*settings("dns_ttl_s", "dns_negative_ttl_s"))],
     }
+
+
+def stated(page: str) -> list[tuple[str, list[float]]]:
+    """Returns the name and the numbers of each "NAME (30 s by default)"."""
+    found = re.findall(
+        r"(`\S+`|lease|validity|authority) \(([^()]*) by default\)", " ".join(page.split())
+    )
+    return [(name.strip("`"), amounts(text)) for name, text in found if amounts(text)]
+
+
+def test_defaults_are_found_in_sentences() -> None:
+    page = "`a_ms`\n(500 ms by\ndefault), a lease (a day by default), `b` (off by default)"
+    assert stated(page) == [("a_ms", [0.5]), ("lease", [DAY_S])]
+
+
+def test_sentences_have_the_real_defaults() -> None:
+    check = HttpCheck()
+    with_ttl = (Client.session, Client.lock, Client.election, Client.register)
+    not_settings = {
+        "ttl": same(*(argument(each, "ttl") for each in with_ttl)),
+        "disconnect_grace": argument(Client.register, "disconnect_grace"),
+        "timeout_s": argument(connect, "timeout_s"),
+        "--timeout": TIMEOUT_S_DEFAULT,
+        "ttl_s": Registration(address="10.0.0.7", port=80).ttl_s,
+        "lease": DURATION_S,
+        "interval": check.interval,
+        "timeout": check.timeout,
+        "failures_before_critical": check.failures_before_critical,
+        "validity": CERTIFICATE_DAYS * DAY_S,
+        "authority": AUTHORITY_DAYS * DAY_S,
+    }
+    known = {each.name for each in all_settings(SECTIONS).values()} | not_settings.keys()
+    seen = set()
+    for path in (ROOT / "docs").rglob("*.md"):
+        for name, numbers in stated(path.read_text(encoding="utf-8")):
+            assert name in known, f"{path}: add the default of {name} to this test"
+            real = [not_settings[name]] if name in not_settings else settings(name)
+            assert numbers == pytest.approx(real), f"{path}: {name}"
+            seen.add(name)
+    assert seen > not_settings.keys()
+
+
+def test_the_timeline_of_a_stale_node_has_the_real_times() -> None:
+    page = " ".join((ROOT / "docs/reference/guarantees.md").read_text(encoding="utf-8").split())
+    stale_s = STALE_ELECTIONS * settings("election_timeout_ms_max")[0]
+    assert f"{stale_s:g} s by default" in page
+    assert f"| {stale_s:g} s | is stale" in page
+    assert f"| {stale_s + PATIENCE_S:g} s | has used up its patience" in page
