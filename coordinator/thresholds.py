@@ -35,11 +35,11 @@ DISK_SLOW_SYNCS = 3
 DISK_HANGS_ELECTIONS = 3
 """A disk hangs if a sync has lasted for so long."""
 
-# --- a leader gives way: `consensus/engine/giving_way.py`, `node/health/troubles.py` ------------------
+# --- a leader resigns: `consensus/engine/resignation.py`, `node/health/troubles.py` ------------------
 
 FITTER_FACTOR = 5
 """Only to a majority whose disks are faster by this factor, or that waits less for a processor by this factor."""
-GIVE_WAY_ELECTIONS = 2
+RESIGN_ELECTIONS = 2
 """Only if their disks have been faster for so long."""
 
 # --- staleness: `consensus/engine/staleness.py`, judged by `node/health/freshness.py` -----------------

@@ -71,7 +71,7 @@ class BusConsensus:
         self.snapshot_content = b""
         self._transferring = False
         self.dropped_out = False
-        self.gave_way: list[tuple[str, list[int]]] = []
+        self.resigned: list[tuple[str, list[int]]] = []
         """The cause and the fitter members of each call."""
         self.sick: Condition | None = None
         """Replaces the condition that follows from the bus."""
@@ -87,8 +87,8 @@ class BusConsensus:
         staleness_s = None if self._current_at is None else now - self._current_at
         return self.sick or Condition(staleness_s, behind, dropped_out=self.dropped_out)
 
-    def give_way(self, cause: str, fitter: Collection[int]) -> None:
-        self.gave_way.append((cause, sorted(fitter)))
+    def resign(self, cause: str, fitter: Collection[int]) -> None:
+        self.resigned.append((cause, sorted(fitter)))
 
     def drop_out(self, wanted: bool) -> None:
         self.dropped_out = wanted

@@ -10,7 +10,7 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Self
 
-from coordinator.access.gate import Gate
+from coordinator.access.control import AccessControl
 from coordinator.audit.log import AuditLog
 from coordinator.catalog.catalog import Catalog
 from coordinator.gateways.interface import Gateway, Host
@@ -44,27 +44,27 @@ class Hosted:
         *gateways: Gateway,
         config: Settings | None = None,
         audit: AuditLog | None = None,
-        gate: Gate | None = None,
+        access: AccessControl | None = None,
         encryption: Encryption | None = None,
     ) -> None:
-        """The limits and timing of the node replace those in `config`. With a `gate`, the caller runs the catalog."""
+        """The limits and timing of the node replace those in `config`. With a `access`, the caller runs the catalog."""
         self._cleanup = contextlib.AsyncExitStack()
-        if gate is None and audit is None:
+        if access is None and audit is None:
             folder = self._cleanup.enter_context(tempfile.TemporaryDirectory())
             audit = AuditLog(Path(folder) / "audit.log", node.limits)
             self._cleanup.push_async_callback(audit.close)
-        self._runs_catalog = gate is None
-        if gate is None:
+        self._runs_catalog = access is None
+        if access is None:
             assert audit is not None
             self.catalog = Catalog(node)
-            gate = Gate(node, self.catalog, audit)
-        self.gate = gate
+            access = AccessControl(node, self.catalog, audit)
+        self.access = access
         (self.port,) = find_free_ports(1)
         config = replace(config or Settings(), http_address=f"127.0.0.1:{self.port}")
         config = config.having(node.limits, node.timing)
         workers = Workers()
         self._cleanup.callback(workers.close)
-        self.host = NodeHost(gate, config, gateways, node.measures, workers, encryption)
+        self.host = NodeHost(access, config, gateways, node.measures, workers, encryption)
 
     async def __aenter__(self) -> Self:
         if self._runs_catalog:

@@ -25,7 +25,7 @@ def allow(own: str, third_party: str, banned_stdlib: str = "") -> Allowed:
 
 NODE = (
     "node.interface node.serving node.channels node.health.clock node.health.freshness node.health.load "
-    "node.health.progress node.reads.snapshot_downloads node.reads.watches consensus.interface shares.fairness "
+    "node.health.polls node.reads.snapshot_downloads node.reads.watches consensus.interface shares.fairness "
     "state.commands state.model state.results state.stamp_time state.znodes"
 )
 """The interface of a node, and the modules whose types it uses."""
@@ -37,7 +37,7 @@ GATEWAY = (
 )
 """What every gateway may import."""
 
-UNCHECKED = {"node.interface.UncheckedNode", "catalog.catalog", "access.gate", "net.listening"}
+UNCHECKED = {"node.interface.UncheckedNode", "catalog.catalog", "access.control", "net.listening"}
 """What no gateway may import, whatever its entry allows: with these, it could bypass the host."""
 HOSTED = {"gateways", "features", "checks"}
 """The packages that run on the host."""

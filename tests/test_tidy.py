@@ -205,7 +205,7 @@ def test_the_client_only_imports_what_is_allowed() -> None:
         ("gateways.new", "coordinator.node.interface.UncheckedNode", False),
         ("gateways.new", "coordinator.node.member.MemberNode", False),
         ("gateways.new", "coordinator.catalog.catalog.Catalog", False),
-        ("gateways.rest.keys", "coordinator.access.gate.Gate", False),
+        ("gateways.rest.keys", "coordinator.access.control.AccessControl", False),
     ],
 )
 def test_import_rule(module: str, imported: str, fine: bool) -> None:

@@ -6,7 +6,7 @@ the pages of others:
 - A request that may change something needs a header with the page token. Only pages of this node can read the token,
   and a browser asks first before it lets a page send such a header to another site. This API never permits it.
 - Under a name that its owner points at our address (DNS rebinding), such a page would count as ours. So where neither
-  a log-in nor TLS is needed, browsers may only use names that can't belong to a stranger.
+  a log-in nor TLS is needed, browsers may only use names that can't belong to an attacker.
 """
 
 from __future__ import annotations
@@ -56,7 +56,7 @@ def check_page(node: Node, method: str, headers: Mapping[str, str]) -> None:
 
 
 def check_name(node: Node, headers: Mapping[str, str], names: Sequence[str]) -> None:
-    """Raises RequestError if a browser uses a name that may belong to a stranger. `names`: the setting `http_names`."""
+    """Raises RequestError if a browser uses a name that an attacker may own. `names`: the setting `http_names`."""
     if node.state.accounts.enabled or not _may_be_browser(headers):
         return
     name = _name_in(headers.get("Host", ""))
@@ -92,7 +92,7 @@ def _name_in(host: str) -> str:
 
 
 def _is_private(name: str) -> bool:
-    """Returns whether a name or address can't be pointed at this node by a stranger."""
+    """Returns whether a name or address can't be pointed at this node by an attacker."""
     if "." not in name or name.endswith(tuple(f".{domain}" for domain in _PRIVATE_DOMAINS)):
         # Without a dot: a name that the network of this machine completes, or an IPv6 address.
         return True

@@ -18,7 +18,7 @@ from coordinator.agent import addresses, config
 from coordinator.agent.control import LEVELS, Monitors
 from coordinator.agent.files import Source
 from coordinator.agent.folder import Folder
-from coordinator.agent.host import Host
+from coordinator.agent.host import AgentHost
 from coordinator.agent.nodes import Nodes
 from coordinator.agent.registry import Registry
 from coordinator.agent.serving import Address, Places, serve
@@ -98,7 +98,7 @@ class Plan:
         hosts = addresses.expand(given or self.options.client_addr, self._nodes)
         return [(host, port) for host in dict.fromkeys(hosts) if port > 0]
 
-    def host(self) -> Host:
+    def host(self) -> AgentHost:
         """Returns the host; call it in the event loop. Raises ConfigError."""
         kept = self._folder.node_id()
         try:
@@ -108,7 +108,7 @@ class Plan:
             raise ConfigError(str(error)) from None
         except ValueError:
             raise ConfigError("the file node-id in data_dir must have a UUID") from None
-        return Host(identity, self.config, self._load, self._folder, nodes)
+        return AgentHost(identity, self.config, self._load, self._folder, nodes)
 
     def _load(self, remembered: Registry) -> config.Config:
         return self._evaluated(config.load(self._read(), remembered))

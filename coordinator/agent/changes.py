@@ -8,7 +8,7 @@ from functools import partial
 
 from aiohttp import web
 
-from coordinator.agent.host import Host
+from coordinator.agent.host import AgentHost
 from coordinator.agent.registry import HOST, LocalCheck, Registry
 from coordinator.agent.relay import token_of
 from coordinator.agent.rights import Rights
@@ -25,7 +25,7 @@ from coordinator_client._shared.service_rules import NOTE_SIZE_MAX, RESULTS
 class Changes:
     """Serves the endpoints."""
 
-    def __init__(self, host: Host, rights: Rights) -> None:
+    def __init__(self, host: AgentHost, rights: Rights) -> None:
         self._host = host
         self._rights = rights
         self.routes = (

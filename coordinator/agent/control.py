@@ -11,7 +11,7 @@ import structlog
 from aiohttp import web
 
 from coordinator.agent.addresses import with_port
-from coordinator.agent.host import Host
+from coordinator.agent.host import AgentHost
 from coordinator.agent.relay import is_sendable, token_of
 from coordinator.agent.rights import Rights
 from coordinator.errors import ConfigError
@@ -77,7 +77,7 @@ class Control:
     """Serves the endpoints, to those who have the right to the agent."""
 
     def __init__(
-        self, host: Host, rights: Rights, monitors: Monitors, stop: Callable[[], None]
+        self, host: AgentHost, rights: Rights, monitors: Monitors, stop: Callable[[], None]
     ) -> None:
         self._host = host
         self._rights = rights

@@ -11,7 +11,7 @@ from ipaddress import ip_address
 
 import structlog
 
-from coordinator.agent.host import Host
+from coordinator.agent.host import AgentHost
 from coordinator.agent.memory import LastAnswers
 from coordinator.agent.nodes import ANONYMOUS, Reply
 from coordinator.agent.outage import KnownTokens, staleness, trust_s
@@ -58,7 +58,7 @@ log = structlog.get_logger()
 class Answers(Forwarder):
     """Asks the cluster; and the recursors for names that are not its own."""
 
-    def __init__(self, host: Host, recursors: Sequence[Address], tokens: KnownTokens) -> None:
+    def __init__(self, host: AgentHost, recursors: Sequence[Address], tokens: KnownTokens) -> None:
         self._config = config = host.options.dns_config
         timeout_s, shuffled = config.recursor_timeout.seconds, config.recursor_strategy == "random"
         super().__init__(recursors, timeout_s, QUESTIONS_MAX, shuffled=shuffled)

@@ -28,7 +28,7 @@ from coordinator.gateways.consul.services.requests import CatalogService
 log = structlog.get_logger()
 
 
-class Host:
+class AgentHost:
     """Implements `Wanted`."""
 
     def __init__(

@@ -13,7 +13,7 @@ import msgspec
 from aiohttp import hdrs, web
 
 from coordinator.agent.config import TOKEN_TTL_S
-from coordinator.agent.host import Host
+from coordinator.agent.host import AgentHost
 from coordinator.gateways.consul.calls import lag_s_max_of
 from coordinator.gateways.consul.errors import UNKNOWN_TOKEN, ConsulError
 from coordinator.gateways.consul.services.host_protocol import LIFETIME, MARK, RIGHTS
@@ -27,18 +27,18 @@ _DISCOVERY = ("/v1/catalog/", "/v1/health/")
 _DIRECTIVE = re.compile(r"(max-age|stale-if-error|must-revalidate)(?:=([0-9]{1,12}))?")
 
 
-def _policy(host: Host) -> str:
+def _policy(host: AgentHost) -> str:
     """Returns the down policy; empty if tokens don't count."""
     known, options = host.sync.authentication, host.options
     return options.down_policy if known or (known is None and options.expects_tokens) else ""
 
 
-def trust_s(host: Host) -> float:
+def trust_s(host: AgentHost) -> float:
     """Returns for how long the agent may go by what it knows of a token."""
     return host.options.token_ttl_s if _policy(host) == "deny" else math.inf
 
 
-def ages_s_max(host: Host, request: web.Request) -> tuple[float, float]:
+def ages_s_max(host: AgentHost, request: web.Request) -> tuple[float, float]:
     """Returns how old the answer to a read may be: from a node, and from the agent's memory. Raises ConsulError."""
     query, options = request.query, host.options
     lag_s = kept_s = lag_s_max_of(query)
@@ -70,7 +70,7 @@ class _Known(NamedTuple):
 class KnownTokens:
     """Follows the callers' tokens, so that an outage brings back none that has ended, and no right that was revoked."""
 
-    def __init__(self, host: Host) -> None:
+    def __init__(self, host: AgentHost) -> None:
         self._host = host
         self._known: dict[str, _Known] = {}
         """Those that the cluster has accepted at some time, in the order of their last checks."""

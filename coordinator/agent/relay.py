@@ -10,7 +10,7 @@ import aiohttp
 from aiohttp import hdrs, web
 
 from coordinator.access.browsers import HEADERS
-from coordinator.agent.host import Host
+from coordinator.agent.host import AgentHost
 from coordinator.agent.memory import LastAnswers
 from coordinator.agent.nodes import PATIENCE_S, Reply, Unavailable
 from coordinator.agent.outage import KnownTokens, ages_s_max, staleness
@@ -52,7 +52,7 @@ def is_sendable(token: str) -> bool:
 class Relay:
     """Serves all paths that the agent does not."""
 
-    def __init__(self, host: Host, tokens: KnownTokens) -> None:
+    def __init__(self, host: AgentHost, tokens: KnownTokens) -> None:
         self._host = host
         self._tokens = tokens
         self._nodes = host.nodes

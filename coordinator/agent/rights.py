@@ -8,7 +8,7 @@ from collections.abc import Iterable
 
 import msgspec
 
-from coordinator.agent.host import Host
+from coordinator.agent.host import AgentHost
 from coordinator.agent.nodes import Unavailable
 from coordinator.agent.outage import KnownTokens
 from coordinator.agent.registry import HOST
@@ -30,7 +30,7 @@ def _require(level: int | None, access: int) -> None:
 class Rights:
     """`token`: the one that a caller has sent. The methods raise ConsulError."""
 
-    def __init__(self, host: Host, tokens: KnownTokens) -> None:
+    def __init__(self, host: AgentHost, tokens: KnownTokens) -> None:
         self._host = host
         self._tokens = tokens
         self._answers: dict[tuple[str, str], tuple[int, float]] = {}

@@ -19,7 +19,7 @@ from coordinator.agent import files
 from coordinator.agent.changes import Changes
 from coordinator.agent.control import Control, Monitors
 from coordinator.agent.dns import Answers
-from coordinator.agent.host import Host
+from coordinator.agent.host import AgentHost
 from coordinator.agent.nodes import Unavailable
 from coordinator.agent.outage import KnownTokens
 from coordinator.agent.relay import Relay, token_of
@@ -57,7 +57,9 @@ class Places(NamedTuple):
     recursors: Sequence[Address]
 
 
-async def serve(host: Host, places: Places, monitors: Monitors, watched: Sequence[str]) -> None:
+async def serve(
+    host: AgentHost, places: Places, monitors: Monitors, watched: Sequence[str]
+) -> None:
     """Runs an agent until a signal or `agent/leave` stops it. Raises ConfigError or FatalError.
 
     `watched`: the files and folders whose changes cause a reload.
@@ -100,7 +102,7 @@ async def serve(host: Host, places: Places, monitors: Monitors, watched: Sequenc
 
 @contextlib.asynccontextmanager
 async def running(
-    host: Host, places: Places, monitors: Monitors, stop: Callable[[], None]
+    host: AgentHost, places: Places, monitors: Monitors, stop: Callable[[], None]
 ) -> AsyncIterator[asyncio.TaskGroup]:
     """Serves the API and DNS. If one of the agent's tasks fails, the block is cancelled. Raises ConfigError."""
     loop = asyncio.get_running_loop()
@@ -158,7 +160,7 @@ def _bound(address: Address, kind: socket.SocketKind) -> socket.socket:
     return bound
 
 
-def _dns_listener(host: Host, known: KnownTokens, places: Places) -> Listener:
+def _dns_listener(host: AgentHost, known: KnownTokens, places: Places) -> Listener:
     defaults = DnsSettings()
     local = all(is_loopback(address) for address, _ in places.dns)
     rates = None if local else ResponseRateLimit(defaults.dns_large_answers_per_s_max)
@@ -168,7 +170,7 @@ def _dns_listener(host: Host, known: KnownTokens, places: Places) -> Listener:
 
 
 def _application(
-    host: Host, known: KnownTokens, monitors: Monitors, stop: Callable[[], None]
+    host: AgentHost, known: KnownTokens, monitors: Monitors, stop: Callable[[], None]
 ) -> web.Application:
     rights = Rights(host, known)
 
@@ -217,14 +219,14 @@ async def _greet(request: web.Request) -> web.Response:
     return web.Response(text="Coordinator agent")
 
 
-async def _readiness(host: Host, request: web.Request) -> web.Response:
+async def _readiness(host: AgentHost, request: web.Request) -> web.Response:
     """Says whether the host is alive in the catalog. The reason is in the log, as anybody may ask."""
     if not host.sync.joined:
         return web.Response(text="the host is not in the cluster: see the agent's log", status=503)
     return web.Response(text="ok")
 
 
-def _check(host: Host, request: web.Request) -> None:
+def _check(host: AgentHost, request: web.Request) -> None:
     if is_foreign(request.method, request.headers):
         raise ConsulError(403, "Permission denied: web pages may not use this API")
     http = host.options.http_config

@@ -12,7 +12,7 @@ import msgspec
 from aiohttp import web
 from msgspec.structs import replace
 
-from coordinator.agent.host import Host
+from coordinator.agent.host import AgentHost
 from coordinator.agent.registry import HOST
 from coordinator.agent.relay import token_of
 from coordinator.agent.rights import Rights
@@ -33,7 +33,7 @@ from coordinator_client._shared.service_rules import RESULTS
 class Views:
     """Serves the endpoints."""
 
-    def __init__(self, host: Host, rights: Rights) -> None:
+    def __init__(self, host: AgentHost, rights: Rights) -> None:
         self._host = host
         self._rights = rights
         self.routes = (

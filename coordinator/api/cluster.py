@@ -10,7 +10,7 @@ from coordinator.api import render
 from coordinator.api.membership import MembershipMethods, member_message
 from coordinator.consensus.interface import ConsensusStatus, Role
 from coordinator.net.rpc import Bidi, Call, Service, Stream, Unary, deadline_of, send_in_time
-from coordinator.node.health.progress import member_lags
+from coordinator.node.health.polls import member_lags
 from coordinator.node.interface import EXAMINE_S, AlarmKind, Node
 from coordinator_client.pb import cluster_pb2
 

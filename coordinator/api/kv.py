@@ -262,7 +262,7 @@ async def _encode_large(
     encode: Callable[[tuple[KeyValue, ...]], list[bytes]],
     page: int,
 ) -> Message:
-    """Returns the message of a large range. Gives way to other tasks between pages."""
+    """Returns the message of a large range. Yields to other tasks between pages."""
     parts, pace = list[bytes](), Pace(user)
     for start in range(0, len(result.kvs), page):
         await pace.step()

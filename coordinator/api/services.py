@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from coordinator.access.gate import Gate
+from coordinator.access.control import AccessControl
 from coordinator.access.user_node import UserNode
 from coordinator.api.auth import AuthService
 from coordinator.api.channels import ChannelService
@@ -44,18 +44,18 @@ def native_services(
     return [*services, PipelineService(services, node).service()]
 
 
-def native_services_for_users(gate: Gate) -> tuple[Service, ...]:
+def native_services_for_users(access: AccessControl) -> tuple[Service, ...]:
     """Returns the services that a member offers to clients, each call checked by the rights of its user."""
     encoded_keys: EncodedKeyCache | None = None
-    holds = Holds(gate.node_of(SYSTEM))
+    holds = Holds(access.node_of(SYSTEM))
 
     def build(node: UserNode) -> list[Service]:
         nonlocal encoded_keys
         encoded_keys = encoded_keys or EncodedKeyCache(node.limits.encodings_size_bytes_max)
-        catalog = gate.catalog_of(node)
-        services = native_services(node, catalog, encoded_keys, gate.subscribers.renewing, holds)
-        auth = AuthService(node, gate.logins, gate.audit)
+        catalog = access.catalog_of(node)
+        services = native_services(node, catalog, encoded_keys, access.subscribers.renewing, holds)
+        auth = AuthService(node, access.logins, access.audit)
         others = auth, QuotaService(node), SubscriberService(node, catalog)
         return [*services, *(each.service() for each in others)]
 
-    return gate.services(build)
+    return access.services(build)

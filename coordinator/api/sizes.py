@@ -40,7 +40,7 @@ def _sizes(node: Node, whole: Selector, position: kv_pb2.SizesPosition) -> Itera
 
 
 async def measure(node: Node, request: kv_pb2.SizesRequest) -> kv_pb2.SizesResponse:
-    """Returns a page without its header. Gives way to other tasks meanwhile. Raises RequestError."""
+    """Returns a page without its header. Yields to other tasks meanwhile. Raises RequestError."""
     whole, page = with_prefix(request.prefix), kv_pb2.SizesResponse()
     page.next.CopyFrom(request.start)
     keys_left, size_left, pace = PAGE_KEYS_MAX, PAGE_SIZE_BYTES, Pace(node.user)

@@ -144,7 +144,7 @@ async def list_services(catalog: Services, node: Node, token: str, limit: int) -
     wanted = names[start : start + _page_length(limit)]
     sizes = (len(name) + ITEM_OVERHEAD_BYTES for name in wanted)
     wanted = wanted[: fit(sizes, node.limits.range_reply_size_bytes_max)]
-    # Collected without giving way to other tasks, so that all is of one revision. Counting may take longer.
+    # Collected without yielding to other tasks, so that all is of one revision. Counting may take longer.
     found = [(name, catalog.service(name)) for name in wanted]
     summaries, pace = [], Pace(node.user)
     for name, instances in found:

@@ -51,14 +51,14 @@ _DRAINED = re.compile(r"machine drained(?: \(was (starting|warning|critical|unkn
 # --- what runs where --------------------------------------------------------------------------------
 
 
-class _Host(msgspec.Struct, gc=False):
+class _ReportedMachine(msgspec.Struct, gc=False):
     """What the clients of Consul and Eureka have said of their machine, in `Instance.own`."""
 
     node_address: str = ""
     host_name: str = ""
 
 
-_decode_host = msgspec.json.Decoder(_Host).decode
+_decode_host = msgspec.json.Decoder(_ReportedMachine).decode
 
 
 def _normal(address: str) -> str:
@@ -71,9 +71,9 @@ def place_of(instance: Instance) -> tuple[str, str]:
     """Returns the address of an instance's machine, and its name; empty: it has none."""
     address, name = instance.address, instance.node
     try:
-        host = _decode_host(instance.own) if instance.own else _Host()
+        host = _decode_host(instance.own) if instance.own else _ReportedMachine()
     except (msgspec.DecodeError, ValueError, RecursionError):
-        host = _Host()
+        host = _ReportedMachine()
     if name == node_name(host.node_address or address):
         # Without an agent, Consul's node is only where the registration came from.
         name = "" if rules.address_fault(host.host_name) else _normal(host.host_name)

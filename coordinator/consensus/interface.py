@@ -293,8 +293,8 @@ class Consensus(Protocol):
         """
         ...
 
-    def give_way(self, cause: str, fitter: Collection[int]) -> None:
-        """On the leader: begins a transfer to one of these members, unless they all gave way recently themselves.
+    def resign(self, cause: str, fitter: Collection[int]) -> None:
+        """On the leader: begins a transfer to one of these members, unless they all resigned recently themselves.
 
         This member then leaves elections to the others for a while. A leader whose disk hangs or is slow does this by
         itself. `cause`: for the log.
@@ -304,7 +304,7 @@ class Consensus(Protocol):
     def drop_out(self, wanted: bool) -> None:
         """While wanted, this member stores no entries, does not answer the leader and does not campaign.
 
-        It still votes. A leader gives way first. Only call it while the other voters are a quorum.
+        It still votes. A leader resigns first. Only call it while the other voters are a quorum.
         """
         ...
 

@@ -47,7 +47,7 @@ SharedT = TypeVar("SharedT")
 
 STALE = "X-Coordinator-Stale"
 """The header of all HTTP responses with data from a stale member; its value is `yes`."""
-STRANGER_SIZE_BYTES_MAX = 16 * 1024
+ANONYMOUS_SIZE_BYTES_MAX = 16 * 1024
 """The largest request that is parsed for a caller without a log-in."""
 
 
@@ -193,7 +193,7 @@ class Site(Protocol):
     async def body_of(self, request: web.Request) -> bytes:
         """Returns the body of a request. Raises RequestError if it is too large or takes too long.
 
-        Unless `caller_of` has found a `known` caller, the limit is STRANGER_SIZE_BYTES_MAX. Check the rights that the
+        Unless `caller_of` has found a `known` caller, the limit is ANONYMOUS_SIZE_BYTES_MAX. Check the rights that the
         path needs before.
         """
         ...
@@ -297,7 +297,7 @@ class Host(Background, Protocol):
         """Serves each connection to an address with the protocol that `accept` returns.
 
         Connections beyond `limit` get `refusal` and are closed. A connection is also closed if its client's credentials
-        become invalid, or if it is not `known` after `client_greeting_ms`; `log_in=False` lets strangers stay. When the
+        become invalid, or if it is not `known` after `client_greeting_ms`; `log_in=False` lets it stay. When the
         node stops, connections are closed early, so that clients go to another node. With `drain`, they are closed
         last, after it was called with the seconds that are left to finish requests.
 

@@ -32,7 +32,7 @@ from coordinator.node.health.examination import examine, vitals_of
 from coordinator.node.health.freshness import Freshness, NotCurrent, Patient
 from coordinator.node.health.integrity import Integrity
 from coordinator.node.health.load import Load
-from coordinator.node.health.progress import ProgressReports
+from coordinator.node.health.polls import MemberPolls
 from coordinator.node.health.scrubbing import Scrubbing
 from coordinator.node.health.starvation import Starvation
 from coordinator.node.health.troubles import Troubles
@@ -214,7 +214,7 @@ class MemberNode:
         self._keep_alives: KeepAlives
         self._attachments: Attachments
         self._administration: Administration
-        self._progress: ProgressReports
+        self._progress: MemberPolls
         self._state_version: StateVersion
         self._snapshot_downloads: SnapshotDownloads
         self._compaction: Compaction
@@ -271,7 +271,7 @@ class MemberNode:
         self._keep_alives = KeepAlives(consensus, state, self._expirer)
         self._attachments = Attachments(consensus, state, me, self._expirer, self._session_jobs)
         self._administration = Administration(consensus, me, timing)
-        self._progress = ProgressReports(
+        self._progress = MemberPolls(
             consensus, me, self._figures, self.vitals, self.load, hold_format=self._hold_format
         )
         self._troubles = Troubles(

@@ -8,7 +8,7 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from typing import Any
 
-from coordinator.access.gate import Gate
+from coordinator.access.control import AccessControl
 from coordinator.access.opened import Opened
 from coordinator.access.user_catalog import UserCatalog
 from coordinator.access.user_node import UserNode, login_required
@@ -39,7 +39,7 @@ class Client:
 
     def __init__(
         self,
-        gate: Gate,
+        access: AccessControl,
         extra_info: ExtraInfo,
         *,
         token: str = "",
@@ -47,7 +47,7 @@ class Client:
         changed: Callable[[], None] = lambda: None,
     ) -> None:
         """`user`: see `Site.caller_of`. `changed`: called after a log-in or log-out."""
-        self._gate = gate
+        self._access = access
         self._extra_info = extra_info
         self._token = token
         self._user = user
@@ -84,11 +84,11 @@ class Client:
 
     @property
     def catalog(self) -> UserCatalog:
-        return self._gate.catalog_of(self.node)
+        return self._access.catalog_of(self.node)
 
     def user_of(self, call: Call) -> str:
         """Returns the name of the client's user; empty: it has none. Raises RequestError."""
-        return self._gate.identify(call) if self._user is None else self._user()
+        return self._access.identify(call) if self._user is None else self._user()
 
     def check(self) -> None:
         self.user_of(self)
@@ -96,7 +96,7 @@ class Client:
     def identify(self) -> UserNode:
         """Finds out who the client is now. Raises RequestError if it is refused, or has lost its user."""
         was_known, self.known, self._node = self.known, False, None
-        node = self._gate.node_of(self.user_of(self), self._opened)
+        node = self._access.node_of(self.user_of(self), self._opened)
         known = node.rights.root or node.state.accounts.user(node.user) is not None
         if not known and (self._claimed or (was_known and node.user)):
             # Its password or certificate was never checked against this user; it will be when the client connects.
@@ -107,12 +107,12 @@ class Client:
 
     async def log_in(self, user: str, password: str) -> None:
         if await self._prepare_login():
-            self._gate.logins.check_size(password)
-            self._use(await self._gate.logins.login(user, password, lasting=True))
+            self._access.logins.check_size(password)
+            self._use(await self._access.logins.login(user, password, lasting=True))
 
     async def log_in_with(self, user: str, proves: Callable[[User], bool]) -> None:
         if await self._prepare_login():
-            self._use(await self._gate.logins.login_with(user, proves))
+            self._use(await self._access.logins.login_with(user, proves))
 
     async def _prepare_login(self) -> bool:
         """Returns whether a log-in is needed, and if so, waits for changes of the accounts."""
@@ -128,7 +128,7 @@ class Client:
 
     async def resume(self, user: str, password: str) -> None:
         """Like `log_in`, for clients that send their password with each request: only the first one is a log-in."""
-        if token := self._gate.logins.last_token(user, password):
+        if token := self._access.logins.last_token(user, password):
             self._use(token)
         else:
             await self.log_in(user, password)

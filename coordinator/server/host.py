@@ -11,7 +11,7 @@ from aiohttp import web
 from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, Metric
 from prometheus_client.registry import Collector
 
-from coordinator.access.gate import Gate
+from coordinator.access.control import AccessControl
 from coordinator.access.user_node import UserNode
 from coordinator.errors import RequestError
 from coordinator.gateways.interface import Caller, Gateway, Host, SharedT, Site, User
@@ -52,7 +52,7 @@ class NodeHost:
 
     def __init__(
         self,
-        gate: Gate,
+        access: AccessControl,
         settings: Settings,
         gateways: Sequence[Gateway],
         measures: Measures,
@@ -61,15 +61,15 @@ class NodeHost:
     ) -> None:
         """Sets up those of the gateways that are turned on. `encryption`: the TLS settings for clients."""
         self.settings = settings
-        self.node = gate.node_of("")
+        self.node = access.node_of("")
         self.encrypted_only = encryption is not None and encryption.required
-        self.logins = gate.logins
-        self.audit = gate.audit
+        self.logins = access.logins
+        self.audit = access.audit
         self.measures = measures
         self.workers = workers
         self.services: list[Service] = []
         """The gRPC services of the gateways."""
-        self._gate = gate
+        self._access = access
         self._encryption = encryption
         self._declarations = {
             setting.name: (setting, getattr(settings.of(gateway.settings), setting.name))
@@ -106,10 +106,10 @@ class NodeHost:
     # --- for gateways ---------------------------------------------------------------------------------
 
     def acting_as(self, user: str) -> User:
-        return self._user(self._gate.node_of(user))
+        return self._user(self._access.node_of(user))
 
     def _user(self, node: UserNode) -> User:
-        return NamedUser(node, self._gate.catalog_of(node))
+        return NamedUser(node, self._access.catalog_of(node))
 
     def tcp(
         self,
@@ -143,7 +143,7 @@ class NodeHost:
         if endpoint.address:
             greeting_s = self.settings.timing.client_greeting_ms / 1000
             encryption = self._encryption if tls else None
-            self._tcp[name] = TcpPort(endpoint, self._gate, encryption, greeting_s)
+            self._tcp[name] = TcpPort(endpoint, self._access, encryption, greeting_s)
 
     def udp(
         self,
@@ -178,7 +178,11 @@ class NodeHost:
 
     def _http_server(self, connections_max: int, setting: str) -> HttpServer:
         return HttpServer(
-            self._gate, self.settings, connections_max, setting, encrypted_only=self.encrypted_only
+            self._access,
+            self.settings,
+            connections_max,
+            setting,
+            encrypted_only=self.encrypted_only,
         )
 
     def grpc(
@@ -187,12 +191,12 @@ class NodeHost:
         errors: Callable[[RequestError, Call], RequestError],
         patient: Callable[[Call], bool] = lambda call: False,
     ) -> Sequence[Service]:
-        services = self._gate.services(lambda node: build(self._user(node)), errors, patient)
+        services = self._access.services(lambda node: build(self._user(node)), errors, patient)
         self.services += services
         return services
 
     def require_user(self, call: Call) -> None:
-        self._gate.node_of(self._gate.identify(call)).require_user()
+        self._access.node_of(self._access.identify(call)).require_user()
 
     def metrics(self, collector: Collector) -> None:
         self._collectors.append(collector)

@@ -10,7 +10,7 @@ from collections.abc import Awaitable, Callable, Container
 from dataclasses import dataclass
 from typing import Any, cast
 
-from coordinator.access.gate import Gate
+from coordinator.access.control import AccessControl
 from coordinator.errors import RequestError, listen_error
 from coordinator.gateways.interface import Caller
 from coordinator.limit_log import Excess, report_closed
@@ -139,16 +139,20 @@ class TcpPort:
     """An address for connections."""
 
     def __init__(
-        self, endpoint: TcpEndpoint, gate: Gate, encryption: Encryption | None, greeting_s: float
+        self,
+        endpoint: TcpEndpoint,
+        access: AccessControl,
+        encryption: Encryption | None,
+        greeting_s: float,
     ) -> None:
         """`greeting_s`: how long a client may take for the TLS handshake, and then to log in."""
         self.endpoint = endpoint
-        self.gate = gate
+        self.access = access
         self.encryption = encryption
         self.greeting_s = greeting_s
         self.connections: dict[_Connection, None] = {}
         """The open ones, including those in their handshake."""
-        self.users = Connections(gate.shares, endpoint.connections_max, endpoint.setting)
+        self.users = Connections(access.shares, endpoint.connections_max, endpoint.setting)
         """The established ones by their users, if clients log in with their connection."""
         self.stopped = False
         self._sockets: list[socket.socket] = []
@@ -246,7 +250,7 @@ class _Connection(asyncio.Protocol):
         if closed or (port.encryption and port.encryption.refuses(transport)):
             transport.abort()
             return
-        client = Client(port.gate, transport.get_extra_info, changed=self._await_login)
+        client = Client(port.access, transport.get_extra_info, changed=self._await_login)
         self._client, self._peer = client, client.peer
         CLIENT.set(self._peer)
         if port.endpoint.log_in:
@@ -299,7 +303,7 @@ class _Connection(asyncio.Protocol):
             self._await_login()
 
     def _await_login(self) -> None:
-        """Limits the time for which a client may be unknown: strangers must not use up the connections."""
+        """Limits the time for which a client may be unknown: anonymous clients must not use up the connections."""
         self._count_for_user()
         if self._client is None or self._client.known or not self._port.endpoint.log_in:
             if self._login_timer is not None:

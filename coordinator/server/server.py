@@ -19,7 +19,7 @@ from typing import TYPE_CHECKING
 import structlog
 
 from coordinator import __version__
-from coordinator.access.gate import Gate
+from coordinator.access.control import AccessControl
 from coordinator.access.identity import Identifier
 from coordinator.api.services import native_services_for_users
 from coordinator.audit.files import check_file
@@ -223,7 +223,7 @@ class Server:
         self._encryption = encryption_of(settings, split_address(advertised)[0], revoked)
         self._measures.certificates = partial(certificates_of, self._encryption, peer_tls)
         self._measures.settings = agreed_settings(settings)
-        self._gate = Gate(
+        self._access = AccessControl(
             self.node,
             self._catalog,
             self._audit,
@@ -231,7 +231,7 @@ class Server:
             auth_from_start=settings.auth_from_start,
         )
         self._host = NodeHost(
-            self._gate, settings, gateways, self._measures, self._workers, self._encryption
+            self._access, settings, gateways, self._measures, self._workers, self._encryption
         )
         register_health(self._host.listener, self._not_ready)
         self._grpc = self._listen_for_grpc()
@@ -240,7 +240,7 @@ class Server:
         self._health = Supervisor(self.node)
         self._health.task("health", self._watch_health)
         self._health.task("garbage collection", self._freeze_objects)
-        system = self._gate.node_of(SYSTEM)
+        system = self._access.node_of(SYSTEM)
         self._trust = Supervisor(self.node)
         """Runs before any client is served."""
         if settings.tls_client_ca_file or peer_tls is not None:
@@ -260,7 +260,7 @@ class Server:
 
     def _listen_for_grpc(self) -> FrontServer | GrpcAioServer:
         settings = self.settings
-        services = [*native_services_for_users(self._gate), *self._host.services]
+        services = [*native_services_for_users(self._access), *self._host.services]
         if settings.grpc_host == "grpcio":
             from coordinator.net.grpc.grpc_aio import GrpcAioServer  # grpcio takes 9 MiB.
 

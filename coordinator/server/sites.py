@@ -12,9 +12,9 @@ from typing import TYPE_CHECKING
 from aiohttp import BasicAuth, hdrs, web
 
 from coordinator.access.browsers import HEADERS, check_name, check_page
-from coordinator.access.gate import Gate
+from coordinator.access.control import AccessControl
 from coordinator.errors import RequestError, Status, invalid, too_many_bytes
-from coordinator.gateways.interface import STALE, STRANGER_SIZE_BYTES_MAX, Caller
+from coordinator.gateways.interface import ANONYMOUS_SIZE_BYTES_MAX, STALE, Caller
 from coordinator.net.http.listener import REFUSAL, HttpListener, Route, Stopping
 from coordinator.net.http.statuses import HTTP_STATUS
 from coordinator.net.rpc import CLIENT, stopping
@@ -40,7 +40,7 @@ class HttpServer:
 
     def __init__(
         self,
-        gate: Gate,
+        access: AccessControl,
         settings: Settings,
         connections_max: int,
         setting: str,
@@ -48,8 +48,8 @@ class HttpServer:
         encrypted_only: bool,
     ) -> None:
         """`setting`: the name of `connections_max`. `encrypted_only`: serve no data of users without TLS."""
-        self.gate = gate
-        self.node = gate.node_of("")
+        self.access = access
+        self.node = access.node_of("")
         self.names = tuple(name.lower() for name in settings.http_names)
         self.encrypted_only = encrypted_only
         self.timeout_s = settings.timing.http_request_ms / 1000
@@ -57,10 +57,10 @@ class HttpServer:
             2 * settings.limits.request_size_bytes_max,
             connections_max,
             self.timeout_s,
-            gate.shares,
+            access.shares,
             setting,
         )
-        self.waiting = gate.shares.pool(STREAMS, max(int(connections_max * WAITING_SHARE), 1))
+        self.waiting = access.shares.pool(STREAMS, max(int(connections_max * WAITING_SHARE), 1))
         """Responses that wait for events."""
         self._connections_max = connections_max
 
@@ -166,11 +166,11 @@ class HttpSite:
         return client
 
     async def _identify(self, request: web.Request, user: Callable[[], str] | None) -> Client:
-        gate = self._server.gate
+        access = self._server.access
         header = "" if user is not None else self._credentials(request)
         scheme, _, credentials = header.partition(" ")
         if scheme.lower() == "basic":
-            client = Client(gate, request.get_extra_info)
+            client = Client(access, request.get_extra_info)
             if self._server.node.state.accounts.enabled:
                 try:
                     given = BasicAuth.decode(header, encoding="utf-8")
@@ -181,7 +181,7 @@ class HttpSite:
         else:
             # The token alone is accepted, too, as by etcd's API.
             token = credentials.strip() if scheme.lower() == "bearer" else header
-            client = Client(gate, request.get_extra_info, token=token, user=user)
+            client = Client(access, request.get_extra_info, token=token, user=user)
         client.identify()
         return self._counted(request, client)
 
@@ -254,7 +254,7 @@ class HttpSite:
         try:
             with (
                 self.until_stopped(),
-                server.gate.streams.checked(caller, caller.user_of),
+                server.access.streams.checked(caller, caller.user_of),
                 self._freshness.required(patience, may_begin_stale=caller.accepts_stale)
                 if for_state
                 else nullcontext(),
@@ -269,7 +269,7 @@ class HttpSite:
 
 async def _small_body(request: web.Request) -> bytes:
     """Returns the body of a caller without a log-in. Raises RequestError if it is too large."""
-    most = STRANGER_SIZE_BYTES_MAX
+    most = ANONYMOUS_SIZE_BYTES_MAX
     try:
         await request.content.readexactly(most + 1)
     except asyncio.IncompleteReadError as whole:

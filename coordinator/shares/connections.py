@@ -1,6 +1,6 @@
 """Shares the connections of a server between users.
 
-Every connection begins without a log-in, so refusing strangers would lock out all users. Instead, strangers may use
+Every connection begins without a log-in, so refusing anonymous clients would lock out all users. Instead, they may use
 whatever is free, and when the server is full, the oldest one beyond their share makes room for a new connection.
 """
 
@@ -10,7 +10,7 @@ from collections import OrderedDict
 from typing import Protocol
 
 from coordinator.limit_log import Excess, report_closed
-from coordinator.shares.fairness import CONNECTIONS, Shares, strangers_max
+from coordinator.shares.fairness import CONNECTIONS, Shares, anonymous_max
 
 
 class Connection(Protocol):
@@ -29,19 +29,19 @@ class Connections:
         self.full = Excess("connections", limit + 1, limit, setting)
         """For the log, about a connection that is closed because there are too many."""
         self._shares = shares
-        self._strangers_max = strangers_max(limit)
+        self._anonymous_max = anonymous_max(limit)
         self._pool = shares.pool(CONNECTIONS, limit)
-        self._strangers: OrderedDict[Connection, str] = OrderedDict()
+        self._anonymous: OrderedDict[Connection, str] = OrderedDict()
         """With the addresses of their clients."""
         self._users: dict[Connection, str] = {}
 
     def opened(self, connection: Connection, client: str) -> None:
         """Adds a connection, whose user is not known yet."""
-        self._strangers[connection] = client
+        self._anonymous[connection] = client
 
     def closed(self, connection: Connection) -> None:
         """Removes a connection, if it is there."""
-        self._strangers.pop(connection, None)
+        self._anonymous.pop(connection, None)
         if (user := self._users.pop(connection, None)) is not None:
             self._pool.give_back(user)
 
@@ -50,26 +50,26 @@ class Connections:
 
         Raises RequestError if the user holds its share.
         """
-        if connection not in self._strangers:
+        if connection not in self._anonymous:
             return True
-        if self._shares.is_stranger(user):
+        if self._shares.is_anonymous(user):
             return False
         self._pool.take(user)
-        del self._strangers[connection]
+        del self._anonymous[connection]
         self._users[connection] = user
         return True
 
     def spare(self) -> int:
-        """Returns for how many new connections there would be room, up to the share of strangers."""
+        """Returns for how many new connections there would be room, up to the share of anonymous clients."""
         if not self._shares.has_users:
             return 0
-        return max(min(len(self._strangers) - self._strangers_max, self._strangers_max), 0)
+        return max(min(len(self._anonymous) - self._anonymous_max, self._anonymous_max), 0)
 
     def make_room(self) -> bool:
-        """Closes the oldest connection of a stranger, if they hold more than their share; returns whether it did."""
+        """Closes the oldest anonymous connection, if these hold more than their share; returns whether it did."""
         if not self.spare():
             return False
-        oldest, client = self._strangers.popitem(last=False)
+        oldest, client = self._anonymous.popitem(last=False)
         report_closed(client, self.full)
         oldest.abort()
         return True

@@ -17,7 +17,7 @@ from coordinator.state.machine import StateMachine
 FACTOR = 4
 UNCONTESTED_SHARE = FACTOR / (FACTOR + 1)
 """While less of a limit is used, the rule refuses no user."""
-STRANGERS_SHARE = 0.05
+ANONYMOUS_SHARE = 0.05
 """What all callers without a log-in may hold together."""
 
 WATCHES = "watches"
@@ -26,9 +26,9 @@ CONNECTIONS = "connections"
 STREAMS = "streams"
 
 
-def strangers_max(limit: int) -> int:
+def anonymous_max(limit: int) -> int:
     """Returns how much of a limit callers without a log-in may hold."""
-    return max(int(limit * STRANGERS_SHARE), 1)
+    return max(int(limit * ANONYMOUS_SHARE), 1)
 
 
 class Shares:
@@ -48,7 +48,7 @@ class Shares:
         """Whether authentication is on."""
         return self.state.accounts.enabled
 
-    def is_stranger(self, user: str) -> bool:
+    def is_anonymous(self, user: str) -> bool:
         """Returns whether a caller lacks a log-in that it needs."""
         accounts = self.state.accounts
         return not accounts.rights(user).root and accounts.user(user) is None
@@ -71,8 +71,8 @@ class Shares:
 
         `total`: what all hold together. `held`: returns what the user holds; only called if that matters.
         """
-        if self.is_stranger(user):
-            if held() + more > strangers_max(limit):
+        if self.is_anonymous(user):
+            if held() + more > anonymous_max(limit):
                 raise self._refusal(
                     resource,
                     limit,

@@ -37,7 +37,7 @@ def consul_identity(cluster_id: str, peers: object) -> Identity:
     return Identity(cluster_id, frozenset(each for each in listed if isinstance(each, str)))
 
 
-def strangers(identities: Mapping[str, Identity]) -> tuple[str, str] | None:
+def mismatched_pair(identities: Mapping[str, Identity]) -> tuple[str, str] | None:
     """Returns two of these endpoints that belong to different clusters."""
     pairs = combinations(identities, 2)
     return next(((a, b) for a, b in pairs if identities[a].is_another(identities[b])), None)

@@ -18,8 +18,8 @@ import msgspec
 from msgspec.msgpack import decode, encode
 
 from coordinator.errors import RequestError, Status
+from coordinator.work.fair_queue import FairQueue
 from coordinator.work.frames import Answer, Job, read_frame, write_frame
-from coordinator.work.turns import Turns
 from coordinator_client._shared.sizes import size_text
 
 PROCESSES_MAX = 2
@@ -104,7 +104,7 @@ class Workers:
         self._idle = list(self._all)
         self._served: list[str] = []
         """The users whose turn it is."""
-        self._turns = Turns()
+        self._turns = FairQueue()
         self._threads = ThreadPoolExecutor(PROCESSES_MAX, "worker")
         self._closed = False
 

@@ -123,7 +123,7 @@ ALONE = ("full-disk", "sync-fails")
 """Kinds that need to observe how their node reacts."""
 
 SICK_S = (3.0, 7.0)
-"""Mostly long enough for a node to become stale, and for a leader to give way."""
+"""Mostly long enough for a node to become stale, and for a leader to resign."""
 
 
 def describe(fault: Fault) -> str:

@@ -129,7 +129,7 @@ MUTATIONS = [
         "coordinator/node/reads/watches.py",
         "        if self.parts:\n",
         "        if False:\n",
-        "tests/unit/access/test_gate.py",
+        "tests/unit/access/test_control.py",
     ),
     Mutation(
         "no-user-proposes-a-command-of-the-leader",

@@ -24,10 +24,10 @@ MUTATIONS = [
     ),
     Mutation(
         "users-take-turns",
-        "coordinator/work/turns.py",
+        "coordinator/work/fair_queue.py",
         "self._waiting[user] = turns",
         "self._waiting = {user: turns} | self._waiting",
-        f"{TESTS}/test_turns.py",
+        f"{TESTS}/test_fair_queue.py",
     ),
     Mutation(
         "queues-take-turns",

@@ -50,14 +50,14 @@ MUTATIONS = [
     of_http2(
         "a-client-that-resets-is-counted",
         "connection",
-        '        self._counters.count("streams_reset_by_client")\n        self._budgets.resets.spend(self._now)\n',
+        '        self._counters.count("streams_reset_by_client")\n        self._floods.resets.spend(self._now)\n',
         "",
         "hostile",
     ),
     of_http2(
         "a-stream-that-we-had-to-reset-is-counted",
         "connection",
-        "        self._budgets.resets.spend(self._now)\n        self._closed_streams.add(stream_id)",
+        "        self._floods.resets.spend(self._now)\n        self._closed_streams.add(stream_id)",
         "        self._closed_streams.add(stream_id)",
         "hostile",
     ),

@@ -57,7 +57,7 @@ READS = [
     of_consensus(
         "old-leaders-are-not-confirmed",
         "engine/dispatch",
-        "if self._accept_leader(member, message.term) and not self._giving_way.dropped_out:\n"
+        "if self._accept_leader(member, message.term) and not self._resignation.dropped_out:\n"
         "                    self._send(member, ProbeAck",
         "if True:\n                    self._send(member, ProbeAck",
         "reads",

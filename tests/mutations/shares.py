@@ -27,7 +27,7 @@ MUTATIONS = [
     of(
         "strangers-get-a-small-share",
         "shares/fairness",
-        "> strangers_max(limit)",
+        "> anonymous_max(limit)",
         "> limit",
         FAIRNESS,
     ),

@@ -14,7 +14,7 @@ def simulated(name: str, module: str, old: str, new: str, test: str) -> Mutation
     return Mutation(name, f"coordinator/{module}.py", old, new, tests)
 
 
-GIVING_WAY = "consensus/engine/giving_way"
+RESIGNATION = "consensus/engine/resignation"
 
 SLOW_DISKS = "tests/simulation/test_slow_disks.py"
 
@@ -55,51 +55,51 @@ MUTATIONS = [
         "a_leader_whose_disk_hangs_hands_over_and_no_write_waits",
     ),
     simulated(
-        "a-leader-whose-disk-hangs-gives-way",
-        GIVING_WAY,
+        "a-leader-whose-disk-hangs-resigns",
+        RESIGNATION,
         "self._sync_is_overdue and entry.followers_beat(self._durability.running_s)",
         "False",
         "one_write_is_enough_to_find_a_disk_that_hangs",
     ),
     simulated(
         "slow-followers-excuse-a-disk-only-for-a-while",
-        GIVING_WAY,
+        RESIGNATION,
         "overtaken_s > DISK_HANGS_ELECTIONS * self._election_s",
         "False",
         "a_leader_whose_disk_hangs_hands_over_when_a_majority_without_it_is_back",
     ),
     simulated(
         "a-disk-is-only-slow-beside-faster-ones",
-        GIVING_WAY,
+        RESIGNATION,
         " and sync_s > FITTER_FACTOR * self.followers_s",
         "",
         "nobody_steps_down_if_all_disks_are_slow",
     ),
     simulated(
         "leadership-does-not-go-round",
-        GIVING_WAY,
-        "urgent or not transfer.gave_way_recently(member)",
+        RESIGNATION,
+        "urgent or not transfer.resigned_recently(member)",
         "True",
         "disks_that_are_slow_in_turn_pass_the_leadership_round_once_in_a_minute",
     ),
     simulated(
-        "who-gave-way-leaves-elections-to-others",
-        GIVING_WAY,
-        "self._core.now() - self._gave_way_at < GAVE_WAY_S",
+        "who-resigned-leaves-elections-to-others",
+        RESIGNATION,
+        "self._core.now() - self._resigned_at < RESIGNED_S",
         "False",
-        "a_member_that_gave_way_leaves_the_next_election_to_others",
+        "a_member_that_resigned_leaves_the_next_election_to_others",
     ),
     simulated(
-        "who-gave-way-leads-if-it-must",
-        GIVING_WAY,
+        "who-resigned-leads-if-it-must",
+        RESIGNATION,
         "leaderless_s < RELUCTANT_ELECTIONS * self._election_s",
         "True",
-        "a_member_that_gave_way_leads_again_if_no_other_can",
+        "a_member_that_resigned_leads_again_if_no_other_can",
     ),
     simulated(
         "a-member-that-dropped-out-stores-nothing",
         "consensus/engine/dispatch",
-        "if self._giving_way.dropped_out:",
+        "if self._resignation.dropped_out:",
         "if False:",
         "a_follower_with_a_bad_disk_is_behind_and_returns[disk-low-entries]",
     ),
@@ -113,7 +113,7 @@ MUTATIONS = [
     simulated(
         "stalls-excuse-silence-only-for-a-while",
         "consensus/engine/core",
-        "= excuses + 1",
+        "= extensions + 1",
         "= 0",
         "a_leader_in_a_minority_and_its_follower_are_stale_even_if_it_keeps_stalling[0.2]",
     ),

@@ -54,7 +54,7 @@ MUTATIONS = [
     of(
         "zookeeper-strangers-are-refused",
         "connection",
-        "if not known and op not in _FOR_STRANGERS:",
+        "if not known and op not in _FOR_ANONYMOUS:",
         "if False:",
         "identities",
     ),

@@ -42,7 +42,7 @@ SICKNESSES = {
     "all_disks_crawl": 1.0,
     "total_break": 1.0,
 }
-"""Further kinds. They last long enough for a member to become stale, or for a leader to give way."""
+"""Further kinds. They last long enough for a member to become stale, or for a leader to resign."""
 
 DAMAGES = {"shorten_journal": 3.0}
 """Only for clusters that have a majority without one member, and keep their members."""

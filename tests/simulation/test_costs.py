@@ -9,7 +9,7 @@ from contextlib import contextmanager
 from unittest import mock
 
 from coordinator.consensus.codec import Append, AppendAck, Message, Payload, Probe, ReadRequest
-from coordinator.consensus.engine.scheduler import Scheduler
+from coordinator.consensus.engine.scheduler import PassScheduler
 from coordinator.state.commands import Put, SessionOpen, Write
 from tests.simulation.hosts import Host
 from tests.simulation.network import Network, SimTransport
@@ -109,15 +109,15 @@ def test_writes_of_a_single_caller() -> None:
 
         await life.spawn(call())
         passes = 0
-        run_pass = Scheduler.run
+        run_pass = PassScheduler.run
 
-        def count(scheduler: Scheduler) -> None:
+        def count(scheduler: PassScheduler) -> None:
             nonlocal passes
             passes += 1
             run_pass(scheduler)
 
         steps = world.scenario.loop.steps
-        with counted(world) as costs, mock.patch.object(Scheduler, "run", count):
+        with counted(world) as costs, mock.patch.object(PassScheduler, "run", count):
             await life.spawn(call())
         assert costs.entries <= 110
         assert all(syncs <= 115 for syncs in costs.syncs.values()), costs.syncs

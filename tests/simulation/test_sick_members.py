@@ -268,7 +268,7 @@ def test_disks_that_are_slow_in_turn_pass_the_leadership_round_once_in_a_minute(
 
 
 @pytest.mark.parametrize("seed", range(4))
-def test_a_member_that_gave_way_leaves_the_next_election_to_others(seed: int) -> None:
+def test_a_member_that_resigned_leaves_the_next_election_to_others(seed: int) -> None:
     @in_ward(seed=seed, pause_s=60)
     async def _(ward: Ward) -> None:
         ward.hang(ward.leader, 2)
@@ -279,7 +279,7 @@ def test_a_member_that_gave_way_leaves_the_next_election_to_others(seed: int) ->
         assert ward.leader not in ward.leaders
 
 
-def test_a_member_that_gave_way_leads_again_if_no_other_can() -> None:
+def test_a_member_that_resigned_leads_again_if_no_other_can() -> None:
     @in_ward(pause_s=60)
     async def _(ward: Ward) -> None:
         ward.hang(ward.leader, 2)
@@ -294,7 +294,7 @@ def test_a_member_that_gave_way_leads_again_if_no_other_can() -> None:
         await ward.world.until(lambda: ward.hosts.leader() is ward.leader, 2 * ELECTION_S)
 
 
-def test_a_member_that_gave_way_is_better_than_one_whose_disk_hangs() -> None:
+def test_a_member_that_resigned_is_better_than_one_whose_disk_hangs() -> None:
     @in_ward()
     async def _(ward: Ward) -> None:
         for turn in range(1, 4):

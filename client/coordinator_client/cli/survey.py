@@ -65,8 +65,8 @@ def survey(client: Client, *, digest: bool = False) -> Survey:
     if not members:
         return Survey(found, None)
     answers = {each.address: each for each in found if each.address in addresses}
-    strangers = _strangers(members, answers.get(asker.endpoint), found, client.endpoints)
-    for address in strangers.keys() & answers.keys():
+    foreign = _foreign_nodes(members, answers.get(asker.endpoint), found, client.endpoints)
+    for address in foreign.keys() & answers.keys():
         # What it says of itself and of others must not count for the member of its name.
         answers[address] = Answer(address, errors.Unavailable("it belongs to another cluster"))
     shown = [_answer_of(each, answers) for each in members]
@@ -77,13 +77,13 @@ def survey(client: Client, *, digest: bool = False) -> Survey:
     }
     examination = _combined(members, list(answers.values()))
     diagnosis = diagnose(examination, unreachable)
-    if strangers:
-        findings = [_mixed(asker.endpoint, strangers), *diagnosis.findings]
+    if foreign:
+        findings = [_mixed(asker.endpoint, foreign), *diagnosis.findings]
         diagnosis = summarize(diagnosis.node, [*diagnosis.checks, ENDPOINTS_CHECK], findings)
     return Survey(shown, diagnosis, examination)
 
 
-def _strangers(
+def _foreign_nodes(
     members: Sequence[Member],
     own: Answer | None,
     answers: Sequence[Answer],
@@ -103,8 +103,8 @@ def _strangers(
     return found
 
 
-def _mixed(own: str, strangers: dict[str, MemberStatus]) -> Finding:
-    others = ", ".join(f"{status.name} at {address}" for address, status in strangers.items())
+def _mixed(own: str, foreign: dict[str, MemberStatus]) -> Finding:
+    others = ", ".join(f"{status.name} at {address}" for address, status in foreign.items())
     return Finding(
         check=ENDPOINTS_CHECK,
         severity="critical",

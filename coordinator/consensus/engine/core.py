@@ -29,8 +29,8 @@ VERSION = "0.3.17"
 SOURCE_SHA256 = "e8bdf06797085d734df86e24ab4802fe87893dff77268565ec036f7ad4a1cfe4"
 """Of the file pysyncobj/syncobj.py."""
 
-EXCUSES_MAX = 2
-"""Stalls of a leader in a row that excuse the silence of a follower. With more, a leader that is cut off and keeps
+EXTENSIONS_MAX = 2
+"""Stalls of a leader in a row that extend the timeout of a follower. With more, a leader that is cut off and keeps
 stalling would never step down, and would go on telling the followers on its side that they are current."""
 
 
@@ -122,8 +122,8 @@ class Core(SyncObj):  # type: ignore[misc]  # pysyncobj has no types
         self._callbacks = callbacks
         self._quorum_index = 0
         self._nodes: dict[int, Any] = {}
-        self._excuses: dict[int, int] = {}
-        """How often the silence of a follower was excused since its last answer."""
+        self._extensions: dict[int, int] = {}
+        """How often the timeout of a follower was extended since its last answer."""
         self.leading = False
         """Whether this member leads. Follows each change of the role."""
         self.this = settings.this.id
@@ -266,7 +266,7 @@ class Core(SyncObj):  # type: ignore[misc]  # pysyncobj has no types
 
     def note_answer(self, member: int) -> None:
         """Records that a follower just answered; a leader without answers from a quorum steps down (check-quorum)."""
-        self._excuses[member] = 0
+        self._extensions[member] = 0
         self._SyncObj__lastResponseTime[self._node(member)] = self.now()
 
     def answered_within(self, member: int, seconds: float) -> bool:
@@ -281,9 +281,9 @@ class Core(SyncObj):  # type: ignore[misc]  # pysyncobj has no types
     def reset_answer_times(self) -> None:
         """Treats the followers as if they had just answered, because this leader itself was paused."""
         for member in self.others:
-            if (excuses := self._excuses.get(member, 0)) < EXCUSES_MAX:
+            if (extensions := self._extensions.get(member, 0)) < EXTENSIONS_MAX:
                 self.note_answer(member)
-                self._excuses[member] = excuses + 1
+                self._extensions[member] = extensions + 1
 
     def postpone_heartbeats(self) -> None:
         """Sets the next heartbeat one period from now."""
@@ -459,7 +459,7 @@ class Core(SyncObj):  # type: ignore[misc]  # pysyncobj has no types
     def _SyncObj__onBecomeLeader(self) -> None:
         # A learner's match index from an earlier term of this leader is no longer valid.
         self._SyncObj__raftMatchIndex.clear()
-        self._excuses.clear()
+        self._extensions.clear()
         self._callbacks.term_begins()
         SyncObj._SyncObj__onBecomeLeader(self)
 

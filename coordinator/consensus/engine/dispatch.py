@@ -35,11 +35,11 @@ from coordinator.consensus.engine.catching_up import CatchingUp
 from coordinator.consensus.engine.core import Core
 from coordinator.consensus.engine.durability import Durability
 from coordinator.consensus.engine.elections import Elections
-from coordinator.consensus.engine.giving_way import GivingWay
 from coordinator.consensus.engine.history_check import HistoryCheck
 from coordinator.consensus.engine.leadership_transfer import LeadershipTransfer
 from coordinator.consensus.engine.reads import Reads
 from coordinator.consensus.engine.replication import Replication
+from coordinator.consensus.engine.resignation import Resignation
 from coordinator.consensus.engine.snapshot_transfer import SnapshotReceiver, SnapshotSender
 from coordinator.consensus.engine.staleness import Staleness
 from coordinator.consensus.interface import Role
@@ -69,7 +69,7 @@ class Dispatcher:
         sender: SnapshotSender,
         receiver: SnapshotReceiver,
         staleness: Staleness,
-        giving_way: GivingWay,
+        resignation: Resignation,
         transfer: LeadershipTransfer,
         history_check: HistoryCheck,
         catching_up: CatchingUp,
@@ -87,7 +87,7 @@ class Dispatcher:
         self._sender = sender
         self._receiver = receiver
         self._staleness = staleness
-        self._giving_way = giving_way
+        self._resignation = resignation
         self._transfer = transfer
         self._history_check = history_check
         self._catching_up = catching_up
@@ -135,7 +135,7 @@ class Dispatcher:
             case TermNotice():
                 self._note_term(message.term)
             case Probe():
-                if self._accept_leader(member, message.term) and not self._giving_way.dropped_out:
+                if self._accept_leader(member, message.term) and not self._resignation.dropped_out:
                     self._send(member, ProbeAck(message.term, message.round))
             case ProbeAck():
                 if self._is_current_reply(message.term):
@@ -147,7 +147,7 @@ class Dispatcher:
             case ReadReply():
                 self._reads.handle_reply(member, message.round, message.index)
             case SnapshotChunk():
-                if self._accept_leader(member, message.term) and not self._giving_way.dropped_out:
+                if self._accept_leader(member, message.term) and not self._resignation.dropped_out:
                     self._receiver.handle_chunk(member, message)
             case SnapshotAck():
                 if self._is_current_reply(message.term):
@@ -231,7 +231,7 @@ class Dispatcher:
             self._staleness.note_commit(append.commit_index)
         else:
             self._staleness.note_snapshot_needed()
-        if self._giving_way.dropped_out:
+        if self._resignation.dropped_out:
             return
         for _, content in append.entries:
             if content[:1] not in KINDS:

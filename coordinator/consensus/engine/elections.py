@@ -30,7 +30,7 @@ import structlog
 
 from coordinator.consensus.codec import PreVote, RequestVote, Send
 from coordinator.consensus.engine.core import Core
-from coordinator.consensus.engine.giving_way import GivingWay
+from coordinator.consensus.engine.resignation import Resignation
 from coordinator.consensus.settings import EngineSettings
 from coordinator.metrics.measures import DiskLatency
 
@@ -50,7 +50,7 @@ START_HEARTBEATS_MAX = 2.5
 """How many heartbeats of a leader must be missing after a start before a member asks for votes."""
 
 RACE_SHARE = 0.25
-"""Share of the shortest election timeout during which, of two members that ask for pre-votes, one gives way."""
+"""Share of the shortest election timeout during which, of two members that ask for pre-votes, one withdraws."""
 
 log = structlog.get_logger()
 
@@ -64,11 +64,11 @@ class Elections:
         core: Core,
         send: Send,
         connected: Callable[[int], bool],
-        giving_way: GivingWay,
+        resignation: Resignation,
         latency: DiskLatency,
     ) -> None:
         self._latency = latency
-        self._giving_way = giving_way
+        self._resignation = resignation
         self._core = core
         self._send = send
         self._connected = connected
@@ -109,7 +109,7 @@ class Elections:
             self._asked_at = None
             self._granted.clear()
             return False
-        if not self._giving_way.may_lead() or self._giving_way.leaves_election_to_others(
+        if not self._resignation.may_lead() or self._resignation.leaves_election_to_others(
             core.now() - self._heard_at
         ):
             return False
@@ -228,7 +228,7 @@ class Elections:
     def handle_timeout_now(self, leader: int, term: int) -> None:
         """The leader asks this member to start an election, to transfer its leadership."""
         core = self._core
-        fit = core.voting and self._giving_way.may_lead()
+        fit = core.voting and self._resignation.may_lead()
         if fit and not core.leading and core.leader == leader and core.term == term:
             self.transfer_term = term + 1
 

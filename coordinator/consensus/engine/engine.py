@@ -193,13 +193,13 @@ class Engine:
             return False
         return await replica.leadership_transfer.run(target, timeout_s)
 
-    def give_way(self, cause: str, fitter: Collection[int]) -> None:
+    def resign(self, cause: str, fitter: Collection[int]) -> None:
         if self._running is not None:
-            self._running.giving_way.give_way(cause, fitter)
+            self._running.resignation.resign(cause, fitter)
 
     def drop_out(self, wanted: bool) -> None:
         if self._running is not None:
-            self._running.giving_way.drop_out_wanted = wanted
+            self._running.resignation.drop_out_wanted = wanted
 
     async def change_members(self, change: MemberChange, *, force: bool, timeout_s: float) -> None:
         replica = self._running

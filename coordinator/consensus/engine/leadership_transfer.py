@@ -14,7 +14,7 @@ from coordinator.consensus.codec import Send, TimeoutNow
 from coordinator.consensus.engine.core import Core
 from coordinator.errors import RequestError, Status
 
-GAVE_WAY_S = 60.0
+RESIGNED_S = 60.0
 """For so long, a member that handed its leadership over is the last choice for the next transfer."""
 KEEPING_UP_ENTRIES = 1_000
 """Unless the other members lack more entries than this."""
@@ -34,7 +34,7 @@ class LeadershipTransfer:
     ) -> None:
         """`retry_s`: the target is asked again after this time. `ended` is called after each attempt."""
         self._ended = ended
-        self._gave_way_at: dict[int, float] = {}
+        self._resigned_at: dict[int, float] = {}
         self._core = core
         self._send = send
         self._connected = connected
@@ -97,10 +97,10 @@ class LeadershipTransfer:
     def note_handover(self, leader: int | None) -> None:
         """Called on a follower when its leader has begun a transfer."""
         if leader is not None:
-            self._gave_way_at[leader] = self._core.now()
+            self._resigned_at[leader] = self._core.now()
 
-    def gave_way_recently(self, member: int) -> bool:
-        return self._core.now() - self._gave_way_at.get(member, -math.inf) < GAVE_WAY_S
+    def resigned_recently(self, member: int) -> bool:
+        return self._core.now() - self._resigned_at.get(member, -math.inf) < RESIGNED_S
 
     def answers(self, member: int) -> bool:
         """Whether a voter has answered one of the last heartbeats."""
@@ -111,7 +111,7 @@ class LeadershipTransfer:
         """Returns the connected one that should lead next; None: there is none."""
 
         def rank(member: int) -> tuple[bool, int, int]:
-            handicap = KEEPING_UP_ENTRIES * self.gave_way_recently(member)
+            handicap = KEEPING_UP_ENTRIES * self.resigned_recently(member)
             # Ties go to the lowest id, so that the choice does not depend on the order of a set.
             return not self.answers(member), handicap - self._core.match_index(member), member
 

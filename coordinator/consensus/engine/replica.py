@@ -15,14 +15,14 @@ from coordinator.consensus.engine.dispatch import Dispatcher
 from coordinator.consensus.engine.durability import Durability
 from coordinator.consensus.engine.elections import Elections
 from coordinator.consensus.engine.folder_check import FolderCheck
-from coordinator.consensus.engine.giving_way import GivingWay
 from coordinator.consensus.engine.history_check import HistoryCheck
 from coordinator.consensus.engine.leadership_transfer import LeadershipTransfer
 from coordinator.consensus.engine.log_compaction import LogCompaction
 from coordinator.consensus.engine.membership import Membership
 from coordinator.consensus.engine.reads import Reads
 from coordinator.consensus.engine.replication import Replication
-from coordinator.consensus.engine.scheduler import Scheduler
+from coordinator.consensus.engine.resignation import Resignation
+from coordinator.consensus.engine.scheduler import PassScheduler
 from coordinator.consensus.engine.snapshot_transfer import (
     LowPriorityThread,
     SnapshotReceiver,
@@ -84,7 +84,7 @@ class Replica:
             self.core,
             transport.send,
             transport.connected,
-            self.giving_way,
+            self.resignation,
             self.measures.journal_sync,
         )
         self.dispatcher = Dispatcher(
@@ -97,7 +97,7 @@ class Replica:
             self.sender,
             self.receiver,
             self.staleness,
-            self.giving_way,
+            self.resignation,
             self.leadership_transfer,
             self.history_check,
             self.catching_up,
@@ -112,7 +112,7 @@ class Replica:
         election_s = settings.election_timeout_ms_min / 1_000
         # Longer than the period of heartbeats, so that these are the only thing that wakes an idle follower.
         rest_s = min(1.5 * settings.heartbeat_ms / 1_000, election_s / 4)
-        self.scheduler = Scheduler(
+        self.scheduler = PassScheduler(
             self._run_pass,
             wait_s=lambda: core.due_at - core.now(),
             again_s=settings.tick_ms / 1_000,
@@ -197,7 +197,7 @@ class Replica:
             self.scheduler.request_pass,
             self._allow_proposals,
         )
-        self.giving_way = GivingWay(
+        self.resignation = Resignation(
             settings,
             core,
             self.journal,
@@ -253,7 +253,7 @@ class Replica:
             behind=self.staleness.behind,
             sync_running_s=self.durability.running_s,
             overtaken=self.core.commit_index > self.journal.synced_index,
-            dropped_out=self.giving_way.dropped_out,
+            dropped_out=self.resignation.dropped_out,
             catching_up=self.catching_up.active,
             incidents=self.history_check.incidents,
         )
@@ -286,7 +286,7 @@ class Replica:
         self.ended = True
         self.scheduler.stop()
         self.reads.stop()
-        self.giving_way.stop()
+        self.resignation.stop()
         self.leadership_transfer.stop()
         self.membership.stop()
 
@@ -319,7 +319,7 @@ class Replica:
 
     def term_begins(self) -> None:
         self.replication.begin_term()
-        self.giving_way.term_begins()
+        self.resignation.term_begins()
 
     def leadership_ends(self) -> None:
         self.replication.end_term()
@@ -344,7 +344,7 @@ class Replica:
                     self._loop.call_soon(self._count_answer_turn)
                 if self.durability.syncing:
                     self.application.ready_to_propose()
-            self.giving_way.tick()
+            self.resignation.tick()
             self.replication.tick()
             if not self._answer_turns:
                 self.replication.send_notices()
@@ -388,7 +388,7 @@ class Replica:
             self.application.ready_to_propose()
             self.elections.note_sync()
             if self.core.leading:
-                self.giving_way.tick()
+                self.resignation.tick()
             if not self.core.leading or self.replication.quorum_index() <= self.core.commit_index:
                 # The sync only allows held messages to be sent, and the next sync to start.
                 self.durability.tick(sending=self.core.leading)

@@ -11,7 +11,7 @@ EARLY_S = 0.001
 """How early they may fire. Timers are set later by this much, or most deadlines would take two of them."""
 
 
-class Scheduler:
+class PassScheduler:
     """Calls `run_pass` at most once in each turn of the event loop."""
 
     def __init__(

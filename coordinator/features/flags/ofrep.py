@@ -275,7 +275,7 @@ class OfrepGateway:
 
     @staticmethod
     def _readable(node: UserNode) -> Any:
-        """Returns a function that says whether a user may read a flag's key. Raises RequestError for a stranger."""
+        """Returns a function that says whether a user may read a flag's key. Refuses anonymous clients."""
         rights = node.rights
         if rights.root or rights.missing(Range(EVERY)) is None:
             return lambda key: True

@@ -145,7 +145,7 @@ class Call:
         )
 
     async def document(self, kind: type[DocumentT]) -> DocumentT:
-        """Returns the JSON in the body; see `documents.py`. Strangers are refused before it is read."""
+        """Returns the JSON in the body; see `documents.py`. Anonymous clients are refused before it is read."""
         self.node.require_user()
         return decode(kind, await self.body())
 

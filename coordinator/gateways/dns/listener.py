@@ -162,7 +162,7 @@ class Listener:
                 self._busy.discard(task)
                 if self._stopping:
                     return
-                # Reading data that has already arrived does not wait, so this gives way to other tasks.
+                # Reading data that has already arrived does not wait, so this yields to other tasks.
                 await current_scheduler().turn("", Kind.REQUESTS)
         except (OSError, EOFError, TimeoutError):
             pass

@@ -20,7 +20,7 @@ from coordinator.gateways.etcd.json_calls import (
 )
 from coordinator.gateways.etcd.maintenance import alarm_name, etcd_alarms
 from coordinator.gateways.etcd.versions import CLUSTER_VERSION, ETCD_VERSION
-from coordinator.gateways.interface import STRANGER_SIZE_BYTES_MAX, Site
+from coordinator.gateways.interface import ANONYMOUS_SIZE_BYTES_MAX, Site
 from coordinator.net.http.listener import Route, Stopping
 from coordinator.net.rpc import Bidi, Call, Service, Unary
 from coordinator.node.interface import Node
@@ -172,7 +172,7 @@ class JsonGateway:
 
     def _admit(self, call: Call, size_bytes: int) -> None:
         """Raises RequestError if a message of this size is not parsed for the caller."""
-        if size_bytes > STRANGER_SIZE_BYTES_MAX:
+        if size_bytes > ANONYMOUS_SIZE_BYTES_MAX:
             try:
                 self._require_user(call)
             except RequestError as error:

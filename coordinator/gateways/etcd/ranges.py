@@ -26,7 +26,7 @@ from coordinator.work.steps import Pace
 PAGE_SIZE_BYTES = 256 * 1024
 PAGE_KEYS = 1_000
 RUN_KEYS = 10_000
-"""Keys that are sorted without giving way to other tasks."""
+"""Keys that are sorted without yielding to other tasks."""
 ATTEMPTS = 3
 """Attempts to read the newest revision, if it is compacted while it is read."""
 
@@ -110,7 +110,7 @@ def _count(node: Node, query: Range, revision: int) -> int:
 async def _pages(
     node: Node, query: Range, revision: int, limit: int, pace: Pace
 ) -> AsyncIterator[tuple[KeyValue, ...]]:
-    """Yields at most `limit` keys within the bounds of a range, ascending. Gives way to other tasks between pages."""
+    """Yields at most `limit` keys within the bounds of a range, ascending. Yields to other tasks between pages."""
     start = b""
     while limit > 0:
         page = _page(
@@ -195,7 +195,7 @@ def is_large(result: RangeResult) -> bool:
 
 
 async def encode(result: RangeResult, pace: Pace) -> list[bytes]:
-    """Returns the keys of a result as encoded parts of the reply. Gives way to other tasks between pages."""
+    """Returns the keys of a result as encoded parts of the reply. Yields to other tasks between pages."""
     parts = []
     page: list[mvcc_pb2.KeyValue] = []
     size = 0

@@ -138,7 +138,7 @@ class Registry:
         catalog, services = self._catalog, self._services
         self._revision = -1
         self._drop_replies()
-        # Collected without giving way to other tasks, so that all is of one revision.
+        # Collected without yielding to other tasks, so that all is of one revision.
         revision = catalog.revision
         revisions = {name: catalog.revision_of(name) for name in catalog.services()}
         revisions.pop(NODES, None)

@@ -14,8 +14,8 @@ REQUEST_SIZE_BYTES_MAX = 16 << 20
 """The size of all strings in one request."""
 SKIPPED_SIZE_BYTES_MAX = 512 << 20
 """The size of a string that is read and dropped, so that the connection can go on; it is Redis's own limit."""
-STRANGER_STRINGS_MAX = 10
-STRANGER_SIZE_BYTES_MAX = 16 << 10
+ANONYMOUS_STRINGS_MAX = 10
+ANONYMOUS_SIZE_BYTES_MAX = 16 << 10
 """Limits before a client has logged in."""
 
 _NUMBER = re.compile(rb"0|-?[1-9][0-9]{0,17}")
@@ -129,8 +129,8 @@ class RequestReader:
             return False
         if count > STRINGS_MAX:
             raise TooLarge("invalid multibulk length", count, STRINGS_MAX)
-        if count > STRANGER_STRINGS_MAX and not self.trusted:
-            raise TooLarge("unauthenticated multibulk length", count, STRANGER_STRINGS_MAX)
+        if count > ANONYMOUS_STRINGS_MAX and not self.trusted:
+            raise TooLarge("unauthenticated multibulk length", count, ANONYMOUS_STRINGS_MAX)
         self._missing = max(count, 0)
         return True
 
@@ -175,8 +175,8 @@ class RequestReader:
             raise ProtocolError("invalid bulk length")
         if size > SKIPPED_SIZE_BYTES_MAX:
             raise TooLarge("invalid bulk length", size, SKIPPED_SIZE_BYTES_MAX)
-        if size > STRANGER_SIZE_BYTES_MAX and not self.trusted:
-            raise TooLarge("unauthenticated bulk length", size, STRANGER_SIZE_BYTES_MAX)
+        if size > ANONYMOUS_SIZE_BYTES_MAX and not self.trusted:
+            raise TooLarge("unauthenticated bulk length", size, ANONYMOUS_SIZE_BYTES_MAX)
         if size > self._string_size_max:
             self._request.oversized = size
             self._skipping = size + 2

@@ -10,7 +10,7 @@ from coordinator import __version__
 from coordinator.gateways.kit.calls import HttpCall
 from coordinator.gateways.kit.endpoints import Endpoint
 from coordinator.gateways.kit.values import Id
-from coordinator.node.health.progress import member_lags
+from coordinator.node.health.polls import member_lags
 
 Role = Annotated[str, Meta(description="`leader`, `follower`, or `learner`, which does not vote.")]
 

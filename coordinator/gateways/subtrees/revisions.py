@@ -30,7 +30,7 @@ def _events_of(store: Store, revision: int) -> tuple[Event, ...]:
 async def list_changes(
     store: Store, user: UserNode, request: pb.ListChangesRequest
 ) -> pb.ListChangesResponse:
-    """Returns a page without its header. Gives way to other tasks meanwhile. Raises RequestError."""
+    """Returns a page without its header. Yields to other tasks meanwhile. Raises RequestError."""
     events, page = _events_of(store, request.revision), pb.ListChangesResponse()
     may_use_session = cache(user.may_use_session)
     size, end, pace = 0, request.start, Pace(user.user)

@@ -42,10 +42,10 @@ UNSENT_EVENTS_BYTES_MAX = 16 << 20
 """A client that lets more events pile up is disconnected."""
 UNREAD_BYTES = 64 << 10
 """With more data that is not read yet, the client has to wait before it sends more."""
-STRANGER_FRAME_BYTES_MAX = 8 << 10
+ANONYMOUS_FRAME_BYTES_MAX = 8 << 10
 """Of a client that has no session yet, or has not logged in."""
 
-_FOR_STRANGERS = frozenset({Op.PING, Op.AUTH, Op.SASL, Op.WHO_AM_I, Op.CLOSE_SESSION})
+_FOR_ANONYMOUS = frozenset({Op.PING, Op.AUTH, Op.SASL, Op.WHO_AM_I, Op.CLOSE_SESSION})
 _NEED_MAJORITY = writes.OPS | {Op.SYNC, Op.RECONFIG}
 _LISTINGS = frozenset({Op.GET_CHILDREN, Op.GET_CHILDREN2, Op.MULTI_READ, Op.GET_EPHEMERALS})
 _LISTING_WEIGHT = OVERTAKEN_MAX // 4
@@ -53,7 +53,7 @@ _LISTING_WEIGHT = OVERTAKEN_MAX // 4
 log = structlog.get_logger()
 
 
-class _Turn:
+class _PendingRequest:
     """A request that could not be answered at once."""
 
     __slots__ = ("began", "events", "future", "reply", "request", "size", "weight", "xid", "zxid")
@@ -82,18 +82,18 @@ class Connection(asyncio.Protocol):
         self._service = service
         self._loop = asyncio.get_running_loop()
         self._transport: asyncio.Transport
-        self._frames = jute.Frames(STRANGER_FRAME_BYTES_MAX)
+        self._frames = jute.Frames(ANONYMOUS_FRAME_BYTES_MAX)
         self._greeted = False
         self._held: tuple[int, Request, int] | None = None
         """A request that is not begun before earlier ones are answered, with its number and size."""
-        self._turns: deque[_Turn] = deque()
+        self._turns: deque[_PendingRequest] = deque()
         self._turns_size = 0
         self._turns_weight = 0
-        self._awaited: _Turn | None = None
+        self._awaited: _PendingRequest | None = None
         """The turn whose future calls `_work`."""
-        self._unmade: deque[_Turn] = deque()
+        self._unmade: deque[_PendingRequest] = deque()
         """The reads that have no reply yet."""
-        self._early: deque[_Turn] = deque()
+        self._early: deque[_PendingRequest] = deque()
         """The reads that were made, and whose replies wait for earlier ones or are being encoded."""
         self._task: asyncio.Task[bytes] | None = None
         """A request that is carried out alone."""
@@ -302,7 +302,9 @@ class Connection(asyncio.Protocol):
     def _begin_requests(self) -> None:
         frames, client = self._frames, self.client
         known = client.caller.known
-        frames.size_bytes_max = self._service.frame_bytes_max if known else STRANGER_FRAME_BYTES_MAX
+        frames.size_bytes_max = (
+            self._service.frame_bytes_max if known else ANONYMOUS_FRAME_BYTES_MAX
+        )
         if SUPER in client.identities:
             frames.size_bytes_max += RESTORE_EXTRA_BYTES
         idle = known and not (self._turns or client.read_only or self._blocked())
@@ -327,7 +329,7 @@ class Connection(asyncio.Protocol):
         xid, op = requests.decode_header(frame)
         self.traffic.received += 1
         self.last_op, self.last_xid = op, xid
-        if not known and op not in _FOR_STRANGERS:
+        if not known and op not in _FOR_ANONYMOUS:
             return xid, _Refused(0, Error.NO_AUTH, op), len(frame)
         if self.client.read_only and op in _NEED_MAJORITY:
             return xid, _Refused(0, Error.NOT_READ_ONLY, op), len(frame)
@@ -397,8 +399,8 @@ class Connection(asyncio.Protocol):
 
     def _queue(
         self, xid: int, request: Request, size: int, future: asyncio.Future[Any] | None, weight: int
-    ) -> _Turn:
-        turn = _Turn(xid, request, size, self._loop.time())
+    ) -> _PendingRequest:
+        turn = _PendingRequest(xid, request, size, self._loop.time())
         turn.future, turn.weight = future, weight
         self._turns.append(turn)
         self._turns_size += size
@@ -407,7 +409,7 @@ class Connection(asyncio.Protocol):
             self._await(turn)
         return turn
 
-    def _await(self, turn: _Turn) -> None:
+    def _await(self, turn: _PendingRequest) -> None:
         if self._awaited is not turn:
             assert turn.future is not None
             self._awaited = turn
@@ -425,7 +427,7 @@ class Connection(asyncio.Protocol):
         except RequestError as error:
             return replies.reply(xid, zxid, writes.code_of(error) or Error.SYSTEM_ERROR)
 
-    def _read_early(self, last: _Turn) -> None:
+    def _read_early(self, last: _PendingRequest) -> None:
         """Makes the reads up to `last`, because the write that follows them is about to be applied."""
         if self._closing:
             return
@@ -435,7 +437,7 @@ class Connection(asyncio.Protocol):
             turn = self._unmade.popleft()
             self._keep(turn, self._read(turn.xid, turn.request, zxid), zxid)
 
-    def _keep(self, turn: _Turn, reply: bytes | asyncio.Task[bytes], zxid: int) -> None:
+    def _keep(self, turn: _PendingRequest, reply: bytes | asyncio.Task[bytes], zxid: int) -> None:
         """Takes a read that was made, but can't be answered yet. Later events wait for its reply."""
         turn.zxid, turn.events = zxid, []
         self._early.append(turn)
@@ -483,7 +485,7 @@ class Connection(asyncio.Protocol):
             self.traffic.waited(now - turn.began)
         self._awaited = None
 
-    def _answer(self, turn: _Turn, future: asyncio.Future[Any]) -> None:
+    def _answer(self, turn: _PendingRequest, future: asyncio.Future[Any]) -> None:
         request, body = turn.request, b""
         code: int | None = Error.OK
         excess = None

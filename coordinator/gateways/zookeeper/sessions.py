@@ -94,7 +94,7 @@ class Sessions:
         """Opens the session of a client in the log, or moves it to this connection. Raises Expired and RequestError.
 
         Does nothing until the client is known: it can log in only after it has got the id of its session, and
-        strangers must not write to the log.
+        anonymous clients must not write to the log.
         """
         if client.writer is not None or client.read_only or not client.caller.known:
             return

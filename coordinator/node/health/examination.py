@@ -9,7 +9,7 @@ import msgspec
 
 from coordinator import __version__
 from coordinator.metrics.measures import Measures
-from coordinator.node.health.progress import ProgressReports
+from coordinator.node.health.polls import MemberPolls
 from coordinator.node.interface import MemberStatus, Node
 from coordinator.node.messages import Backups, Certificate, LargeRange, Postponement, Vitals
 from coordinator.state.model import VERSION
@@ -49,7 +49,7 @@ def vitals_of(node: Node, measures: Measures, waiting_share: float, *, hold_form
     )
 
 
-async def examine(node: Node, progress: ProgressReports, timeout_s: float) -> Examination:
+async def examine(node: Node, progress: MemberPolls, timeout_s: float) -> Examination:
     """Asks all members for their vitals; see `Node.examine`."""
     # Lag is measured against an index from before the reply, so that new writes don't count as lag.
     commit_index = node.consensus_status.commit_index

@@ -9,7 +9,7 @@ import structlog
 from coordinator.consensus.interface import Consensus, Role
 from coordinator.node.health.disk_watch import DiskWatch
 from coordinator.node.health.freshness import Freshness
-from coordinator.node.health.progress import ProgressReports
+from coordinator.node.health.polls import MemberPolls
 from coordinator.node.health.starvation import Starvation
 from coordinator.node.messages import ProgressQuestion, Vitals, encode_message
 from coordinator.node.writes.space import Space
@@ -31,7 +31,7 @@ class Troubles:
         member_id: int,
         freshness: Freshness,
         starvation: Starvation,
-        progress: ProgressReports,
+        progress: MemberPolls,
         disk: DiskWatch,
         space: Space,
         timing: Timing,
@@ -83,7 +83,7 @@ class Troubles:
                     self._consensus.send(peer.id, news)
         if self._asking is None or self._asking.done():
             if trouble == "starved" and status.role is Role.LEADER:
-                self._asking = asyncio.create_task(self._give_way())
+                self._asking = asyncio.create_task(self._resign())
             elif self._space.any_short:
                 self._asking = asyncio.create_task(self._look_for_unfit())
             elif self._freshness.stale.is_set() and status.leader is None:
@@ -121,7 +121,7 @@ class Troubles:
                     found[member] = reply.vitals
         return found
 
-    async def _give_way(self) -> None:
+    async def _resign(self) -> None:
         others = [p.id for p in self._consensus.members if p.voter and p.id != self._member_id]
         found = await self._vitals_of(others, STARVED_WINDOW_S)
         share_max = self._starvation.waiting_share / FITTER_FACTOR
@@ -132,7 +132,7 @@ class Troubles:
         ]
         # Otherwise the writes of the next leader would wait for a slow member, too.
         if 2 * len(fitter) > len(others) + 1:
-            self._consensus.give_way("it gets too little processor time", fitter)
+            self._consensus.resign("it gets too little processor time", fitter)
 
     async def _look_for_unfit(self) -> None:
         """A member that is low on disk is needed if the others are connected, but can't commit without it."""

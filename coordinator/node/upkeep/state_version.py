@@ -12,7 +12,7 @@ import structlog
 
 from coordinator.consensus.interface import Consensus, Role
 from coordinator.errors import OutcomeUnknown, RequestError, Status
-from coordinator.node.health.progress import ProgressReports
+from coordinator.node.health.polls import MemberPolls
 from coordinator.node.messages import Finalize, Progress, ProgressQuestion, encode_message
 from coordinator.state.commands import UseVersion, encode_bundle, encode_proposal
 from coordinator.state.machine import StateMachine
@@ -37,7 +37,7 @@ class StateVersion:
         consensus: Consensus,
         state: StateMachine,
         member_id: int,
-        progress: ProgressReports,
+        progress: MemberPolls,
         *,
         founder: bool = False,
     ) -> None:

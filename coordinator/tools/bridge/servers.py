@@ -14,7 +14,7 @@ from yarl import URL
 
 from coordinator.catalog.interface import PARTIAL_VIEW
 from coordinator.tools.bridge.registry import MALFORMED, Hiding, Mixed, Refused, Unavailable
-from coordinator.tools.cluster_identity import Identity, mixed, strangers
+from coordinator.tools.cluster_identity import Identity, mismatched_pair, mixed
 from coordinator_client._shared.tls import CurrentContext
 
 READ = aiohttp.ClientTimeout(sock_connect=2, sock_read=10)
@@ -83,7 +83,7 @@ class Servers:
                 self._unchecked.pop(server.url, None)
 
         await asyncio.gather(*map(note, self._servers))
-        if pair := strangers(dict(sorted(found.items()))):
+        if pair := mismatched_pair(dict(sorted(found.items()))):
             raise Mixed(mixed(name, *pair))
         self.identity = max(found.values(), key=any, default=Identity())
         return self.identity

@@ -13,7 +13,7 @@ from urllib.parse import quote
 import msgspec
 
 from coordinator.catalog.interface import CLUSTER_ID
-from coordinator.tools.cluster_identity import Identity, consul_identity, mixed, strangers
+from coordinator.tools.cluster_identity import Identity, consul_identity, mismatched_pair, mixed
 from coordinator.tools.migration.systems import Interrupted, Refused, StoreError
 
 CALL_S = 60.0
@@ -100,7 +100,7 @@ class Api:
         found = self._identities | {
             endpoint: consul_identity(response.getheader(CLUSTER_ID, ""), peers)
         }
-        if pair := strangers(found):
+        if pair := mismatched_pair(found):
             raise StoreError(mixed(self.name, *pair))
         self._identities = found
 

@@ -13,7 +13,7 @@ import grpc
 import pytest
 
 from coordinator.access import tokens
-from coordinator.access.gate import Gate
+from coordinator.access.control import AccessControl
 from coordinator.api.services import native_services_for_users
 from coordinator.audit.entries import Event
 from coordinator.audit.files import Query
@@ -59,11 +59,11 @@ class Gated:
         self.node = bus.nodes[0]
         self.audit = AuditLog(audit_file, self.node.limits)
         self.catalog = Catalog(self.node)
-        self.gate = gate = Gate(self.node, self.catalog, self.audit)
-        self.hosted = Hosted(self.node, *gateways, config=config, gate=gate)
+        self.access = access = AccessControl(self.node, self.catalog, self.audit)
+        self.hosted = Hosted(self.node, *gateways, config=config, access=access)
         """Serves HTTP if a test enters it."""
         self.etcd_services = self.hosted.host.services
-        self.services = (*native_services_for_users(gate), *self.etcd_services)
+        self.services = (*native_services_for_users(access), *self.etcd_services)
         self.server = grpc_server(self.services, Limits())
         self.channel = grpc.aio.insecure_channel(f"127.0.0.1:{self.server.bind('127.0.0.1:0')}")
 

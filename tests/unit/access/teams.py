@@ -67,7 +67,7 @@ class Teams:
         )
         self.hosted = Hosted(self.node, *GATEWAYS, config=config)
         self.catalog = self.hosted.catalog
-        self.services = (*native_services_for_users(self.hosted.gate), *self.hosted.host.services)
+        self.services = (*native_services_for_users(self.hosted.access), *self.hosted.host.services)
         self.server = grpc_server(self.services, Limits())
         self.channel = grpc.aio.insecure_channel(f"127.0.0.1:{self.server.bind('127.0.0.1:0')}")
         self.zookeeper = Members(bus, [port], [self.hosted])
@@ -136,7 +136,7 @@ class Teams:
         """Writes a key, as every interface does in the end."""
         data = value if isinstance(value, bytes) else json.dumps(value).encode()
         put = commands.Put(key if isinstance(key, bytes) else key.encode(), data, session)
-        await self.hosted.gate.node_of(user).propose(commands.Write(put), soon())
+        await self.hosted.access.node_of(user).propose(commands.Write(put), soon())
         await self.settle()
 
     async def settle(self) -> None:

@@ -152,7 +152,7 @@ async def test_a_right_that_is_revoked_before_a_write_is_applied(gated: Gated) -
     revoking = ChangeAccounts(RevokeRole("ann", "ann"), author=SYSTEM)
     deadline = asyncio.get_running_loop().time() + 5
     revoked = gated.node.offer(revoking, deadline)
-    write = gated.gate.node_of("ann").offer(Write(Put(b"/a/1", b"")), deadline)
+    write = gated.access.node_of("ann").offer(Write(Put(b"/a/1", b"")), deadline)
     await revoked
     with pytest.raises(RequestError) as error:
         await write

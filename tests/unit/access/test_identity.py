@@ -34,7 +34,7 @@ async def test_only_this_machine_is_served_until_authentication_is_on(
 
 
 async def test_authentication_that_is_required_stays_on(gated: Gated) -> None:
-    root = gated.gate.node_of("root")
+    root = gated.access.node_of("root")
     root._login_required = True
     with pytest.raises(RequestError, match="login_required"):
         await root.propose(ChangeAccounts(DisableAuth()), 0)

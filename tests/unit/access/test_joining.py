@@ -48,7 +48,7 @@ async def test_a_node_needs_the_secret_of_its_member(gated: Gated) -> None:
 async def test_a_certificate_that_names_the_member_is_sufficient(gated: Gated) -> None:
     await add(gated, "n9")
     (joining,) = [m.peer for m in gated.node.members() if m.peer.name == "n9"]
-    node = gated.gate.node_of("")
+    node = gated.access.node_of("")
     named = {"subjectAltName": (("URI", "coordinator://member/n9"),)}
     assert node.admit(joining, "", named) == gated.node.cluster_key
     for other in ({"subject": ((("commonName", "n9"),),)}, {"subjectAltName": (("DNS", "n9"),)}):

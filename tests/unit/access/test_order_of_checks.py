@@ -81,7 +81,7 @@ async def test_a_stranger_can_not_propose_even_an_empty_transaction(
     gated: Gated, user: str
 ) -> None:
     with pytest.raises(RequestError):
-        await gated.gate.node_of(user).propose(Write(Txn((), ())), soon())
+        await gated.access.node_of(user).propose(Write(Txn((), ())), soon())
 
 
 @pytest.mark.parametrize(
@@ -104,7 +104,7 @@ async def test_a_refusal_has_its_status(ask, path: str) -> None:
 async def test_a_refusal_does_not_name_the_keys_of_a_session(gated: Gated) -> None:
     await gated.apply(SessionOpen(7, 60_000, None, (), "bob"))
     await gated.put(b"/b/hidden", session=7)
-    ann = gated.gate.node_of("ann")
+    ann = gated.access.node_of("ann")
     for work in (ann.keep_alive([7], soon()), ann.propose(Write(Put(b"/a/1", b"", 7)), soon())):
         with pytest.raises(RequestError, match="the session belongs to another user") as refused:
             await work
@@ -139,7 +139,7 @@ async def test_any_service_is_audited_with_the_address_of_its_client(
         method = SplitMethod(add_role) if split else add_role
         return [Service("any.Name", (Unary("Any", object, object, method),))]
 
-    (service,) = gated.gate.services(build)
+    (service,) = gated.access.services(build)
     metadata = dict(gated.metadata("root"))
     call = SimpleNamespace(peer="ipv4:10.1.2.3:4", metadata=metadata)
     # As the default gRPC server does.

@@ -221,7 +221,7 @@ async def test_an_owner_changes_its_machine_for_all_teams_and_no_other(teams):
 
 async def test_a_record_is_safe_from_users_who_speak_for_less(teams):
     await teams.do("bank", "PUT", "/v1/agent/check/register", {"Name": "up"} | TTL)
-    shop, root = teams.hosted.gate.node_of("shop"), "/services/consul-nodes"
+    shop, root = teams.hosted.access.node_of("shop"), "/services/consul-nodes"
     result = f"{root}/checks/{NODE}/up".encode()
     ranges = (result, None), (f"{root}/checks/".encode(), f"{root}/d".encode())
     for command in (

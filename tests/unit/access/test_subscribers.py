@@ -10,7 +10,7 @@ import grpc
 import msgspec
 import pytest
 
-from coordinator.access.gate import Gate
+from coordinator.access.control import AccessControl
 from coordinator.access.user_subscribers import UserSubscribers
 from coordinator.audit.log import AuditLog
 from coordinator.catalog import subscribers
@@ -128,7 +128,9 @@ async def test_every_interface_is_seen_without_a_write():
         # Neither the dashboard counts, nor a user who gets no instances.
         await teams.do("root", "GET", "/api/v1/services/bank", X_Coordinator_Page="")
         await teams.do("agent", "GET", "/v1/health/service/bank")
-        await until(lambda: any(use.user == "bank" for use in teams.hosted.gate.subscribers._open))
+        await until(
+            lambda: any(use.user == "bank" for use in teams.hosted.access.subscribers._open)
+        )
         assert await listed(teams, "root", "user", "interface", "follows_all", "watches") == [
             ("bank", "consul", False, 1),
             ("reader", "http", False, 0),
@@ -157,7 +159,7 @@ async def test_the_own_service_is_known_by_the_connection_or_guessed_by_the_addr
         async with streaming(teams, "shop", "coordinator.v1.Session/KeepAlive", renewal):
             assert await listed(teams, "root", "services", "guessed") == [(["shop"], False)]
             assert await edges(teams, "root") == [("shop", "", "bank", False)]
-        await until(lambda: not teams.hosted.gate.subscribers._sessions)
+        await until(lambda: not teams.hosted.access.subscribers._sessions)
 
 
 async def test_only_operators_see_subscribers_and_only_root_sees_who_others_are():
@@ -212,7 +214,7 @@ class Members:
         self.bus = bus
         self.catalogs = [Catalog(node) for node in bus.nodes]
         self.gates = [
-            Gate(node, catalog, Mock(spec=AuditLog))
+            AccessControl(node, catalog, Mock(spec=AuditLog))
             for node, catalog in zip(bus.nodes, self.catalogs, strict=True)
         ]
 

@@ -234,7 +234,7 @@ async def test_waiting_for_a_lock_ends_with_the_password(gated: Gated, method: s
 @pytest.mark.parametrize("then", ["bob", ""])
 async def test_what_a_connection_opened_ends_when_its_user_changes(gated: Gated, then: str) -> None:
     await gated.change(GrantPermission("ann", Permission(b"/channels/a", None, Access.READ)))
-    caller = Client(gated.gate, lambda name: None)
+    caller = Client(gated.access, lambda name: None)
     await caller.log_in_with("ann", lambda user: True)
     subscriber = caller.node.open_subscriber(lambda: None)
     subscriber.subscribe(b"a")

@@ -108,7 +108,7 @@ class Twin:
             for service in gated.services
             for method in service.methods
         }
-        catalog = gated.gate.catalog_of(gated.gate.node_of(USER))
+        catalog = gated.access.catalog_of(gated.access.node_of(USER))
         zone = Zone(catalog, (b"coordinator",), 0, 0, lambda: ())
         self._dns = Responder(zone, ServerInfo(1232), ResponseRateLimit(1000))
 

@@ -53,7 +53,7 @@ class Credential:
         else:
             fleet.expired.add(self.token["AccessorID"])
             if fleet.chance.random() < 0.5:
-                await sweeping.sweep(fleet.consul.hosted.gate.node_of(SYSTEM), set())
+                await sweeping.sweep(fleet.consul.hosted.access.node_of(SYSTEM), set())
 
 
 class Fleet:

@@ -12,7 +12,7 @@ from collections.abc import Callable, Coroutine
 from typing import Any, Self, TypeVar
 from unittest.mock import Mock
 
-from coordinator.access.gate import Gate
+from coordinator.access.control import AccessControl
 from coordinator.api.services import native_services, native_services_for_users
 from coordinator.audit.log import AuditLog
 from coordinator.catalog.catalog import Catalog
@@ -79,7 +79,7 @@ class Stage:
         # The Registry service does not need a current catalog for writes.
         catalog = self.catalogs[index] = Catalog(node)
         services = (
-            native_services_for_users(Gate(node, catalog, Mock(spec=AuditLog)))
+            native_services_for_users(AccessControl(node, catalog, Mock(spec=AuditLog)))
             if self._users
             else native_services(node, catalog)
         )

@@ -5,7 +5,7 @@ from collections.abc import Callable
 
 import pytest
 
-from coordinator.consensus.engine.scheduler import Scheduler
+from coordinator.consensus.engine.scheduler import PassScheduler
 from tests.waiting import until
 
 pytestmark = pytest.mark.virtual_clock
@@ -24,7 +24,7 @@ class Passes:
         self.stalls = 0
         self.failures: list[BaseException] = []
         self.error: Exception | None = None
-        self.scheduler = Scheduler(
+        self.scheduler = PassScheduler(
             self.run,
             wait_s=lambda: self.wait_s,
             again_s=again_s,

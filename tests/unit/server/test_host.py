@@ -342,7 +342,7 @@ class Careless(Section):
 async def test_what_would_bypass_a_rule_is_refused(setup: Any, complaint: str) -> None:
     async with Bus("a") as bus, Hosted(bus.nodes[0]) as hosted:
         with pytest.raises(ValueError, match=complaint):
-            Hosted(bus.nodes[0], trial(setup, Careless), gate=hosted.gate)
+            Hosted(bus.nodes[0], trial(setup, Careless), access=hosted.access)
 
 
 async def test_the_code_of_a_gateway_is_only_imported_if_it_is_on() -> None:
@@ -350,7 +350,7 @@ async def test_the_code_of_a_gateway_is_only_imported_if_it_is_on() -> None:
     async with Bus("a") as bus, Hosted(bus.nodes[0], gateway) as hosted:
         config = Settings().having(ToySettings(toy_address="127.0.0.1:1"))
         with pytest.raises(ModuleNotFoundError):
-            Hosted(bus.nodes[0], gateway, config=config, gate=hosted.gate)
+            Hosted(bus.nodes[0], gateway, config=config, access=hosted.access)
 
 
 def test_the_list_of_gateways_imports_only_their_settings() -> None:

@@ -85,12 +85,12 @@ async def test_only_root_revokes(tmp_path: Path) -> None:
         await toy.change(
             GrantPermission("ann", Permission(access=Access.READ_WRITE, key=b"\0", end=b""))
         )
-        ann, put = toy.server._gate.node_of("ann"), Put(ROOT + b"1F", b"")
+        ann, put = toy.server._access.node_of("ann"), Put(ROOT + b"1F", b"")
         await ann.propose(Write(Put(b"/system/other", b"")), soon(20))
         for op in (put, Txn((), (), (Txn((), (put,)),)), Put(ROOT, b"", sequence=True)):
             with pytest.raises(RequestError, match="needs the role root"):
                 await ann.propose(Write(op), soon(20))
-        await toy.server._gate.node_of("root").propose(Write(put), soon(20))
+        await toy.server._access.node_of("root").propose(Write(put), soon(20))
     entries = (toy.data / "audit.log").read_text().splitlines()
     assert any("revoke certificate" in each and "revoked/1F" in each for each in entries)
 

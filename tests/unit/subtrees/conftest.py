@@ -156,7 +156,7 @@ async def serving(limits=None, version=VERSION):
     async with Bus("a", limits, version=version, holding="a" * (version < VERSION)) as bus:
         place = Place(bus)
         async with place.hosted, aiohttp.ClientSession() as place.client:
-            services = *native_services_for_users(place.hosted.gate), *place.hosted.host.services
+            services = *native_services_for_users(place.hosted.access), *place.hosted.host.services
             server = grpc_server(services, limits or Limits())
             place.endpoint = f"127.0.0.1:{server.bind('127.0.0.1:0')}"
             await server.start()

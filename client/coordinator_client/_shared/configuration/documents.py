@@ -105,7 +105,7 @@ def _read_properties(content: bytes, as_written: bool) -> list[Value]:
 
     documents: list[dict[str, Value]] = [{}]
     line = 1
-    budget = _Budget()
+    budget = _SizeLimit()
     text = decode(content, latin_1=True)
     for lines in _CONTINUED.finditer(text):
         if lines[0].count("\n") > CONTINUED_MAX:
@@ -200,12 +200,12 @@ def read_document(
 @lru_cache(maxsize=PARSED_MAX)
 def read_properties(format: str, content: bytes) -> tuple[Properties, ...]:
     """Returns the properties of each part of a document, which must not be changed. Raises InvalidDocument."""
-    budget = _Budget()
+    budget = _SizeLimit()
     parts = read_document(format, content, as_written=True)
     return tuple(_flatten(part, format, budget) for part in parts)
 
 
-class _Budget:
+class _SizeLimit:
     """What a document may still grow to. Aliases repeat values, and flat names repeat the keys above them."""
 
     def __init__(self) -> None:
@@ -228,10 +228,10 @@ class _Budget:
 
 def flatten(document: Mapping[str, Value]) -> dict[str, Leaf]:
     """Returns the properties of a document. Raises InvalidDocument if they are too many, too long or too deep."""
-    return _flatten(document, "yaml", _Budget())
+    return _flatten(document, "yaml", _SizeLimit())
 
 
-def _flatten(document: Mapping[str, Value], format: str, budget: _Budget) -> dict[str, Leaf]:
+def _flatten(document: Mapping[str, Value], format: str, budget: _SizeLimit) -> dict[str, Leaf]:
     found: dict[str, Leaf] = {}
 
     def add(name: str, steps: Steps, value: Any) -> None:

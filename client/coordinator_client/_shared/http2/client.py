@@ -118,7 +118,7 @@ class ClientConnection(Connection):
             # The response to a request that we have cancelled, or more than the end of a response.
             self._counters.count("frames_on_closed_streams")
             canceled = stream_id in self._closed_streams
-            (self._budgets.resets if canceled else self._budgets.malformed).spend(self._now)
+            (self._floods.resets if canceled else self._floods.malformed).spend(self._now)
             return
         if stream.headers_received:
             self._receive_trailers(stream, flags, raw, events)
@@ -129,7 +129,7 @@ class ClientConnection(Connection):
             if block.status < 200:
                 if ended:
                     raise Malformed
-                self._budgets.empty_frames.spend(self._now)
+                self._floods.empty_frames.spend(self._now)
                 return  # The response is still to come (RFC 9110, section 15.2).
             if ended and block.content_length > 0:
                 raise Malformed

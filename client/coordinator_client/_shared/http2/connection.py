@@ -68,7 +68,7 @@ from coordinator_client._shared.http2.frames import (
 )
 from coordinator_client._shared.http2.header_compression import TABLE_SIZE_ZERO
 from coordinator_client._shared.http2.headers import BlockReader
-from coordinator_client._shared.http2.limits import Budgets, Counters, Http2Limits
+from coordinator_client._shared.http2.limits import Counters, FloodLimits, Http2Limits
 
 JOINED_SIZE_BYTES_MAX = 4_096
 """Payloads up to this size are copied next to the heads of their frames; larger ones are written as they are."""
@@ -154,7 +154,7 @@ class Connection(ABC):
     def __init__(self, limits: Http2Limits, counters: Counters) -> None:
         self._limits = limits
         self._counters = counters
-        self._budgets = Budgets(limits, counters)
+        self._floods = FloodLimits(limits, counters)
         self._block_reader = BlockReader(limits)
         self._now = 0.0
 
@@ -444,7 +444,7 @@ class Connection(ABC):
         self._block_size += len(payload)
         self._check_block_size()
         if not payload and not flags & END_HEADERS:
-            self._budgets.empty_frames.spend(self._now)
+            self._floods.empty_frames.spend(self._now)
         if flags & END_HEADERS:
             block = b"".join(self._block_pieces)
             self._block_pieces = []
@@ -515,7 +515,7 @@ class Connection(ABC):
         if ended:
             self._end_receiving(stream)
         elif not payload:
-            self._budgets.empty_frames.spend(self._now)
+            self._floods.empty_frames.spend(self._now)
             self.consume(stream_id, size)
             return
         events.append(Content(stream_id, payload, ended, size))
@@ -524,7 +524,7 @@ class Connection(ABC):
         self._require_not_idle(stream_id)
         self._counters.count("frames_on_closed_streams")
         if not size:
-            self._budgets.empty_frames.spend(self._now)
+            self._floods.empty_frames.spend(self._now)
         if stream_id not in self._closed_streams:
             self._send_reset(stream_id, ErrorCode.STREAM_CLOSED)
 
@@ -550,7 +550,7 @@ class Connection(ABC):
             self._closed_streams.discard(stream_id)
             return
         self._counters.count("streams_reset_by_client")
-        self._budgets.resets.spend(self._now)
+        self._floods.resets.spend(self._now)
         if stream is not None:
             self._close_stream(stream)
             events.append(Reset(stream_id, int.from_bytes(payload, "big")))
@@ -558,7 +558,7 @@ class Connection(ABC):
     def _receive_priority(
         self, flags: int, stream_id: int, payload: bytes, events: list[Event]
     ) -> None:
-        self._budgets.priorities.spend(self._now)
+        self._floods.priorities.spend(self._now)
         if not stream_id:
             raise ConnectionFailure(ErrorCode.PROTOCOL_ERROR, "PRIORITY on stream 0")
         if len(payload) != 5:
@@ -571,7 +571,7 @@ class Connection(ABC):
         self, flags: int, stream_id: int, payload: bytes, events: list[Event]
     ) -> None:
         """Ignores newer priorities (RFC 9218), which some clients send with each request."""
-        self._budgets.priorities.spend(self._now)
+        self._floods.priorities.spend(self._now)
 
     def _receive_push_promise(
         self, flags: int, stream_id: int, payload: bytes, events: list[Event]
@@ -584,7 +584,7 @@ class Connection(ABC):
     def _receive_settings(
         self, flags: int, stream_id: int, payload: bytes, events: list[Event]
     ) -> None:
-        self._budgets.settings.spend(self._now)
+        self._floods.settings.spend(self._now)
         if stream_id:
             raise ConnectionFailure(ErrorCode.PROTOCOL_ERROR, "SETTINGS on a stream")
         if flags & ACK:
@@ -640,7 +640,7 @@ class Connection(ABC):
     def _receive_ping(
         self, flags: int, stream_id: int, payload: bytes, events: list[Event]
     ) -> None:
-        self._budgets.pings.spend(self._now)
+        self._floods.pings.spend(self._now)
         if stream_id:
             raise ConnectionFailure(ErrorCode.PROTOCOL_ERROR, "PING on a stream")
         if len(payload) != 8:
@@ -653,7 +653,7 @@ class Connection(ABC):
     def _receive_goaway(
         self, flags: int, stream_id: int, payload: bytes, events: list[Event]
     ) -> None:
-        self._budgets.settings.spend(self._now)
+        self._floods.settings.spend(self._now)
         if stream_id:
             raise ConnectionFailure(ErrorCode.PROTOCOL_ERROR, "GOAWAY on a stream")
         if len(payload) < 8:
@@ -669,7 +669,7 @@ class Connection(ABC):
     def _receive_window_update(
         self, flags: int, stream_id: int, payload: bytes, events: list[Event]
     ) -> None:
-        self._budgets.window_updates.spend(self._now)
+        self._floods.window_updates.spend(self._now)
         if len(payload) != 4:
             raise ConnectionFailure(ErrorCode.FRAME_SIZE_ERROR, "WINDOW_UPDATE of a wrong size")
         increment = int.from_bytes(payload, "big") & WINDOW_MAX
@@ -693,7 +693,7 @@ class Connection(ABC):
         self, flags: int, stream_id: int, payload: bytes, events: list[Event]
     ) -> None:
         self._counters.count("unknown_frames")
-        self._budgets.unknown_frames.spend(self._now)
+        self._floods.unknown_frames.spend(self._now)
 
     # --- errors of the peer (section 5.4) -------------------------------------------------------------
 
@@ -707,12 +707,12 @@ class Connection(ABC):
 
     def _fail_too_large(self, stream: Stream, events: list[Event]) -> None:
         self._counters.count("header_lists_too_large")
-        self._budgets.malformed.spend(self._now)
+        self._floods.malformed.spend(self._now)
         self._fail_stream(stream, ErrorCode.ENHANCE_YOUR_CALM, events)
 
     def _fail_malformed(self, stream: Stream, events: list[Event]) -> None:
         self._counters.count("malformed_blocks")
-        self._budgets.malformed.spend(self._now)
+        self._floods.malformed.spend(self._now)
         self._fail_stream(stream, ErrorCode.PROTOCOL_ERROR, events)
 
     def _fail_stream(self, stream: Stream, code: int, events: list[Event]) -> None:
@@ -724,7 +724,7 @@ class Connection(ABC):
     def _send_reset(self, stream_id: int, code: int) -> None:
         """Sends RST_STREAM for a mistake of the peer on a stream that is not open, or no longer."""
         self._counters.count("streams_reset_by_us")
-        self._budgets.resets.spend(self._now)
+        self._floods.resets.spend(self._now)
         self._closed_streams.add(stream_id)
         self._send_control(rst_stream(stream_id, code))
 

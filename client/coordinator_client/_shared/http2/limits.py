@@ -140,8 +140,8 @@ KNOWN_REASONS = {"ping_flood": "too_many_pings"}
 """Reasons that gRPC clients recognise: after `too_many_pings` they ping less often."""
 
 
-class Budget:
-    """One leaky bucket: each use adds one, and it drains at its rate."""
+class LeakyBucket:
+    """Each use adds one, and it drains at its rate."""
 
     __slots__ = ("_counters", "_kind", "_level", "_rate", "_then")
 
@@ -166,7 +166,7 @@ class Budget:
             raise ConnectionFailure(ErrorCode.ENHANCE_YOUR_CALM, reason)
 
 
-class Budgets:
+class FloodLimits:
     """All buckets of one connection."""
 
     __slots__ = (
@@ -181,11 +181,11 @@ class Budgets:
     )
 
     def __init__(self, limits: Http2Limits, counters: Counters) -> None:
-        self.resets = Budget("rapid_reset", limits.resets, counters)
-        self.malformed = Budget("malformed_flood", limits.malformed, counters)
-        self.settings = Budget("settings_flood", limits.settings, counters)
-        self.pings = Budget("ping_flood", limits.pings, counters)
-        self.empty_frames = Budget("empty_frame_flood", limits.empty_frames, counters)
-        self.window_updates = Budget("window_update_flood", limits.window_updates, counters)
-        self.priorities = Budget("priority_flood", limits.priorities, counters)
-        self.unknown_frames = Budget("unknown_frame_flood", limits.unknown_frames, counters)
+        self.resets = LeakyBucket("rapid_reset", limits.resets, counters)
+        self.malformed = LeakyBucket("malformed_flood", limits.malformed, counters)
+        self.settings = LeakyBucket("settings_flood", limits.settings, counters)
+        self.pings = LeakyBucket("ping_flood", limits.pings, counters)
+        self.empty_frames = LeakyBucket("empty_frame_flood", limits.empty_frames, counters)
+        self.window_updates = LeakyBucket("window_update_flood", limits.window_updates, counters)
+        self.priorities = LeakyBucket("priority_flood", limits.priorities, counters)
+        self.unknown_frames = LeakyBucket("unknown_frame_flood", limits.unknown_frames, counters)

@@ -139,7 +139,7 @@ class ServerConnection(Connection):
             return
         if self._final_stream_id is not None:
             self._closed_streams.add(stream_id)
-            self._budgets.resets.spend(self._now)
+            self._floods.resets.spend(self._now)
             return
         if len(self._streams) >= self._limits.streams_max:
             self._counters.count("streams_refused")
@@ -165,7 +165,7 @@ class ServerConnection(Connection):
                 self._fail_stream(stream, ErrorCode.STREAM_CLOSED, events)
             elif stream_id in self._closed_streams:
                 self._counters.count("frames_on_closed_streams")
-                self._budgets.malformed.spend(self._now)
+                self._floods.malformed.spend(self._now)
             elif any(low < stream_id < high for low, high in self._gaps):
                 raise ConnectionFailure(ErrorCode.PROTOCOL_ERROR, "stream id smaller than before")
             else:
@@ -175,7 +175,7 @@ class ServerConnection(Connection):
 
     def _refuse_request(self, stream_id: int, failure: Malformed | HeaderListTooLarge) -> None:
         """Resets the stream of a request that breaks HTTP's rules or our limits."""
-        self._budgets.malformed.spend(self._now)
+        self._floods.malformed.spend(self._now)
         if isinstance(failure, HeaderListTooLarge):
             self._counters.count("header_lists_too_large")
             self._send_reset(stream_id, ErrorCode.ENHANCE_YOUR_CALM)

@@ -23,7 +23,7 @@ from coordinator.gateways.consul.documents import Document, decode
 from coordinator.gateways.consul.errors import ConsulError
 from coordinator.gateways.consul.services.filters import Filter
 from coordinator.gateways.consul.settings import ConsulSettings
-from coordinator.gateways.interface import STRANGER_SIZE_BYTES_MAX, Host
+from coordinator.gateways.interface import ANONYMOUS_SIZE_BYTES_MAX, Host
 from coordinator.state.accounts import ROLES_MAX, TOKENS_MAX
 from coordinator.state.model import SYSTEM
 from coordinator.work.scheduler import overloaded
@@ -52,8 +52,8 @@ class Logins:
         )
 
     async def log_in(self, call: Call) -> web.Response:
-        if len(body := await call.body()) > STRANGER_SIZE_BYTES_MAX:
-            raise ConsulError(413, f"A log-in may have {STRANGER_SIZE_BYTES_MAX} bytes")
+        if len(body := await call.body()) > ANONYMOUS_SIZE_BYTES_MAX:
+            raise ConsulError(413, f"A log-in may have {ANONYMOUS_SIZE_BYTES_MAX} bytes")
         login = decode(Login, body)
         details, user, result = {"method": short(login.auth_method)}, "", "CANCELLED"
         try:

@@ -392,7 +392,7 @@ class FrontConnection(asyncio.Protocol):
         try:
             if self._user is None:
                 self._user = users.identify(self, call)
-            # Unary calls of strangers are not limited, as all users log in with one.
+            # Unary calls of anonymous clients are not limited, as all users log in with one.
             if self._user or (self._user is None and not call.route.unary):
                 users.calls.take(self._user or "")
                 call.holder = self._user or ""

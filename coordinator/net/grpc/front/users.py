@@ -40,39 +40,39 @@ class Users:
         self._user_of = user_of
         self.connections = Connections(shares, limits.connections_max, "connections_max")
         self.calls = shares.pool(STREAMS, limits.streams_max)
-        self._strangers: OrderedDict[Connection, Calling] = OrderedDict()
+        self._anonymous: OrderedDict[Connection, Calling] = OrderedDict()
         """Connections without a log-in that may have calls."""
 
     def identify(self, connection: Calling, call: Call) -> str | None:
-        """Returns the user of a new call on a connection without one: empty if it needs none, None for a stranger.
+        """Returns the user of a new call on a connection without one: empty if it needs none, None if anonymous.
 
         Raises RequestError if the user holds its share of the connections.
         """
-        self._strangers[connection] = connection
+        self._anonymous[connection] = connection
         try:
             user = self._user_of(call)
         except RequestError:
             user = ""
         if not self.connections.claim(connection, user):
             return None
-        del self._strangers[connection]
+        del self._anonymous[connection]
         return user
 
     def closed(self, connection: Connection) -> None:
         """Removes a connection."""
         self.connections.closed(connection)
-        self._strangers.pop(connection, None)
+        self._anonymous.pop(connection, None)
 
     def make_room_for_call(self, caller: Calling) -> bool:
         """Closes the oldest connection without a log-in that has calls; returns whether there was one.
 
         `caller` is not closed, and gets no room if it is that connection.
         """
-        while self._strangers:
-            oldest = next(iter(self._strangers.values()))
+        while self._anonymous:
+            oldest = next(iter(self._anonymous.values()))
             if oldest is caller and len(oldest.calls):
                 return False
-            del self._strangers[oldest]
+            del self._anonymous[oldest]
             if len(oldest.calls):
                 most = self.calls.limit
                 excess = Excess("calls", most + 1, most, "streams_max")

@@ -120,7 +120,7 @@ class Stage:
         self.audit = AuditLog(folder / "audit.log", config.limits)
         api = trial(self._serve_api, WebhookSettings)
         self.hosted = [Hosted(node, api, config=config, audit=self.audit) for node in bus.nodes]
-        self.gates = [each.gate for each in self.hosted]
+        self.gates = [each.access for each in self.hosted]
         self.metrics = [WebhookMetrics() for _ in bus.nodes]
         self.runners = [self.make_runner(number) for number in range(len(bus.nodes))]
         self.port = self.hosted[0].port

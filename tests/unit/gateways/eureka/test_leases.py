@@ -147,7 +147,7 @@ async def test_users_see_and_change_only_their_services(eureka: Eureka) -> None:
     await eureka.register("SECRET", "s")
     await eureka.register("SECRET", "gone")
     await eureka.status_of("DELETE", "apps/SECRET/gone")
-    password = await eureka.hosted.gate.logins.hash("secret")
+    password = await eureka.hosted.access.logins.hash("secret")
     accounts = [
         AddUser(one.name, password) if isinstance(one, AddUser) else one for one in ACCOUNTS
     ]

@@ -256,7 +256,7 @@ async def test_rights_to_shard_channels_and_to_other_clients(
         assert await losing.read() == b""
         assert await root.ask("CLIENT", "KILL", "USER", "ann") == b":1"
         assert await ann.read() == b""
-    await members.hosted[0].gate.audit.close()
+    await members.hosted[0].access.audit.close()
     entries = (tmp_path / f"audit{members.ports[0]}.log").read_text().splitlines()
     (killed,) = [entry for entry in entries if "kill Redis clients" in entry]
     assert '"root"' in killed and '"127.0.0.1"' in killed

@@ -60,7 +60,11 @@ class Rest:
             audit=self.audit,
             encryption=encryption,
         )
-        self.catalog, self.gate, self.port = self.hosted.catalog, self.hosted.gate, self.hosted.port
+        self.catalog, self.access, self.port = (
+            self.hosted.catalog,
+            self.hosted.access,
+            self.hosted.port,
+        )
         self.listener = self.hosted.host.listener
         self.gateway = self.hosted.host.shared(JsonApi)
         self.client: aiohttp.ClientSession

@@ -26,7 +26,7 @@ from tests.unit.gateways.rest.conftest import Rest, change, serving
 
 async def with_users(rest: Rest) -> None:
     """Adds root, ann (/a/ and the service web) and bob (/b/), all with the password `secret`."""
-    password = await rest.gate.logins.hash("secret")
+    password = await rest.access.logins.hash("secret")
     accounts = (
         AddUser(one.name, password) if isinstance(one, AddUser) else one for one in ACCOUNTS
     )
@@ -69,7 +69,7 @@ async def test_a_password_with_each_request(rest: Rest) -> None:
         assert (await rest.put("/keys/a/1", b"1", Authorization=right)).status in (200, 201)
     assert (await rest.get("/me", Authorization=basic("ann", "no"))).reason == "LOGIN_FAILED"
     assert (await rest.get("/me", Authorization="Basic ???")).status == 400
-    await change(rest, ChangePassword("ann", await rest.gate.logins.hash("new")))
+    await change(rest, ChangePassword("ann", await rest.access.logins.hash("new")))
     assert (await rest.get("/me", Authorization=right)).reason == "LOGIN_FAILED"
     assert (await rest.get("/me", Authorization=basic("ann", "new"))).json["user"] == "ann"
 
@@ -108,7 +108,7 @@ async def test_a_stream_ends_with_the_rights_of_its_user(rest: Rest) -> None:
     ):
         for events in (password_changed, too):
             assert (await events.next())[0] == "start"
-        await change(rest, ChangePassword("ann", await rest.gate.logins.hash("new")))
+        await change(rest, ChangePassword("ann", await rest.access.logins.hash("new")))
         for events in (password_changed, too):
             name, problem = await events.next()
             while name in ("election", "sample"):

@@ -117,7 +117,7 @@ async def test_a_request_that_the_node_ends_starts_no_grace(rest: Rest, how, mon
         elif how == "stopped":
             await rest.listener.end_streams()
         else:
-            await change(rest, ChangePassword("ann", await rest.gate.logins.hash("other")))
+            await change(rest, ChangePassword("ann", await rest.access.logins.hash("other")))
         assert (await events.next())[0] == ("" if how == "stopped" else "failed")
     await rest.bus.settle()
     assert reports == [] and rest.node.state.session_count == 1

@@ -6,7 +6,7 @@ import pytest
 
 from coordinator_client._shared.http2 import Counters, ErrorCode, Http2Limits, Rate
 from coordinator_client._shared.http2.errors import ConnectionFailure
-from coordinator_client._shared.http2.limits import KINDS, Budget, Budgets
+from coordinator_client._shared.http2.limits import KINDS, FloodLimits, LeakyBucket
 
 
 @pytest.mark.parametrize(
@@ -29,7 +29,7 @@ def test_refused(wrong: dict[str, int]) -> None:
 
 def test_burst_and_rate() -> None:
     counters = Counters()
-    budget = Budget("ping_flood", Rate(per_s=8, burst=5), counters)
+    budget = LeakyBucket("ping_flood", Rate(per_s=8, burst=5), counters)
     for _ in range(5):
         budget.spend(100.0)
     for eighth in range(1, 50):
@@ -42,7 +42,7 @@ def test_burst_and_rate() -> None:
 
 
 def test_a_clock_that_goes_back() -> None:
-    budget = Budget("ping_flood", Rate(per_s=1, burst=3), Counters())
+    budget = LeakyBucket("ping_flood", Rate(per_s=1, burst=3), Counters())
     for now in (50.0, 10.0, 10.0):
         budget.spend(now)
     with pytest.raises(ConnectionFailure):
@@ -51,14 +51,14 @@ def test_a_clock_that_goes_back() -> None:
 
 def test_budgets_are_independent() -> None:
     counters = Counters()
-    budgets = Budgets(Http2Limits(), counters)
-    for name in Budgets.__slots__:
+    budgets = FloodLimits(Http2Limits(), counters)
+    for name in FloodLimits.__slots__:
         budget = getattr(budgets, name)
         with pytest.raises(ConnectionFailure):
             while True:
                 budget.spend(0.0)
     floods = [count for kind, count in counters.totals.items() if count]
-    assert floods == [1] * len(Budgets.__slots__)
+    assert floods == [1] * len(FloodLimits.__slots__)
 
 
 def test_counters_of_all_kinds_exist_from_the_start() -> None:

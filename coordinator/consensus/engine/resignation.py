@@ -2,7 +2,7 @@
 
 `DiskLatency` says whether its disk is slow, as it does for the member's trouble. To know whether others are faster, a
 leader follows one entry at a time, and compares its own sync with the time that the followers take to commit it
-alone. So it does not give way if all disks are slow, or if the cluster needs its disk anyway.
+alone. So it does not resign if all disks are slow, or if the cluster needs its disk anyway.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from dataclasses import dataclass
 
 from coordinator.consensus.engine.core import Core
 from coordinator.consensus.engine.durability import Durability
-from coordinator.consensus.engine.leadership_transfer import GAVE_WAY_S, LeadershipTransfer
+from coordinator.consensus.engine.leadership_transfer import RESIGNED_S, LeadershipTransfer
 from coordinator.consensus.journal import Journal
 from coordinator.consensus.settings import EngineSettings
 from coordinator.errors import RequestError
@@ -26,13 +26,13 @@ from coordinator.thresholds import (
     DISK_SLOW_S,
     DISK_SLOW_SYNCS,
     FITTER_FACTOR,
-    GIVE_WAY_ELECTIONS,
+    RESIGN_ELECTIONS,
 )
 
 RETRY_ELECTIONS = 5
 """Election timeouts between two attempts. Writes wait during each."""
 RELUCTANT_ELECTIONS = 1.5
-"""Election timeouts without a leader after which a member that gave way campaigns: it may have the longest log."""
+"""Election timeouts without a leader after which a member that resigned campaigns: it may have the longest log."""
 
 _log = logging.getLogger(__name__)
 
@@ -50,7 +50,7 @@ class _Entry:
         return self.followers_s is not None and sync_s > FITTER_FACTOR * self.followers_s
 
 
-class GivingWay:
+class Resignation:
     """Judges whether this member is fit to lead."""
 
     def __init__(
@@ -75,7 +75,7 @@ class GivingWay:
         """The next one to follow. It is timed from the start, or the followers would seem faster than they are."""
         self._slow_entries = 0
         self._slow_since = 0.0
-        self._gave_way_at = -math.inf
+        self._resigned_at = -math.inf
         self._retry_at = -math.inf
         self._attempt: asyncio.Task[None] | None = None
 
@@ -96,7 +96,7 @@ class GivingWay:
     def leaves_election_to_others(self, leaderless_s: float) -> bool:
         """Whether this member has given way recently, and another one may still be elected."""
         return (
-            self._core.now() - self._gave_way_at < GAVE_WAY_S
+            self._core.now() - self._resigned_at < RESIGNED_S
             and leaderless_s < RELUCTANT_ELECTIONS * self._election_s
         )
 
@@ -120,16 +120,16 @@ class GivingWay:
         if self._followed is None and self._newest.index > synced:
             self._followed = self._newest
         if self.drop_out_wanted:
-            self._give_way("its disk is nearly full", self._core.others, urgent=True)
+            self._resign("its disk is nearly full", self._core.others, urgent=True)
 
     def _judge_wait(self, entry: _Entry, now: float) -> None:
         if entry.followers_s is None:
             return
         overtaken_s = now - entry.appended_at - entry.followers_s
         if overtaken_s > DISK_HANGS_ELECTIONS * self._election_s:
-            self._give_way("its disk hangs", self._having(entry), urgent=True)
+            self._resign("its disk hangs", self._having(entry), urgent=True)
         elif self._sync_is_overdue and entry.followers_beat(self._durability.running_s):
-            self._give_way("its disk is slow", self._having(entry), urgent=True)
+            self._resign("its disk is slow", self._having(entry), urgent=True)
 
     def _judge_entry(self, entry: _Entry, now: float) -> None:
         sync_s, self._followed = self._latency.last_s, None
@@ -137,9 +137,9 @@ class GivingWay:
             if not self._slow_entries:
                 self._slow_since = entry.appended_at
             self._slow_entries += 1
-            lasts = now - self._slow_since > GIVE_WAY_ELECTIONS * self._election_s
+            lasts = now - self._slow_since > RESIGN_ELECTIONS * self._election_s
             if lasts and self._slow_entries >= DISK_SLOW_SYNCS and self._latency.slow:
-                self.give_way("its disk is slow", self._having(entry))
+                self.resign("its disk is slow", self._having(entry))
         else:
             self._slow_entries = 0
 
@@ -147,19 +147,19 @@ class GivingWay:
         core = self._core
         return [member for member in core.others if core.match_index(member) >= entry.index]
 
-    def give_way(self, cause: str, fitter: Collection[int]) -> None:
-        """See `interface.Consensus.give_way`."""
-        self._give_way(cause, fitter, urgent=False)
+    def resign(self, cause: str, fitter: Collection[int]) -> None:
+        """See `interface.Consensus.resign`."""
+        self._resign(cause, fitter, urgent=False)
 
-    def _give_way(self, cause: str, fitter: Collection[int], *, urgent: bool) -> None:
-        """`urgent`: even a member that gave way recently is better."""
+    def _resign(self, cause: str, fitter: Collection[int], *, urgent: bool) -> None:
+        """`urgent`: even a member that resigned recently is better."""
         core, transfer = self._core, self._transfer
         if not core.leading or transfer.active or core.now() < self._retry_at:
             return
         target = transfer.best_of(
             member
             for member in fitter
-            if transfer.answers(member) and (urgent or not transfer.gave_way_recently(member))
+            if transfer.answers(member) and (urgent or not transfer.resigned_recently(member))
         )
         if target is not None:
             self._retry_at = core.now() + RETRY_ELECTIONS * self._election_s
@@ -169,9 +169,9 @@ class GivingWay:
         _log.warning("this member gives up its leadership: %s", cause)
         with contextlib.suppress(RequestError):  # The target or an operator was quicker.
             if await self._transfer.run(target, self._election_s):
-                self._gave_way_at = self._core.now()
+                self._resigned_at = self._core.now()
 
     def stop(self) -> None:
-        """Ends an attempt to give way."""
+        """Ends an attempt to resign."""
         if self._attempt is not None:
             self._attempt.cancel()

@@ -7,7 +7,7 @@ from collections import deque
 from collections.abc import Container
 
 
-class Turns:
+class FairQueue:
     """Tasks that wait for their turn: those of one user in order, and the users in rotation."""
 
     def __init__(self) -> None:

@@ -229,7 +229,7 @@ async def test_a_token_ends_with_its_password(gated: Gated) -> None:
 
 
 async def test_logging_in_with_an_old_token(gated: Gated) -> None:
-    await gated.change(ChangePassword("root", await gated.gate.logins.hash("secret")))
+    await gated.change(ChangePassword("root", await gated.access.logins.hash("secret")))
     old = [("token", tokens.issue(gated.node.state.accounts, "root", -1))]
     login = auth_pb2.LoginRequest(user="root", password="secret")
     answer = await gated.raw(old, "coordinator.v1.Auth/Login", login, auth_pb2.LoginResponse)

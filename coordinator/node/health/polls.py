@@ -1,4 +1,4 @@
-"""Asks the other members for their applied index and other figures, when a client requests them."""
+"""Polls the other members: for their applied index, version, figures, vitals, load and subscribers."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ async def member_lags(node: Node) -> dict[int, int]:
     return {member: max(0, commit_index - index) for member, index in progress.items()}
 
 
-class ProgressReports:
+class MemberPolls:
     """Sends the questions to other members, and replies to theirs."""
 
     def __init__(

@@ -19,7 +19,7 @@ from coordinator.net.rpc import Call, Service
 from coordinator.node.interface import UncheckedNode
 
 
-class Gate:
+class AccessControl:
     """Separates a node from the services that clients use."""
 
     def __init__(

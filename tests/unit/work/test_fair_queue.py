@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from coordinator.work.turns import Turns
+from coordinator.work.fair_queue import FairQueue
 
 
 async def test_users_take_turns_and_cancelled_work_leaves() -> None:
-    turns = Turns()
+    turns = FairQueue()
     joined = [turns.join(user) for user in "aaaabb"]
     joined[1].cancel()
     assert "".join(iter(turns.wake, None)) == "ababa"
