@@ -15,10 +15,11 @@ from coordinator.node.writes.kill_switches import KillSwitches
 from coordinator.node.writes.proposals import Proposals
 from coordinator.node.writes.raised_alarms import RaisedAlarms
 from coordinator.node.writes.space import refusal
+from coordinator.node.writes.transaction_caps import TransactionCaps
 from coordinator.settings.core import Limits
 from coordinator.shares.admission import Admission
 from coordinator.state import schemas
-from coordinator.state.commands import UNREADABLE, Command, decode_command
+from coordinator.state.commands import UNREADABLE, Command, Put, Txn, decode_command
 from coordinator.state.description import NEEDS_VERSION_3, Description
 from coordinator.state.machine import StateMachine
 from coordinator.state.model import SYSTEM, VERSION
@@ -40,6 +41,7 @@ class WriteGate:
         """`no_space` returns the reason why nothing can be added to the state now; empty if there is none."""
         self._state = state
         self._limits = limits
+        self._caps = TransactionCaps(limits)
         self._alarms = alarms
         self._no_space = no_space
         self._admission = admission
@@ -98,6 +100,8 @@ class WriteGate:
             raise too_many_bytes("the session's metadata", command.session_bytes, size_max)
         for put in command.puts:
             check_put(self._limits, put)
+        if type(effect := command.effect) is not Put and isinstance(effect, Txn):
+            self._caps.check(effect, command.puts)
 
     def _check_version(self, command: Description) -> None:
         """Refuses a command that older members can't decode, and a schema, which they would not enforce."""

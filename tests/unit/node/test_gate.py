@@ -3,6 +3,7 @@
 import pytest
 
 from coordinator.errors import RequestError
+from coordinator.node.writes.transaction_caps import TransactionCaps
 from coordinator.settings.core import Limits
 from coordinator.state import commands as c
 from coordinator.state.model import SYSTEM, VERSION, Acl, RaisedAlarm
@@ -65,6 +66,60 @@ async def test_no_command_exceeds_a_message_between_members(node, author):
     puts = tuple(c.Put(b"%d" % number, bytes(1 << 20)) for number in range(12))
     assert await reason(node, c.Write(c.Txn((), puts), author=author)) == "LIMIT_EXCEEDED"
     assert await reason(node, c.Write(c.Txn((), puts[:4]), author=author)) == ""
+
+
+def many(count, value=b"", kind=c.Put):
+    return tuple(kind(b"/%d" % number, value) for number in range(count))
+
+
+def nested(*widths):
+    first, *rest = widths
+    return c.Txn((), (nested(*rest),) * first if rest else many(first))
+
+
+ABSENT = c.Compare(c.Selector(b"k"), c.Operator.EQUAL, c.Target.VERSION, 0)
+BATCHES = {
+    "txn": lambda *puts: c.Write(c.Txn((), many(*puts))),
+    "else": lambda *puts: c.Write(c.Txn((), (), (c.Txn((), many(*puts)),))),
+    "restore": lambda *puts: c.Write(c.RestoringTxn((), many(*puts))),
+    "entries": lambda *puts: c.Write(c.EntryTxn((), many(*puts, c.EntryPut))),
+    "znodes": lambda *puts: c.WriteZnodes(many(*puts, c.SetZnodeData)),
+}
+
+
+@pytest.mark.parametrize("batch", BATCHES.values(), ids=BATCHES)
+async def test_a_whole_command_is_capped(node, batch):
+    with pytest.raises(RequestError, match="the number of puts is 20000, the limit is 15728"):
+        await node.propose(batch(20_000, b""), soon())
+    with pytest.raises(RequestError, match="the size of all values"):
+        await node.propose(batch(5, bytes(1 << 20)), soon())
+
+
+async def test_nested_operations_and_compares_add_up(node):
+    assert await reason(node, c.Write(nested(200, 100))) == "LIMIT_EXCEEDED"
+    with pytest.raises(
+        RequestError, match="compares and operations is 200200, the limit is 200000"
+    ):
+        await node.propose(c.Write(c.Txn((), (c.Txn((ABSENT,) * 1000),) * 200)), soon())
+
+
+@pytest.mark.parametrize(
+    ("limits", "make"),
+    [
+        (LIMITS, lambda: c.Txn((ABSENT,) * 20_000, many(10_000, bytes(400)))),
+        (LIMITS, lambda: nested(42, 43, 43)),
+        (Limits(import_keys_max=20_000), lambda: nested(20_000)),
+        (Limits(txn_ops_max=20_000), lambda: c.Txn((), many(20_000), many(20_000))),
+        (Limits(import_keys_max=1, request_size_bytes_max=1 << 19), lambda: nested(10_000)),
+    ],
+    ids=["import", "nested in etcd", "larger import", "both branches in etcd", "multi"],
+)
+def test_the_caps_admit_the_most_that_interfaces_allow(limits, make):
+    txn = make()
+    TransactionCaps(limits).check(txn, c.puts_in(txn))
+    thrice = c.Txn((), (txn,) * 3)
+    with pytest.raises(RequestError):
+        TransactionCaps(limits).check(thrice, c.puts_in(thrice))
 
 
 async def test_what_clients_say_about_a_session_has_one_limit(node):

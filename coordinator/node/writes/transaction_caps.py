@@ -1,0 +1,63 @@
+"""Caps a whole transaction at the most that any interface allows. Each interface has its own, lower limits."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from coordinator.errors import too_large, too_many_bytes
+from coordinator.node.serving import znode_writes
+from coordinator.settings.core import Limits
+from coordinator.state.commands import VISITED_KEYS_MAX, Put, Txn
+
+INSTANCE_SIZE_BYTES_MIN = 100
+"""Of key and definition. When a node of Consul changes, as many instances are rewritten as fit into a request."""
+OPERATION_SIZE_BYTES_MIN = 4
+"""In a request of etcd's API."""
+
+
+class TransactionCaps:
+    """The caps that follow from the limits of a member."""
+
+    def __init__(self, limits: Limits) -> None:
+        request_bytes = limits.request_size_bytes_max
+        self._puts_max = max(
+            limits.txn_ops_max,
+            limits.import_keys_max,
+            znode_writes.OPS_MAX,
+            request_bytes // INSTANCE_SIZE_BYTES_MIN,
+        )
+        # Removing a node of Consul takes four operations for each of its instances, of which two visit a key.
+        self._operations_max = max(2 * VISITED_KEYS_MAX, 4 * self._puts_max)
+        # An import, or the body of an HTTP request. Keys don't count, as gateways add prefixes to them. `Proposals`
+        # limits the encoded command with all its parts.
+        self._values_bytes_max = max(limits.peer_frame_size_bytes_max // 2, 2 * request_bytes)
+        self._etcd_path_max = limits.txn_ops_max
+        self._etcd_operations_max = request_bytes // OPERATION_SIZE_BYTES_MIN
+
+    def check(self, txn: Txn, puts: Sequence[Put]) -> None:
+        """Raises RequestError if a transaction is too large. `puts`: those in all its branches."""
+        size = sum([len(put.value) for put in puts])
+        if size > self._values_bytes_max:
+            raise too_many_bytes("the size of all values", size, self._values_bytes_max)
+        count = _operations(txn)
+        if len(puts) <= self._puts_max and count <= self._operations_max:
+            return
+        if count <= self._etcd_operations_max and _longest_path(txn) <= self._etcd_path_max:
+            return
+        if len(puts) > self._puts_max:
+            raise too_large("the number of puts", len(puts), self._puts_max)
+        raise too_large("the number of compares and operations", count, self._operations_max)
+
+
+def _operations(txn: Txn) -> int:
+    """Returns the number of compares and operations at any depth."""
+    count = len(txn.compares)
+    for op in txn.success + txn.failure:
+        count += 1 + _operations(op) if type(op) is Txn else 1
+    return count
+
+
+def _longest_path(txn: Txn) -> int:
+    """Counts as etcd does, where siblings don't add up: 64 nested transactions of 64 puts each count as 128."""
+    nested = (_longest_path(op) for op in txn.success + txn.failure if type(op) is Txn)
+    return max(map(len, (txn.compares, txn.success, txn.failure))) + max(nested, default=0)
