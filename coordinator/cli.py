@@ -12,11 +12,11 @@ from typing import Any
 
 import click
 
-from coordinator import __version__
 from coordinator.errors import ConfigError, DamageError, FatalError, HistoryForked, NotYet
 from coordinator.server.gateways import GATEWAYS, SECTIONS
 from coordinator.settings.core import Settings
 from coordinator.settings.load import all_settings, load
+from coordinator.version import BUILD
 from coordinator_client._shared.printing import visible
 from coordinator_client._shared.quick_imports import quick_imports
 from coordinator_client._shared.standard_streams import drop_output, open_missing
@@ -95,7 +95,7 @@ class Program(click.Group):
 
 
 @click.group(cls=Program, context_settings={"help_option_names": ["-h", "--help"]})
-@click.version_option(__version__, message="coordinator, version %(version)s (plain Python)")
+@click.version_option(BUILD, message="coordinator, version %(version)s (plain Python)")
 def main() -> None:
     """Runs a node of a Coordinator cluster, and inspects, restores and migrates its data."""
     open_missing()

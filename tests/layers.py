@@ -210,6 +210,7 @@ PACKAGES = {
     "net.rpc": allow("errors settings.core", ""),
     "net.protobuf": allow("net.rpc", ""),
     "errors": allow("", "coordinator_client._shared.statuses"),
+    "version": allow("", "coordinator_client._shared.commit"),
     "limit_log": allow("", "structlog"),
     "metrics": allow("", "prometheus_client"),
     "metrics.measures": allow("thresholds", ""),
@@ -369,7 +370,7 @@ def complain_about_import(module: str, imported: str) -> str | None:
         return f"{home}/ may not import coordinator.{name}: use the host, see gateways/interface.py"
     fine = includes(
         rules.own
-        | {home, "__version__"}
+        | {home, "__version__", "version"}
         | (set() if home == "state" else {LIMIT_LOG})
         | (DECLARING if module.endswith(".settings") else set()),
         name,

@@ -12,7 +12,6 @@ from typing import Any, TypeVar
 
 import structlog
 
-from coordinator import __version__
 from coordinator.consensus.interface import (
     Capture,
     Consensus,
@@ -100,6 +99,7 @@ from coordinator.state.machine import StateMachine
 from coordinator.state.model import SYSTEM
 from coordinator.state.results import Outcome
 from coordinator.state.snapshot import Prepared
+from coordinator.version import BUILD
 from coordinator.work.freed_memory import return_freed_memory
 from coordinator.work.jobs import Jobs
 from coordinator.work.lateness import Lateness
@@ -702,7 +702,7 @@ class MemberNode:
     def _figures(self) -> Figures:
         return Figures(
             applied_index=self.consensus_status.applied_index,
-            version=__version__,
+            version=BUILD,
             uptime_ms=int(self.uptime_s * 1000),
             watches=self.watch_count,
             writes=tuple(self.measures.proposal.counts),

@@ -18,7 +18,6 @@ from typing import TYPE_CHECKING
 
 import structlog
 
-from coordinator import __version__
 from coordinator.access.control import AccessControl
 from coordinator.access.identity import Identifier
 from coordinator.api.services import native_services_for_users
@@ -61,6 +60,7 @@ from coordinator.server.revocations import RevocationKeeper
 from coordinator.server.tasks import Supervisor
 from coordinator.settings.core import Settings
 from coordinator.state.model import SYSTEM
+from coordinator.version import BUILD
 from coordinator.work.freed_memory import return_freed_memory
 from coordinator.work.stalls import StallMonitor
 from coordinator.work.workers import Workers
@@ -326,7 +326,7 @@ class Server:
         log.info(
             "serving",
             name=self.settings.name,
-            version=__version__,
+            version=BUILD,
             clients=self.settings.client_address,
             tls=_tls_mode(self.settings),
             peers=self.settings.peer_address,

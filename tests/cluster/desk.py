@@ -123,6 +123,8 @@ class Operator:
 
         def shown() -> bool:
             members = json.loads(self.run("coordctl status -o json"))["members"]
+            for each in members:  # Whether a node knows its commit depends on who may read `.git`.
+                each["version"] = (each.get("version") or "").partition("+")[0]
             return tuple(each.get(field) for each in members[: len(wanted)]) == wanted
 
         wait_until(shown, WAIT_S, lambda: self.run("coordctl status"))

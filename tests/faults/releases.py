@@ -11,8 +11,10 @@ FIRST = "8f49266"
 """The first release. It supports version 1 of the state."""
 SECOND = "12f9a23"
 """The second release. It supports version 2 of the state."""
-LAST = "33f94af"
-"""The newest release."""
+THIRD = "33f94af"
+"""The first of the two releases that are called 0.2.0. It supports version 3 of the state."""
+LAST = "2aa2b15d"
+"""The newest release, also called 0.2.0."""
 
 
 def unpack(commit: str, folder: Path) -> Path | None:

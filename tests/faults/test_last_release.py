@@ -1,4 +1,4 @@
-"""From the last release to this one and back, node by node, while clients of both use the cluster."""
+"""From the last release to this one, back, and forward again, node by node, while clients of both use the cluster."""
 
 from __future__ import annotations
 
@@ -6,6 +6,8 @@ from pathlib import Path
 
 import pytest
 
+from coordinator.state.model import VERSION
+from coordinator.version import BUILD
 from coordinator_client import aio
 from tests.faults import releases
 from tests.faults.client_program import client_program
@@ -15,6 +17,7 @@ from tests.faults.upgrade import (
     SMALL_JOURNAL,
     TIMEOUT_S,
     add_user,
+    coordctl,
     fill,
     lead,
     miss_entries,
@@ -25,11 +28,23 @@ from tests.faults.upgrade import (
 
 pytestmark = [pytest.mark.full, pytest.mark.timeout(400)]
 
+OLD = "0.2.0"
 
-async def test_an_upgrade_and_the_way_back(tmp_path: Path) -> None:
-    old = releases.unpack(releases.LAST, tmp_path / "old")
+
+async def wait_for_status(fleet: Fleet, versions: list[str], format_in_use: int) -> None:
+    wanted = {n: (version, format_in_use) for n, version in enumerate(versions, 1)}
+
+    async def shown() -> bool:
+        return {n: (s.version, s.format) for n, s in (await fleet.statuses()).items()} == wanted
+
+    await fleet.wait_until(shown, TIMEOUT_S, f"the members don't report {wanted}")
+
+
+@pytest.mark.parametrize("release", [releases.THIRD, releases.LAST], ids=["third", "last"])
+async def test_an_upgrade_and_the_way_back(tmp_path: Path, release: str) -> None:
+    old = releases.unpack(release, tmp_path / "old")
     if old is None:
-        pytest.skip(f"the history does not contain {releases.LAST}")
+        pytest.skip(f"the history does not contain {release}")
     failures: list[str] = []
     async with (
         Fleet(tmp_path / "fleet", 3, proxied=False, environment=SMALL_JOURNAL) as fleet,
@@ -48,6 +63,7 @@ async def test_an_upgrade_and_the_way_back(tmp_path: Path) -> None:
         async with client.session(ttl=600) as session:
             await client.put("/owned", "", session=session)
             await switch(fleet, 1, None)
+            await wait_for_status(fleet, [BUILD, OLD, OLD], 3)
             # Each release takes a snapshot of the other.
             for leader, behind in ((1, 3), (2, 1)):
                 await lead(fleet, leader)
@@ -59,10 +75,20 @@ async def test_an_upgrade_and_the_way_back(tmp_path: Path) -> None:
             ):
                 for number in (2, 3):
                     await switch(fleet, number, None)
+                await wait_for_status(fleet, [BUILD] * 3, 3)
                 await client.put(DOCUMENT, "new")
                 for number in fleet.numbers:
                     await switch(fleet, number, old)
+                await wait_for_status(fleet, [OLD] * 3, 3)
+                await client.put(DOCUMENT, "back")
+                for number in fleet.numbers:
+                    await switch(fleet, number, None)
+                await wait_for_status(fleet, [BUILD] * 3, 3)
+                finalized = await coordctl(fleet, "upgrade", "finalize")
+                assert finalized == f"the cluster uses format {VERSION}\n"
+                await wait_for_status(fleet, [BUILD] * 3, VERSION)
+                await client.put(DOCUMENT, "final")
             assert await client.get("/owned") is not None
         await fleet.wait_digests_equal()
-        assert await texts_of(client, DOCUMENT) == ["new", "old", "archived"]
+        assert await texts_of(client, DOCUMENT) == ["final", "back", "new", "old", "archived"]
         assert not failures and not fleet.ended

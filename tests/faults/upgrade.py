@@ -22,7 +22,7 @@ import grpc.aio
 import pytest
 from click.testing import CliRunner
 
-from coordinator import __version__
+from coordinator.version import BUILD
 from coordinator_client import aio
 from coordinator_client.cli.commands import root
 from coordinator_client.pb import auth_pb2, kv_pb2
@@ -375,9 +375,7 @@ async def hold_and_go_back(folder: Path, old: Path) -> None:
             await fleet.wait_until(all_have_snapshots, TIMEOUT_S, "there are no snapshots")
             await fill(fleet)
             statuses = (await fleet.statuses()).values()
-            assert {(s.version, s.format, s.format_held) for s in statuses} == {
-                (__version__, 2, True)
-            }
+            assert {(s.version, s.format, s.format_held) for s in statuses} == {(BUILD, 2, True)}
             await client.save_snapshot(folder / "held.backup")
             await switch(fleet, 1, old)
             await lead(fleet, 1)

@@ -38,7 +38,7 @@ CURRENT = f"/opt/coordinator-{__version__}"
 EARLIER = {
     releases.FIRST: "/opt/coordinator-first",
     releases.SECOND: "/opt/coordinator-0.1.0",
-    releases.LAST: "/opt/coordinator-last",
+    releases.THIRD: "/opt/coordinator-third",
 }
 """The virtual environments of all machines."""
 AGENT = """\

@@ -15,8 +15,8 @@ import pytest
 from click.testing import CliRunner
 
 import coordinator_client
-from coordinator import __version__
 from coordinator.cli import main
+from coordinator.version import BUILD
 from tests.ports import find_free_ports
 from tests.preloaded import Python
 
@@ -214,7 +214,7 @@ def test_damage_stops_the_node_with_the_remedy(run: Run, tmp_path: Path) -> None
 
 def test_version_and_help(run: Run) -> None:
     version = run(sys.executable, "-m", "coordinator", "--version").stdout
-    assert version == f"coordinator, version {__version__} (plain Python)\n"
+    assert version == f"coordinator, version {BUILD} (plain Python)\n"
     assert "--data-dir" in run(sys.executable, "-m", "coordinator", "serve", "--help").stdout
 
 

@@ -9,6 +9,7 @@ from typing import Any
 import click
 from click.shell_completion import add_completion_class
 
+from coordinator_client._shared.commit import with_commit
 from coordinator_client._version import __version__
 from coordinator_client.cli.completion import Bash
 from coordinator_client.cli.options import ErrorExits, prefer_own, shared_options
@@ -104,7 +105,7 @@ add_completion_class(Bash)
     commands=_Commands(COMMANDS),
     context_settings={"help_option_names": ["-h", "--help"]},
 )
-@click.version_option(__version__, prog_name="coordctl")
+@click.version_option(with_commit(__version__), prog_name="coordctl")
 @shared_options
 def root() -> None:
     """Works with a Coordinator cluster: keys, configuration, channels, flags, locks, services, users, members.

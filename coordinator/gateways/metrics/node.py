@@ -7,11 +7,11 @@ from collections.abc import Iterator
 from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, Metric
 from prometheus_client.registry import Collector
 
-from coordinator import __version__
 from coordinator.consensus.interface import Role
 from coordinator.metrics.families import counter, histogram
 from coordinator.metrics.measures import POSTPONEMENT_CAUSES, Measures
 from coordinator.node.interface import AlarmKind, Node
+from coordinator.version import BUILD
 from coordinator_client._shared.diagnosis.troubles import TROUBLES
 
 PREFIX = "coordinator_"
@@ -42,7 +42,7 @@ class NodeCollector(Collector):
             labels=["member", "version", "cluster"],
         )
         cluster = f"{self._node.state.cluster_id:x}"
-        info.add_metric([self._node.member.name, __version__, cluster], 1)
+        info.add_metric([self._node.member.name, BUILD, cluster], 1)
         return info
 
     def _gauges(self) -> Iterator[Metric]:

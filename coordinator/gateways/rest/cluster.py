@@ -6,11 +6,11 @@ from typing import Annotated
 
 from msgspec import Meta, Struct
 
-from coordinator import __version__
 from coordinator.gateways.kit.calls import HttpCall
 from coordinator.gateways.kit.endpoints import Endpoint
 from coordinator.gateways.kit.values import Id
 from coordinator.node.health.polls import member_lags
+from coordinator.version import BUILD
 
 Role = Annotated[str, Meta(description="`leader`, `follower`, or `learner`, which does not vote.")]
 
@@ -127,7 +127,7 @@ async def describe_cluster(call: HttpCall) -> Cluster:
         ],
         node=Node(
             name=node.member.name,
-            version=__version__,
+            version=BUILD,
             uptime_s=round(node.uptime_s, 1),
             keys=state.key_count,
             sessions=state.session_count,

@@ -7,12 +7,12 @@ import time
 
 import msgspec
 
-from coordinator import __version__
 from coordinator.metrics.measures import Measures
 from coordinator.node.health.polls import MemberPolls
 from coordinator.node.interface import MemberStatus, Node
 from coordinator.node.messages import Backups, Certificate, LargeRange, Postponement, Vitals
 from coordinator.state.model import VERSION
+from coordinator.version import BUILD
 from coordinator_client._shared.diagnosis import facts
 from coordinator_client._shared.diagnosis.facts import Examination, ExaminedMember, RaisedAlarm
 
@@ -20,7 +20,7 @@ from coordinator_client._shared.diagnosis.facts import Examination, ExaminedMemb
 def vitals_of(node: Node, measures: Measures, waiting_share: float, *, hold_format: bool) -> Vitals:
     """Returns what a member says of itself."""
     return Vitals(
-        version=__version__,
+        version=BUILD,
         format=node.state.version,
         format_max=VERSION,
         format_held=hold_format and node.state.version < VERSION,

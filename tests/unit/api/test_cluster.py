@@ -5,8 +5,8 @@ from __future__ import annotations
 import msgspec
 import pytest
 
-from coordinator import __version__
 from coordinator.consensus.interface import Role
+from coordinator.version import BUILD
 from coordinator_client.pb import cluster_pb2 as pb
 from tests.unit.api.conftest import Api
 from tests.unit.api.test_kv import put
@@ -15,7 +15,7 @@ from tests.unit.api.test_kv import put
 async def test_status_describes_the_member(api: Api) -> None:
     await put(api, "/a")
     status = await api.call("Cluster/Status", pb.StatusRequest(digest=True), pb.StatusResponse)
-    assert status.name == "b" and status.version == __version__
+    assert status.name == "b" and status.version == BUILD
     assert status.role == pb.StatusResponse.FOLLOWER
     assert (status.leader_id, status.leader_name, status.term) == (1, "a", 1)
     # There may be another entry, which the members write by themselves.

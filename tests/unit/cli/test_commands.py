@@ -8,6 +8,7 @@ import click
 import pytest
 
 from coordinator.cli import main
+from coordinator.version import BUILD
 from coordinator_client.cli.commands import root
 from tests.unit.cli.conftest import Coordctl
 
@@ -23,7 +24,7 @@ def test_all_commands_exist_and_have_help(coordctl: Coordctl) -> None:
     assert set(root.commands) == set(promised.split())
     for name in root.commands:
         assert "--help" in coordctl.run(name, "--help").stdout
-    assert "0.2.0" in coordctl.run("--version").stdout
+    assert BUILD in coordctl.run("--version").stdout
 
 
 @pytest.mark.parametrize("missing", ["click", "rich"])

@@ -230,7 +230,7 @@ def _versions(case: _Case) -> _Found:
             names[vitals.version].append(each.name)
     reports = [vitals for _, vitals in case.reporting]
     if len(names) == 1 and len({vitals.format_max for vitals in reports}) > 1:
-        # Builds between two releases have the number of the earlier one.
+        # Builds that don't know their commit can have the same version.
         names.clear()
         for each, vitals in case.reporting:
             names[f"{vitals.version} with formats up to {vitals.format_max}"].append(each.name)

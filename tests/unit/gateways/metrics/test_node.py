@@ -14,6 +14,7 @@ from coordinator.node.reads.watches import Filter
 from coordinator.settings.core import Limits, Timing
 from coordinator.state.commands import Put, Selector, SessionClose, SessionOpen, SetAlarm, Write
 from coordinator.state.model import RaisedAlarm
+from coordinator.version import BUILD
 from tests.bus import Bus
 from tests.waiting import soon, until
 
@@ -57,7 +58,7 @@ async def test_writes_and_reads_are_timed_where_they_arrive(bus: Bus) -> None:
     assert other("proposal_duration_seconds_count") == other("read_duration_seconds_count") == 0
     assert one("revision") == other("revision") == 4
     assert one("keys") == 1 and one("applied_index") == one("committed_index") > 3
-    assert one("info", member="b", version="0.2.0", cluster=f"{one.node.state.cluster_id:x}") == 1
+    assert one("info", member="b", version=BUILD, cluster=f"{one.node.state.cluster_id:x}") == 1
 
 
 async def test_failures_are_counted_by_their_reason(bus: Bus) -> None:

@@ -5,10 +5,10 @@ import contextlib
 
 import pytest
 
-from coordinator import __version__
 from coordinator.node.messages import Progress, ProgressQuestion, decode_message, encode_message
 from coordinator.node.reads.watches import Filter
 from coordinator.state.commands import Put, Selector, Write
+from coordinator.version import BUILD
 from tests.bus import Bus
 
 pytestmark = pytest.mark.virtual_clock
@@ -36,7 +36,7 @@ async def test_every_member_reports_its_figures() -> None:
             2: (1, 0),
             3: (0, 1),
         }
-        assert {f.version for f in found.values()} == {__version__}
+        assert {f.version for f in found.values()} == {BUILD}
 
 
 async def test_members_that_do_not_reply_in_time_are_left_out() -> None:
