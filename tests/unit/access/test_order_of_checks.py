@@ -12,7 +12,7 @@ import pytest
 
 from coordinator.errors import RequestError
 from coordinator.gateways.etcd import json_calls, json_gateway
-from coordinator.gateways.interface import STRANGER_SIZE_BYTES_MAX
+from coordinator.gateways.interface import ANONYMOUS_SIZE_BYTES_MAX
 from coordinator.gateways.kit.json_api import JsonApi
 from coordinator.net.rpc import CLIENT, Service, SplitMethod, Unary
 from coordinator.state.accounts import Need
@@ -23,7 +23,7 @@ from tests.waiting import soon
 
 KEYS_IN_THE_BODY = {"/txn", "/copy", "/restore", "/sessions", "/webhooks", "/webhooks/{id}"}
 """For these, only the body says which rights are needed."""
-LARGE = b"{" + b" " * STRANGER_SIZE_BYTES_MAX + b"}"
+LARGE = b"{" + b" " * ANONYMOUS_SIZE_BYTES_MAX + b"}"
 
 
 @pytest.fixture
