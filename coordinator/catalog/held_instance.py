@@ -183,7 +183,7 @@ class HeldInstance:
         if found is not None and state is not None and self._is_of_this_run(found):
             value = state_kept(state.value, value)
         txn = Txn(
-            tuple(map(writes.unchanged, self.keys, (found, state))),
+            tuple(map(writes.as_found, self.keys, (found, state))),
             (Put(self.keys[0], self._definition, session), Put(self.keys[1], value, session)),
         )
         try:

@@ -114,7 +114,7 @@ def registration_keeping_state(definition: Put, state: Put) -> OptimisticWrite:
         if before is not None and not (old and is_successor(old.value, definition.value)):
             value = state_kept(before.value, value)
         return Txn(
-            tuple(map(unchanged, keys, found)),
+            tuple(map(as_found, keys, found)),
             (definition, Put(state.key, value, state.session)),
             tuple(Range(Selector(key)) for key in keys),
         )
@@ -142,7 +142,7 @@ def change_of_state(
             (
                 _equal(definition, Target.EXISTS, 1),
                 _equal(definition, Target.SESSION, session),
-                unchanged(state, before),
+                as_found(state, before),
             ),
             (Put(state, encode_state(status, note, guarded=guarded), session),),
             (Range(Selector(definition)), Range(Selector(state))),
@@ -178,7 +178,7 @@ def removal(definition: bytes, others: tuple[Selector, ...], session: int) -> Tx
     )
 
 
-def unchanged(key: bytes, found: KeyValue | None) -> Compare:
+def as_found(key: bytes, found: KeyValue | None) -> Compare:
     """Returns the comparison that a key is still as it was found."""
     return _equal(key, Target.MOD_REVISION, 0 if found is None else found.mod_revision)
 

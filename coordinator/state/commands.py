@@ -89,6 +89,11 @@ class Compare(msgspec.Struct, frozen=True, gc=False, array_like=True):
     operand: bytes | int
 
 
+def unchanged(key: bytes, mod_revision: int) -> Compare:
+    """Returns the condition that a key still has this revision; 0: that it does not exist."""
+    return Compare(Selector(key), Operator.EQUAL, Target.MOD_REVISION, mod_revision)
+
+
 class Order(enum.IntEnum):
     """The property by which a range is sorted."""
 

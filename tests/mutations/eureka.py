@@ -57,7 +57,7 @@ MUTATIONS = [
     of_eureka(
         "changes-of-an-instance-of-eureka-are-atomic",
         "leases",
-        "tuple(map(writes.unchanged, self.keys, found)),",
+        "tuple(map(writes.as_found, self.keys, found)),",
         "(),",
         "leases",
     ),

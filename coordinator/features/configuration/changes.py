@@ -22,7 +22,6 @@ from coordinator.gateways.kit.many_keys import (
     nothing_new,
     read_all,
     run_all,
-    unchanged,
 )
 from coordinator.gateways.kit.values import Revision, signature, text_of
 from coordinator.node.interface import Node
@@ -34,6 +33,7 @@ from coordinator.state.commands import (
     Put,
     Selector,
     Target,
+    unchanged,
 )
 from coordinator.state.model import Access, KeyValue
 from coordinator.state.past import KEYS_MAX, revision_of
@@ -207,7 +207,10 @@ async def roll_back(call: HttpCall, query: ApplicationPath, body: Rollback) -> R
             else:
                 puts.append(Put(key, value))
         if puts or deletes:
-            compares = [nothing_new(selector, revision), *map(unchanged, now)]
+            compares = [
+                nothing_new(selector, revision),
+                *(unchanged(kv.key, kv.mod_revision) for kv in now),
+            ]
             written = await run_all(call, compares, [*deletes, *puts])
             if written is None:
                 continue

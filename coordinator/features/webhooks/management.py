@@ -39,7 +39,6 @@ from coordinator.gateways.kit.selection import select
 from coordinator.net.outbound.resolver import Outside, Resolver, Unreachable
 from coordinator.node.serving.failures import error_of
 from coordinator.node.serving.feed import compacted
-from coordinator.node.serving.slots import unchanged
 from coordinator.state.commands import (
     Compare,
     DeleteRange,
@@ -50,6 +49,7 @@ from coordinator.state.commands import (
     Target,
     Txn,
     Write,
+    unchanged,
 )
 from coordinator.state.model import SYSTEM
 from coordinator.state.results import Failure, RangeResult, TxnResult

@@ -29,8 +29,17 @@ from coordinator.features.webhooks.settings import WebhookSettings
 from coordinator.gateways.interface import Background, Host
 from coordinator.net.outbound.resolver import Resolver
 from coordinator.node.serving.feed import follow_prefix
-from coordinator.node.serving.slots import SlotAssignment, slot_key, unchanged
-from coordinator.state.commands import Compare, Operator, Put, Selector, Target, Txn, Write
+from coordinator.node.serving.slots import SlotAssignment, slot_key
+from coordinator.state.commands import (
+    Compare,
+    Operator,
+    Put,
+    Selector,
+    Target,
+    Txn,
+    Write,
+    unchanged,
+)
 from coordinator.state.model import SYSTEM
 from coordinator.state.results import TxnResult
 

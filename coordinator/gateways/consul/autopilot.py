@@ -14,8 +14,7 @@ from coordinator.gateways.consul.errors import ConsulError
 from coordinator.gateways.consul.status import server_id
 from coordinator.gateways.interface import User
 from coordinator.node.interface import EXAMINE_S
-from coordinator.node.serving.slots import unchanged
-from coordinator.state.commands import Put, Txn, Write
+from coordinator.state.commands import Put, Txn, Write, unchanged
 from coordinator.state.consul.sessions import ROOT
 from coordinator.state.results import TxnResult
 

@@ -99,7 +99,7 @@ class _Stored:
         def make(found: writes.Found) -> Txn:
             present = {(kv.key, kv.value, kv.session) for kv in found if kv is not None}
             return Txn(
-                tuple(map(writes.unchanged, self.keys, found)),
+                tuple(map(writes.as_found, self.keys, found)),
                 tuple(p for p in puts_for(found) if (p.key, p.value, p.session) not in present),
                 tuple(Range(Selector(key)) for key in self.keys),
             )

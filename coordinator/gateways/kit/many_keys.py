@@ -45,11 +45,6 @@ def read_all(node: Node, selector: Selector, revision: int = 0) -> tuple[KeyValu
     return result.kvs
 
 
-def unchanged(kv: KeyValue) -> Compare:
-    """Returns the condition that a key was not written since."""
-    return Compare(Selector(kv.key), Operator.EQUAL, Target.MOD_REVISION, kv.mod_revision)
-
-
 def nothing_new(selector: Selector, revision: int) -> Compare:
     """Returns the condition that no key was written after a revision."""
     return Compare(selector, Operator.LESS_OR_EQUAL, Target.MOD_REVISION, revision)

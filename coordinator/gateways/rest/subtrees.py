@@ -21,7 +21,6 @@ from coordinator.gateways.kit.many_keys import (
     keys_changed,
     nothing_new,
     read_all,
-    unchanged,
 )
 from coordinator.gateways.kit.parts import send_parts
 from coordinator.gateways.kit.selection import Prefix, one_key
@@ -30,7 +29,15 @@ from coordinator.gateways.subtrees.reading import Reader
 from coordinator.gateways.subtrees.store import Store
 from coordinator.gateways.subtrees.writing import Change, Mode, Plan
 from coordinator.node.interface import Node
-from coordinator.state.commands import Compare, DeleteRange, Operator, Range, Selector, Target
+from coordinator.state.commands import (
+    Compare,
+    DeleteRange,
+    Operator,
+    Range,
+    Selector,
+    Target,
+    unchanged,
+)
 from coordinator.state.model import Access, signed_id
 from coordinator.state.view import with_prefix
 from coordinator.work.steps import Pace
@@ -203,7 +210,7 @@ class SubtreeApi:
             plan.compares = [
                 Compare(new, Operator.EQUAL, Target.EXISTS, 0),
                 nothing_new(old, revision),
-                *map(unchanged, found),
+                *(unchanged(kv.key, kv.mod_revision) for kv in found),
             ]
             if body.move:
                 plan.ops.insert(0, DeleteRange(old))
@@ -234,9 +241,7 @@ class SubtreeApi:
             ]
         if body.replaces == (0 if now is None else now.mod_revision):
             plan = await self._plan(node, [Change(item) for item in items])
-            plan.compares = [
-                Compare(Selector(key), Operator.EQUAL, Target.MOD_REVISION, body.replaces)
-            ]
+            plan.compares = [unchanged(key, body.replaces)]
             if (written := await plan.run()) is not None:
                 return Restored(revision=written)
         raise revision_mismatch(0 if (now := node.state.get(key)) is None else now.mod_revision)

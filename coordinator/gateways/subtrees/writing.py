@@ -18,15 +18,14 @@ from coordinator.state.commands import (
     Compare,
     DeleteRange,
     DetailedPut,
-    Operator,
     Put,
     Range,
     RestoringTxn,
     SavedFolder,
     SavedZnode,
     Selector,
-    Target,
     Txn,
+    unchanged,
 )
 from coordinator.state.model import (
     CONTAINER,
@@ -169,7 +168,7 @@ class Plan:
     def _compare(self, key: bytes, now: KeyValue | None) -> None:
         self._user.require(Range(Selector(key)))
         revision = 0 if now is None else now.mod_revision
-        self.compares.append(Compare(Selector(key), Operator.EQUAL, Target.MOD_REVISION, revision))
+        self.compares.append(unchanged(key, revision))
 
     # --- keys -------------------------------------------------------------------------------------
 

@@ -153,7 +153,7 @@ class Instances:
         znode, old = state.get(key), state.get(listed[0])
         if old is not None and _object(parse_object(old.value)).get("own") != f"{service}/{id}":
             return True  # Another interface, or another znode, has an instance with this id.
-        unchanged = writes.unchanged(key, znode), writes.unchanged(listed[0], old)
+        unchanged = writes.as_found(key, znode), writes.as_found(listed[0], old)
         wanted = None if znode is None else registration_of(service, id, znode.value)
         node = self._node
         if znode is not None:

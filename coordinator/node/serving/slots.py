@@ -23,16 +23,14 @@ from coordinator.errors import RequestError
 from coordinator.node.interface import Node
 from coordinator.node.serving.feed import follow_prefix
 from coordinator.state.commands import (
-    Compare,
     DeleteRange,
-    Operator,
     Put,
     Selector,
     SessionClose,
     SessionOpen,
-    Target,
     Txn,
     Write,
+    unchanged,
 )
 from coordinator.state.model import KeyValue
 from coordinator.state.results import Outcome, SessionResult, TxnResult
@@ -284,8 +282,3 @@ class SlotAssignment:
 
     async def _propose(self, op: Put | Txn) -> Outcome:
         return await self._node.propose(Write(op), self._loop.time() + self._ttl_s)
-
-
-def unchanged(key: bytes, mod_revision: int) -> Compare:
-    """Returns the condition that a key still has this revision; 0: that it does not exist."""
-    return Compare(Selector(key), Operator.EQUAL, Target.MOD_REVISION, mod_revision)

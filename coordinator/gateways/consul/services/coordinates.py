@@ -15,8 +15,15 @@ from coordinator.errors import RequestError
 from coordinator.gateways.consul.documents import Document
 from coordinator.gateways.consul.entries import read
 from coordinator.gateways.interface import User
-from coordinator.node.serving.slots import unchanged
-from coordinator.state.commands import UNREADABLE, DeleteRange, Range, Selector, Txn, Write
+from coordinator.state.commands import (
+    UNREADABLE,
+    DeleteRange,
+    Range,
+    Selector,
+    Txn,
+    Write,
+    unchanged,
+)
 from coordinator.state.consul.sessions import ROOT
 from coordinator.state.model import KeyValue
 from coordinator.state.view import with_prefix

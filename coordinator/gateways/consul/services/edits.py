@@ -43,8 +43,7 @@ from coordinator.gateways.consul.services.replies import is_reserved
 from coordinator.gateways.consul.services.requests import Service
 from coordinator.gateways.interface import User
 from coordinator.node.serving.requests import check_request_size, size_of_put
-from coordinator.node.serving.slots import unchanged
-from coordinator.state.commands import DeleteRange, Put, Selector, Txn
+from coordinator.state.commands import DeleteRange, Put, Selector, Txn, unchanged
 from coordinator.state.model import SYSTEM, Cause
 from coordinator.state.view import with_prefix
 from coordinator_client._shared.service_rules import NOTE_SIZE_MAX, OPERATORS_STATUSES, id_fault

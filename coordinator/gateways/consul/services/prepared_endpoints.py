@@ -24,15 +24,13 @@ from coordinator.gateways.consul.services.replies import as_last_resort, entry_o
 from coordinator.gateways.consul.session_ids import UUID
 from coordinator.gateways.interface import User
 from coordinator.state.commands import (
-    Compare,
     DeleteRange,
-    Operator,
     Put,
     Range,
     Selector,
-    Target,
     Txn,
     Write,
+    unchanged,
 )
 from coordinator.state.consul.sessions import RECORDS
 from coordinator.state.model import KeyValue
@@ -228,7 +226,7 @@ async def _replace(call: Call, old: Sequence[KeyValue], new: Definition | None =
     """Deletes keys and writes a query, unless one of these keys has changed since it was read."""
     writes = {} if new is None else {new.key: Put(new.key, msgspec.json.encode(new))}
     seen = dict.fromkeys(writes, 0) | {kv.key: kv.mod_revision for kv in old}
-    compares = [Compare(Selector(k), Operator.EQUAL, Target.MOD_REVISION, seen[k]) for k in seen]
+    compares = [unchanged(k, seen[k]) for k in seen]
     changes = [writes.get(key) or DeleteRange(Selector(key)) for key in seen]
     result = (await call.propose(Write(Txn(tuple(compares), tuple(changes))))).result
     assert isinstance(result, TxnResult)
