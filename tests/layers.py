@@ -335,6 +335,51 @@ CLIENT_PACKAGES = {
     "": allow("coordinator_client", "grpc grpc_status google"),
 }
 
+CLIENT_CORE = {
+    "": "_blocking _moved _names _process _transport _version aio errors",
+    "_async.": "blocks check_reporter cluster_identity connection deadline discovery keepalive keys live_view login "
+    "numbered_writes pacing proxies registration session single_flight txn watch watch_stream writes",
+    "_model.": "calls compares keepalive_schedule operations values watch_cursor",
+    "_services.": "ejection instances service_settings service_table",
+    "_shared.": "grpc_options lazy mixed_clusters prefixes printing service_reader service_rules sizes statuses tls "
+    "validation",
+    "_shared.http2.": "client connection errors events flow_control frames header_compression headers limits messages",
+    "pb.": "auth_pb2 channel_pb2 cluster_pb2 common_pb2 kv_pb2 pipeline_pb2 registry_pb2 session_pb2 watch_pb2",
+}
+"""The modules for keys, watches, sessions, registration and discovery, by package. Loading them loads no others."""
+
+CLIENT_METHODS = {
+    f"_async.{name}"
+    for name in (
+        "accounts",
+        "administration",
+        "client",
+        "configuration",
+        "coordination",
+        "quotas",
+        "webhooks",
+    )
+}
+"""`Client` and its base classes. Loading them loads only the core; a method loads what else it needs."""
+
+GRPCIO_TRANSPORT = {"_process.grpc_start", "_transport.grpcio_async", "_transport.grpcio_sync"}
+"""Not in the core, although their packages are."""
+
+
+def in_client_core(module: str) -> bool:
+    core = {package + name for package, names in CLIENT_CORE.items() for name in names.split()}
+    is_package = not module or f"{module}." in CLIENT_CORE
+    return (is_package or includes(core, module)) and module not in GRPCIO_TRANSPORT
+
+
+def complain_about_loading(module: str, loaded: str) -> str | None:
+    """Returns what is wrong if loading one module of the client loads another, if anything is."""
+    if in_client_core(loaded) or {module, loaded} <= CLIENT_METHODS:
+        return None
+    if in_client_core(module) or module in CLIENT_METHODS:
+        return f"{loaded} is not in CLIENT_CORE of tests/layers.py: load it on first use, see _shared/lazy.py"
+    return None
+
 
 def includes(allowed: frozenset[str] | set[str], name: str) -> bool:
     """Returns whether a name is one of `allowed` or lies below one."""

@@ -16,10 +16,12 @@ from pathlib import Path
 import pytest
 
 from tests.layers import (
+    CLIENT_CORE,
     COMPOSITION,
     PACKAGES,
     complain_about_client_import,
     complain_about_import,
+    complain_about_loading,
     includes,
 )
 
@@ -180,6 +182,50 @@ def test_the_client_only_imports_what_is_allowed() -> None:
             if (complaint := complain_about_client_import(source.module, imported))
         ]
     )
+
+
+def is_client_module(name: str) -> bool:
+    path = CLIENT.joinpath(*name.split("."))
+    return path.is_dir() or path.with_suffix(".py").is_file()
+
+
+def loaded_with(source: Source) -> Iterator[tuple[int, str]]:
+    """Yields line and name of the client's modules that a file imports outside of any function or condition."""
+    lines = source.text.split("\n")
+    for line, imported in source.imports:
+        top, _, name = imported.partition(".")
+        if top == CLIENT.name and not lines[line - 1].startswith(" "):
+            yield line, name if is_client_module(name) else name.rpartition(".")[0]
+
+
+def test_the_core_of_the_client_loads_nothing_else() -> None:
+    listed = [package + name for package, names in CLIENT_CORE.items() for name in names.split()]
+    assert [name for name in listed if not is_client_module(name)] == []
+    report(
+        [
+            f"{source.name}:{line}: {complaint}"
+            for source in sources()
+            if source.path.is_relative_to(CLIENT)
+            for line, loaded in loaded_with(source)
+            if (complaint := complain_about_loading(source.module, loaded))
+        ]
+    )
+
+
+@pytest.mark.parametrize(
+    ("module", "loaded", "fine"),
+    [
+        ("_async.discovery", "_services.balancing", False),
+        ("_async.keys", "_async.accounts", False),
+        ("_async.client", "_async.accounts", True),
+        ("_async.client", "_async.lock", False),
+        ("_async.lock", "_recipes.lock_rules", True),
+        ("_shared.http2", "_shared.http2.server", False),
+        ("_transport.link", "_transport.grpcio_sync", False),
+    ],
+)
+def test_core_rule(module: str, loaded: str, fine: bool) -> None:
+    assert (complain_about_loading(module, loaded) is None) == fine
 
 
 @pytest.mark.parametrize(

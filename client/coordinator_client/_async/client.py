@@ -15,41 +15,39 @@ from coordinator_client._async.administration import Administration
 from coordinator_client._async.configuration import Configuration
 from coordinator_client._async.connection import Connection
 from coordinator_client._async.coordination import Coordination
-from coordinator_client._async.discovery import ServicesView, ServiceView
 from coordinator_client._async.keys import KeySpace
 from coordinator_client._async.live_view import KEEP_WAIT_S, saver_for
 from coordinator_client._async.numbered_writes import WINDOW_MAX, NumberedWrites
-from coordinator_client._async.proxies import read_settings, write_proxies
 from coordinator_client._async.quotas import Quotas
-from coordinator_client._async.registration import Registration, write_state
 from coordinator_client._async.session import Session, open_request
 from coordinator_client._async.webhooks import Webhooks
 from coordinator_client._async.writes import Writes
 from coordinator_client._model import calls
 from coordinator_client._model import values as model
 from coordinator_client._model.operations import LEASE_ID_MIN, owner_id
-from coordinator_client._services import instances as layout
-from coordinator_client._services.instances import Instance, InstanceState
-from coordinator_client._services.service_settings import make_proxies, read_proxies
-from coordinator_client._services.service_table import (
-    ServiceTable,
-    ServiceTables,
-    accepting,
-    read_instances,
-)
 from coordinator_client._shared import lazy, validation
-from coordinator_client._shared.service_rules import SERVICE_PATTERN
 from coordinator_client._shared.tls import Tls
 from coordinator_client._transport import io_async as io
 from coordinator_client._transport.credentials import Credentials, find_credentials
 from coordinator_client.pb import channel_pb2, cluster_pb2, registry_pb2, session_pb2
 
 if TYPE_CHECKING:
+    from coordinator_client._async import proxies as stored_proxies
+    from coordinator_client._async import registration
     from coordinator_client._model import channel_messages
     from coordinator_client._services import checks as declared
+    from coordinator_client._services import instances as layout
+    from coordinator_client._services import service_settings, service_table
+    from coordinator_client._shared import service_rules
 else:
     declared = lazy.Module("_services.checks")
     channel_messages = lazy.Module("_model.channel_messages")
+    layout = lazy.Module("_services.instances")
+    registration = lazy.Module("_async.registration")
+    service_rules = lazy.Module("_shared.service_rules")
+    service_settings = lazy.Module("_services.service_settings")
+    service_table = lazy.Module("_services.service_table")
+    stored_proxies = lazy.Module("_async.proxies")
 
 
 class Client(Coordination, Configuration, Administration, Accounts, Quotas, Webhooks, io.Awaited):
@@ -178,7 +176,7 @@ class Client(Coordination, Configuration, Administration, Accounts, Quotas, Webh
         drain: float = 0.0,
         checks: Mapping[str, api.Check] | None = None,
         wait_s: float | None = None,
-    ) -> Registration:
+    ) -> api.Registration:
         """Returns a registration: a context manager that registers an instance of a service and keeps it registered.
 
         Without `id`, a random one is used. The instance is removed at the end of the block, `disconnect_grace` seconds
@@ -192,7 +190,7 @@ class Client(Coordination, Configuration, Administration, Accounts, Quotas, Webh
         possible. With None, entering the block raises Unavailable or LimitExceeded instead.
         """
         instance = layout.validate_for_callers(
-            Instance(
+            api.Instance(
                 service=service,
                 id=id or f"{service}-{secrets.token_hex(6)}",
                 address=address.strip() if isinstance(address, str) else address,
@@ -204,7 +202,7 @@ class Client(Coordination, Configuration, Administration, Accounts, Quotas, Webh
                 weight=weight,
                 zone=zone,
                 version=version,
-                state=InstanceState(status),
+                state=api.InstanceState(status),
                 check_definitions={} if checks is None else declared.definitions_of(checks),
             )
         )
@@ -224,7 +222,9 @@ class Client(Coordination, Configuration, Administration, Accounts, Quotas, Webh
         drain_s = validation.wait(drain, "drain")
         if wait_s is not None:
             validation.wait(wait_s, "wait_s")
-        return Registration(self._connection, instance, make_session, drain_s, wait_s, self._writes)
+        return api.Registration(
+            self._connection, instance, make_session, drain_s, wait_s, self._writes
+        )
 
     def discover(
         self,
@@ -237,7 +237,7 @@ class Client(Coordination, Configuration, Administration, Accounts, Quotas, Webh
         on_error: Callable[[errors.CoordinatorError], None] | None = None,
         keep_in: str | os.PathLike[str] | None = None,
         keep_wait_s: float = KEEP_WAIT_S,
-    ) -> ServiceView:
+    ) -> api.ServiceView:
         """Returns a view of a service's instances: a context manager that is updated in the background.
 
         `healthy`: only instances that are passing or warning; if there are none, those that the cluster keeps because
@@ -250,14 +250,14 @@ class Client(Coordination, Configuration, Administration, Accounts, Quotas, Webh
         """
         validation.callbacks(on_error=on_error)
         watch = self.watch(layout.service_prefix(service), prefix=True, snapshot=True)
-        table = ServiceTable(
+        table = service_table.ServiceTable(
             service,
-            accepting(tag, zone),
+            service_table.accepting(tag, zone),
             validation.flag(proxies, "proxies"),
             validation.flag(healthy, "healthy"),
         )
         saver = saver_for(keep_in, table.service)
-        return ServiceView(
+        return api.ServiceView(
             watch, table, saver, validation.wait(keep_wait_s, "keep_wait_s"), on_error
         )
 
@@ -270,7 +270,7 @@ class Client(Coordination, Configuration, Administration, Accounts, Quotas, Webh
         zone: str | None = None,
         proxies: bool = True,
         on_error: Callable[[errors.CoordinatorError], None] | None = None,
-    ) -> ServicesView:
+    ) -> api.ServicesView:
         """Returns a view of all services whose names begin with `prefix`, also of later ones. It takes one watch.
 
         The other parameters are those of `discover`, and apply to each service. It needs the right to discover every
@@ -279,30 +279,32 @@ class Client(Coordination, Configuration, Administration, Accounts, Quotas, Webh
         validation.callbacks(on_error=on_error)
         prefix = layout.validate_prefix(prefix)
         options = (
-            accepting(tag, zone),
+            service_table.accepting(tag, zone),
             validation.flag(proxies, "proxies"),
             validation.flag(healthy, "healthy"),
         )
-        tables = ServiceTables(lambda service: ServiceTable(service, *options))
+        tables = service_table.ServiceTables(
+            lambda service: service_table.ServiceTable(service, *options)
+        )
         watch = self.watch(layout.ROOT + prefix, prefix=True, snapshot=True)
-        return ServicesView(watch, prefix, tables, on_error)
+        return api.ServicesView(watch, prefix, tables, on_error)
 
     async def instances(
         self, service: str, *, proxies: bool = True, local: bool = False
-    ) -> tuple[Instance, ...]:
+    ) -> tuple[api.Instance, ...]:
         """Returns the current instances of a service in order of registration; `proxies` as for `discover`."""
         prefix = layout.service_prefix(service)
         kvs = []
         async for kv in self.range_all(prefix, prefix=True, local=local):
             kvs.append(kv)
-        return read_instances(service, kvs, validation.flag(proxies, "proxies"))
+        return service_table.read_instances(service, kvs, validation.flag(proxies, "proxies"))
 
     async def set_instance_state(self, service: str, id: str, status: str, note: str = "") -> None:
         """Sets the state of another program's instance: `draining`, `maintenance`, or `passing` again.
 
         Raises NotFound if there is no such instance.
         """
-        await write_state(self._writes, service, id, InstanceState(status, note))
+        await registration.write_state(self._writes, service, id, api.InstanceState(status, note))
 
     async def deregister(self, service: str, id: str) -> None:
         """Removes another program's instance. Views report the removal with `Cause.DEREGISTERED`.
@@ -316,17 +318,21 @@ class Client(Coordination, Configuration, Administration, Accounts, Quotas, Webh
         )
         await self._writes.call(calls.DEREGISTER, request)
 
-    async def set_service_proxies(self, service: str, proxies: Sequence[str | Instance]) -> None:
+    async def set_service_proxies(
+        self, service: str, proxies: Sequence[str | api.Instance]
+    ) -> None:
         """Publishes proxies, which callers get in place of the service's instances. An empty sequence removes them.
 
         Each is host:port, or an `Instance` of the service to also give it an id, tags, a weight and so on.
         """
-        published = make_proxies(layout.validate_service(service), proxies)
-        await write_proxies(self._connection, self._writes, service, published)
+        published = service_settings.make_proxies(layout.validate_service(service), proxies)
+        await stored_proxies.write_proxies(self._connection, self._writes, service, published)
 
-    async def service_proxies(self, service: str) -> tuple[Instance, ...]:
+    async def service_proxies(self, service: str) -> tuple[api.Instance, ...]:
         """Returns the proxies that a service publishes."""
-        return read_proxies(service, await read_settings(self._connection, service))
+        return service_settings.read_proxies(
+            service, await stored_proxies.read_settings(self._connection, service)
+        )
 
     async def services(self, *, local: bool = False) -> tuple[str, ...]:
         """Returns the names of all services that have keys, in ascending order.
@@ -335,7 +341,7 @@ class Client(Coordination, Configuration, Administration, Accounts, Quotas, Webh
         """
         try:
             found = await self.children(layout.ROOT, local=local)
-            return tuple(filter(SERVICE_PATTERN.fullmatch, found))
+            return tuple(filter(service_rules.SERVICE_PATTERN.fullmatch, found))
         except errors.PermissionDenied:
             names: list[str] = []
         request = registry_pb2.RegistryListRequest(local=local)

@@ -7,12 +7,13 @@ from collections.abc import Mapping
 from itertools import chain
 from typing import TYPE_CHECKING, Self
 
+import coordinator_client.aio as api
 from coordinator_client import errors
 from coordinator_client._async.deadline import Deadline
 from coordinator_client._async.live_view import KEEP_WAIT_S, LiveView, OnError, Reader
 from coordinator_client._async.watch import Watch
 from coordinator_client._model.values import EventBatch
-from coordinator_client._services.balancing import Balancer, Ejection, Policy
+from coordinator_client._services.ejection import Ejection
 from coordinator_client._services.instances import Instance, validate_service
 from coordinator_client._services.service_table import (
     Change,
@@ -92,14 +93,14 @@ class ServiceView(LiveView[Change]):
 
     def balancer(
         self,
-        policy: Policy | None = None,
+        policy: api.Policy | None = None,
         *,
         tag: str | None = None,
         zone: str | None = None,
         ejection: Ejection | None = Ejection(),  # noqa: B008  # frozen
-    ) -> Balancer:
+    ) -> api.Balancer:
         """Returns a balancer that spreads calls over the healthy instances of this view; see `Balancer`."""
-        return Balancer(self.instances, policy, tag=tag, zone=zone, ejection=ejection)
+        return api.Balancer(self.instances, policy, tag=tag, zone=zone, ejection=ejection)
 
     def instances(self) -> tuple[Instance, ...]:
         """Returns all instances in order of registration, which is the same for every client."""

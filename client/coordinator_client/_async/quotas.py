@@ -9,11 +9,12 @@ from coordinator_client._async.connection import Connection
 from coordinator_client._model import calls
 from coordinator_client._shared import lazy, validation
 from coordinator_client._transport import io_async as io
-from coordinator_client.pb import quota_pb2
 
 if TYPE_CHECKING:
     from coordinator_client._model import quotas
+    from coordinator_client.pb import quota_pb2
 else:
+    quota_pb2 = lazy.Module("pb.quota_pb2")
     quotas = lazy.Module("_model.quotas")
 
 

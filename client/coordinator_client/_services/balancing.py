@@ -11,16 +11,16 @@ import threading
 import time
 from bisect import bisect_left
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass
 from types import TracebackType
 from typing import Protocol, Self
 
 from coordinator_client._process import forks
+from coordinator_client._services.ejection import Ejection
 from coordinator_client._services.instances import Instance
 from coordinator_client._services.service_table import accepting, usable
 from coordinator_client._shared import validation
 from coordinator_client._shared.service_rules import WEIGHT_DEFAULT
-from coordinator_client.errors import InvalidArgument, NoInstance
+from coordinator_client.errors import NoInstance
 
 __all__ = [
     "Balancer",
@@ -179,26 +179,6 @@ class ZoneFirst:
         return self._then.choose(self._near, load, key)
 
 
-@dataclass(frozen=True)
-class Ejection:
-    """When an instance whose calls fail gets no more calls for a while, although it is healthy for the cluster."""
-
-    failures: int = 5
-    """After this number of failed calls in a row."""
-    pause_s: float = 10.0
-    """For how long; if it then fails again at once, two times, three times… as long."""
-    pause_s_max: float = 300.0
-    share_max: float = 0.5
-    """The largest share of the instances that is ejected at once; of two or more, always at least one can be."""
-
-    def __post_init__(self) -> None:
-        validation.whole(self.failures, "failures", at_least=1)
-        validation.wait(self.pause_s, "pause_s")
-        validation.wait(self.pause_s_max, "pause_s_max")
-        if not 0 <= self.share_max <= 1:
-            raise InvalidArgument(f"share_max is {self.share_max!r}, not between 0 and 1")
-
-
 class _Record:
     """What this program knows about an instance from its own calls."""
 
@@ -261,7 +241,7 @@ class Balancer(forks.Checked):
         *,
         tag: str | None = None,
         zone: str | None = None,
-        ejection: Ejection | None = Ejection(),  # frozen
+        ejection: Ejection | None = Ejection(),  # frozen  # noqa: B008  # frozen
         clock: Callable[[], float] = time.monotonic,
     ) -> None:
         """`instances`: returns all instances, like `ServiceView.instances`; the same object while nothing changes.

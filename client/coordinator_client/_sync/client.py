@@ -14,30 +14,17 @@ from coordinator_client import errors
 from coordinator_client._model import calls
 from coordinator_client._model import values as model
 from coordinator_client._model.operations import LEASE_ID_MIN, owner_id
-from coordinator_client._services import instances as layout
-from coordinator_client._services.instances import Instance, InstanceState
-from coordinator_client._services.service_settings import make_proxies, read_proxies
-from coordinator_client._services.service_table import (
-    ServiceTable,
-    ServiceTables,
-    accepting,
-    read_instances,
-)
 from coordinator_client._shared import lazy, validation
-from coordinator_client._shared.service_rules import SERVICE_PATTERN
 from coordinator_client._shared.tls import Tls
 from coordinator_client._sync.accounts import Accounts
 from coordinator_client._sync.administration import Administration
 from coordinator_client._sync.configuration import Configuration
 from coordinator_client._sync.connection import Connection
 from coordinator_client._sync.coordination import Coordination
-from coordinator_client._sync.discovery import ServicesView, ServiceView
 from coordinator_client._sync.keys import KeySpace
 from coordinator_client._sync.live_view import KEEP_WAIT_S, saver_for
 from coordinator_client._sync.numbered_writes import WINDOW_MAX, NumberedWrites
-from coordinator_client._sync.proxies import read_settings, write_proxies
 from coordinator_client._sync.quotas import Quotas
-from coordinator_client._sync.registration import Registration, write_state
 from coordinator_client._sync.session import Session, open_request
 from coordinator_client._sync.webhooks import Webhooks
 from coordinator_client._sync.writes import Writes
@@ -48,9 +35,20 @@ from coordinator_client.pb import channel_pb2, cluster_pb2, registry_pb2, sessio
 if TYPE_CHECKING:
     from coordinator_client._model import channel_messages
     from coordinator_client._services import checks as declared
+    from coordinator_client._services import instances as layout
+    from coordinator_client._services import service_settings, service_table
+    from coordinator_client._shared import service_rules
+    from coordinator_client._sync import proxies as stored_proxies
+    from coordinator_client._sync import registration
 else:
     declared = lazy.Module("_services.checks")
     channel_messages = lazy.Module("_model.channel_messages")
+    layout = lazy.Module("_services.instances")
+    registration = lazy.Module("_sync.registration")
+    service_rules = lazy.Module("_shared.service_rules")
+    service_settings = lazy.Module("_services.service_settings")
+    service_table = lazy.Module("_services.service_table")
+    stored_proxies = lazy.Module("_sync.proxies")
 
 
 class Client(Coordination, Configuration, Administration, Accounts, Quotas, Webhooks, io.Awaited):
@@ -179,7 +177,7 @@ class Client(Coordination, Configuration, Administration, Accounts, Quotas, Webh
         drain: float = 0.0,
         checks: Mapping[str, api.Check] | None = None,
         wait_s: float | None = None,
-    ) -> Registration:
+    ) -> api.Registration:
         """Returns a registration: a context manager that registers an instance of a service and keeps it registered.
 
         Without `id`, a random one is used. The instance is removed at the end of the block, `disconnect_grace` seconds
@@ -193,7 +191,7 @@ class Client(Coordination, Configuration, Administration, Accounts, Quotas, Webh
         possible. With None, entering the block raises Unavailable or LimitExceeded instead.
         """
         instance = layout.validate_for_callers(
-            Instance(
+            api.Instance(
                 service=service,
                 id=id or f"{service}-{secrets.token_hex(6)}",
                 address=address.strip() if isinstance(address, str) else address,
@@ -205,7 +203,7 @@ class Client(Coordination, Configuration, Administration, Accounts, Quotas, Webh
                 weight=weight,
                 zone=zone,
                 version=version,
-                state=InstanceState(status),
+                state=api.InstanceState(status),
                 check_definitions={} if checks is None else declared.definitions_of(checks),
             )
         )
@@ -225,7 +223,9 @@ class Client(Coordination, Configuration, Administration, Accounts, Quotas, Webh
         drain_s = validation.wait(drain, "drain")
         if wait_s is not None:
             validation.wait(wait_s, "wait_s")
-        return Registration(self._connection, instance, make_session, drain_s, wait_s, self._writes)
+        return api.Registration(
+            self._connection, instance, make_session, drain_s, wait_s, self._writes
+        )
 
     def discover(
         self,
@@ -238,7 +238,7 @@ class Client(Coordination, Configuration, Administration, Accounts, Quotas, Webh
         on_error: Callable[[errors.CoordinatorError], None] | None = None,
         keep_in: str | os.PathLike[str] | None = None,
         keep_wait_s: float = KEEP_WAIT_S,
-    ) -> ServiceView:
+    ) -> api.ServiceView:
         """Returns a view of a service's instances: a context manager that is updated in the background.
 
         `healthy`: only instances that are passing or warning; if there are none, those that the cluster keeps because
@@ -251,14 +251,14 @@ class Client(Coordination, Configuration, Administration, Accounts, Quotas, Webh
         """
         validation.callbacks(on_error=on_error)
         watch = self.watch(layout.service_prefix(service), prefix=True, snapshot=True)
-        table = ServiceTable(
+        table = service_table.ServiceTable(
             service,
-            accepting(tag, zone),
+            service_table.accepting(tag, zone),
             validation.flag(proxies, "proxies"),
             validation.flag(healthy, "healthy"),
         )
         saver = saver_for(keep_in, table.service)
-        return ServiceView(
+        return api.ServiceView(
             watch, table, saver, validation.wait(keep_wait_s, "keep_wait_s"), on_error
         )
 
@@ -271,7 +271,7 @@ class Client(Coordination, Configuration, Administration, Accounts, Quotas, Webh
         zone: str | None = None,
         proxies: bool = True,
         on_error: Callable[[errors.CoordinatorError], None] | None = None,
-    ) -> ServicesView:
+    ) -> api.ServicesView:
         """Returns a view of all services whose names begin with `prefix`, also of later ones. It takes one watch.
 
         The other parameters are those of `discover`, and apply to each service. It needs the right to discover every
@@ -280,30 +280,32 @@ class Client(Coordination, Configuration, Administration, Accounts, Quotas, Webh
         validation.callbacks(on_error=on_error)
         prefix = layout.validate_prefix(prefix)
         options = (
-            accepting(tag, zone),
+            service_table.accepting(tag, zone),
             validation.flag(proxies, "proxies"),
             validation.flag(healthy, "healthy"),
         )
-        tables = ServiceTables(lambda service: ServiceTable(service, *options))
+        tables = service_table.ServiceTables(
+            lambda service: service_table.ServiceTable(service, *options)
+        )
         watch = self.watch(layout.ROOT + prefix, prefix=True, snapshot=True)
-        return ServicesView(watch, prefix, tables, on_error)
+        return api.ServicesView(watch, prefix, tables, on_error)
 
     def instances(
         self, service: str, *, proxies: bool = True, local: bool = False
-    ) -> tuple[Instance, ...]:
+    ) -> tuple[api.Instance, ...]:
         """Returns the current instances of a service in order of registration; `proxies` as for `discover`."""
         prefix = layout.service_prefix(service)
         kvs = []
         for kv in self.range_all(prefix, prefix=True, local=local):
             kvs.append(kv)
-        return read_instances(service, kvs, validation.flag(proxies, "proxies"))
+        return service_table.read_instances(service, kvs, validation.flag(proxies, "proxies"))
 
     def set_instance_state(self, service: str, id: str, status: str, note: str = "") -> None:
         """Sets the state of another program's instance: `draining`, `maintenance`, or `passing` again.
 
         Raises NotFound if there is no such instance.
         """
-        write_state(self._writes, service, id, InstanceState(status, note))
+        registration.write_state(self._writes, service, id, api.InstanceState(status, note))
 
     def deregister(self, service: str, id: str) -> None:
         """Removes another program's instance. Views report the removal with `Cause.DEREGISTERED`.
@@ -317,17 +319,19 @@ class Client(Coordination, Configuration, Administration, Accounts, Quotas, Webh
         )
         self._writes.call(calls.DEREGISTER, request)
 
-    def set_service_proxies(self, service: str, proxies: Sequence[str | Instance]) -> None:
+    def set_service_proxies(self, service: str, proxies: Sequence[str | api.Instance]) -> None:
         """Publishes proxies, which callers get in place of the service's instances. An empty sequence removes them.
 
         Each is host:port, or an `Instance` of the service to also give it an id, tags, a weight and so on.
         """
-        published = make_proxies(layout.validate_service(service), proxies)
-        write_proxies(self._connection, self._writes, service, published)
+        published = service_settings.make_proxies(layout.validate_service(service), proxies)
+        stored_proxies.write_proxies(self._connection, self._writes, service, published)
 
-    def service_proxies(self, service: str) -> tuple[Instance, ...]:
+    def service_proxies(self, service: str) -> tuple[api.Instance, ...]:
         """Returns the proxies that a service publishes."""
-        return read_proxies(service, read_settings(self._connection, service))
+        return service_settings.read_proxies(
+            service, stored_proxies.read_settings(self._connection, service)
+        )
 
     def services(self, *, local: bool = False) -> tuple[str, ...]:
         """Returns the names of all services that have keys, in ascending order.
@@ -336,7 +340,7 @@ class Client(Coordination, Configuration, Administration, Accounts, Quotas, Webh
         """
         try:
             found = self.children(layout.ROOT, local=local)
-            return tuple(filter(SERVICE_PATTERN.fullmatch, found))
+            return tuple(filter(service_rules.SERVICE_PATTERN.fullmatch, found))
         except errors.PermissionDenied:
             names: list[str] = []
         request = registry_pb2.RegistryListRequest(local=local)

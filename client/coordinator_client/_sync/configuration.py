@@ -6,15 +6,19 @@ from __future__ import annotations
 import os
 import socket
 from collections.abc import Callable, Mapping, Sequence
-from typing import Any, TypeVar, overload
+from typing import TYPE_CHECKING, Any, TypeVar, overload
 
 import coordinator_client as api
 from coordinator_client import errors
 from coordinator_client._shared import lazy, validation
 from coordinator_client._sync.keys import KeySpace
 from coordinator_client._sync.live_view import KEEP_WAIT_S, saver_for
-from coordinator_client._sync.reporter import Reporter
 from coordinator_client._sync.session import Session, open_request
+
+if TYPE_CHECKING:
+    from coordinator_client._sync import reporter as reporting
+else:
+    reporting = lazy.Module("_sync.reporter")
 
 SettingsT = TypeVar("SettingsT")
 
@@ -131,12 +135,12 @@ class Configuration(KeySpace):
             self._reporter(keys.programs_of(application), routine=True) if report_version else None,
         )
 
-    def _reporter(self, prefix: str, *, routine: bool = False) -> Reporter:
+    def _reporter(self, prefix: str, *, routine: bool = False) -> reporting.Reporter:
         def make_session(on_lost: Callable[[Session], None]) -> Session:
             request = open_request(REPORT_TTL_S, 1.0, {"purpose": "configuration"}, 0)
             return Session(self._connection, request, on_lost, self._writes)
 
-        return Reporter(prefix, make_session, routine=routine)
+        return reporting.Reporter(prefix, make_session, routine=routine)
 
 
 def _name(value: str, name: str) -> str:

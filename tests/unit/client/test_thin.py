@@ -15,7 +15,7 @@ import pytest
 import coordinator_client
 from coordinator_client import aio
 from coordinator_client._shared import lazy
-from tests.layers import includes
+from tests.layers import CLIENT_METHODS, in_client_core, includes
 from tests.ports import NOWHERE
 
 OWN = """
@@ -47,6 +47,12 @@ BLOCKING = (
     .replace("await ", "")
     .replace("_.run(main())", "main()")
 )
+PUT = f"""
+from contextlib import suppress
+from coordinator_client import Unavailable, connect
+with connect("{NOWHERE}", timeout_s=0.1) as client, suppress(Unavailable):
+    client.put("/a", "")
+"""
 COMMAND = f"""
 import sys
 from coordinator_client.cli import main
@@ -63,9 +69,10 @@ except SystemExit as ended:
     [
         (PROGRAM, {"coordinator_client._sync"}),
         (BLOCKING, {"coordinator_client._async", "asyncio"}),
+        (PUT, {"coordinator_client._services", "coordinator_client._sync.registration"}),
         (COMMAND, {"coordinator_client.cli.services", "asyncio"}),
     ],
-    ids=["asyncio", "blocking", "coordctl"],
+    ids=["asyncio", "blocking", "put", "coordctl"],
 )
 def test_unused_parts_are_not_imported(program: str, others: set[str]) -> None:
     done = subprocess.run(
@@ -79,6 +86,10 @@ def test_unused_parts_are_not_imported(program: str, others: set[str]) -> None:
     if program is COMMAND:
         # It reads the files of contexts and of transactions.
         unused -= {"tempfile", "coordinator_client._shared.configuration"}
+    else:
+        names = (name.replace("._sync", "._async").partition(".") for name in done.stdout.split())
+        own = {name for top, _, name in names if top == "coordinator_client"}
+        assert {name for name in own if not in_client_core(name)} == CLIENT_METHODS
     assert [name for name in done.stdout.split() if includes(unused, name)] == []
 
 

@@ -1,4 +1,4 @@
-"""HTTP/2 for servers and clients, without input or output; see DESIGN.md."""
+"""HTTP/2 for servers and clients, without input or output; see DESIGN.md. Only servers import `server.py`."""
 
 from coordinator_client._shared.http2.client import ClientConnection
 from coordinator_client._shared.http2.errors import ErrorCode
@@ -16,7 +16,6 @@ from coordinator_client._shared.http2.events import (
 )
 from coordinator_client._shared.http2.header_compression import encode_block
 from coordinator_client._shared.http2.limits import Counters, Http2Limits, Rate
-from coordinator_client._shared.http2.server import ServerConnection
 
 __all__ = [
     "Block",
@@ -33,7 +32,6 @@ __all__ = [
     "PingAck",
     "Rate",
     "Reset",
-    "ServerConnection",
     "Trailers",
     "encode_block",
 ]

@@ -17,10 +17,10 @@ from coordinator_client._shared.http2 import (
     Counters,
     Event,
     Http2Limits,
-    ServerConnection,
     encode_block,
 )
 from coordinator_client._shared.http2.messages import message_prefix
+from coordinator_client._shared.http2.server import ServerConnection
 from coordinator_client._shared.tls import Secured
 from coordinator_client._transport import http2_async, http2_sync
 

@@ -13,10 +13,10 @@ from coordinator_client._shared.http2 import (
     Event,
     Headers,
     Http2Limits,
-    ServerConnection,
     encode_block,
 )
 from coordinator_client._shared.http2.messages import message_prefix
+from coordinator_client._shared.http2.server import ServerConnection
 from coordinator_client._transport.failures import Code, Failure
 from coordinator_client._transport.grpc_connection import (
     ANSWER_S,

@@ -23,8 +23,8 @@ from coordinator_client._shared.http2 import (
     Headers,
     Http2Limits,
     Reset,
-    ServerConnection,
 )
+from coordinator_client._shared.http2.server import ServerConnection
 from coordinator_client._shared.tls import secured
 from coordinator_client._transport import (
     destination,

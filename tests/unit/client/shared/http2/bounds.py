@@ -13,11 +13,11 @@ from coordinator_client._shared.http2 import (
     Event,
     Headers,
     Http2Limits,
-    ServerConnection,
     Trailers,
     encode_block,
 )
 from coordinator_client._shared.http2.connection import Connection
+from coordinator_client._shared.http2.server import ServerConnection
 from tests.unit.client.shared.http2.dialogue import REQUEST
 
 HEAD_BLOCK = encode_block([(b":status", b"200")])

@@ -17,10 +17,10 @@ from coordinator_client._shared.http2 import (
     Counters,
     Event,
     Http2Limits,
-    ServerConnection,
 )
 from coordinator_client._shared.http2.errors import ErrorCode
 from coordinator_client._shared.http2.frames import PREFACE
+from coordinator_client._shared.http2.server import ServerConnection
 
 Fields = list[tuple[bytes, bytes]]
 T = TypeVar("T")

@@ -25,11 +25,11 @@ from coordinator_client._shared.http2 import (
     Http2Limits,
     PingAck,
     Reset,
-    ServerConnection,
     Trailers,
     encode_block,
 )
 from coordinator_client._shared.http2.frames import PREFACE, STREAM_ID_MAX
+from coordinator_client._shared.http2.server import ServerConnection
 from tests.unit.client.shared.http2.dialogue import REQUEST, parse
 from tests.unit.client.shared.http2.rules import raw
 

@@ -20,13 +20,13 @@ from coordinator_client._shared.http2 import (
     Http2Limits,
     PingAck,
     Reset,
-    ServerConnection,
     Trailers,
     encode_block,
     frames,
 )
 from coordinator_client._shared.http2.connection import RECEIVERS, ClosedStreams
 from coordinator_client._shared.http2.frames import PREFACE
+from coordinator_client._shared.http2.server import ServerConnection
 from tests.unit.client.shared.http2.dialogue import REQUEST, Dialogue, Pair, parse, replaced
 from tests.unit.client.shared.http2.rules import raw
 
