@@ -46,7 +46,7 @@ MUTATIONS = [
     Mutation(
         "a-copy-is-consistent",
         f"{REST}/subtrees.py",
-        "            *map(unchanged, found),",
+        "            *(unchanged(kv.key, kv.mod_revision) for kv in found),",
         "",
         f"{TESTS}/test_subtrees.py",
     ),
