@@ -46,7 +46,7 @@ from coordinator_client._shared.http2.events import (
     Reset,
     Trailers,
 )
-from coordinator_client._shared.http2.frames import DATA
+from coordinator_client._shared.http2.frames import DATA, PING
 from coordinator_client._shared.http2.messages import (
     PREFIX_BYTES,
     InvalidMessages,
@@ -143,6 +143,8 @@ class FrontConnection(asyncio.Protocol):
         """When `INPUT_PING` was sent, until its answer is parsed."""
         self._input_late_until = -math.inf
         """Until when input is parsed that arrived while the last of these answers was late."""
+        self._urgent = False
+        """Whether it has carried a stream of keep-alives."""
 
         # Writing and flow control.
         self._flush_scheduled = False
@@ -213,8 +215,10 @@ class FrontConnection(asyncio.Protocol):
     def _is_parsed_at_once(self, data: bytes) -> bool:
         if len(data) > SMALL_BYTES_MAX:
             return len(data) <= PARSED_BYTES and self.server.scheduler.has_time()
-        # A keep-alive on an open stream begins with a DATA frame. New calls cost much more.
-        return (len(data) > 3 and data[3] == DATA) or not self.server.scheduler.is_overrun()
+        # New calls cost much more than messages of open streams. But whatever waits holds up the keep-alives behind
+        # it, and a client closes the connection if its PING is not answered, which looks like a crash.
+        cheap = len(data) > 3 and data[3] in (DATA, PING)
+        return cheap or self._urgent or not self.server.scheduler.is_overrun()
 
     def _parse_later(self) -> None:
         self.server.scheduler.turn(self.user, Kind.INPUT).add_done_callback(
@@ -371,6 +375,7 @@ class FrontConnection(asyncio.Protocol):
             self.calls_without_message += 1
         else:
             call = StreamCall(self, stream_id, headers, route)
+            self._urgent |= route.urgent
         self.calls[stream_id] = call
         server.statistics.calls_open += 1
         if self._user != "" and not self._count_call(call):

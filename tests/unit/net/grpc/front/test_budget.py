@@ -60,13 +60,18 @@ async def test_many_connections_begin_their_streams_in_short_turns(
     assert max(turns_s) <= 2 * (OVERRUN_S + TURN_S + PIECE_S)
 
 
+def overrun(monkeypatch) -> None:
+    """From now on, a connection is aborted if its input has to wait."""
+    monkeypatch.setattr(Scheduler, "is_overrun", lambda _: True)
+    monkeypatch.setattr(connection.FrontConnection, "_parse_later", lambda self: self.abort())
+
+
 async def test_messages_of_open_streams_are_parsed_at_once_in_any_turn(monkeypatch) -> None:
     async with serving() as (_, _, port), connected(port) as client:
         await client.call(ECHO, framed(put(b"x")))
         stream_id = client.open(call_fields(TALK))
         await client.call(ECHO, framed(put(b"x")))
-        monkeypatch.setattr(Scheduler, "is_overrun", lambda _: True)
-        monkeypatch.setattr(connection.FrontConnection, "_parse_later", lambda self: self.abort())
+        overrun(monkeypatch)
         client.send(stream_id, framed(put(b"x")), ended=True)
         assert (await client.ended(stream_id)).status == "0"
 
@@ -90,7 +95,7 @@ async def test_calls_are_refused_while_input_waits_too_long(monkeypatch) -> None
         assert (await client.call(ECHO, framed(put(b"x")))).status == "0"
 
 
-async def test_an_overloaded_server_serves_only_urgent_calls(monkeypatch) -> None:
+def make_talk_urgent(monkeypatch) -> None:
     def with_urgent_talk(self: Echoing):
         made = service(self)
         methods = (replace(m, urgent=True) if m.name == "Talk" else m for m in made.methods)
@@ -98,6 +103,32 @@ async def test_an_overloaded_server_serves_only_urgent_calls(monkeypatch) -> Non
 
     service = Echoing.service
     monkeypatch.setattr(Echoing, "service", with_urgent_talk)
+
+
+async def test_a_ping_is_parsed_at_once_in_any_turn(monkeypatch) -> None:
+    async with serving() as (_, _, port), connected(port) as client:
+        await client.call(ECHO, framed(put(b"x")))
+        stream_id = client.open(call_fields(TALK))
+        await client.call(ECHO, framed(put(b"x")))
+        overrun(monkeypatch)
+        client.h2.ping(b"are-you?")
+        client.send(stream_id, framed(put(b"x")), ended=True)
+        assert (await client.ended(stream_id)).status == "0"
+
+
+async def test_a_new_call_does_not_hold_up_the_keep_alives_behind_it(monkeypatch) -> None:
+    make_talk_urgent(monkeypatch)
+    async with serving() as (_, _, port), connected(port) as client:
+        stream_id = client.open(call_fields(TALK))
+        await client.call(ECHO, framed(put(b"x")))
+        overrun(monkeypatch)
+        client.open(call_fields(COLLECT))
+        client.send(stream_id, framed(put(b"x")), ended=True)
+        assert (await client.ended(stream_id)).status == "0"
+
+
+async def test_an_overloaded_server_serves_only_urgent_calls(monkeypatch) -> None:
+    make_talk_urgent(monkeypatch)
     monkeypatch.setattr(Scheduler, "retry_after_ms", lambda *_: 1)
     async with serving() as (server, _, port), connected(port) as client:
 
