@@ -13,6 +13,7 @@ A connection has about as many objects as a watch, and counts as one.
 from __future__ import annotations
 
 import gc
+import math
 
 KEYS_MIN = 50_000
 """With a smaller state, collections take too little time to matter."""
@@ -24,6 +25,8 @@ SURVIVORS_PER_KEY_MAX = 5
 """The limit for all objects that are frozen for this reason."""
 GROWTH_MAX = 1.25
 """Frozen objects may grow by this factor before they are collected. Counting them is much quicker."""
+RETURN_S = 60.0
+"""Collecting all objects can take seconds, so it waits for this long after a crowd has left, which may come back."""
 OBJECTS_PER_WATCH = 100
 """More than an open watch needs, with a stream of its own."""
 
@@ -41,14 +44,22 @@ class GcFreezer:
         """Those of the middle generation, when survivors were last counted."""
         self._live = 0
         """The number of objects after the last collection of all; 0: one is due."""
+        self._watches_ended = False
+        """Whether most watches have ended since the frozen objects were last counted."""
 
-    def update(self, keys: int, watches: int = 0) -> bool:
-        """Freezes objects if the number of keys or watches has changed enough; returns whether it did."""
+    def update(self, keys: int, watches: int = 0, left_s: float = math.inf) -> bool:
+        """Freezes objects if the number of keys or watches has changed enough; returns whether it did.
+
+        `left_s`: how long ago many clients last left this member.
+        """
         fewer = watches < self._watches // 10
         more = watches >= self._watches + NEW_WATCHES_MIN
-        if not fewer and not more and keys < max(KEYS_MIN, 2 * self._keys):
+        self._watches_ended |= fewer
+        if counts := self._watches_ended and left_s >= RETURN_S:
+            self._watches_ended = False
+        if not (fewer or more or counts) and keys < max(KEYS_MIN, 2 * self._keys):
             return self._freeze_survivors(keys)
-        if fewer and gc.get_freeze_count() > GROWTH_MAX * self._live + OBJECTS_PER_WATCH * watches:
+        if counts and gc.get_freeze_count() > GROWTH_MAX * self._live + OBJECTS_PER_WATCH * watches:
             # Streams that ended may leave reference cycles, which a collection only frees if they are not frozen.
             gc.unfreeze()
             self._survivors = self._live = 0

@@ -365,9 +365,11 @@ class Server:
 
     async def _freeze_objects(self) -> None:
         while True:
-            node = self.node
+            node, now = self.node, asyncio.get_running_loop().time()
             self._gc_freezer.update(
-                node.state.key_count, node.watch_count + node.load.connections()
+                node.state.key_count,
+                node.watch_count + node.load.connections(),
+                now - node.load.left_at(now),
             )
             await asyncio.sleep(FREEZE_CHECK_RESTING_S if node.resting else FREEZE_CHECK_S)
 
