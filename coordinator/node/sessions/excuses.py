@@ -1,16 +1,17 @@
 """Decides whose overload does not count against a session.
 
 A keep-alive needs the member that receives it, the leader, and a majority that confirms the leader. So their overload
-excuses a session, and that of other members does not. But a client that may have lost its member can be on its way to
-any other one; then all overloads excuse it.
+excuses a session, and that of other members does not. But a client whose member has failed, or may have kept it
+waiting for a second, can be on its way to any other one; then all overloads excuse it.
 
 A leads B and C. A session with a TTL of 10 s gets its last keep-alive at 0 s, through B:
 
-    2 to 4 s  B is overloaded. That is excused: the end moves from 10 s to 12 s.
-    5 to 9 s  C lags. A and B are a majority without it, so the end stays at 12 s.
+    2 to 2.5 s  B is overloaded. That is excused: the end moves from 10 s to 10.5 s.
+    5 to 9 s    C lags. A and B are a majority without it, so the end stays at 10.5 s.
 
 Had the stream to B broken at 1 s, and the session no disconnect grace, the client might have tried C. Then 3 of C's
-4 s would count (`UNSURE_S_MAX`), and the end be at 15 s. Had B failed at 4 s, all 4 s would count: 16 s.
+4 s would count (`UNSURE_S_MAX`), and the end be at 13.5 s. Had B been overloaded until 4 s, the client might have
+given it up, and all of both overloads would count: 16 s.
 """
 
 from __future__ import annotations
@@ -23,9 +24,14 @@ from typing import NamedTuple
 import msgspec
 
 from coordinator.node.health.load import Overloads, Period
+from coordinator.thresholds import PAUSE_S
 
 UNSURE_S_MAX = 3.0
 """How much the lag of other members excuses a client that may have tried one of them. By then it has tried the next."""
+
+ANSWER_S = 2.0
+"""Clients leave a member that has not answered for so long. So a keep-alive that has waited may be from one that has
+left already."""
 
 ROAMING_TTLS = 3
 """If single keep-alives came through different members, as behind a load balancer, any member may get the next one, for
@@ -97,7 +103,9 @@ class Excuses:
         if not route.member:
             return any(each.forgot_at >= heard_at for each in self._reports.values())
         report = self._reports.get(route.member)
-        return report is None or report.left_at >= heard_at
+        if report is None or report.left_at >= heard_at:
+            return True
+        return self.of(route, False).certain.since(heard_at - ANSWER_S) >= PAUSE_S
 
     def of(self, route: Route, moving: bool) -> Excuse:
         """Returns the excuse of a session."""
