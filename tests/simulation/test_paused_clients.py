@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import itertools
 from collections.abc import Callable
 from types import SimpleNamespace
 
@@ -104,7 +105,7 @@ class World:
     def note_renewal(self, endpoint, member_id) -> None:
         pass
 
-    def leave(self, endpoint: str, began_s: float | None = None) -> None:
+    def leave(self, endpoint: str, began_s: float | None = None, *, late: bool = False) -> None:
         self.node = (int(endpoint) + 1) % 3
 
     async def start(self) -> None:
@@ -178,6 +179,18 @@ def test_only_the_ttl_ends_the_session_of_a_paused_program(run, at_s, pause_s) -
     run(scenario)
 
 
+def test_a_starved_program_leaves_the_node_on_which_it_lost_its_session(run) -> None:
+    async def scenario(world: World) -> None:
+        await asyncio.sleep(1)
+        world.delays_s[1] = 100
+        for _ in range(6):
+            await world.pause(2, True)
+            await asyncio.sleep(0.1)
+        assert world.lost and world.node == 2
+
+    run(scenario)
+
+
 @pytest.mark.parametrize("answers_are_slow", [False, True])
 def test_leaving_slow_nodes_is_no_crash(run, answers_are_slow) -> None:
     async def scenario(world: World) -> None:
@@ -186,6 +199,26 @@ def test_leaving_slow_nodes_is_no_crash(run, answers_are_slow) -> None:
         (world.answer_delays_s if answers_are_slow else world.delays_s)[1:] = 2.5, 2.5
         await asyncio.sleep(TTL_S + 5)
         assert (world.removal, world.lost, world.node) == (None, [], 0)
+
+    run(scenario)
+
+
+def test_a_late_keep_alive_does_not_hide_that_its_client_waits_at_another_node(run) -> None:
+    """The client leaves node 1 at 5.33 s, which renews the session at 5.83 s. Node 2 takes until 21.58 s."""
+
+    async def scenario(world: World) -> None:
+        left, reached = (node.load for node in world.bus.nodes[1:])
+        await asyncio.sleep(3)
+        world.delays_s[:] = 16, 2.5, 16
+        left.backlog, reached.connections = lambda: 1_000, itertools.count(0, 200).__next__
+        await asyncio.sleep(2.8)
+        left.backlog, world.delays_s[1] = lambda: 0, 16
+        await asyncio.sleep(18)
+        assert world.removal is None
+        reached.connections = lambda: 0
+        world.crash()
+        await asyncio.sleep(2 * TTL_S)
+        assert world.removal is not None
 
     run(scenario)
 

@@ -63,7 +63,7 @@ class Nodes(Protocol):
     async def log_in_again(self, endpoint: str, failure: Failure, number: int) -> Failure:
         """Logs in again if a stream failed because that is necessary."""
 
-    def leave(self, endpoint: str, began_s: float | None = None) -> None:
+    def leave(self, endpoint: str, began_s: float | None = None, *, late: bool = False) -> None:
         """Uses another node from now on, as this one failed."""
 
     def note_renewal(self, endpoint: str, member_id: int) -> None:
@@ -89,6 +89,8 @@ class KeepAlive:
         self._moving = False
         self._failures = 0
         """Streams that failed since the last answer."""
+        self._sent_s = self._answer_s = 0.0
+        """When the last request was sent, and how long the last answer took, with the pauses of this program."""
         self._refusal = ""
         """Why the cluster refused the last stream, if it did; the reason when sessions are lost for it."""
         self._stream: _Stream | None = None
@@ -109,6 +111,12 @@ class KeepAlive:
     def ended(self) -> bool:
         """Whether it has no more sessions; then it accepts no new ones."""
         return self._ended
+
+    @property
+    def at_risk(self) -> bool:
+        """Whether it looks for a node that answers, or got its last answer late."""
+        searching = self._failures > 0 or self._stream is not self._confirmed
+        return not self._ended and (searching or self._answer_s > Lifetime.ANSWER_S_MAX)
 
     def outdated(self) -> bool:
         """Returns whether this process may be a copy of the one that opened the sessions. They are then given up."""
@@ -203,18 +211,21 @@ class KeepAlive:
                 return wait_s
             expired = self._schedule.expired(now_s)
             late = self._schedule.late(now_s)
+            # Pauses of this program don't make an answer late. But the next session must not wait for that node again.
+            late |= bool(expired) and self._schedule.unanswered and self._stream is self._confirmed
         if self._nodes.closed:
             self._lose(self._schedule.ids(), "its client was closed")
             return 0.0
         refusal = f": {self._refusal}" if self._refusal else ""
         self._lose(expired, UNCONFIRMED + refusal)
         if late:
-            self._leave_node(now_s)
+            self._leave_node(now_s, late=True)
         # A node may be slow to take in new clients, but it serves the keep-alives of its own first.
         arriving = self._stream is None or self._stream is not self._confirmed
         with self._mutex:
             ids = self._schedule.due(now_s, self._nodes.crowd.spread_s if arriving else 0.0)
         if ids:
+            self._sent_s = now_s
             self._send(ids)
         with self._mutex:
             return 0.0 if self._ended else self._schedule.wait_s(io.now_s())
@@ -264,7 +275,7 @@ class KeepAlive:
             self._leave_node(now_s, broke=broke, spread=True)
             self._forget(stream)
             return
-        self._refusal, self._failures = "", 0
+        self._refusal, self._failures, self._answer_s = "", 0, now_s - self._sent_s
         if message.header.cluster_id not in (0, self.cluster_id) and self.cluster_id:
             await self._change_cluster(stream.endpoint, message.header.cluster_id)
             return
@@ -275,7 +286,7 @@ class KeepAlive:
         if renew:
             self._drop_stream()
         self._lose(ended, "it expired or was closed by someone else")
-        self._nodes.crowd.advised(message.spread_ms)
+        self._nodes.crowd.advised(message.spread_ms, now_s)
         if message.HasField("learners"):
             self._nodes.crowd.learners = (*message.learners.addresses,)
         self._nodes.note_renewal(stream.endpoint, message.header.member_id)
@@ -301,11 +312,14 @@ class KeepAlive:
             self._nodes.shun(endpoint)
             self._leave_node(io.now_s())
 
-    def _leave_node(self, now_s: float, *, broke: bool = False, spread: bool = False) -> None:
+    def _leave_node(
+        self, now_s: float, *, broke: bool = False, spread: bool = False, late: bool = False
+    ) -> None:
         """`spread`: others may have lost the node at the same moment. `broke`: see `KeepAliveSchedule.failed`."""
         stream = self._stream
         if stream is not None:
-            self._nodes.leave(stream.endpoint, None if self._refusal else stream.opened_s)
+            began_s = None if self._refusal else stream.opened_s
+            self._nodes.leave(stream.endpoint, began_s, late=late)
         self._drop_stream()
         wait_s = self._nodes.crowd.wait_s(now_s) if spread else 0.0
         with self._mutex:

@@ -133,6 +133,7 @@ class LiveView(Opening, Generic[Item]):
         """Whether the copy is from before a fork or a long pause of this program."""
         self._refills = 0
         """How often an outdated copy was replaced."""
+        watch._defers_progress = True
         watch.on_served = self._note_served
         watch.on_outdated = self._note_outdated
         self._worker: io.Worker | None = None

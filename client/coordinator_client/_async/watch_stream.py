@@ -330,7 +330,7 @@ class WatchStream:
         for update, watch_ids in read_updates(message):
             if update.kind in ("created", "canceled"):
                 self._member_id = message.header.member_id
-                self._crowd.advised(message.spread_ms)
+                self._crowd.advised(message.spread_ms, self._heard_s)
                 if message.HasField("learners"):
                     self._crowd.learners = (*message.learners.addresses,)
             for watch_id in watch_ids:

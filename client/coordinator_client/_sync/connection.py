@@ -29,7 +29,7 @@ from coordinator_client._sync.watch_stream import Subscription, WatchStream
 from coordinator_client._transport import io_sync as io
 from coordinator_client._transport.choice import choose
 from coordinator_client._transport.credentials import Credentials
-from coordinator_client._transport.crowd import Crowd
+from coordinator_client._transport.crowd import CONNECT_SPREADS, Crowd
 from coordinator_client._transport.failures import (
     DEFECT_ATTEMPTS_MAX,
     RETRY_TIME_S_MIN,
@@ -129,6 +129,8 @@ class Connection:
         self._watch_streams: dict[str, WatchStream] = {}
         """The newest stream for watches to each endpoint."""
         self._keep_alives: list[KeepAlive] = []
+        self._held_back: set[io.Flag] = set()
+        """See `hold_back`."""
         self._leader_search = SingleFlight()
         self._leader_probe = SingleFlight()
         self.cluster = ClusterIdentity(self)
@@ -151,6 +153,7 @@ class Connection:
         """See `forks`: the child makes its own connections."""
         forks.abandon(self._links, self._watch_streams, self._keep_alives)
         self._links, self._watch_streams, self._keep_alives = {}, {}, []
+        self._held_back = set()
         self._choose_first()
 
     def give_up_sessions(self, reason: str) -> None:
@@ -245,12 +248,22 @@ class Connection:
         """Whether `close` was called."""
         return self._closed.is_set()
 
-    def leave(self, endpoint: str, began_s: float | None = None, timeout_s: float = 0.0) -> None:
+    def leave(
+        self,
+        endpoint: str,
+        began_s: float | None = None,
+        timeout_s: float = 0.0,
+        *,
+        late: bool = False,
+    ) -> None:
         """Called when an endpoint has failed: if it is still the one in use, the next one is used from now on.
 
         `began_s`: when the call or stream began that failed; None: a new connection would not help. `timeout_s`: that
-        of the call, if it is longer than the client's.
+        of the call, if it is longer than the client's. `late`: the node has only not answered in time.
         """
+        if late and self.crowd.spread_s and len(self.endpoints) > 1:
+            # If all nodes of a crowd are slow, they are busy, and new connections are what keeps them so.
+            began_s = None
         with self._mutex:
             now_s = io.now_s()
             self._failed[endpoint] = now_s + LEADER_PAUSE_S
@@ -275,7 +288,33 @@ class Connection:
         """Called when a member has answered a keep-alive."""
         if (stream := self._watch_streams.get(endpoint)) is not None:
             stream.vouch_for(member_id)
+        if self._held_back and not self._sessions_at_risk():
+            self._release_held_back()
         self.tidy()
+
+    def hold_back(self, released: io.Flag, timeout_s: float) -> None:
+        """In a crowd, waits until keep-alives are answered in time, or the caller sets `released`.
+
+        Resuming the watches of all clients takes several times as long as renewing their sessions, which can't wait.
+        """
+        try:
+            with self._mutex:
+                self._held_back.add(released)
+            if self._sessions_at_risk() and not self.closed:
+                released.wait(timeout_s)
+        finally:
+            with self._mutex:
+                self._held_back.discard(released)
+
+    def _sessions_at_risk(self) -> bool:
+        with self._mutex:
+            return self.crowd.spread_s > 0 and any(each.at_risk for each in self._keep_alives)
+
+    def _release_held_back(self) -> None:
+        with self._mutex:
+            waiting = list(self._held_back)
+        for released in waiting:
+            released.set()
 
     def tidy(self) -> None:
         """Brings a client at rest back to one connection, on its first endpoint. Its streams call this regularly."""
@@ -292,7 +331,8 @@ class Connection:
                 link.rest(disconnect=endpoint != self.stream_endpoint)
         first = self._ranked()[0]
         displaced = self._shuffle and bool(self._streams_beside(first))
-        if self.crowd.settle_due(now_s, first if displaced else None) and self._settling.begin():
+        due = self.crowd.settle_due(now_s, first if displaced else None)
+        if due and not self._sessions_at_risk() and self._settling.begin():
             io.Worker(self._settle, "coordinator-settle")
 
     def _streams_beside(self, endpoint: str) -> list[WatchStream | KeepAlive]:
@@ -328,7 +368,7 @@ class Connection:
     def liveness(self) -> Liveness:
         """Returns when a stream's node gets a probe: a proxy answers PINGs for a node that hangs."""
         silence_s = SILENCE_S if len(self.endpoints) > 1 else SILENCE_S_ONE_ENDPOINT
-        return Liveness(silence_s, PROBE_ANSWER_S, io.now_s())
+        return Liveness(silence_s, PROBE_ANSWER_S + self.crowd.spread_s, io.now_s())
 
     def shun(self, endpoint: str) -> None:
         """Like `leave`, for an endpoint of another cluster, whose leader is not the client's."""
@@ -589,7 +629,7 @@ class Connection:
     def _stream_link(self) -> io.Link:
         link = self._link(self.stream_endpoint)
         if self.crowd.spread_s:
-            link.allow(CONNECT_TIMEOUT_S + self.crowd.spread_s)
+            link.allow(CONNECT_TIMEOUT_S + CONNECT_SPREADS * self.crowd.spread_s)
         return link
 
     def open_watch(self) -> Subscription:
@@ -637,6 +677,7 @@ class Connection:
     def close(self) -> None:
         """Closes all connections. Calls that wait for an answer raise Closed, or OutcomeUnknown."""
         self._closed.set()
+        self._release_held_back()
         with self._mutex:
             links = list(self._links.values())
             keep_alives = list(self._keep_alives)

@@ -49,7 +49,7 @@ STAYS_MAX = 2
 SILENCE_S = 0.3
 """If a node has not started a watch after this time, the watch asks it which cluster it serves. Earlier releases of the
 server compare the cluster only after they have applied the revision that the watch has reached, and in another cluster
-that may take years.
+that may take years. In a crowd, the node is much more likely to be busy, and is not asked.
 """
 
 
@@ -66,7 +66,11 @@ class Watch(Opening):
     ) -> None:
         self._connection = connection
         self._background = background
-        """Whether it is one of many idle watches: `next_revision` may lag, and it may return late after a failure."""
+        """Whether it is one of many idle watches, which may return late after a failure."""
+        self._defers_progress = background
+        """Whether `next_revision` may lag, so that progress need not wake the reader."""
+        self._released: io.Flag | None = None
+        """See `Connection.hold_back`."""
         self._cursor = WatchCursor(spec)
         self._subscription: Subscription | None = None
         """None while it looks for a node."""
@@ -104,7 +108,7 @@ class Watch(Opening):
     def restart_in_child(self) -> None:
         """See `forks`: the child continues where the parent was; a watch with a snapshot starts with a new one."""
         forks.abandon(self._subscription, self._last_subscription)
-        self._last_subscription = None
+        self._last_subscription = self._released = None
         self._restart(self._cursor.spec)
 
     def _restart(self, spec: WatchSpec) -> bool:
@@ -248,7 +252,7 @@ class Watch(Opening):
         except TimeoutError:
             if not self._cursor.created and not self._patience.wait_s(io.now_s()):
                 subscription.abandon()
-                self._leave_node(subscription.endpoint)
+                self._leave_node(subscription.endpoint, late=True)
             elif not self._cursor.created and io.now_s() >= self._ask_cluster_at_s:
                 self._ask_cluster_at_s = math.inf
                 cluster_id = subscription.find_cluster(self._connection)
@@ -352,13 +356,12 @@ class Watch(Opening):
             # Another thread closed the watch and may have missed the subscription, which would stay on a shared stream.
             self._end()
             raise errors.Closed("the watch is closed")
-        subscription.defers_progress = self._background
+        subscription.defers_progress = self._defers_progress and not self._cursor.spec.progress
         subscription.begin(self._cursor.request())
         now_s, spread_s = io.now_s(), self._connection.crowd.spread_s
         self._patience = Patience(self._create_timeout_s + spread_s, now_s)
-        self._ask_cluster_at_s = (
-            now_s + SILENCE_S + spread_s if self._cursor.cluster_id else math.inf
-        )
+        asks = self._cursor.cluster_id and not spread_s
+        self._ask_cluster_at_s = now_s + SILENCE_S if asks else math.inf
         return subscription
 
     def _change_cluster(
@@ -384,14 +387,17 @@ class Watch(Opening):
         watches = subscription.ended_with if subscription is not None and self._background else 0
         self._leave_node(endpoint, busy=busy)
         pause_s = max(self._backoff.next_s(), self._connection.crowd.wait_s(io.now_s(), watches))
-        self._closed.wait(deadline.limit_s(pause_s))
+        released = self._released = io.Flag()
+        if not (self._closed.wait(deadline.limit_s(pause_s)) or self._cursor.spec.local):
+            self._connection.hold_back(released, deadline.limit_s(self._connection.timeout_s))
+        self._released = None
         return not deadline.passed
 
-    def _leave_node(self, endpoint: str, *, busy: bool = False) -> None:
+    def _leave_node(self, endpoint: str, *, busy: bool = False, late: bool = False) -> None:
         """`busy`: the node works, so a new connection would not help."""
         began_s = io.now_s() if self._subscription is None else self._subscription.opened_s
         self._drop_subscription()
-        self._connection.leave(endpoint, None if busy else began_s)
+        self._connection.leave(endpoint, None if busy else began_s, late=late)
         self._stays = 0
         if self._search is None:
             self._search = Deadline(self._connection.timeout_s)
@@ -422,6 +428,8 @@ class Watch(Opening):
 
     def _end(self) -> None:
         self._closed.set()
+        if (released := self._released) is not None:
+            released.set()
         subscription, self._subscription = self._subscription, None
         if subscription is not None:
             subscription.cancel()

@@ -19,8 +19,13 @@ WATCHES_SPREAD_S_MAX = 20.0
 """With more than a few watches, each `WATCHES_PER_CLIENT` count as one client, up to this spread."""
 SETTLE_S = (10.0, 40.0)
 """A client that is not on its first node tries to go there after a random time in this range, and again after another.
-So it does not follow a new member that is promoted at once.
+So it does not follow a new member that is promoted at once. The end of the range is multiplied by a spread of more than
+a second: moving costs as much as returning after a failure, and is not urgent.
 """
+RETURN_S = 30.0
+"""For so long after the loss of a node, a lower spread is ignored: the next node's crowd may still be on its way."""
+CONNECT_SPREADS = 4
+"""A connection may wait this many spreads longer to be accepted. A new one would join the end of the same queue."""
 SILENCE_GAP_S = 1.0
 """Reports of a silent node that are further apart are about different silences."""
 
@@ -45,9 +50,11 @@ class Crowd:
         self._settle_at_s = math.inf
         self._silent_since_s = self._silent_until_s = -math.inf
 
-    def advised(self, spread_ms: int) -> None:
+    def advised(self, spread_ms: int, now_s: float) -> None:
         """Takes the `spread_ms` of a response."""
-        self.spread_s = min(spread_ms / 1000, SPREAD_S_MAX)
+        spread_s = min(spread_ms / 1000, SPREAD_S_MAX)
+        if spread_s > self.spread_s or now_s >= self._return_at_s + RETURN_S:
+            self.spread_s = spread_s
 
     def ranked(self, order: list[str]) -> list[str]:
         """Returns the endpoints in the order in which to use them: a learner first, then voters and learners in turn.
@@ -90,5 +97,6 @@ class Crowd:
             return False
         due = now_s >= self._settle_at_s
         if due or self._settle_at_s == math.inf:
-            self._settle_at_s = now_s + random.uniform(*SETTLE_S)
+            least_s, most_s = SETTLE_S
+            self._settle_at_s = now_s + random.uniform(least_s, most_s * max(self.spread_s, 1.0))
         return due

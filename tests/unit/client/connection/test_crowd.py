@@ -8,6 +8,7 @@ import random
 import pytest
 
 import coordinator_client
+from coordinator.api.session import SessionService
 from coordinator.net.grpc.front.connection import OVERLOADED, FrontConnection
 from coordinator.work.scheduler import Scheduler, overloaded
 from coordinator_client import aio
@@ -41,7 +42,7 @@ def test_all_streams_of_a_client_return_at_one_random_time() -> None:
     waits_s = []
     for _ in range(100):
         one = Crowd()
-        one.advised(3_000)
+        one.advised(3_000, 0.0)
         one.lost_node(10.0)
         waits_s.append(one.wait_s(10.0))
         one.lost_node(10.0)
@@ -58,13 +59,76 @@ def test_a_few_clients_neither_wait_nor_move() -> None:
 
 def test_a_crowded_node_may_be_silent_for_the_spread() -> None:
     one = Crowd()
-    one.advised(1_000)
+    one.advised(1_000, 0.0)
     assert [one.tolerates_silence(now_s) for now_s in (0.0, 0.5, 1.1, 9.0)] == [
         True,
         True,
         False,
         True,
     ]
+
+
+def test_the_first_clients_of_a_restarted_node_keep_their_spread() -> None:
+    one = Crowd()
+    one.advised(3_000, 0.0)
+    one.lost_node(10.0)
+    one.advised(0, 15.0)
+    assert one.spread_s == 3.0
+    one.advised(0, 13.0 + crowd.RETURN_S)
+    assert one.spread_s == 0.0
+
+
+def test_a_larger_crowd_takes_longer_to_go_back(monkeypatch) -> None:
+    monkeypatch.setattr(random, "uniform", max)
+    one = Crowd()
+    one.advised(3_000, 0.0)
+    assert next(s for s in range(999) if one.settle_due(s, "a:1")) == 3 * crowd.SETTLE_S[1]
+
+
+@pytest.mark.parametrize(
+    ("count", "spread_s", "late", "replaced"),
+    [(3, 1.0, True, False), (3, 1.0, False, True), (3, 0.0, True, True), (1, 1.0, True, True)],
+)
+async def test_slow_nodes_of_a_crowd_get_no_new_connections(
+    stage: Stage, monkeypatch, count: int, spread_s: float, late: bool, replaced: bool
+) -> None:
+    reconnects = []
+    monkeypatch.setattr(BaseLink, "reconnect", lambda *given: reconnects.append(given))
+    async with aio.connect(stage.endpoints[:count]) as client:
+        connection = client._connection
+        connection.crowd.spread_s = spread_s
+        for endpoint in connection.endpoints:
+            connection._link(endpoint)
+            connection.leave(endpoint, 0.0, late=late)
+    assert bool(reconnects) is replaced
+
+
+@pytest.mark.parametrize("then", ["answered", "closed"])
+async def test_in_a_crowd_watches_return_after_the_keep_alives(
+    stage: Stage, monkeypatch, then: str
+) -> None:
+    renew, answers = SessionService._renew, asyncio.Event()
+
+    async def renew_later(*given) -> None:
+        await answers.wait()
+        await renew(*given)
+
+    crowded(stage)
+    monkeypatch.setattr(SessionService, "_renew", renew_later)
+    async with (
+        aio.connect(stage.endpoints[1:], shuffle=False, timeout_s=10 * WAIT_S) as client,
+        client.session(WAIT_S, disconnect_grace=10),
+        client.discover("web") as view,
+    ):
+        await stage.stop_front(stage.endpoints[1])
+        await until(lambda: client._connection._held_back, WAIT_S)
+        assert view.stale and not stage.bus.nodes[2].watch_count
+        if then == "closed":
+            view._watch.cancel()
+        else:
+            answers.set()
+            await until(lambda: not view.stale, WAIT_S)
+        await until(lambda: not client._connection._held_back, WAIT_S)
 
 
 def test_the_clients_of_a_failed_node_go_to_all_others() -> None:

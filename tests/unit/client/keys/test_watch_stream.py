@@ -312,7 +312,7 @@ def test_many_watches_return_over_a_longer_time(
     spread_ms: int, watches: int, wait_s: float
 ) -> None:
     crowd = Crowd()
-    crowd.advised(spread_ms)
+    crowd.advised(spread_ms, 0.0)
     with mock.patch("random.uniform", max):
         crowd.lost_node(0.0)
     assert crowd.wait_s(0.0, watches) == pytest.approx(wait_s)

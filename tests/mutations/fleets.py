@@ -1,0 +1,30 @@
+"""Mistakes that cost an overloaded fleet its sessions."""
+
+from __future__ import annotations
+
+from tests.mutations.mutation import Mutation
+
+FRONT, BUDGET = (
+    "coordinator/net/grpc/front/connection.py",
+    "tests/unit/net/grpc/front/test_budget.py",
+)
+PAUSED = "tests/simulation/test_paused_clients.py"
+
+MUTATIONS = [
+    Mutation("fleet-pings-do-not-wait", FRONT, "in (DATA, PING)", "== DATA", BUDGET),
+    Mutation("fleet-keep-alives-do-not-wait", FRONT, "cheap or self._urgent", "cheap", BUDGET),
+    Mutation(
+        "fleet-a-delayed-client-may-have-moved",
+        "coordinator/node/sessions/excuses.py",
+        "self.of(route, False).certain.since(heard_at - ANSWER_S) >= PAUSE_S",
+        "False",
+        f"{PAUSED}::test_a_late_keep_alive_does_not_hide_that_its_client_waits_at_another_node",
+    ),
+    Mutation(
+        "fleet-a-lost-session-leaves-its-node",
+        "client/coordinator_client/_async/keepalive.py",
+        "late |= bool(expired)",
+        "late |= False",
+        f"{PAUSED}::test_a_starved_program_leaves_the_node_on_which_it_lost_its_session",
+    ),
+]
