@@ -26,7 +26,7 @@ SURVIVORS_PER_KEY_MAX = 5
 GROWTH_MAX = 1.25
 """Frozen objects may grow by this factor before they are collected. Counting them is much quicker."""
 RETURN_S = 60.0
-"""Collecting all objects can take seconds, so it waits for this long after a crowd has left, which may come back."""
+"""Collecting all objects can take seconds, so it waits for this long after the watches have ended: they may return."""
 OBJECTS_PER_WATCH = 100
 """More than an open watch needs, with a stream of its own."""
 
@@ -44,19 +44,17 @@ class GcFreezer:
         """Those of the middle generation, when survivors were last counted."""
         self._live = 0
         """The number of objects after the last collection of all; 0: one is due."""
-        self._watches_ended = False
-        """Whether most watches have ended since the frozen objects were last counted."""
+        self._count_at = math.inf
+        """When the frozen objects are counted, as most watches have ended."""
 
-    def update(self, keys: int, watches: int = 0, left_s: float = math.inf) -> bool:
-        """Freezes objects if the number of keys or watches has changed enough; returns whether it did.
-
-        `left_s`: how long ago many clients last left this member.
-        """
+    def update(self, keys: int, watches: int = 0, now: float = 0.0) -> bool:
+        """Freezes objects if the number of keys or watches has changed enough; returns whether it did."""
         fewer = watches < self._watches // 10
         more = watches >= self._watches + NEW_WATCHES_MIN
-        self._watches_ended |= fewer
-        if counts := self._watches_ended and left_s >= RETURN_S:
-            self._watches_ended = False
+        if fewer:
+            self._count_at = min(self._count_at, now + RETURN_S)
+        if counts := now >= self._count_at:
+            self._count_at = math.inf
         if not (fewer or more or counts) and keys < max(KEYS_MIN, 2 * self._keys):
             return self._freeze_survivors(keys)
         if counts and gc.get_freeze_count() > GROWTH_MAX * self._live + OBJECTS_PER_WATCH * watches:

@@ -367,9 +367,7 @@ class Server:
         while True:
             node, now = self.node, asyncio.get_running_loop().time()
             self._gc_freezer.update(
-                node.state.key_count,
-                node.watch_count + node.load.connections(),
-                now - node.load.left_at(now),
+                node.state.key_count, node.watch_count + node.load.connections(), now
             )
             await asyncio.sleep(FREEZE_CHECK_RESTING_S if node.resting else FREEZE_CHECK_S)
 

@@ -12,7 +12,13 @@ PAUSED = "tests/simulation/test_paused_clients.py"
 
 MUTATIONS = [
     Mutation("fleet-pings-do-not-wait", FRONT, "in (DATA, PING)", "== DATA", BUDGET),
-    Mutation("fleet-keep-alives-do-not-wait", FRONT, "cheap or self._urgent", "cheap", BUDGET),
+    Mutation(
+        "fleet-keep-alives-do-not-wait",
+        FRONT,
+        "cheap or self._urgent_id in self.calls",
+        "cheap",
+        BUDGET,
+    ),
     Mutation(
         "fleet-a-delayed-client-may-have-moved",
         "coordinator/node/sessions/excuses.py",

@@ -105,7 +105,7 @@ class World:
     def note_renewal(self, endpoint, member_id) -> None:
         pass
 
-    def leave(self, endpoint: str, began_s: float | None = None, *, late: bool = False) -> None:
+    def leave(self, endpoint: str, began_s: float | None = None) -> None:
         self.node = (int(endpoint) + 1) % 3
 
     async def start(self) -> None:

@@ -247,22 +247,12 @@ class Connection:
         """Whether `close` was called."""
         return self._closed.is_set()
 
-    def leave(
-        self,
-        endpoint: str,
-        began_s: float | None = None,
-        timeout_s: float = 0.0,
-        *,
-        late: bool = False,
-    ) -> None:
+    def leave(self, endpoint: str, began_s: float | None = None, timeout_s: float = 0.0) -> None:
         """Called when an endpoint has failed: if it is still the one in use, the next one is used from now on.
 
         `began_s`: when the call or stream began that failed; None: a new connection would not help. `timeout_s`: that
-        of the call, if it is longer than the client's. `late`: the node has only not answered in time.
+        of the call, if it is longer than the client's.
         """
-        if late and self.crowd.spread_s and len(self.endpoints) > 1:
-            # If all nodes of a crowd are slow, they are busy, and new connections are what keeps them so.
-            began_s = None
         with self._mutex:
             now_s = io.now_s()
             self._failed[endpoint] = now_s + LEADER_PAUSE_S
@@ -287,6 +277,9 @@ class Connection:
         """Called when a member has answered a keep-alive."""
         if (stream := self._watch_streams.get(endpoint)) is not None:
             stream.vouch_for(member_id)
+        if self.crowd.spread_s:
+            # The nodes of a crowd are late now and then, and new connections would keep them so.
+            self._reconnects.forget_failures()
         if self._held_back and not self._sessions_at_risk():
             self._release_held_back()
         self.tidy()
@@ -367,7 +360,7 @@ class Connection:
     def liveness(self) -> Liveness:
         """Returns when a stream's node gets a probe: a proxy answers PINGs for a node that hangs."""
         silence_s = SILENCE_S if len(self.endpoints) > 1 else SILENCE_S_ONE_ENDPOINT
-        return Liveness(silence_s, PROBE_ANSWER_S + self.crowd.spread_s, io.now_s())
+        return Liveness(silence_s, PROBE_ANSWER_S, io.now_s())
 
     def shun(self, endpoint: str) -> None:
         """Like `leave`, for an endpoint of another cluster, whose leader is not the client's."""

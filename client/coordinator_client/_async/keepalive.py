@@ -32,6 +32,9 @@ ENDING_MAX = 16
 HURRIED_MAX = 3
 """After a stream broke, a disconnect grace may be running, so this many nodes are tried without a pause."""
 
+SLOW_S = 10.0
+"""After a late answer, the node or this program counts as busy until a timely one, or for this long."""
+
 CLUSTER_REPLACED = "its cluster was recreated or restored from a backup"
 CLOCK_JUMPED = (
     "the time of day jumped ahead, as in a process that was restored from a checkpoint or cloned"
@@ -63,7 +66,7 @@ class Nodes(Protocol):
     async def log_in_again(self, endpoint: str, failure: Failure, number: int) -> Failure:
         """Logs in again if a stream failed because that is necessary."""
 
-    def leave(self, endpoint: str, began_s: float | None = None, *, late: bool = False) -> None:
+    def leave(self, endpoint: str, began_s: float | None = None) -> None:
         """Uses another node from now on, as this one failed."""
 
     def note_renewal(self, endpoint: str, member_id: int) -> None:
@@ -89,8 +92,8 @@ class KeepAlive:
         self._moving = False
         self._failures = 0
         """Streams that failed since the last answer."""
-        self._sent_s = self._answer_s = 0.0
-        """When the last request was sent, and how long the last answer took, with the pauses of this program."""
+        self._sent_s = self._slow_until_s = 0.0
+        """When the last request was sent, and until when a late answer to it counts for `at_risk`."""
         self._refusal = ""
         """Why the cluster refused the last stream, if it did; the reason when sessions are lost for it."""
         self._stream: _Stream | None = None
@@ -114,9 +117,9 @@ class KeepAlive:
 
     @property
     def at_risk(self) -> bool:
-        """Whether it looks for a node that answers, or got its last answer late."""
+        """Whether it looks for a node that answers, or has just got a late answer."""
         searching = self._failures > 0 or self._stream is not self._confirmed
-        return not self._ended and (searching or self._answer_s > Lifetime.ANSWER_S_MAX)
+        return not self._ended and (searching or io.now_s() < self._slow_until_s)
 
     def outdated(self) -> bool:
         """Returns whether this process may be a copy of the one that opened the sessions. They are then given up."""
@@ -219,7 +222,7 @@ class KeepAlive:
         refusal = f": {self._refusal}" if self._refusal else ""
         self._lose(expired, UNCONFIRMED + refusal)
         if late:
-            self._leave_node(now_s, late=True)
+            self._leave_node(now_s)
         # A node may be slow to take in new clients, but it serves the keep-alives of its own first.
         arriving = self._stream is None or self._stream is not self._confirmed
         with self._mutex:
@@ -275,7 +278,9 @@ class KeepAlive:
             self._leave_node(now_s, broke=broke, spread=True)
             self._forget(stream)
             return
-        self._refusal, self._failures, self._answer_s = "", 0, now_s - self._sent_s
+        self._refusal, self._failures = "", 0
+        slow = now_s - self._sent_s > Lifetime.ANSWER_S_MAX
+        self._slow_until_s = now_s + SLOW_S if slow else 0.0
         if message.header.cluster_id not in (0, self.cluster_id) and self.cluster_id:
             await self._change_cluster(stream.endpoint, message.header.cluster_id)
             return
@@ -312,14 +317,11 @@ class KeepAlive:
             self._nodes.shun(endpoint)
             self._leave_node(io.now_s())
 
-    def _leave_node(
-        self, now_s: float, *, broke: bool = False, spread: bool = False, late: bool = False
-    ) -> None:
+    def _leave_node(self, now_s: float, *, broke: bool = False, spread: bool = False) -> None:
         """`spread`: others may have lost the node at the same moment. `broke`: see `KeepAliveSchedule.failed`."""
         stream = self._stream
         if stream is not None:
-            began_s = None if self._refusal else stream.opened_s
-            self._nodes.leave(stream.endpoint, began_s, late=late)
+            self._nodes.leave(stream.endpoint, None if self._refusal else stream.opened_s)
         self._drop_stream()
         wait_s = self._nodes.crowd.wait_s(now_s) if spread else 0.0
         with self._mutex:

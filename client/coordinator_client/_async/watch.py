@@ -251,7 +251,8 @@ class Watch(Opening):
         except TimeoutError:
             if not self._cursor.created and not self._patience.wait_s(io.now_s()):
                 subscription.abandon()
-                self._leave_node(subscription.endpoint, late=True)
+                self._leave_node(subscription.endpoint)
+                await self._hold_back(deadline)
             elif not self._cursor.created and io.now_s() >= self._ask_cluster_at_s:
                 self._ask_cluster_at_s = math.inf
                 cluster_id = await subscription.find_cluster(self._connection)
@@ -388,17 +389,24 @@ class Watch(Opening):
         watches = subscription.ended_with if subscription is not None and self._background else 0
         self._leave_node(endpoint, busy=busy)
         pause_s = max(self._backoff.next_s(), self._connection.crowd.wait_s(io.now_s(), watches))
-        released = self._released = io.Flag()
-        if not (await self._closed.wait(deadline.limit_s(pause_s)) or self._cursor.spec.local):
-            await self._connection.hold_back(released, deadline.limit_s(self._connection.timeout_s))
-        self._released = None
+        await self._closed.wait(deadline.limit_s(pause_s))
+        await self._hold_back(deadline)
         return not deadline.passed
 
-    def _leave_node(self, endpoint: str, *, busy: bool = False, late: bool = False) -> None:
+    async def _hold_back(self, deadline: Deadline) -> None:
+        """Lets keep-alives go first, unless the watch is new, or works without the majority that they need."""
+        if self.lost_at_s is None or self._cursor.spec.local:
+            return
+        released = self._released = io.Flag()
+        if not self._closed.is_set():
+            await self._connection.hold_back(released, deadline.limit_s(self._connection.timeout_s))
+        self._released = None
+
+    def _leave_node(self, endpoint: str, *, busy: bool = False) -> None:
         """`busy`: the node works, so a new connection would not help."""
         began_s = io.now_s() if self._subscription is None else self._subscription.opened_s
         self._drop_subscription()
-        self._connection.leave(endpoint, None if busy else began_s, late=late)
+        self._connection.leave(endpoint, None if busy else began_s)
         self._stays = 0
         if self._search is None:
             self._search = Deadline(self._connection.timeout_s)

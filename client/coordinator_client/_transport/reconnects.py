@@ -25,13 +25,20 @@ class Reconnects:
 
     def __init__(self, endpoints: Sequence[str]) -> None:
         self._failed_s = dict.fromkeys(endpoints, -math.inf)
+        self._forgotten = False
         self._last: dict[str, tuple[float, int]] = {}
         """By endpoint: when it got a new connection last, and how many it got in a row."""
+
+    def forget_failures(self) -> None:
+        """All endpoints have to fail again before one gets a new connection."""
+        self._forgotten = True
 
     def failed(self, endpoint: str, began_s: float, now_s: float) -> float:
         """Notes that a call or stream failed; returns how long a new connection may take, or 0 if none is due."""
         if endpoint not in self._failed_s:
             return 0.0
+        if self._forgotten:
+            self._failed_s, self._forgotten = dict.fromkeys(self._failed_s, -math.inf), False
         self._failed_s[endpoint] = now_s
         if min(self._failed_s.values()) < now_s - RECENT_S:
             return 0.0

@@ -69,8 +69,8 @@ def test_frozen_objects_are_only_collected_if_ended_watches_left_many(cycles: bo
     assert freezer.update(0, NEW_WATCHES_MIN)
     del circle, streams
     gc.collect()
-    assert freezer.update(0, 0, left_s=1.0) and not gone
-    assert freezer.update(0, 0, left_s=garbage_collection.RETURN_S)
+    assert freezer.update(0, 0, now=0.0) and not gone
+    assert freezer.update(0, 0, now=garbage_collection.RETURN_S)
     assert bool(gone) == cycles
 
 

@@ -143,8 +143,8 @@ class FrontConnection(asyncio.Protocol):
         """When `INPUT_PING` was sent, until its answer is parsed."""
         self._input_late_until = -math.inf
         """Until when input is parsed that arrived while the last of these answers was late."""
-        self._urgent = False
-        """Whether it has carried a stream of keep-alives."""
+        self._urgent_id = 0
+        """That of its newest stream of keep-alives."""
 
         # Writing and flow control.
         self._flush_scheduled = False
@@ -218,7 +218,7 @@ class FrontConnection(asyncio.Protocol):
         # New calls cost much more than messages of open streams. But whatever waits holds up the keep-alives behind
         # it, and a client closes the connection if its PING is not answered, which looks like a crash.
         cheap = len(data) > 3 and data[3] in (DATA, PING)
-        return cheap or self._urgent or not self.server.scheduler.is_overrun()
+        return cheap or self._urgent_id in self.calls or not self.server.scheduler.is_overrun()
 
     def _parse_later(self) -> None:
         self.server.scheduler.turn(self.user, Kind.INPUT).add_done_callback(
@@ -375,7 +375,8 @@ class FrontConnection(asyncio.Protocol):
             self.calls_without_message += 1
         else:
             call = StreamCall(self, stream_id, headers, route)
-            self._urgent |= route.urgent
+            if route.urgent:
+                self._urgent_id = stream_id
         self.calls[stream_id] = call
         server.statistics.calls_open += 1
         if self._user != "" and not self._count_call(call):

@@ -86,11 +86,11 @@ def test_a_larger_crowd_takes_longer_to_go_back(monkeypatch) -> None:
 
 
 @pytest.mark.parametrize(
-    ("count", "spread_s", "late", "replaced"),
+    ("count", "spread_s", "answers", "replaced"),
     [(3, 1.0, True, False), (3, 1.0, False, True), (3, 0.0, True, True), (1, 1.0, True, True)],
 )
-async def test_slow_nodes_of_a_crowd_get_no_new_connections(
-    stage: Stage, monkeypatch, count: int, spread_s: float, late: bool, replaced: bool
+async def test_nodes_of_a_crowd_that_answer_in_between_get_no_new_connections(
+    stage: Stage, monkeypatch, count: int, spread_s: float, answers: bool, replaced: bool
 ) -> None:
     reconnects = []
     monkeypatch.setattr(BaseLink, "reconnect", lambda *given: reconnects.append(given))
@@ -99,7 +99,9 @@ async def test_slow_nodes_of_a_crowd_get_no_new_connections(
         connection.crowd.spread_s = spread_s
         for endpoint in connection.endpoints:
             connection._link(endpoint)
-            connection.leave(endpoint, 0.0, late=late)
+            if answers:
+                connection.note_renewal(endpoint, 1)
+            connection.leave(endpoint, 0.0)
     assert bool(reconnects) is replaced
 
 
