@@ -165,6 +165,10 @@ PACKAGES = {
         f"net.http net.outbound access checks features.webhooks schemas state.schemas {GATEWAY}",
         "aiohttp msgspec structlog yaml coordinator_client._shared.configuration",
     ),
+    "features.dead_services": allow(
+        f"access.changes api.render audit gateways.rest.services {GATEWAY}",
+        "msgspec prometheus_client coordinator_client.pb",
+    ),
     "features.doctor": allow(
         f"net.outbound.resolver {GATEWAY}", "coordinator_client._shared.diagnosis"
     ),

@@ -93,6 +93,8 @@ def empty(cluster: Cluster) -> None:
             # Sessions of the nodes end by themselves when there are no health checks left.
             with contextlib.suppress(errors.SessionNotFound):
                 client.close_session(session.id)
+        # So that the deaths of services are not recorded during the next block.
+        client.put("/system/dead/cursor", "")
         client.delete("", prefix=True)
         for user in client.users():
             client.delete_user(user)

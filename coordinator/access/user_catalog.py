@@ -8,9 +8,11 @@ from contextlib import contextmanager
 
 from coordinator.access.user_node import UserNode
 from coordinator.catalog.catalog import Catalog
+from coordinator.catalog.dead_services import RECORDS_MAX, DeadServices
+from coordinator.catalog.departures import Death
 from coordinator.catalog.endpoints import EndpointFollower, Wanted
 from coordinator.catalog.health import CheckResult
-from coordinator.catalog.instances import NODES, ROOT, Instance
+from coordinator.catalog.instances import DEFINITIONS, NODES, ROOT, Instance
 from coordinator.catalog.service_settings import NO_SETTINGS, ServiceSettings
 from coordinator.catalog.subscribers import Subscribers, Use
 from coordinator.catalog.subscriptions import EVERY, Subscription
@@ -110,6 +112,35 @@ class UserCatalog:
 
     def emptied(self) -> list[str]:
         return self.among(self._catalog.emptied())
+
+    def dead(self) -> dict[str, Death]:
+        """Returns the dead services that the user may see; the one that died last comes first."""
+        deaths = self._catalog.dead().all()
+        if self.shows(EVERY):
+            return deaths
+        shown = set(self.among(sorted(deaths)))
+        return {name: death for name, death in deaths.items() if name in shown}
+
+    def dead_records(self) -> DeadServices:
+        """Returns `Catalog.dead`, for the member itself."""
+        self._user.require_root()
+        return self._catalog.dead()
+
+    def down(self) -> list[str]:
+        """Returns the first of `Catalog.down` that the user may see."""
+        names = self._catalog.down()
+        return (names if self.shows(EVERY) else self.among(names))[:RECORDS_MAX]
+
+    def lacks_to_operate(self, service: str) -> Need | None:
+        """Returns the right that the user lacks to both discover and register a service."""
+        instances = with_prefix(ROOT + f"{service}/{DEFINITIONS}/".encode())
+        needs = Need(Access.READ, *bounds(keys_of(service))), Need(Access.WRITE, *bounds(instances))
+        return next((need for need in needs if not self._user.rights.allow(need)), None)
+
+    def require_operator(self, service: str) -> None:
+        """Raises RequestError unless the user may discover and register a service."""
+        if (need := self.lacks_to_operate(service)) is not None:
+            raise self._user.refusal(need)
 
     def service(self, name: str) -> tuple[Instance, ...]:
         return self._catalog.service(name) if self.shows(name) else ()

@@ -20,14 +20,12 @@ from coordinator.access.user_catalog import UserCatalog, keys_of
 from coordinator.access.user_node import UserNode
 from coordinator.catalog import listing
 from coordinator.catalog.encoding import check_service_field, definition_key
-from coordinator.catalog.instances import DEFINITIONS, NODES, ROOT, pack_address, split_key
+from coordinator.catalog.instances import DEFINITIONS, NODES, pack_address, split_key
 from coordinator.catalog.subscribers import RECENT_S
 from coordinator.catalog.subscriptions import EVERY
 from coordinator.errors import invalid
 from coordinator.node.messages import SubscriberRow
-from coordinator.state.accounts import Need
 from coordinator.state.model import Access, author_and_time
-from coordinator.state.view import bounds, with_prefix
 from coordinator.work.steps import Pace
 
 ItemT = TypeVar("ItemT")
@@ -144,8 +142,7 @@ class UserSubscribers:
             raise invalid("service", "is empty")
 
         def require() -> None:
-            if (need := self._lacks(service)) is not None:
-                raise self._user.refusal(need)
+            self._catalog.require_operator(service)
 
         found: dict[tuple[Any, ...], Subscriber] = {}
         async for row, own in self._rows(service, require, lambda _: True, deadline):
@@ -175,7 +172,7 @@ class UserSubscribers:
             self._user.require_user()
             self._user.require_some(Access.WRITE, keys_of(EVERY))
 
-        operates = cache(lambda service: self._lacks(service) is None)
+        operates = cache(lambda service: self._catalog.lacks_to_operate(service) is None)
         # Those who follow all services follow the user's, too.
         operator = self._user.rights.root
         for name in () if operator else self._catalog.services():
@@ -209,12 +206,6 @@ class UserSubscribers:
         )
         coverage = Coverage(missing=self._missing)
         return Dependencies(dependencies=edges, total=len(found), coverage=coverage)
-
-    def _lacks(self, service: str) -> Need | None:
-        """Returns the right that the user lacks to operate a service."""
-        instances = with_prefix(ROOT + f"{service}/{DEFINITIONS}/".encode())
-        needs = Need(Access.READ, *bounds(keys_of(service))), Need(Access.WRITE, *bounds(instances))
-        return next((need for need in needs if not self._user.rights.allow(need)), None)
 
     def _may_know(self, row: SubscriberRow) -> bool:
         """Returns whether the user may know the name and the address of a subscriber."""

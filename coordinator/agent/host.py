@@ -168,9 +168,13 @@ class AgentHost:
         self.changed = asyncio.Event()
 
     def _remove(self, id: str) -> None:
+        def edit(registry: Registry) -> None:
+            registry.remove_service(id)
+            self.sync.failed.add(id)
+
         async def remove() -> None:
             try:
-                await self.change(lambda registry: registry.remove_service(id))
+                await self.change(edit)
                 log.info("removed a service whose check failed for too long", id=id)
             except ConsulError as error:
                 log.error("a failing service can't be removed", id=id, reason=error.message)

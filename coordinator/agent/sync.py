@@ -65,6 +65,8 @@ class Sync:
         self._nodes = nodes
         self._identity = identity
         self._wanted = wanted
+        self.failed: set[str] = set()
+        """The services that are to be removed because a check was critical for too long."""
         self._marks: dict[str, int] = {}
         """What the catalog was last seen to have; see `Pulse.marks`."""
         self._written: dict[str, tuple[Entry, int]] = {}
@@ -126,6 +128,8 @@ class Sync:
         query = urlencode(
             {"agent": identity.id, "dc": identity.datacenter, "id": id, "former": former}
         )
+        if method == "DELETE" and id in self.failed:
+            query += "&failed"
         reply = await self._nodes.ask(
             method,
             f"{path}/{quote(name or identity.name, safe='')}?{query}",
@@ -249,7 +253,10 @@ class Sync:
     async def write(self, id: str, entry: Entry | None) -> None:
         """Writes or removes a service, unless the catalog is known to agree. Hold the lock. Raises ConsulError."""
         mark = self._marks.get(id)
-        if entry is None and mark is None and id not in self._written:
+        if entry is not None:
+            self.failed.discard(id)
+        elif mark is None and id not in self._written:
+            self.failed.discard(id)
             return
         if self._left or self._written.get(id) == (entry, mark):
             return
@@ -262,6 +269,7 @@ class Sync:
             if entry is None:
                 await self.ask("DELETE", protocol.SERVICE, b"", self._wanted.own_token, id, hold_s)
                 self._marks.pop(id, None)
+                self.failed.discard(id)
                 return
             path = protocol.SERVICE if id else protocol.HOST
             self._marks[id] = int(await self.ask("PUT", path, *entry, hold_s=hold_s))

@@ -12,6 +12,7 @@ import asyncio
 from collections.abc import Iterable
 from contextlib import AbstractContextManager
 
+from coordinator.catalog.dead_services import DeadServices
 from coordinator.catalog.endpoints import EndpointFollower, EndpointFollowers, Wanted
 from coordinator.catalog.health import CheckResult
 from coordinator.catalog.index import Index
@@ -114,6 +115,14 @@ class Catalog:
         """Returns the services that ceased to exist since compaction, ascending."""
         compacted = self._node.state.compacted_revision
         return sorted(name for name, at in self._index.emptied.items() if at > compacted)
+
+    def dead(self) -> DeadServices:
+        """Returns the services that have lost all their instances through failures."""
+        return DeadServices(self._node.state, self._index.departures, self.seen)
+
+    def down(self) -> list[str]:
+        """Returns the services that have a critical instance and no healthy one, ascending."""
+        return sorted(self._index.down)
 
     def service(self, name: str) -> tuple[Instance, ...]:
         """Returns all instances of a service, healthy or not, in order of registration; empty: no such service.
@@ -257,6 +266,8 @@ class Catalog:
                         last = read
                     if pace.due:
                         await pace.pause()
+                if last == read:
+                    index.departures.note(read, batch.stamp, batch.events)
         return last
 
     async def _apply(self, batches: list[MatchedBatch]) -> None:
@@ -270,6 +281,7 @@ class Catalog:
                     self._index.put(event.kv, batch.revision)
                 else:
                     self._index.delete(event.key, batch.revision)
+            self._index.departures.note(batch.revision, batch.stamp, batch.events)
             self._revision = batch.revision
             self._subscriptions.end(before, batch.revision, self._index)
             self._followers.note(services_of(batch.events))

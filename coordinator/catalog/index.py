@@ -6,9 +6,11 @@ from bisect import bisect_left, insort
 from operator import attrgetter
 from typing import AnyStr
 
+from coordinator.catalog.departures import Departures
 from coordinator.catalog.health import CheckResult, parse_result, with_health
 from coordinator.catalog.instances import (
     DEFINITIONS,
+    NODES,
     PASSING,
     SETTINGS,
     Instance,
@@ -33,6 +35,8 @@ class _Service:
     """The keys of one service. There may be only states, results or settings; then the service does not exist."""
 
     __slots__ = (
+        "critical",
+        "healthy",
         "instances",
         "listed",
         "order",
@@ -54,8 +58,16 @@ class _Service:
         """A copy of that; None: not made since the last change."""
         self.spares = 0
         """How many instances are `spare`."""
+        self.healthy = 0
+        self.critical = 0
         self.settings = NO_SETTINGS
         self.revision = 0
+
+    def count(self, instance: Instance, step: int) -> None:
+        """Adds an instance to the counts (1), or takes it out (-1)."""
+        self.spares += step * instance.spare
+        self.healthy += step * instance.healthy
+        self.critical += step * (instance.state.status == "critical")
 
     @property
     def present(self) -> bool:
@@ -89,6 +101,10 @@ class Index:
         """The revision up to which any service may have changed unnoticed."""
         self.defined_at = 0
         """The revision at which a definition or settings were last written or deleted."""
+        self.down: set[str] = set()
+        """Services with a critical instance and no healthy one."""
+        services = self._services  # A reference to the index would be a cycle.
+        self.departures = Departures(lambda name: name in services and bool(services[name].order))
 
     # --- queries ------------------------------------------------------------------------------------
 
@@ -254,7 +270,8 @@ class Index:
         if old is not None:
             state, results = service.states.get(id, PASSING), service.results.get(id, {})
             new = service.instances[id] = with_health(old, state, results)
-            service.spares += new.spare - old.spare
+            service.count(old, -1)
+            service.count(new, 1)
             service.order[bisect_left(service.order, old.place, key=_PLACE)] = new
             service.listed = None
 
@@ -263,12 +280,13 @@ class Index:
         old = service.instances.pop(id, None)
         if old is not None:
             del service.order[bisect_left(service.order, old.place, key=_PLACE)]
-            service.spares -= old.spare
+            service.count(old, -1)
             _forget(self._addresses, old.packed, old)
             _forget(self._nodes, old.node, old)
             self._checked.pop((name, id), None)
         if new is not None:
             service.instances[id] = new
+            service.count(new, 1)
             insort(service.order, new, key=_PLACE)
             self._nodes.setdefault(new.node, {})[name, id] = None
             if new.packed:
@@ -279,6 +297,10 @@ class Index:
 
     def _update_names(self, name: str, service: _Service) -> None:
         """Updates the list of names if the service began or ceased to exist, and drops its record if no key is left."""
+        if service.critical and not service.healthy and name != NODES:
+            self.down.add(name)
+        else:
+            self.down.discard(name)
         if service.present != (name in self._names):
             self._names_listed = None
             if service.present:

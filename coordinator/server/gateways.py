@@ -3,6 +3,7 @@
 from coordinator.checks.settings import CheckSettings
 from coordinator.features.backups.settings import BackupSettings
 from coordinator.features.configuration.settings import RefreshSettings
+from coordinator.features.dead_services.settings import DeadServiceSettings
 from coordinator.features.flags.settings import FlagSettings
 from coordinator.features.webhooks.settings import WebhookSettings
 from coordinator.gateways.consul.settings import ConsulSettings
@@ -34,6 +35,7 @@ GATEWAYS = (
     Gateway("xDS", "coordinator.gateways.xds.gateway", XdsSettings),
     Gateway("configuration", "coordinator.features.configuration.gateway"),
     Gateway("health checks", "coordinator.checks.runner", CheckSettings),
+    Gateway("dead services", "coordinator.features.dead_services.gateway", DeadServiceSettings),
     Gateway("doctor", "coordinator.features.doctor.gateway"),
     Gateway("backups", "coordinator.features.backups.schedule", BackupSettings, "backup_dir"),
     Gateway("quotas", "coordinator.features.quotas.gateway"),

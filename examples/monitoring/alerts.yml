@@ -3,6 +3,20 @@
 groups:
   - name: coordinator
     rules:
+      - alert: CoordinatorServiceDead
+        expr: max by (job, service) (coordinator_service_dead) > 0
+        for: 30s
+        labels: {severity: critical}
+        annotations:
+          summary: "the service {{ $labels.service }} has lost all its instances: `coordctl services` says how"
+
+      - alert: CoordinatorServiceDown
+        expr: max by (job, service) (coordinator_service_down) > 0
+        for: 30s
+        labels: {severity: critical}
+        annotations:
+          summary: "the service {{ $labels.service }} has no healthy instance"
+
       - alert: CoordinatorMemberDown
         expr: up{job=~"coordinator.*"} == 0
         for: 1m

@@ -3,6 +3,34 @@
 rule_files: [alerts.yml]
 evaluation_interval: 15s
 tests:
+  - name: CoordinatorServiceDead
+    interval: 1m
+    input_series:
+      - {series: 'coordinator_service_dead{job="coordinator", instance="a", service="shop"}', values: _ 1 1 stale}
+      - {series: 'coordinator_service_dead{job="coordinator", instance="b", service="shop"}', values: _ 1 1 stale}
+    alert_rule_test:
+      - {alertname: CoordinatorServiceDead, eval_time: 1m}
+      - alertname: CoordinatorServiceDead
+        eval_time: 1m30s
+        exp_alerts:
+          - exp_labels: {severity: critical, job: coordinator, service: shop}
+            exp_annotations: {summary: "the service shop has lost all its instances: `coordctl services` says how"}
+      - {alertname: CoordinatorServiceDead, eval_time: 3m}
+
+  - name: CoordinatorServiceDown
+    interval: 1m
+    input_series:
+      - {series: 'coordinator_service_down{job="coordinator", instance="a", service="shop"}', values: _ 1 1 stale}
+      - {series: 'coordinator_service_down{job="coordinator", instance="b", service="shop"}', values: _ 1 1 stale}
+    alert_rule_test:
+      - {alertname: CoordinatorServiceDown, eval_time: 1m}
+      - alertname: CoordinatorServiceDown
+        eval_time: 1m30s
+        exp_alerts:
+          - exp_labels: {severity: critical, job: coordinator, service: shop}
+            exp_annotations: {summary: "the service shop has no healthy instance"}
+      - {alertname: CoordinatorServiceDown, eval_time: 3m}
+
   - name: CoordinatorMemberDown
     interval: 1m
     input_series:

@@ -357,6 +357,23 @@ def test_register_returns_the_code_of_its_command(shell: Shell, client: Client) 
     assert client.instances("coded") == ()
 
 
+def test_a_program_that_fails_leaves_a_dead_service(shell: Shell, client: Client) -> None:
+    def cause() -> str | None:
+        return {each["name"]: each["cause"] for each in shell.json("services")["dead"]}.get("frail")
+
+    register = ("register", "frail", "--address", "10.0.0.1", "--port", "80", "--register-first")
+    shell.run_program(*register, "--", "sh", "-c", "kill -9 $$", code=137)
+    assert cause() == "program-failed"
+    shell.run_program(*register, "--", "sh", "-c", "kill $$", code=143)
+    assert cause() is None
+    for error, expected in ((KeyboardInterrupt, None), (ZeroDivisionError, "program-failed")):
+        with pytest.raises(error), client.register("frail", "10.0.0.1", 80):
+            raise error
+        assert cause() == expected
+    assert shell.json("dismiss", "frail")["dismissed"] and cause() is None
+    shell.run("dismiss", "frail", code=3)
+
+
 def test_register_forwards_signals(shell: Shell, client: Client) -> None:
     script = "trap 'echo got it; exit 5' TERM; echo ready; while :; do sleep 0.05; done"
     place = ("--address", "10.0.0.1", "--port", "80", "--register-first")

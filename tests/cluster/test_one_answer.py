@@ -327,7 +327,7 @@ CHOOSE_NOTHING = {
     *("etcd", "subtrees", "dashboard", "metrics", "Redis clients", "ZooKeeper clients", "refresh"),
     *("configuration", "health checks", "doctor", "backups", "quotas", "webhooks", "feature flags"),
     *("HTTP API", "/services", "Register", "Hold", "Deregister", "SetState"),
-    *("ListMachines", "DrainMachine"),
+    *("ListMachines", "DrainMachine", "dead services"),
 }
 """What tells no caller whom to call. The HTTP API has a row for each path."""
 

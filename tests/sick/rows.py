@@ -517,6 +517,19 @@ class Quotas(Row):
         return Answer(json.loads(text)["quotas"][0]["limits"]["keys"])
 
 
+class DeadServices(Row):
+    """The value is in the name of a service that is down."""
+
+    async def write(self, node: Node, client: aio.Client, value: int) -> None:
+        await client.put(f"/services/down-{value}/state/1", '{"state": "critical"}')
+        await client.put(f"/services/down-{value}/instances/1", '{"address": "a", "port": 1}')
+
+    async def read(self, node: Node) -> Answer:
+        text, _ = await self.fetch(node.client, "/api/v1/dead-services")
+        names = (name for name in json.loads(text)["down"] if name.startswith("down-"))
+        return Answer(max((int(name.removeprefix("down-")) for name in names), default=0))
+
+
 class Webhooks(Row):
     """The value is the last one that was delivered, by whichever node."""
 
@@ -564,6 +577,7 @@ ROWS: dict[str, tuple[type[Row], ...]] = {
     "xDS": (Xds,),
     "configuration": (Spring,),
     "health checks": (Checks,),
+    "dead services": (DeadServices,),
     "doctor": (Doctor,),
     "backups": (Backups,),
     "quotas": (Quotas,),

@@ -80,7 +80,8 @@ class Registration(Opening):
     """An instance of a service under a session of its own; made by `Client.register`.
 
     Use it as a context manager: the instance is registered at the start of the block, and deregistered at its end,
-    after the time to drain if there is one.
+    after the time to drain if there is one. If an `Exception` ends the block, the instance is `critical` instead of
+    `draining`, so that it counts as failed.
 
     A registration replaces another one with the same id, so that a program can be restarted. The replaced one is
     registered again when the other is gone. An instance is also registered again after its session has ended, and after
@@ -253,11 +254,22 @@ class Registration(Opening):
         by default the `drain` of `Client.register`. Raises InvalidArgument if it is not a number of seconds.
         """
         drain_s = self._drain_s if drain_s is None else validation.wait(drain_s, "drain_s")
+        self._close(drain_s, InstanceState("draining") if drain_s > 0 else None)
+
+    def __exit__(self, *exception: object) -> None:
+        error = next((each for each in exception if isinstance(each, Exception)), None)
+        if error is None:
+            self.close()
+        else:
+            note = f"its program raised {type(error).__name__}"
+            self._close(self._drain_s, InstanceState("critical", note))
+
+    def _close(self, drain_s: float, last_state: InstanceState | None) -> None:
         if self._stop.is_set():
             return
-        if drain_s > 0 and self.registered:
+        if last_state is not None and self.registered:
             try:
-                self._drain(drain_s)
+                self._drain(drain_s, last_state)
             except BaseException:
                 self._deregister(CANCELLED_CLOSE_TIMEOUT_S)
                 raise
@@ -282,10 +294,10 @@ class Registration(Opening):
             # If it is still waiting for a session to be opened, it will close that session itself.
             self._worker.join(self._connection.timeout_s if session_alive else 0.0)
 
-    def _drain(self, drain_s: float) -> None:
-        """Sets the state to `draining`, and waits until the time is over or the registration is lost."""
+    def _drain(self, drain_s: float, state: InstanceState) -> None:
+        """Sets the state, and waits until the time is over or the registration is lost."""
         try:
-            self.set_state("draining")
+            self.set_state(state.status, state.note)
         except errors.CoordinatorError as error:
             _log.warning("%s is deregistered without draining: %s", self._instance.id, error)
             return

@@ -59,6 +59,7 @@ class Child:
         self._kill_at_s = math.inf
         self.cut_short = False
         """Whether `may_run` has ever returned False."""
+        self._asked_to_end = False
 
     def run(self) -> int:
         """Runs the command; returns its exit code, or 128 + n if signal n ended it."""
@@ -77,6 +78,10 @@ class Child:
         assert group.code is not None
         return group.code if group.code >= 0 else 128 - group.code
 
+    def has_failed(self, code: int) -> bool:
+        """Returns whether the result of `run` is an error, and not the reaction to a request to end."""
+        return not self._asked_to_end and code not in (0, 128 + signal.SIGINT, 128 + signal.SIGTERM)
+
     def _step(self, group: ProcessGroup, job: JobControl) -> None:
         with contextlib.suppress(queue.Empty):
             self._forward(self._signals.get(timeout=POLL_S), group, job)
@@ -91,6 +96,7 @@ class Child:
             job.resume()
 
     def _forward(self, number: int, group: ProcessGroup, job: JobControl) -> None:
+        self._asked_to_end |= number in (signal.SIGTERM, *FROM_KEYBOARD)
         if number == signal.SIGTERM and self._before_end is not None:
             before_end, self._before_end = self._before_end, None
             threading.Thread(target=self._end_after, args=[before_end], daemon=True).start()

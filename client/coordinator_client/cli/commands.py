@@ -45,6 +45,7 @@ COMMANDS = {
     "drain": "services:drain",
     "maintenance": "services:maintenance",
     "deregister": "services:deregister",
+    "dismiss": "services:dismiss",
     "machine": "machines:machine",
     "xds": "xds:xds",
     "context": "contexts:context",

@@ -1,4 +1,4 @@
-"""Commands on services: register, services, drain, maintenance, deregister, proxies."""
+"""Commands on services: register, services, drain, maintenance, deregister, dismiss, proxies."""
 
 from __future__ import annotations
 
@@ -20,7 +20,9 @@ from coordinator_client import (
     HttpCheck,
     Instance,
     TcpCheck,
+    errors,
 )
+from coordinator_client._model.calls import method_of, time_of
 from coordinator_client._services.instances import ROOT, service_prefix, unlisted_because
 from coordinator_client._services.service_table import ServiceTable
 from coordinator_client._shared import validation
@@ -31,8 +33,10 @@ from coordinator_client._shared.service_rules import (
     WEIGHT_DEFAULT,
     WEIGHT_MAX,
     portable_id,
+    portable_service,
 )
 from coordinator_client.cli import arguments, completion, output
+from coordinator_client.cli.calls import ask
 from coordinator_client.cli.child import Child
 from coordinator_client.cli.keys import fail_not_found
 from coordinator_client.cli.options import (
@@ -42,7 +46,10 @@ from coordinator_client.cli.options import (
     shared_options,
 )
 from coordinator_client.cli.signals import closing_on_interrupt, wait_for_signal
+from coordinator_client.pb import dead_services_pb2 as pb
 
+LIST_DEAD = method_of(pb.ListDeadServicesRequest, pb.ListDeadServicesResponse)
+DISMISS = method_of(pb.DismissServiceRequest, pb.DismissServiceResponse)
 INSTANCE_COLUMNS = ("id", "endpoint", "state", "zone", "version", "metadata")
 START_WAIT_S = 1.0
 """How long `register` waits for the cluster before it starts COMMAND anyway."""
@@ -197,7 +204,12 @@ def register(
         with registration:
             if command:
                 end = partial(registration.close, drain_s=drain) if drain else None
-                code = Child(command, before_end=end).run()
+                child = Child(command, before_end=end)
+                code = child.run()
+                if child.has_failed(code) and registration.registered:
+                    # So that the cluster does not take this for an orderly stop.
+                    with contextlib.suppress(errors.CoordinatorError):
+                        registration.set_state("critical", f"its command exited with {code}")
             else:
                 wait_for_signal(ready=partial(show_registered, registration.instance))
                 code = 0
@@ -249,7 +261,10 @@ def show_registered(instance: Instance) -> None:
 )
 @shared_options
 def services(name: str | None, watch: bool, count: int | None) -> None:
-    """Lists all services, or the instances of service NAME. Exits with 3 if NAME has no instances."""
+    """Lists all services, or the instances of service NAME. Exits with 3 if NAME has no instances.
+
+    Dead services come first: those that lost all their instances through failures. Those that are down follow.
+    """
     if count is not None and not watch:
         raise click.UsageError("--count needs --watch")
     with options().connect() as client:
@@ -265,7 +280,27 @@ def services(name: str | None, watch: bool, count: int | None) -> None:
             list_instances(client, name)
 
 
+def failed_services(client: Client) -> pb.ListDeadServicesResponse:
+    """Returns the services that are dead or down; none if the node is of a release that can't tell."""
+    try:
+        return ask(client, LIST_DEAD, pb.ListDeadServicesRequest())
+    except errors.RequestRefused as error:
+        if error.reason != "OLD_VERSION":
+            raise
+        return pb.ListDeadServicesResponse()
+
+
+def death_json(dead: pb.DeadService) -> dict[str, Any]:
+    time, cause = output.time(time_of(dead.time_ms)), dead.cause.replace("_", "-")
+    return {"name": dead.name, "time": time, "cause": cause, "failed": dead.failed}
+
+
+def death_text(dead: pb.DeadService) -> str:
+    return "dead since {time}: {failed} failed, {cause}".format_map(death_json(dead))
+
+
 def list_services(client: Client) -> None:
+    failed = failed_services(client)
     found = {name: client.instances(name, proxies=False) for name in client.services()}
     counted = [
         (name, len(instances), sum(instance.passing for instance in instances))
@@ -274,7 +309,17 @@ def list_services(client: Client) -> None:
     printer = options().printer
     if printer.as_json:
         columns = ("name", "instances", "passing")
-        printer.json({"services": [dict(zip(columns, row, strict=True)) for row in counted]})
+        shown = [dict(zip(columns, row, strict=True)) for row in counted]
+        dead = list(map(death_json, failed.dead))
+        printer.json({"services": shown, "dead": dead, "down": list(failed.down)})
+    elif failed.dead or failed.down:
+        problems = {each.name: death_text(each) for each in failed.dead}
+        problems |= dict.fromkeys(failed.down, "down")
+        rows = {name: (name, 0, 0) for name in problems} | {row[0]: row for row in counted}
+        printer.table(
+            ("service", "instances", "passing", "problem"),
+            ((*row, problems.get(name)) for name, row in rows.items()),
+        )
     else:
         printer.table(("service", "instances", "passing"), counted)
 
@@ -296,7 +341,11 @@ def list_instances(client: Client, name: str) -> None:
         if (reason := unlisted_because(name, kv)) is not None:
             print_error(f"{kv.name} is not listed: {reason}")
     if not instances:
-        fail_not_found(f"service {name} has no instances")
+        dead = (
+            each for each in failed_services(client).dead if each.name == portable_service(name)
+        )
+        why = "".join(f"; it is {death_text(each)}" for each in dead)
+        fail_not_found(f"service {name} has no instances{why}")
 
 
 def check_names(definition: bytes) -> Iterator[tuple[str, str]]:
@@ -414,6 +463,21 @@ def deregister(service: str, instance: str) -> None:
         {"service": service, "id": instance, "deregistered": True},
         f"{service}  {instance}  deregistered",
     )
+
+
+@click.command()
+@click.argument("service", type=arguments.text)
+@shared_options
+def dismiss(service: str) -> None:
+    """Stops reporting SERVICE as dead, which also ends its alert. Exits with 3 if it is not dead.
+
+    Needs the rights to discover and to register the service.
+    """
+    with options().connect() as client:
+        reply = ask(client, DISMISS, pb.DismissServiceRequest(service=service))
+    if not reply.dismissed:
+        fail_not_found(f"service {service} is not dead")
+    options().printer.result({"service": service, "dismissed": True}, f"{service}  dismissed")
 
 
 def set_state(service: str, instance: str, status: str, note: str) -> None:

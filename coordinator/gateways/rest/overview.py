@@ -8,6 +8,7 @@ from collections.abc import Callable, Iterable, Sequence
 from typing import Annotated, Any, Literal, NamedTuple, get_args
 
 from msgspec import UNSET, Meta, Struct, UnsetType
+from msgspec.structs import replace
 
 from coordinator.catalog import machines
 from coordinator.catalog.instances import Instance
@@ -27,7 +28,7 @@ VALUES_IN_ROW = 8
 VALUE_LENGTH_MAX = 128
 """Of a tag in a row. Longer ones are not counted."""
 
-Health = Literal["down", "degraded", "reduced", "drained", "empty", "healthy"]
+Health = Literal["dead", "down", "degraded", "reduced", "drained", "empty", "healthy"]
 """In the order in which they need attention."""
 _HEALTHS = get_args(Health)
 
@@ -129,20 +130,24 @@ class Tables:
         """Returns a table of the services, by default those first that need attention.
 
         `search` looks in names, and in the versions and tags of the rows. Services that have lost all their instances
-        are `empty`.
+        are `dead` if those failed, and otherwise `empty`.
         """
         start = position_in(query.next)
         await catch_up(call)
         catalog, entries, pace = call.caller.catalog, [], Pace(call.node.user)
         if len(self._services) > 2 * len(self._system.catalog.services()):
             self._services = {}
-        for name in dict.fromkeys((*catalog.services(), *catalog.emptied())):
+        dead = catalog.dead()
+        for name in dict.fromkeys((*catalog.services(), *catalog.emptied(), *dead)):
             revision, known = catalog.revision_of(name), self._services.get(name)
             if known is None or known[0] != revision:
                 known = revision, await self._entry(name, catalog.service(name), pace)
                 if revision:
                     self._services[name] = known
-            entries.append(known[1])
+            entry = known[1]
+            if name in dead and not entry.row.instances:
+                entry = entry._replace(row=replace(entry.row, health="dead"))
+            entries.append(entry)
             if pace.due:
                 await pace.pause()
         return await _table(call, query, start, entries)

@@ -24,6 +24,7 @@ from coordinator.gateways.etcd.pb import kv_pb2 as etcd
 from coordinator.gateways.zookeeper.protocol import Op
 from coordinator.state.model import signed_id
 from coordinator_client.pb import kv_pb2, pipeline_pb2, registry_pb2, session_pb2, subtree_pb2
+from coordinator_client.pb.dead_services_pb2 import DismissServiceRequest
 from tests.thoroughness import share
 from tests.unit.access.teams import (
     HERE,
@@ -124,6 +125,7 @@ class Cases:
                 **names, state="STATE_CRITICAL"
             ),
             "coordinator.v1.Registry/DrainMachine": registry_pb2.DrainMachineRequest(machine=HERE),
+            "coordinator.v1.DeadServices/Dismiss": DismissServiceRequest(service=self.service),
             "coordinator.v1.Session/Open": session_pb2.SessionOpenRequest(ttl_ms=600_000),
             "coordinator.v1.Session/KeepAlive": session_pb2.SessionKeepAliveRequest(ids=[session]),
             "coordinator.v1.Session/Close": session_pb2.SessionCloseRequest(id=session),
@@ -171,6 +173,7 @@ class Cases:
             "POST /services/{service}/{instance}/hold": {"address": THERE, "port": 80},
             "POST /services/{service}/{instance}/state": {"state": "maintenance"},
             "DELETE /services/{service}/{instance}": None,
+            "DELETE /dead-services/{service}": None,
             "POST /machines/{machine}/drain": {},
             "POST /machines/{machine}/undrain": {},
             "POST /sessions": {"ttl_s": 600},

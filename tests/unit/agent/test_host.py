@@ -48,6 +48,18 @@ async def test_files_and_registrations_reach_the_catalog(consul, agent):
         assert (members[-1]["Name"], members[-1]["Status"]) == ("db1", 1)
 
 
+async def test_a_service_that_its_check_removes_is_dead(consul, agent, monkeypatch):
+    monkeypatch.setattr(declared_checks, "DEREGISTER_MS_MIN", 1)
+    check = WEB["check"] | {"deregister_critical_service_after": "10ms"}
+    agent.write("web", service=WEB | {"check": check})
+    async with agent.running():
+        await until(shows(consul, PASSING))
+        await agent.put("agent/service/register", {"Name": "api"})
+        await agent.put("agent/service/deregister/api")
+        await agent.put("agent/check/fail/service:web")
+        await until(lambda: list(consul.hosted.catalog.dead().all()) == ["web"])
+
+
 async def test_a_dead_host_fails_its_instances_and_ends_its_sessions(consul, agent):
     agent.write("web", service=WEB)
     async with agent.running():

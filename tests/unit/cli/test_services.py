@@ -23,9 +23,10 @@ from coordinator_client import (
     TcpCheck,
 )
 from coordinator_client._shared.service_rules import portable_id
+from coordinator_client.cli import services
 from coordinator_client.cli.commands import root
 from coordinator_client.cli.services import checks_of, services_in
-from coordinator_client.errors import NotFound
+from coordinator_client.errors import NotFound, RequestRefused
 from tests.ports import NOWHERE
 from tests.unit.cli.conftest import Coordctl
 
@@ -36,11 +37,29 @@ def key_of(instance: Instance) -> bytes:
     return f"/services/{instance.service}/instances/{instance.id}".encode()
 
 
-def test_services_and_instances(coordctl: Coordctl) -> None:
+def test_failed_services_come_first(coordctl: Coordctl, monkeypatch) -> None:
+    dead = {"name": "pay", "time_ms": 1000, "cause": "connection_lost", "failed": 2}
+    reply = services.pb.ListDeadServicesResponse(dead=[dead], down=["web"])
+    monkeypatch.setattr(services, "ask", lambda *_: reply)
+    coordctl.client.answers |= {"services": ("api", "web"), "instances": ()}
+    text = "dead since 1970-01-01T00:00:01.000Z: 2 failed, connection-lost"
+    lines = [" ".join(line.split()) for line in coordctl.run("services").stdout.splitlines()]
+    assert lines[1:] == [f"pay 0 0 {text}", "web 0 0 down", "api 0 0"]
+    assert coordctl.json("services")["dead"][0]["cause"] == "connection-lost"
+    assert text in coordctl.run("services", "Pay", code=3).stderr
+
+
+def test_services_and_instances_on_an_older_node(coordctl: Coordctl, monkeypatch) -> None:
+    def refuse(*_):
+        raise RequestRefused("the node does not know this call", "OLD_VERSION")
+
+    monkeypatch.setattr(services, "ask", refuse)
     client = coordctl.client
     client.answers |= {"services": ("web",), "instances": (WEB,)}
     assert coordctl.json("services") == {
-        "services": [{"name": "web", "instances": 1, "passing": 1}]
+        "services": [{"name": "web", "instances": 1, "passing": 1}],
+        "dead": [],
+        "down": [],
     }
     _, row = coordctl.run("services", "web").stdout.splitlines()
     assert row.split() == ["w-1", "10.0.0.1:80", "passing", "z", "a=1", "b=2"]

@@ -71,6 +71,8 @@ class Draft:
         """The checks whose stored results no longer count."""
         self.state = InstanceState() if before is None else before.own_state
         self.removed = False
+        self.cause = Cause.DEREGISTERED
+        """Why it is `removed`."""
         self.taken_over = False
         """Whether the definition is written even if it is the same, to change its author."""
 
@@ -436,12 +438,19 @@ class Editor:
         with field_errors():
             _checked(call.node, self._system, edited.finish())
 
-    async def remove(self, node: str, chosen: Callable[[NodeEdit], Iterable[Draft]]) -> None:
-        """Removes services or the record in the cluster's own name, as for the owner of a node. Raises RequestError."""
+    async def remove(
+        self, node: str, chosen: Callable[[NodeEdit], Iterable[Draft]], *, failed: bool = False
+    ) -> None:
+        """Removes services or the record in the cluster's own name, as for the owner of a node. Raises RequestError.
+
+        `failed`: because a check was critical for too long.
+        """
 
         def change(edited: NodeEdit) -> None:
             for draft in chosen(edited):
                 draft.removed = True
+                if failed:
+                    draft.cause = Cause.CHECK_FAILED
 
         system = self._system.node
         await self._apply(system, node, "", change, system.timing.deadline())
@@ -518,7 +527,7 @@ def _operations(user: UserNode, draft: Draft, stored: bytes) -> Iterator[Operati
     state, results = state_key(service, id), checks_prefix(service, id)
     if draft.removed:
         for keys in Selector(definition_key(service, id)), Selector(state), with_prefix(results):
-            yield DeleteRange(keys, cause=Cause.DEREGISTERED)
+            yield DeleteRange(keys, cause=draft.cause)
         return
     fields = replace(draft.fields, own=draft.own, checks=draft.checks)
     definition, _ = registration.puts(user, fields)

@@ -13,7 +13,8 @@ from coordinator.gateways.consul.services.requests import CatalogCheck, CatalogS
 HOST = "coordinator/host"
 """PUT: writes a `HostedNode`, and returns its mark. DELETE: removes the host and its services."""
 SERVICE = "coordinator/service"
-"""PUT: writes a `HostedService`, and returns its mark. DELETE: removes the service in the parameter `id`."""
+"""PUT: writes a `HostedService`, and returns its mark. DELETE: removes the service in the parameter `id`; with
+`failed`, because its check was critical for too long."""
 HEALTH = "coordinator/health"
 """PUT: like SERVICE, for the host's owner. Only writes the maintenance, and checks that agents run. It removes none."""
 HEARTBEAT = "coordinator/heartbeat"

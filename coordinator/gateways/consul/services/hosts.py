@@ -162,7 +162,7 @@ class Hosts:
             services = (each for each in node.everything() if each.fields.service != NODES)
             return [each for each in services if each.own.id == call.text("id")]
 
-        await self._editor.remove(call.name, chosen)
+        await self._editor.remove(call.name, chosen, failed=call.has("failed"))
         return reply(0)
 
     async def leave(self, call: Call) -> web.Response:
@@ -341,4 +341,4 @@ async def remove_lost(acting_as: Callable[[str], User]) -> None:
         for record in lost:
             if now_s - since[record.id] >= LOST_S_MAX:
                 with contextlib.suppress(RequestError):
-                    await editor.remove(record.node, partial(if_lost, record.id))
+                    await editor.remove(record.node, partial(if_lost, record.id), failed=True)

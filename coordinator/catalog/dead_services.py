@@ -1,0 +1,114 @@
+"""Keeps the deaths of services in keys, so that they outlast history.
+
+Every member sees a death when it applies the removal (`departures.py`), and reports it from then on. Soon afterwards,
+whichever member comes first writes its record, and moves the cursor past it in the same transaction. Up to the cursor
+only the records count, so a death that was dismissed does not come back when a member reads history again.
+
+These are plain keys and transactions: members of older releases store them, and may even lead.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from itertools import islice, takewhile
+
+import msgspec
+
+from coordinator.catalog.departures import Death, Departures
+from coordinator.catalog.writes import as_found
+from coordinator.node.interface import State
+from coordinator.state.commands import DeleteRange, Put, Range, Selector, Txn
+from coordinator.state.model import KeyValue
+from coordinator.state.results import RangeResult
+from coordinator.state.view import with_prefix
+from coordinator_client._shared.service_rules import SERVICE_PATTERN
+
+RECORDS = b"/system/dead/services/"
+CURSOR = b"/system/dead/cursor"
+"""Revision and service of the last death that was recorded."""
+RECORDS_MAX = 1_000
+VALUE_SIZE_BYTES_MAX = 512
+TOGETHER = 32
+"""Records that one transaction writes, or clears."""
+
+
+def record_key(service: str) -> bytes:
+    """Returns the key that says that a service is dead."""
+    return RECORDS + service.encode()
+
+
+def _parse(kv: KeyValue) -> tuple[str, Death] | None:
+    name = kv.key[len(RECORDS) :].decode(errors="replace")
+    try:
+        death = msgspec.json.decode(kv.value[:VALUE_SIZE_BYTES_MAX], type=Death)
+    except ValueError:
+        return None
+    # A revision in the future was imported from another cluster.
+    valid = SERVICE_PATTERN.fullmatch(name) and death.revision < kv.mod_revision
+    return (name, death) if valid else None
+
+
+def _cursor(state: State) -> tuple[int, str]:
+    """Returns the cursor. If somebody has deleted or spoilt it, all deaths before that count as recorded."""
+    kv, changed = state.get(CURSOR), (state.last_change_of(CURSOR), "")
+    value = b"" if kv is None else kv.value[:VALUE_SIZE_BYTES_MAX]
+    try:
+        return min(changed, msgspec.json.decode(value, type=tuple[int, str]))
+    except ValueError:
+        return changed
+
+
+class DeadServices:
+    """The dead services at one moment."""
+
+    def __init__(self, state: State, departures: Departures, seen: int) -> None:
+        """`seen`: the revision that the departures reflect, which may be behind the state."""
+        self._cursor_unchanged = as_found(CURSOR, state.get(CURSOR))
+        cursor, deaths = _cursor(state), departures.deaths
+        for name in list(takewhile(lambda name: (deaths[name].revision, name) <= cursor, deaths)):
+            del deaths[name]
+        self._new = dict(islice(deaths.items(), RECORDS_MAX))
+        self._recorded: dict[str, Death] = {}
+        self._obsolete: list[bytes] = []
+        found = state.range(Range(with_prefix(RECORDS), limit=RECORDS_MAX))
+        assert isinstance(found, RangeResult)
+        for kv in found.kvs:
+            if (record := _parse(kv)) is not None:
+                name, death = record
+                if seen < death.revision or not departures.has_returned(name, death.revision):
+                    self._recorded[name] = death
+                    continue
+            self._obsolete.append(kv.key)
+
+    def all(self) -> dict[str, Death]:
+        """Returns the deaths by service, recorded or not; the newest first."""
+        found = (self._recorded | self._new).items()
+        return dict(sorted(found, key=lambda item: (-item[1].revision, item[0])))
+
+    def is_new(self, service: str) -> bool:
+        """Returns whether the death of a service is still to be recorded."""
+        return service in self._new
+
+    def next_write(self) -> Txn | None:
+        """Returns the next transaction that brings the records up to date; None: they are."""
+        puts, deleted = [], self._obsolete[:TOGETHER]
+        if self._new and not deleted:
+            new = dict(islice(self._new.items(), TOGETHER))
+            dropped, last = _surplus(self._recorded | new), next(reversed(new))
+            values = {record_key(name): new[name] for name in new if name not in dropped}
+            puts = [Put(key, msgspec.json.encode(death)) for key, death in values.items()]
+            puts.append(Put(CURSOR, msgspec.json.encode((new[last].revision, last))))
+            deleted = [record_key(name) for name in dropped]
+        if not puts and not deleted:
+            return None
+        deletes = (DeleteRange(Selector(key)) for key in deleted)
+        return Txn((self._cursor_unchanged,), (*deletes, *puts))
+
+
+def _surplus(deaths: dict[str, Death]) -> list[str]:
+    """Returns the services beyond the limit: the oldest of the users with the most, so that teams share it."""
+    counts, ranked = Counter[int](), []
+    for name, death in sorted(deaths.items(), key=lambda item: -item[1].revision):
+        counts[death.owner] += 1
+        ranked.append((counts[death.owner], -death.revision, name))
+    return [name for *_, name in sorted(ranked)[RECORDS_MAX:]]

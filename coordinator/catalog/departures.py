@@ -1,0 +1,136 @@
+"""Tells a service that has died from one that was shut down, by how its last instances left.
+
+docs/reference/services.md has the rule. It depends only on the changes of keys, so all members come to the same result.
+"""
+
+from __future__ import annotations
+
+import zlib
+from collections.abc import Callable, Sequence
+from typing import Annotated, Literal, NamedTuple
+
+from msgspec import Meta, Struct
+
+from coordinator.catalog.instances import (
+    DEFINITIONS,
+    NODES,
+    PASSING,
+    STATES,
+    parse_instance,
+    parse_state,
+    split_key,
+)
+from coordinator.state.model import Cause, Event, KeyValue, Stamp, author_and_time
+from coordinator_client._shared.service_rules import OPERATORS_STATUSES
+
+GAP_MS = 120_000
+"""Departures are counted together while each follows the previous one within this time: more than the guard's."""
+SERVICES_MAX = 10_000
+"""Services whose last departures are remembered."""
+
+Fault = Literal["session_expired", "connection_lost", "check_failed", "program_failed"]
+_FAULTS: dict[Cause, Fault] = {
+    Cause.SESSION_EXPIRED: "session_expired",
+    Cause.CONNECTION_LOST: "connection_lost",
+    Cause.CHECK_FAILED: "check_failed",
+}
+
+
+class Death(Struct, frozen=True, gc=False):
+    """How a service lost its last instance. It is stored as JSON."""
+
+    revision: int
+    time_ms: Annotated[int, Meta(ge=0, lt=1 << 47)]
+    cause: Fault
+    """Of the last instance that failed."""
+    failed: Annotated[int, Meta(ge=1, lt=1 << 47)]
+    """The number of instances that failed."""
+    owner: int = 0
+    """A hash of the user who wrote the last instance."""
+
+
+class _Series(NamedTuple):
+    """The departures from a service that are counted together; revision and time are those of the last one."""
+
+    revision: int = 0
+    time_ms: int = 0
+    failed: int = 0
+    orderly: int = 0
+    cause: Fault | None = None
+
+
+def _fault_of(cause: Cause, state: KeyValue | None) -> Fault | None:
+    """Returns how an instance failed that was removed in this state; None: it left in order."""
+    status = "passing" if state is None else parse_state(state.value).status
+    if status in OPERATORS_STATUSES:
+        return None
+    # Not for other causes: Eureka's clients report DOWN in every orderly stop, and then deregister.
+    if cause is Cause.SESSION_CLOSED and status == "critical":
+        return "program_failed"
+    return _FAULTS.get(cause)
+
+
+class Departures:
+    """What this member has seen of removed instances, as it happened or in history."""
+
+    def __init__(self, has_instances: Callable[[str], bool]) -> None:
+        self._has_instances = has_instances
+        self._series: dict[str, _Series] = {}
+        self.deaths: dict[str, Death] = {}
+        """By service, ascending by revision and then by name. `DeadServices` takes out those that are recorded."""
+
+    def has_returned(self, name: str, revision: int) -> bool:
+        """Returns whether a service that had no instance at a revision is known to have had one since."""
+        last = self._series.get(name)
+        return self._has_instances(name) or (last is not None and last.revision > revision)
+
+    def note(self, revision: int, stamp: Stamp | None, events: Sequence[Event]) -> None:
+        """Takes the changes of one revision, after the index has them."""
+        removed: dict[str, list[tuple[str, KeyValue, Cause]]] = {}
+        states: dict[tuple[str, str], KeyValue] = {}
+        for event in events:
+            if (parts := split_key(event.key)) is None or parts[0] == NODES:
+                continue
+            name, kind, id = parts
+            if event.kv is None and event.prev is not None:
+                if kind == DEFINITIONS:
+                    removed.setdefault(name, []).append((id, event.prev, event.cause))
+                elif kind == STATES:
+                    states[name, id] = event.prev
+            elif kind == DEFINITIONS and name in self._series:
+                if event.prev is None:
+                    self._series[name] = _Series(self._series[name].revision)
+                if self._has_instances(name):
+                    self.deaths.pop(name, None)
+        for name in sorted(removed):
+            faults = [_fault_of(cause, states.get((name, id))) for id, _, cause in removed[name]]
+            series = self._count(name, revision, author_and_time(stamp)[1], faults)
+            self.deaths.pop(name, None)
+            if (
+                series.cause is not None
+                and (any(faults) or series.failed > series.orderly)
+                and not self._has_instances(name)
+                and any(parse_instance(name, id, kv, PASSING) for id, kv, _ in removed[name])
+            ):
+                owner = zlib.crc32(author_and_time(removed[name][-1][1].stamp)[0].encode())
+                self.deaths[name] = Death(
+                    revision, series.time_ms, series.cause, series.failed, owner
+                )
+
+    def _count(self, name: str, revision: int, time_ms: int, faults: list[Fault | None]) -> _Series:
+        before = self._series.pop(name, None)
+        if before is None or time_ms - before.time_ms > GAP_MS:
+            before = _Series()
+        failed = [fault for fault in faults if fault is not None]
+        series = self._series[name] = _Series(
+            revision,
+            time_ms,
+            before.failed + len(failed),
+            before.orderly + len(faults) - len(failed),
+            failed[-1] if failed else before.cause,
+        )
+        if len(self._series) > SERVICES_MAX:
+            oldest = next(iter(self._series))
+            del self._series[oldest]
+            self.deaths.pop(oldest, None)
+        return series

@@ -1,0 +1,90 @@
+"""Dead services in the HTTP API."""
+
+from __future__ import annotations
+
+from typing import Annotated
+
+from msgspec import Meta, Struct
+
+from coordinator.audit.entries import format_time
+from coordinator.catalog.departures import Fault
+from coordinator.features.dead_services.recorder import Recorder
+from coordinator.gateways.kit.calls import HttpCall
+from coordinator.gateways.kit.endpoints import Endpoint
+from coordinator.gateways.rest.services import catch_up
+from coordinator.work.steps import Pace
+
+
+class DeadService(Struct, kw_only=True):
+    """A service that has lost all its instances through failures."""
+
+    name: str
+    time: Annotated[str, Meta(description="When its last instance was removed.")]
+    cause: Annotated[Fault, Meta(description="Of the last failure.")]
+    failed: Annotated[int, Meta(description="The number of instances that failed.")]
+    may_dismiss: Annotated[bool, Meta(description="Whether the user may do that.")]
+
+
+class DeadServiceList(Struct, kw_only=True):
+    """The services that have failed."""
+
+    dead: Annotated[list[DeadService], Meta(description="The one that died last comes first.")]
+    down: Annotated[
+        list[str],
+        Meta(
+            description="Services that still have instances, of which none is healthy and some are critical; the "
+            "first 1000 by name."
+        ),
+    ]
+
+
+class WhichDeadService(Struct, kw_only=True):
+    """Names a dead service."""
+
+    service: str
+
+
+class Dismissal(Struct, kw_only=True):
+    """The result of a dismissal."""
+
+    dismissed: Annotated[bool, Meta(description="false: it was not reported as dead.")]
+
+
+class DeadServiceApi:
+    """The endpoints."""
+
+    def __init__(self, recorder: Recorder) -> None:
+        self._recorder = recorder
+        self.endpoints = (
+            Endpoint("GET", "/dead-services", self.list_dead_services),
+            Endpoint("DELETE", "/dead-services/{service}", self.dismiss_service),
+        )
+
+    async def list_dead_services(self, call: HttpCall) -> DeadServiceList:
+        """Returns the services that are dead or down, of those that the user may discover."""
+        call.node.require_user()
+        await catch_up(call)
+        catalog, pace = call.caller.catalog, Pace(call.node.user)
+        found = DeadServiceList(dead=[], down=catalog.down())
+        for name, death in catalog.dead().items():
+            found.dead.append(
+                DeadService(
+                    name=name,
+                    time=format_time(death.time_ms),
+                    cause=death.cause,
+                    failed=death.failed,
+                    may_dismiss=catalog.lacks_to_operate(name) is None,
+                )
+            )
+            await pace.step()
+        return found
+
+    async def dismiss_service(self, call: HttpCall, query: WhichDeadService) -> Dismissal:
+        """Stops reporting a service as dead, until it dies again.
+
+        It needs the rights to discover and to register the service.
+        """
+        done = await self._recorder.dismiss(
+            call.caller, call.peer, query.service, call.deadline_s()
+        )
+        return Dismissal(dismissed=done)

@@ -1,0 +1,22 @@
+"""Records the deaths of services, and reports them over HTTP, gRPC and in the metrics. `catalog/` finds them."""
+
+from __future__ import annotations
+
+from coordinator.features.dead_services.endpoints import DeadServiceApi
+from coordinator.features.dead_services.metrics import DeadServiceMetrics
+from coordinator.features.dead_services.recorder import Recorder
+from coordinator.features.dead_services.service import service_for
+from coordinator.features.dead_services.settings import DeadServiceSettings
+from coordinator.gateways.interface import Host
+from coordinator.gateways.kit.json_api import JsonApi
+from coordinator.state.model import SYSTEM
+
+
+def setup(host: Host) -> None:
+    """Registers the task, the endpoints and the metrics."""
+    system = host.acting_as(SYSTEM)
+    recorder = Recorder(system, host.audit)
+    host.task("dead services", recorder.run)
+    host.shared(JsonApi).add(DeadServiceApi(recorder).endpoints)
+    host.grpc(lambda user: [service_for(user, recorder)], lambda error, call: error)
+    host.metrics(DeadServiceMetrics(system, host.settings.of(DeadServiceSettings)))

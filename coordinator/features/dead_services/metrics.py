@@ -1,0 +1,42 @@
+"""The services that are dead or down."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterator
+
+from prometheus_client.core import GaugeMetricFamily, Metric
+from prometheus_client.registry import Collector
+
+from coordinator.features.dead_services.settings import DeadServiceSettings
+from coordinator.gateways.interface import User
+
+
+class DeadServiceMetrics(Collector):
+    """With authentication, it names services only on request: anyone who reaches a node may read its metrics."""
+
+    def __init__(self, system: User, settings: DeadServiceSettings) -> None:
+        self._system = system
+        self._settings = settings
+
+    def collect(self) -> Iterator[Metric]:
+        """Yields all metrics."""
+        yield self._gauge(
+            "coordinator_service_dead",
+            "1 for each `service` that has lost all its instances through failures. With authentication and without "
+            "`metrics_name_services`: their number, with the label `(hidden)`.",
+            self._system.catalog.dead(),
+        )
+        yield self._gauge(
+            "coordinator_service_down",
+            "The same for each `service` that has critical instances and no healthy one.",
+            self._system.catalog.down(),
+        )
+
+    def _gauge(self, name: str, text: str, services: Collection[str]) -> Metric:
+        gauge = GaugeMetricFamily(name, text, labels=["service"])
+        if self._settings.metrics_name_services or not self._system.node.state.accounts.enabled:
+            for service in services:
+                gauge.add_metric([service], 1)
+        elif services:
+            gauge.add_metric(["(hidden)"], len(services))
+        return gauge

@@ -1,0 +1,66 @@
+"""Writes the records of dead services (`catalog/dead_services.py`), and deletes those that an operator dismisses."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+
+from msgspec.structs import replace
+
+from coordinator.access.changes import change
+from coordinator.audit.entries import host_of
+from coordinator.audit.log import AuditLog
+from coordinator.catalog import listing, writes
+from coordinator.catalog.dead_services import CURSOR, record_key
+from coordinator.catalog.encoding import check_service_field
+from coordinator.errors import RequestError, invalid
+from coordinator.gateways.interface import User
+from coordinator.state.commands import DeleteRange, Selector, Txn
+
+PERIOD_S = 1.0
+
+
+class Recorder:
+    """Runs on every member, as the leader may be of a release that records nothing."""
+
+    def __init__(self, system: User, audit: AuditLog) -> None:
+        self._node = system.node
+        self._catalog = system.catalog
+        self._audit = audit
+
+    async def run(self) -> None:
+        """Keeps the records up to date, for ever."""
+        done = None
+        while True:
+            await asyncio.sleep(PERIOD_S)
+            now = self._catalog.defined_at, self._node.state.last_change_of(CURSOR)
+            if self._catalog.ready and now != done:
+                # Without a majority or space, the death is reported from memory until a later attempt works.
+                with contextlib.suppress(RequestError):
+                    while self._catalog.dead_records().next_write() is not None:
+                        await self._write(self._node.timing.deadline())
+                    done = now
+
+    async def _write(self, deadline: float) -> None:
+        await listing.catch_up(self._node, self._catalog, deadline, local=False)
+        if (txn := self._catalog.dead_records().next_write()) is not None:
+            await writes.run(self._node, txn, None, deadline)
+
+    async def dismiss(self, user: User, peer: str, name: str, deadline: float) -> bool:
+        """Stops reporting a service as dead; returns whether it was. Raises RequestError."""
+        user.node.require_user()
+        if not (service := check_service_field(name)):
+            raise invalid("service", "is empty")
+        await listing.catch_up(user.node, user.catalog, deadline, local=False)
+        user.catalog.require_operator(service)
+        while self._catalog.dead_records().is_new(service):
+            await self._write(deadline)
+        if service not in user.catalog.dead():
+            return False
+        key = record_key(service)
+        txn = Txn((writes.as_found(key, self._node.state.get(key)),), (DeleteRange(Selector(key)),))
+        dismissed = (await writes.run(self._node, txn, None, deadline)).result.succeeded
+        if dismissed:
+            event = change("dismiss service", service=service)
+            self._audit.record(replace(event, user=user.node.user, client=host_of(peer)))
+        return dismissed

@@ -1,0 +1,175 @@
+"""Which services count as dead, and that every member says the same, whatever it has seen itself."""
+
+from __future__ import annotations
+
+import asyncio
+import itertools
+
+import pytest
+
+from coordinator.catalog import dead_services, departures
+from coordinator.catalog.catalog import Catalog
+from coordinator.catalog.dead_services import CURSOR, RECORDS, record_key
+from coordinator.catalog.encoding import definition_key, encode_state, state_key
+from coordinator.state.commands import Compact, DeleteRange, Put, Range, Selector, Txn, Write
+from coordinator.state.model import Cause, Event, KeyValue, Stamp
+from coordinator.state.view import with_prefix
+from tests.bus import Bus
+from tests.waiting import soon
+
+DEFINITION = b'{"address": "10.0.0.7", "port": 80}'
+CRASH, STOP = Cause.CONNECTION_LOST, Cause.SESSION_CLOSED
+
+
+class Scene:
+    """A member whose catalog has seen everything happen."""
+
+    def __init__(self, bus):
+        self.bus, self.node, self.catalog = bus, bus.nodes[0], Catalog(bus.nodes[0])
+
+    async def write(self, *ops, author=""):
+        await self.node.propose(Write(Txn((), ops), None, author), soon())
+        await self.catalog.reach(self.node.state.revision, soon())
+
+    async def add(self, service, id="1", status="passing", author=""):
+        state = Put(state_key(service, id), encode_state(status, ""))
+        await self.write(Put(definition_key(service, id), DEFINITION), state, author=author)
+
+    async def remove(self, service, cause, id="1"):
+        keys = definition_key(service, id), state_key(service, id)
+        await self.write(*(DeleteRange(Selector(key), cause=cause) for key in keys))
+
+    async def kill(self, service, author=""):
+        await self.add(service, author=author)
+        await self.remove(service, CRASH)
+
+    async def record(self):
+        """Returns the number of records afterwards."""
+        for step in itertools.count():
+            if (txn := self.catalog.dead().next_write()) is None:
+                return len(self.node.state.range(Range(with_prefix(RECORDS))).kvs)
+            assert step < 20
+            await self.write(txn)
+
+    async def dead(self):
+        """Returns the deaths, which must be the same on a member that starts now."""
+        await self.bus.settle()
+        fresh = Catalog(self.bus.nodes[1])
+        running = asyncio.create_task(fresh.run())
+        try:
+            for catalog in (fresh, self.catalog):
+                await catalog.reach(self.node.state.revision, soon())
+            assert fresh.dead().all() == self.catalog.dead().all()
+            assert fresh.down() == self.catalog.down()
+            return fresh.dead().all()
+        finally:
+            running.cancel()
+
+
+@pytest.fixture
+async def scene():
+    async with Bus("ab") as bus:
+        scene = Scene(bus)
+        running = asyncio.create_task(scene.catalog.run())
+        await scene.catalog.wait_ready()
+        yield scene
+        running.cancel()
+
+
+@pytest.mark.parametrize(
+    ("causes", "status", "expected"),
+    [
+        ([CRASH, Cause.SESSION_EXPIRED], "passing", ("session_expired", 2)),
+        ([Cause.CHECK_FAILED], "passing", ("check_failed", 1)),
+        ([STOP, Cause.DELETED, Cause.DEREGISTERED], "passing", None),
+        ([CRASH, STOP], "passing", None),
+        ([CRASH, CRASH, STOP], "passing", ("connection_lost", 2)),
+        ([STOP, STOP, CRASH], "passing", ("connection_lost", 1)),
+        ([CRASH], "draining", None),
+        ([CRASH], "maintenance", None),
+        ([STOP], "critical", ("program_failed", 1)),
+        ([Cause.DEREGISTERED], "critical", None),
+    ],
+)
+async def test_the_rule(scene, causes, status, expected):
+    for id in range(len(causes)):
+        await scene.add("web", str(id), status)
+    assert scene.catalog.down() == ["web"] * (status == "critical")
+    for id, cause in enumerate(causes):
+        assert not await scene.dead()
+        await scene.remove("web", cause, str(id))
+    death = (await scene.dead()).get("web")
+    assert (death and (death.cause, death.failed)) == expected
+    assert not scene.catalog.down()
+    assert await scene.record() == bool(expected)
+
+
+@pytest.mark.parametrize(("later_ms", "dead"), [(120_000, True), (120_001, False)])
+def test_old_crashes_do_not_count(later_ms, dead):
+    seen = departures.Departures(lambda name: False)
+    for revision, (time_ms, cause) in enumerate([(0, CRASH), (0, CRASH), (later_ms, STOP)], 5):
+        kv = KeyValue(definition_key("web", str(revision)), DEFINITION, 2, 2, 1, 0)
+        seen.note(revision, Stamp("", time_ms), [Event(kv.key, None, kv, cause)])
+    assert bool(seen.deaths) == dead
+
+
+async def test_machines_and_invalid_definitions_do_not_die(scene):
+    await scene.kill("consul-nodes")
+    await scene.write(Put(definition_key("web", "1"), b"["))
+    await scene.remove("web", CRASH)
+    assert not await scene.dead()
+
+
+async def test_a_death_outlasts_compaction_and_a_restore_until_an_instance_returns(scene):
+    await scene.kill("web")
+    before = await scene.dead()
+    await scene.record()
+    await scene.node.propose(Compact(scene.node.state.revision), soon())
+    assert await scene.dead() == before != {}
+    await scene.bus.restore()
+    assert await scene.dead() == before
+    await scene.add("web")
+    assert not await scene.dead()
+    await scene.remove("web", STOP)
+    assert not await scene.dead()
+    assert await scene.record() == 0
+
+
+async def test_neither_history_nor_a_late_member_undoes_a_dismissal(scene):
+    await scene.kill("web")
+    late = scene.catalog.dead().next_write()
+    await scene.record()
+    await scene.write(DeleteRange(Selector(record_key("web"))))
+    await scene.write(late)
+    assert not await scene.dead()
+    await scene.write(DeleteRange(Selector(CURSOR)))
+    assert not await scene.dead()
+    await scene.kill("web")
+    assert (await scene.dead())["web"].failed == 1
+
+
+async def test_many_deaths_in_one_revision(scene):
+    await scene.write(*(Put(definition_key(f"s{n}", "1"), DEFINITION) for n in range(100)))
+    await scene.write(DeleteRange(with_prefix(b"/services/"), cause=CRASH))
+    await scene.write(scene.catalog.dead().next_write())
+    assert len(await scene.dead()) == await scene.record() == 100
+
+
+async def test_memory_is_bounded_and_one_user_pushes_out_only_its_own(scene, monkeypatch):
+    monkeypatch.setattr(dead_services, "RECORDS_MAX", 3)
+    monkeypatch.setattr(departures, "SERVICES_MAX", 5)
+    await scene.kill("bank", "ann")
+    await scene.record()
+    for number in range(9):
+        await scene.kill(f"job-{number}", "bob")
+    assert len(scene.catalog._index.departures.deaths) == 5
+    assert await scene.record() == 3
+    assert list(await scene.dead()) == ["job-8", "job-7", "bank"]
+
+
+@pytest.mark.parametrize("value", [b"", b"\xff", b"[" * 9999, b'[99999999, "z"]'], ids=len)
+async def test_spoilt_keys_hide_no_later_death(scene, value):
+    await scene.write(Put(CURSOR, value), Put(record_key("web"), value))
+    await scene.kill("web")
+    assert await scene.record() == 1
+    assert list(await scene.dead()) == ["web"]
