@@ -98,6 +98,11 @@ SERVICES = {
     "shop": ("native", ("4.8.0",) * 4 + ("4.9.0",) * 2, ("public", "web")),
 }
 """The interface, the version of each instance, and the tags."""
+USES = {
+    "storefront": ("cart", "checkout", "search"),
+    "cart": ("inventory", "pricing"),
+    "checkout": ("pricing", "payments"),
+}
 
 
 def register_fleet(cluster, client, stack):
@@ -142,6 +147,20 @@ def register_fleet(cluster, client, stack):
                 )
 
 
+def add_callers(cluster, stack):
+    """Adds programs that use services, and lets the service `pricing` die."""
+    for number, (service, used) in enumerate(USES.items()):
+        client = stack.enter_context(connect(cluster.endpoints, user="release", password=PASSWORD))
+        stack.enter_context(
+            client.register(service, "10.0.1.11", 9000 + number, version="1.0.3", ttl=60)
+        )
+        for name in used:
+            stack.enter_context(client.discover(name))
+    with connect(cluster.endpoints, user="release", password=PASSWORD) as client:
+        for host in (11, 12, 13):
+            client.register("pricing", f"10.0.1.{host}", 8100).open()
+
+
 def fill(cluster, stack):
     """Creates users, keys and services; returns a client for each user."""
     cluster.wait_accounts()
@@ -165,6 +184,7 @@ def fill(cluster, stack):
     ops.put("/system/schemas/config/orders/default.yaml", json.dumps(SCHEMA))
     ops.put("/config/orders/prod.yaml", DOCUMENTS["orders/prod.yaml"].replace("40", "60"))
     register_fleet(cluster, release, stack)
+    add_callers(cluster, stack)
     for name, definition in FLAGS.items():
         ops.put(f"/flags/{name}", json.dumps(definition))
     for channel, count in CHANNELS.items():
@@ -272,6 +292,7 @@ def main():
         camera = Camera(browser, cluster.nodes[0].client, sys.argv[2:])
         key = "keys?key=/config/shop/checkout"
         camera.take("cluster", "cluster", DESK)
+        camera.take("graph", "graph", DESK)
         camera.take("service-table", "services", DESK)
         camera.take("machine", "machines?machine=10.0.1.13", DESK)
         camera.take("services", "services/payments", DESK, "dark")

@@ -67,12 +67,25 @@ def test_a_warning_is_not_green_and_long_texts_hide_no_button(page, client):
         page.get_by_text("2 healthy (1 with a warning)").wait_for()
         rows(page, "Instances").get_by_text("warning", exact=True).wait_for()
         check_view(page, "service")
-        # Also where the table is about to become cards, and its buttons are about to wrap.
+        # Also where the table is about to become cards, and about to leave out columns.
         size = page.viewport_size
-        for width in (1052, 1192):
+        for width in (1052, 1232):
             page.set_viewport_size({"width": width, "height": 800})
             assert not page.evaluate(OUT_OF_SIGHT), width
         page.set_viewport_size(size)
+
+
+def test_twenty_instances_fit_on_a_screen(page, client):
+    fields = {"port": 8080, "zone": "eu-1a", "version": "2.4.1", "tags": ["pci", "public"]}
+    for number in range(10, 30):
+        own = {"address": f"10.0.1.{number}", "metadata": {"team": "checkout", "build": "8f3a2c"}}
+        client.put(
+            f"/services/fleet/instances/payments-4e8c39dd51{number}", json.dumps(fields | own)
+        )
+    page.goto("/#/services/fleet")
+    last = rows(page, "Instances").nth(19).bounding_box()
+    check_view(page, "twenty-instances")
+    assert last["y"] + last["height"] <= 800
 
 
 def test_page_of_an_instance_shows_what_happened_before_it_was_opened(page, client):

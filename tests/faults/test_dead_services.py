@@ -5,7 +5,6 @@ from __future__ import annotations
 import pytest
 
 from coordinator_client import aio
-from tests.faults import releases
 from tests.faults.fleet import Fleet
 from tests.faults.test_upgrade import source_of
 from tests.faults.upgrade import coordctl, lead, switch

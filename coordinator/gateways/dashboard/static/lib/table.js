@@ -9,7 +9,8 @@ import { inLine } from "./text.js";
  * @typedef {object} Column
  * @property {string} title
  * @property {(row: any) => Child} cell
- * @property {"number" | "short" | "buttons"} [kind] `short`: its content is never wrapped
+ * @property {"number" | "short" | "rest" | "minor" | "buttons"} [kind] `short`: its content is never wrapped; `rest`:
+ *   it is cut to one line; `minor`: a narrow table leaves it out
  * @property {string} [order] the name of the order by this column
  * @property {boolean} [descending] whether that order begins with the highest value
  *
@@ -52,7 +53,7 @@ export function table(label, rows, keyOf, columns, sorting) {
       ? h("th", { key: title, scope: "row", class: kind }, content)
       : h(
           "td",
-          { key: title, class: isNothing(content) ? "none" : kind, "data-title": title },
+          { key: title, class: isNothing(content) ? `none ${kind ?? ""}` : kind, "data-title": title },
           h("div", null, content),
         );
   return h(

@@ -1,13 +1,13 @@
 /** The instances of a service with their filters, and those that were removed. */
 
 import { h } from "../lib/dom.js";
-import { below, clipped, clippedPairs, part, table } from "../lib/table.js";
+import { below, clipped, part, table } from "../lib/table.js";
 import { ago, counted } from "../lib/text.js";
 import { linkTo } from "../routes.js";
 import { read } from "../server/api.js";
 import { filters, nothing } from "../views/listing.js";
 import { instanceButtons } from "./actions.js";
-import { authorOf, causeOf, endpointOf, stateOf } from "./wording.js";
+import { authorOf, causeOf, endpointOf, isTakenOut, stateBadge } from "./wording.js";
 
 const FILTERS = ["search", "state", "zone", "tag"];
 const PAGE = 50;
@@ -42,18 +42,12 @@ export function instanceList(service, { instances, removed, overview, next }, li
     (filtered || Object.keys(overview.states).length > 0) && filtersOf(overview, listing, filtered),
     instances.length > 0
       ? table("Instances", instances, ({ id }) => id, [
-          {
-            title: "Instance",
-            cell: (each) => [
-              linked(each),
-              below(endpointOf(each)),
-              below(clipped(each.tags.join(", "), 60)),
-              below(clippedPairs(each.metadata)),
-            ],
-          },
-          { title: "State", cell: (each) => stateOf(each) },
-          { title: "Zone", cell: (each) => each.zone },
-          { title: "Version", cell: (each) => each.version },
+          { title: "Instance", cell: linked },
+          { title: "Address", cell: endpointOf },
+          { title: "State", cell: (each) => stateBadge(each.state) },
+          { title: "Details", cell: detailsOf, kind: "rest" },
+          { title: "Zone", cell: (each) => each.zone, kind: "minor" },
+          { title: "Version", cell: (each) => each.version, kind: "minor" },
           { title: "Weight", cell: (each) => each.weight, kind: "number" },
           { title: "Registered", cell: (each) => ago(each.registered), kind: "short" },
           {
@@ -66,6 +60,16 @@ export function instanceList(service, { instances, removed, overview, next }, li
     listing.pager(next),
     removed.length > 0 && removals(removed, linked, listing),
   ];
+}
+
+/** Returns the reason for the state, or else tags and metadata. The page of the instance has what is cut off. */
+function detailsOf(instance) {
+  const { note, state_author: author, tags, metadata } = instance;
+  const reason = [note, isTakenOut(instance) && author && `by ${author}`].filter(Boolean);
+  const labels = [...tags, ...Object.entries(metadata).map((pair) => pair.join("="))];
+  const text = (reason.length ? reason : labels).join(", ");
+  const properties = { class: reason.length ? null : "quiet", title: text.slice(0, 1000) };
+  return text && h("span", properties, clipped(text));
 }
 
 const emptyText = (filtered) =>
@@ -93,7 +97,8 @@ function removals(removed, linked, listing) {
   return part(
     "Recently removed",
     table("Recently removed", shown, ({ id }) => id, [
-      { title: "Instance", cell: (each) => [linked(each), below(endpointOf(each))] },
+      { title: "Instance", cell: linked },
+      { title: "Address", cell: endpointOf },
       {
         title: "Reason",
         cell: (each) => [causeOf(each), each.explanation && below(each.explanation)],

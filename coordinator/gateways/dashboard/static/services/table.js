@@ -12,6 +12,7 @@ import { interfaceName, STATE_COLOURS } from "./wording.js";
 
 /** @type {import("../views/overview.js").Healths} */
 export const HEALTHS = {
+  dead: ["dead", "bad solid"],
   down: ["down", "bad"],
   degraded: ["degraded", "warning"],
   reduced: ["reduced", "accent"],
@@ -39,6 +40,7 @@ export const HEALTH_COLUMN = {
   order: "health",
   cell: (row) => [
     healthBadge(HEALTHS, row.health),
+    row.health === "dead" && below("lost all its instances"),
     below(
       statesOf(row)
         .filter((state) => state !== "passing")

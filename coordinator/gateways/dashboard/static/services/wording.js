@@ -30,6 +30,7 @@ const CAUSES = {
   session_closed: "its session was closed",
   connection_lost: "lost its connection",
   check_failed: "failed its health check for too long",
+  program_failed: "ended with an error",
 };
 
 export const isTakenOut = ({ state }) => state === "draining" || state === "maintenance";

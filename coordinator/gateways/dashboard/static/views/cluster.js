@@ -7,6 +7,7 @@ import { counted, duration, inLine, inPart, number, size, when } from "../lib/te
 import { read, urlOf } from "../server/api.js";
 import { connection } from "../server/connection.js";
 import { Stream } from "../server/stream.js";
+import { FailedServices } from "../services/failed.js";
 
 const ELECTIONS_MAX = 20;
 const FINDINGS_MS = 5000;
@@ -61,6 +62,7 @@ export class ClusterView {
       (failure) => this.#fail(failure),
       { silenceMs: SILENCE_MS },
     );
+    this.failed = new FailedServices(this.draw, { callers: true });
     this.unfollow = connection.follow(this.draw);
     this.load();
     this.diagnosing = setInterval(() => document.hidden || this.#diagnose(), FINDINGS_MS);
@@ -75,6 +77,7 @@ export class ClusterView {
   close() {
     this.closed = true;
     this.stream.close();
+    this.failed.close();
     this.unfollow();
     clearInterval(this.diagnosing);
   }
@@ -129,6 +132,7 @@ export class ClusterView {
     render(
       this.main,
       h("h1", { class: "only-read-aloud" }, "Cluster"),
+      this.failed.panel(),
       this.#figures(),
       this.#findings(),
       h("div", { class: "charts" }, this.commits.element, this.latency.element),
@@ -166,7 +170,7 @@ export class ClusterView {
     return h(
       "section",
       null,
-      h("h2", null, "Findings"),
+      h("h2", null, "Findings about the cluster"),
       findings?.length
         ? h("ul", { class: "findings" }, findings.map(finding))
         : h("p", { class: "no-findings" }, summary),

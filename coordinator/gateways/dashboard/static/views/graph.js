@@ -1,11 +1,12 @@
 /** Which services use which others: a drawing of all, or of one with its neighbours, and the same as a table. */
 
 import { h } from "../lib/dom.js";
-import { below, table } from "../lib/table.js";
+import { badge, below, table } from "../lib/table.js";
 import { counted, inLine, number } from "../lib/text.js";
 import { linkTo } from "../routes.js";
 import { isRoot } from "../server/account.js";
 import { read } from "../server/api.js";
+import { callerOf, readFailed } from "../services/failed.js";
 import { missingNodes, notSeen, POLL_MS } from "../subscribers/coverage.js";
 import { BOX, layOut } from "../subscribers/layout.js";
 import { backTo, filters, nothing } from "./listing.js";
@@ -23,7 +24,7 @@ const ALL = "all services";
 const isService = (name) => !name.includes(" ");
 
 const edgeOf = ({ caller, user, service, subscribers, guessed }) => ({
-  from: caller || (user ? `user ${user}` : "other programs"),
+  from: callerOf({ caller, user }),
   to: service || ALL,
   subscribers,
   guessed,
@@ -31,8 +32,22 @@ const edgeOf = ({ caller, user, service, subscribers, guessed }) => ({
 
 const around = (name) => linkTo("graph", { service: encodeURIComponent(name) });
 
+/**
+ * Returns "dead" or "down" for the services that have failed, and "affected" for those who use one of them.
+ *
+ * @returns {Map<string, string>}
+ */
+function troublesOf(edges, failed) {
+  const troubles = new Map();
+  for (const { from, to } of edges) if (failed.has(to)) troubles.set(from, "affected");
+  for (const { name, health } of failed.values()) troubles.set(name, health);
+  return troubles;
+}
+
+const hasFailed = (trouble) => trouble === "dead" || trouble === "down";
+
 /** Returns the edges to draw, and the service in their middle; empty: they are all. */
-function toDraw(edges, chosen) {
+function toDraw(edges, chosen, failed) {
   const between = edges.filter(({ from, to }) => from !== to);
   const ends = Map.groupBy(
     between.flatMap(({ from, to }) => [from, to]),
@@ -42,7 +57,8 @@ function toDraw(edges, chosen) {
     return { drawn: between, middle: "", omitted: 0 };
   }
   const busiest = () => [...ends].sort(([, one], [, other]) => other.length - one.length);
-  const middle = chosen || (busiest().find(([name]) => isService(name))?.[0] ?? ALL);
+  const first = (wanted) => busiest().find(([name]) => wanted(name))?.[0];
+  const middle = chosen || (first((name) => failed.has(name)) ?? first(isService) ?? ALL);
   const sides = ["from", "to"].map((end) =>
     between
       .filter((edge) => edge[end] === middle)
@@ -52,20 +68,23 @@ function toDraw(edges, chosen) {
   return { drawn, middle, omitted: sides.flat().length - drawn.length };
 }
 
-function box({ id, x, y }, middle) {
+function box({ id, x, y }, middle, trouble) {
   const letters = [...id];
   const text = letters.length > LETTERS_MAX ? `${letters.slice(0, LETTERS_MAX - 1).join("")}…` : id;
   const kind = id === middle ? "middle" : isService(id) ? "" : "other";
+  const colour = hasFailed(trouble) ? "failed" : (trouble ?? "");
+  const label = trouble ? `${id}: ${trouble}` : id;
   return h(
     "a",
-    { key: id, href: around(id), class: `box ${kind}`, "aria-label": id },
-    h("title", null, id),
+    { key: id, href: around(id), class: `box ${kind} ${colour}`, "aria-label": label },
+    h("title", null, label),
     h("rect", { x, y, ...BOX, rx: 6 }),
     h("text", { x: x + BOX.width / 2, y: y + BOX.height / 2 }, text),
   );
 }
 
-function drawing(edges, middle) {
+function drawing(edges, middle, troubles) {
+  const isBroken = ({ to }) => hasFailed(troubles.get(to));
   const { width, height, nodes, lines } = layOut(edges);
   const arrow = { viewBox: "0 0 8 8", refX: 8, refY: 4, markerWidth: 6, markerHeight: 6 };
   return h(
@@ -80,23 +99,32 @@ function drawing(edges, middle) {
         role: "group",
         "aria-label": "Drawing of the table Dependencies",
       },
-      h("marker", { id: "arrow", orient: "auto", ...arrow }, h("path", { d: "M0 0 8 4 0 8z" })),
+      ["arrow", "failed-arrow"].map((id) =>
+        h("marker", { id, orient: "auto", ...arrow }, h("path", { d: "M0 0 8 4 0 8z" })),
+      ),
       lines.map(({ edge, path }) =>
         h("path", {
-          class: edge.guessed ? "edge guessed" : "edge",
+          class: `edge ${edge.guessed ? "guessed" : ""} ${isBroken(edge) ? "failed" : ""}`,
           d: path,
-          "marker-end": "url(#arrow)",
+          "marker-end": isBroken(edge) ? "url(#failed-arrow)" : "url(#arrow)",
         }),
       ),
-      nodes.map((node) => box(node, middle)),
+      nodes.map((node) => box(node, middle, troubles.get(node.id))),
     ),
   );
 }
 
 /** @param {import("./listing.js").Listing} listing */
-function rowsOf(edges, listing) {
+function rowsOf(edges, listing, troubles) {
   const start = Math.min(Number(listing.tokens.at(-1) ?? 0), edges.length - 1);
-  const name = (text) => h("a", { href: around(text) }, inLine(text));
+  const mark = (word) => word && badge(word, hasFailed(word) ? "solid" : "warning");
+  const name = (text) =>
+    h(
+      "span",
+      { class: "tags" },
+      h("a", { href: around(text) }, inLine(text)),
+      mark(troubles.get(text)),
+    );
   return [
     table("Dependencies", edges.slice(start, start + ROWS), ({ from, to }) => `${from}\n${to}`, [
       {
@@ -131,20 +159,29 @@ const GRAPH = {
       ),
     ];
   },
-  read() {
+  async read() {
     if (!last || performance.now() - last.time > POLL_MS) {
       last = { time: performance.now(), answer: read("/dependencies") };
     }
-    return last.answer;
+    const [answer, failed] = await Promise.all([last.answer, readFailed()]);
+    return { ...answer, failed };
   },
-  draw({ dependencies, total, coverage }, listing) {
+  draw({ dependencies, total, coverage, failed }, listing) {
     const [chosen, search] = [listing.text("service"), listing.text("search").toLowerCase()];
     const matches = (name) => (chosen ? name === chosen : name.toLowerCase().includes(search));
-    const edges = dependencies.map(edgeOf).filter(({ from, to }) => matches(from) || matches(to));
-    const { drawn, middle, omitted } = toDraw(edges, chosen);
+    const all = dependencies.map(edgeOf);
+    const troubles = troublesOf(all, failed);
+    const edges = all
+      .filter(({ from, to }) => matches(from) || matches(to))
+      .sort((one, other) => failed.has(other.to) - failed.has(one.to));
+    const used = new Set(all.map(({ to }) => to));
+    const unused = [...failed.keys()].filter((name) => matches(name) && !used.has(name));
+    const { drawn, middle, omitted } = toDraw(edges, chosen, failed);
     const legend = [
       "An arrow leads from a caller to a service that it follows.",
       drawn.some(({ guessed }) => guessed) && " Dashed: the caller is only known by its address.",
+      drawn.some(({ from, to }) => troubles.has(from) || troubles.has(to)) &&
+        " Red: dead or down. Yellow: it uses such a service.",
     ];
     const broad = dependencies.some(({ service }) => !service) && chosen && isService(chosen);
     const notes = [
@@ -162,9 +199,21 @@ const GRAPH = {
           { class: "caution" },
           `These are the first ${number(dependencies.length)} of ${number(total)}.`,
         ),
+      unused.length > 0 &&
+        h(
+          "p",
+          { class: "alarm" },
+          `Dead or down, and no caller is seen: ${unused.slice(0, NEIGHBOURS_MAX).join(", ")}`,
+          unused.length > NEIGHBOURS_MAX && ` and ${number(unused.length - NEIGHBOURS_MAX)} more`,
+        ),
       notes.length > 0 && h("p", null, notes),
-      drawn.length > 0 && [drawing(drawn, middle), h("p", { class: "quiet footnote" }, legend)],
-      edges.length ? rowsOf(edges, listing) : nothing("No such use of a service is seen."),
+      drawn.length > 0 && [
+        drawing(drawn, middle, troubles),
+        h("p", { class: "quiet footnote" }, legend),
+      ],
+      edges.length
+        ? rowsOf(edges, listing, troubles)
+        : nothing("No such use of a service is seen."),
       !isRoot() && h("p", { class: "quiet footnote" }, limited),
       notSeen(coverage),
     ];

@@ -3,6 +3,7 @@
 import { h } from "../lib/dom.js";
 import { counted, number } from "../lib/text.js";
 import { read } from "../server/api.js";
+import { FailedServices } from "../services/failed.js";
 import { instanceList, readInstances } from "../services/instance_list.js";
 import { instancePage, readInstance } from "../services/instance_page.js";
 import { readRows, serviceTable } from "../services/table.js";
@@ -15,6 +16,19 @@ export class ServicesView extends SplitView {
   constructor(main) {
     super(main, { view: "services", prefix: "/services/", noun: "services", title: "Services" });
     this.listing = new Listing(() => this.load());
+    this.failed = new FailedServices(() => this.load());
+  }
+
+  close() {
+    this.failed.close();
+    super.close();
+  }
+
+  /** @param {import("../server/updates.js").Changes} changes */
+  async update(changes) {
+    // First, so that a service that has died is never grey.
+    await this.failed.load();
+    return super.update(changes);
   }
 
   /** @param {import("../routes.js").Route} route */
@@ -32,7 +46,7 @@ export class ServicesView extends SplitView {
     return serviceTable(this.rows, this.tableListing);
   }
 
-  /** Returns all services; those that have lost all their instances come last. */
+  /** Returns all services; the dead ones come first, and those that were shut down last. */
   async readItems() {
     let page = await read("/services");
     const { services, emptied } = page;
@@ -42,7 +56,13 @@ export class ServicesView extends SplitView {
     }
     const present = new Set(services.map(({ name }) => name));
     const gone = emptied.filter((name) => !present.has(name));
-    return [...services, ...gone.map((name) => ({ name, instances: 0, healthy: 0, gone: true }))];
+    const without = (name) => ({ name, instances: 0, healthy: 0, gone: true });
+    const isDead = (name) => this.failed.all.get(name)?.health === "dead";
+    const dead = [...this.failed.all.keys()].filter(isDead);
+    return [
+      ...dead.map((name) => ({ ...without(name), dead: true })),
+      ...[...services, ...gone.map(without)].filter(({ name }) => !isDead(name)),
+    ];
   }
 
   async readItem(name) {
@@ -54,7 +74,8 @@ export class ServicesView extends SplitView {
   }
 
   describe(service) {
-    const { healthy, instances, gone } = service;
+    const { healthy, instances, gone, dead } = service;
+    if (dead) return { dot: "bad", note: "dead", title: "It lost all its instances." };
     return {
       dot: healthOf(service),
       note: gone ? "none left" : `${number(healthy)}/${number(instances)}`,
@@ -69,7 +90,9 @@ export class ServicesView extends SplitView {
 
   detail() {
     const { name, item, listing } = this;
-    if (!item.instance) return [instanceList(name, item, listing), subscribersOf(name)];
+    if (!item.instance) {
+      return [this.failed.notice(name), instanceList(name, item, listing), subscribersOf(name)];
+    }
     return [backTo(this.linkTo(name), "All instances"), instancePage(name, item, listing.load)];
   }
 }

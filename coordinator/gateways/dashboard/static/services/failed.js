@@ -1,0 +1,140 @@
+/** Services that are dead or down: why, whom that affects, and the button to dismiss a dead one. */
+
+import { changeButton } from "../controls.js";
+import { ask, attempt, notify } from "../lib/dialog.js";
+import { h } from "../lib/dom.js";
+import { badge } from "../lib/table.js";
+import { ago, counted, inLine, number } from "../lib/text.js";
+import { linkTo } from "../routes.js";
+import { mayWriteSome } from "../server/account.js";
+import { change, read } from "../server/api.js";
+import { Updates } from "../server/updates.js";
+import { POLL_MS } from "../subscribers/coverage.js";
+import { causeOf } from "./wording.js";
+
+const REFRESH_MS = 2000;
+const SHOWN_MAX = 5;
+const CALLERS_MAX = 6;
+
+/** @returns {Promise<Map<string, any>>} by name, each with its `health`; the dead ones first */
+export async function readFailed() {
+  const { dead, down } = await read("/dead-services");
+  return new Map([
+    ...dead.map((each) => [each.name, { ...each, health: "dead" }]),
+    ...down.map((name) => [name, { name, health: "down" }]),
+  ]);
+}
+
+/** Returns the name of the caller in a dependency. Only those of services have no space. */
+export const callerOf = ({ caller, user }) => caller || (user ? `user ${user}` : "other programs");
+
+function reasonOf(service) {
+  if (service.health === "down") return " has no healthy instance.";
+  const which = service.failed > 1 ? `${number(service.failed)} failed; the last one` : "One";
+  return [" lost all its instances ", ago(service.time), `. ${which} ${causeOf(service)}.`];
+}
+
+/** Keeps the list current while a view is open. */
+export class FailedServices {
+  /**
+   * @param {() => unknown} changed
+   * @param {{callers?: boolean}} options `callers`: also find out who uses them, for which all nodes are asked
+   */
+  constructor(changed, { callers = false } = {}) {
+    this.changed = changed;
+    /** @type {Map<string, any>} */
+    this.all = new Map();
+    /** @type {any[]} */
+    this.dependencies = [];
+    this.askAt = callers && mayWriteSome("/services/") ? 0 : Infinity;
+    this.loads = { begun: 0, shown: 0 };
+    // A dismissal changes no key that a team may watch.
+    this.updates = new Updates(() => this.load(), { pollMs: REFRESH_MS });
+    this.load();
+  }
+
+  close() {
+    this.updates.close();
+    this.changed = () => {};
+  }
+
+  /** If the node doesn't answer, the last list stays, and the banner says why. */
+  async load() {
+    const mine = ++this.loads.begun;
+    const all = await readFailed().catch(() => null);
+    if (!all || mine < this.loads.shown) return;
+    this.loads.shown = mine;
+    const differs = JSON.stringify([...all]) !== JSON.stringify([...this.all]);
+    this.all = all;
+    if (differs) this.changed();
+    if (!all.size || performance.now() < this.askAt) return;
+    this.askAt = performance.now() + POLL_MS;
+    const found = await read("/dependencies").catch(() => null);
+    this.dependencies = found?.dependencies ?? this.dependencies;
+    this.changed();
+  }
+
+  /** Returns the first of them, for the top of a page. */
+  panel() {
+    const more = this.all.size - SHOWN_MAX;
+    return (
+      this.all.size > 0 &&
+      h(
+        "ul",
+        { key: "failed", class: "failed-services", "aria-label": "Failed services" },
+        [...this.all.values()].slice(0, SHOWN_MAX).map((each) => this.#item(each)),
+        more > 0 &&
+          h("li", null, h("a", { href: linkTo("services") }, counted(more, "more service"))),
+      )
+    );
+  }
+
+  /** Returns the same for one service, if it is dead. */
+  notice(name) {
+    const found = this.all.get(name);
+    return (
+      found?.health === "dead" &&
+      h("ul", { key: "failed", class: "failed-services" }, this.#item(found))
+    );
+  }
+
+  #item(service) {
+    const { name } = service;
+    const callers = this.dependencies.filter((each) => each.service === name).map(callerOf);
+    const more = callers.length - CALLERS_MAX;
+    return h(
+      "li",
+      { key: name },
+      badge(service.health, "solid"),
+      h(
+        "p",
+        null,
+        h("a", { href: linkTo(`services/${name}`) }, h("b", null, name)),
+        reasonOf(service),
+        callers.length > 0 &&
+          h(
+            "a",
+            { class: "callers", href: linkTo("graph", { service: name }) },
+            inLine(`Affects ${callers.slice(0, CALLERS_MAX).join(", ")}`),
+            more > 0 && ` and ${number(more)} more`,
+          ),
+      ),
+      changeButton(
+        service.may_dismiss,
+        { class: "small", "aria-label": `Dismiss ${name}`, onclick: () => this.#dismiss(name) },
+        "Dismiss",
+      ),
+    );
+  }
+
+  async #dismiss(name) {
+    const text =
+      "It is no longer shown as dead to anybody, and its alert ends. That also happens when an instance registers.";
+    if (!(await ask(`Dismiss ${name}`, text, "Dismiss"))) return;
+    await attempt(async () => {
+      await change("DELETE", `/dead-services/${name}`);
+      notify(`${name} is dismissed.`);
+      await this.load();
+    });
+  }
+}
