@@ -25,11 +25,22 @@ PING_S = 15.0
 
 NO_HEADERS: Mapping[str, str] = {}
 
+_LINE_ENDS = {end.encode(): b"\\u%04x" % ord(end) for end in "\x85\u2028\u2029"}
+"""JSON allows them in strings, but Node's readline, Java's Scanner and httpx end a line at some or all of them."""
+
+
+def json_line(document: object) -> bytes:
+    """Returns JSON on one line, as a line break would end the field."""
+    line = msgspec.json.encode(document)
+    if not line.isascii():
+        for end, escaped in _LINE_ENDS.items():
+            line = line.replace(end, escaped)
+    return line
+
 
 def event(kind: str, document: object, id: int | None = None) -> bytes:
     """Returns one event."""
-    # JSON on one line, as a line break would end the field.
-    lines = [b"event: " + kind.encode(), b"data: " + msgspec.json.encode(document)]
+    lines = [b"event: " + kind.encode(), b"data: " + json_line(document)]
     if id is not None:
         lines.append(b"id: %d" % id)
     return b"\n".join((*lines, b"", b""))

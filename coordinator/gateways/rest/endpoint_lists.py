@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import AsyncGenerator
 from typing import Annotated
 
-import msgspec
 from aiohttp import web
 from msgspec import Meta, Struct
 
@@ -14,7 +13,13 @@ from coordinator.catalog.endpoints import EndpointFollower, Signal, Wanted
 from coordinator.catalog.instances import Instance
 from coordinator.gateways.kit.calls import HttpCall
 from coordinator.gateways.kit.endpoints import Endpoint
-from coordinator.gateways.kit.server_sent_events import EVENT_STREAM, event, ping, send_events
+from coordinator.gateways.kit.server_sent_events import (
+    EVENT_STREAM,
+    event,
+    json_line,
+    ping,
+    send_events,
+)
 from coordinator.gateways.rest.services import catch_up, ports_of
 
 _EVENT = b'event: endpoints\ndata: {"service":"%b","revision":%d,"endpoints":[%b]}\n\n'
@@ -83,7 +88,7 @@ async def _events(call: HttpCall, follower: EndpointFollower) -> AsyncGenerator[
 
 
 def _encode(found: Instance) -> bytes:
-    return msgspec.json.encode(
+    return json_line(
         {
             "id": found.full_id,
             "address": found.address,

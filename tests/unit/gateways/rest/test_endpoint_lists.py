@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import json
 
 import pytest
 
@@ -96,3 +97,17 @@ async def test_callers_share_a_list_and_a_slow_one_gets_only_the_newest(rest: Re
         assert await slow.next("") is newest
         assert await newest.encoded(encode, "") is whole
         assert (whole, encoded) == (b"abc", ["a", "b", "c"])
+
+
+async def test_no_text_breaks_a_line_for_readers_that_know_unicode(rest: Rest) -> None:
+    text = "ä\x85\\\u2028\u2029"
+    body = {"address": "127.0.0.1", "port": 80, "metadata": {"about": text}, "note": text}
+
+    async def first_data(answer):
+        lines = (await answer.content.readuntil(b"\n\n")).decode().splitlines()
+        return json.loads(lines[1].removeprefix("data: "))
+
+    async with rest.client.post(rest.url("/services/web/a/hold"), json=body) as held:
+        assert (await first_data(held))["note"] == text
+        async with rest.events("/endpoints/web") as events:
+            assert (await first_data(events.answer))["endpoints"][0]["metadata"] == {"about": text}
