@@ -80,6 +80,7 @@ class HeldInstance:
             **metadata_of(instance.service, instance.id, held=True),
             "run": hashlib.sha256(run.encode() or definition.value).hexdigest()[:32],
         }
+        self._run_is_named = bool(run)
         self._begun = False
         self._listing: Listing | None = None
         """None: it was not looked at under this session."""
@@ -148,11 +149,28 @@ class HeldInstance:
             return None if changed else Listing.REGISTERED
         if self._listing is Listing.REMOVED:
             return Listing.REMOVED
+        if found is None and self._listing is None:
+            return Listing.REMOVED if self._was_deregistered(session) else None
         if found is None:
-            return None if self._listing is None or self._successor_left() else Listing.REMOVED
+            return None if self._successor_left() else Listing.REMOVED
         # Only a new run takes the id from another program. Otherwise, two programs would take turns.
         is_newer = not self._begun and found.mod_revision <= session.open_revision
         return None if is_newer or self._is_orphan(found) else Listing.REPLACED
+
+    def _was_deregistered(self, session: Session) -> bool:
+        """Returns whether an operator has removed this run's instance before this call, as far as history tells."""
+        # Without a name, this may as well be the program after a restart.
+        return self._run_is_named and any(
+            cause is Cause.DEREGISTERED
+            and deleted.mod_revision > session.open_revision
+            and self._owner_before(deleted) == session.id
+            for deleted, cause in self._node.state.deletions(Selector(self.keys[0]), 1)
+        )
+
+    def _owner_before(self, change: KeyValue) -> int | None:
+        """Returns the session that had a key before a change; None: history does not tell."""
+        past = self._node.state.range(Range(Selector(change.key), change.mod_revision - 1))
+        return past.kvs[0].session if isinstance(past, RangeResult) and past.kvs else None
 
     def _successor_left(self) -> bool:
         """Returns whether the instance is missing because one that had replaced it has ended."""
@@ -172,9 +190,8 @@ class HeldInstance:
         if not self._is_orphan(found):
             return session_with(self._system, self._metadata, found.session) is not None
         # The session that has ended had the same id. Without history, only the definition tells.
-        past = self._node.state.range(Range(Selector(found.key), found.mod_revision - 1))
-        if isinstance(past, RangeResult) and past.kvs:
-            return past.kvs[0].session == self.session
+        if (owner := self._owner_before(found)) is not None:
+            return owner == self.session
         return found.value == self._definition
 
     async def _write(self, found: KeyValue | None, state: KeyValue | None) -> None:

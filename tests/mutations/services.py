@@ -296,7 +296,7 @@ MUTATIONS = [
     of_services(
         "a-new-run-does-not-inherit-a-guarded-drain",
         "catalog/held_instance",
-        "past.kvs[0].session == self.session",
+        "owner == self.session",
         "True",
         "holds",
     ),

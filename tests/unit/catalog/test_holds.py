@@ -303,6 +303,45 @@ async def test_a_removed_instance_stays_removed_during_the_call(stage, by_progra
     await call.is_told(Listing.REGISTERED, "passing")
 
 
+@pytest.mark.parametrize(
+    ("run", "next_run", "pause_s", "status"),
+    [
+        ("one", "one", 3, None),
+        ("one", "one", 30, "passing"),
+        ("one", "two", 3, "passing"),
+        ("", "", 3, "passing"),
+    ],
+)
+async def test_the_loss_of_a_member_does_not_undo_an_operators_removal(
+    stage, run, next_run, pause_s, status
+) -> None:
+    await stage.log_in()
+    (await stage.call(1, run)).lose_member()
+    await registration.deregister(UserNode(stage.node, "root"), "pay", "a", soon())
+    await idle(pause_s)
+    moved = await stage.call(2, next_run)
+    await idle(30)
+    assert stage.status == status
+    assert [each.listing for each in moved.told] == [
+        Listing.REGISTERED if status else Listing.REMOVED
+    ]
+
+
+async def test_a_new_run_is_listed_if_the_old_one_is_removed_while_it_begins(
+    stage, monkeypatch
+) -> None:
+    await stage.call(1, "old")
+    keep_alive = stage.bus.nodes[2].keep_alive
+
+    async def after_removal(*args):
+        monkeypatch.undo()
+        await registration.deregister(stage.node, "pay", "a", soon())
+        return await keep_alive(*args)
+
+    monkeypatch.setattr(stage.bus.nodes[2], "keep_alive", after_removal)
+    assert (await stage.call(2, "new")).told[0].listing is Listing.REGISTERED
+
+
 async def test_an_operator_who_removes_the_successor_brings_nobody_back(stage) -> None:
     old = await stage.call(1, "old")
     await stage.call(1, "new")
