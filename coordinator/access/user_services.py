@@ -175,5 +175,9 @@ class UserServices:
                     await self._find(stream).streams[name](stream)
             except NotCurrent as error:
                 raise self._translate(error, stream) from None
+            except RequestError as error:
+                if self._freshness.doubts(error) and not self._patient(stream):
+                    raise self._translate(self._freshness.error(), stream) from None
+                raise
 
         return replace(method, call=run)

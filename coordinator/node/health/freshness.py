@@ -22,6 +22,8 @@ from coordinator.thresholds import (
 )
 from coordinator.work.lateness import Lateness
 
+_REFUSALS = ("INVALID_TOKEN", "LOGIN_FAILED", "PERMISSION_DENIED")
+
 
 class NotCurrent(RequestError):
     """This member is stale, so the client should use another one."""
@@ -129,6 +131,13 @@ class Freshness:
         """Raises NotCurrent while this member is stale."""
         if self.is_stale():
             raise self.error()
+
+    def doubts(self, error: RequestError) -> bool:
+        """Returns whether an error may only mean that this member has missed a new token, password or right.
+
+        Clients give up after a refusal, so they should get `error()` instead, and ask another member.
+        """
+        return error.reason in _REFUSALS and (self.is_stale() or self.age_s is None)
 
     def patience_s(self) -> float:
         """The `Patience` for clients whose protocol promises nothing that ends earlier."""

@@ -101,6 +101,19 @@ async def test_a_stream_ends(gated: Gated, method: str, change: AccountChange) -
     unaffected.cancel()
 
 
+@pytest.mark.parametrize("method", ["Hold", "Follow"])
+async def test_a_stale_member_leaves_an_unknown_token_to_others(
+    gated: Gated, method: str, monkeypatch
+) -> None:
+    async def status() -> grpc.StatusCode:
+        call = gated.channel.unary_stream(f"/coordinator.v1.Registry/{method}")
+        return await call(b"", metadata=[("token", "new")]).code()
+
+    assert await status() is grpc.StatusCode.UNAUTHENTICATED
+    monkeypatch.setattr(gated.node.freshness, "is_stale", lambda: True)
+    assert await status() is grpc.StatusCode.UNAVAILABLE
+
+
 async def test_a_pipeline_answers_what_it_has_begun(gated: Gated) -> None:
     """Clients take the error at the end as a sign that calls without an answer were not carried out."""
     stream = await open_stream(gated, "ann", "coordinator.v1.Pipeline/Run")

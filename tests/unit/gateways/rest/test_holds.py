@@ -151,6 +151,23 @@ async def test_it_needs_the_right_to_register(rest: Rest) -> None:
         assert rest.node.state.session_count == 1
 
 
+@pytest.mark.parametrize("age_s", [60, None], ids=["cut-off", "just-started"])
+async def test_a_node_that_may_have_missed_a_grant_sends_the_program_on(rest: Rest, age_s) -> None:
+    await with_users(rest)
+
+    async def statuses() -> list[int]:
+        return [
+            (await rest.ask("POST", f"{PATH}/hold", BODY, Authorization=each)).status
+            for each in ("Bearer new", basic("ann", "new"), basic("bob", "secret"))
+        ] + [(await rest.get("/endpoints/web", Authorization="Bearer new")).status]
+
+    rest.bus.make_stale(2, age_s=age_s)
+    assert await statuses() == [503] * 4
+    assert (await rest.get("/keys/a?local=1", Authorization="Bearer new")).status == 401
+    rest.bus.make_current(2)
+    assert await statuses() == [401, 401, 403, 401]
+
+
 async def test_a_run_goes_on_with_the_credentials_of_another_user(rest: Rest) -> None:
     await with_ann_registering(rest)
     sessions = set()
