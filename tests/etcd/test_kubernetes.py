@@ -9,6 +9,7 @@ from base64 import b64encode
 from collections.abc import Iterator
 from pathlib import Path
 
+import httpx
 import pytest
 
 from coordinator_client.testing.nodes import Nodes
@@ -84,10 +85,12 @@ def test_its_control_plane_works_while_the_leader_is_killed(
 def test_its_api_server_restarts_with_200_mb_of_secrets(kubernetes: Kubernetes) -> None:
     kubectl, rng = kubernetes.kubectl, random.Random(1)
     values = {f"s{number:03}": b64encode(rng.randbytes(500_000)).decode() for number in range(400)}
-    for name, value in values.items():
-        secret = {"metadata": {"name": name}, "data": {"value": value}}
-        path = "/api/v1/namespaces/default/secrets"
-        kubectl("create", "--raw", path, "-f", "-", given=json.dumps(secret))
+    url = f"https://127.0.0.1:{kubernetes.port}/api/v1/namespaces/default/secrets"
+    headers = {"Authorization": "Bearer secret"}
+    with httpx.Client(headers=headers, verify=False, trust_env=False, timeout=120) as client:
+        for name, value in values.items():
+            secret = {"metadata": {"name": name}, "data": {"value": value}}
+            client.post(url, json=secret).raise_for_status()
 
     with kubernetes.restarted_api():
         listed = kubectl("get", "secrets", "--no-headers").splitlines()
