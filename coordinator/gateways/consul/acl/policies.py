@@ -122,7 +122,7 @@ class Policies:
         return await call.respond(Answer(found, index=accounts.revision))
 
     async def delete(self, call: Call) -> web.Response:
-        name = mapped.find(mapped.policies_in(await mapped.begin(call)), Link(id=call.name))
+        name = _to_delete(call, mapped.policies_in(await mapped.begin(call)))
         if name == ROOT:
             raise ConsulError(400, "The policy global-management can't be deleted")
         if name is not None:
@@ -183,7 +183,7 @@ async def list_roles(call: Call) -> web.Response:
 
 
 async def delete_role(call: Call) -> web.Response:
-    name = mapped.find(mapped.roles_in(await mapped.begin(call)), Link(id=call.name))
+    name = _to_delete(call, mapped.roles_in(await mapped.begin(call)))
     if name is not None:
         await mapped.change(call.node, DeleteUser(name))
         await _store(call, name, None)
@@ -207,6 +207,14 @@ def _named(call: Call, known: Sequence[str]) -> str:
     link = Link(name=call.name.removeprefix("name/")) if by_name else Link(id=call.name)
     if (found := mapped.find(known, link)) is None:
         raise ConsulError(404, UNKNOWN_TOKEN)
+    return found
+
+
+def _to_delete(call: Call, known: Sequence[str]) -> str | None:
+    """Returns the account with the id in the path. Raises ConsulError for a name, as that account would stay."""
+    found = mapped.find(known, Link(id=call.name))
+    if found is None and mapped.find(known, Link(name=call.name.removeprefix("name/"))):
+        raise ConsulError(400, "This is the Name of a policy or role: give its ID")
     return found
 
 

@@ -242,3 +242,13 @@ async def test_a_jump_of_the_time_removes_no_token(consul, monkeypatch):
         assert (await consul.get("acl/token/self", **own)).status == 403
         await sweep(UserNode(consul.node, SYSTEM), set())
     assert len(consul.node.state.accounts.tokens()) == 1
+
+
+async def test_no_deletion_succeeds_that_would_leave_the_rights(consul):
+    root = await consul.user("root")
+    for kind in "policy", "role":
+        await consul.put(f"acl/{kind}", {"Name": "shop"}, **root)
+        for name in "shop", "name/shop":
+            assert (await consul.ask("DELETE", f"acl/{kind}/{name}", **root)).status == 400
+    for name in "", "self", "anonymous":
+        assert (await consul.ask("DELETE", f"acl/token/{name}", **root)).status == 400
