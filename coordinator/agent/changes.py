@@ -50,7 +50,7 @@ class Changes:
             await self._rights.require(token, *ids, *new.differences(self._host.registry))
 
         # A caller that hangs up must not leave half of a change.
-        await asyncio.shield(self._host.change(edit, approve))
+        await asyncio.shield(self._host.change(edit, approve, token))
         return reply()
 
     async def register(self, request: web.Request) -> web.Response:

@@ -5,13 +5,14 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import random
-from collections.abc import Callable, Mapping
+from collections.abc import AsyncIterator, Callable, Mapping
 from urllib.parse import quote
 
 import msgspec
 import structlog
 
 from coordinator.agent import scripts
+from coordinator.agent.nodes import Reply
 from coordinator.agent.registry import HOST, SCRIPT, LocalCheck, Registry
 from coordinator.agent.watches import Follow
 from coordinator.catalog.health import ALIAS, TTL
@@ -25,6 +26,8 @@ from coordinator.net.outbound.resolver import AllowedNetworks, Resolver
 FIRST_RUN_S = 1.0
 """First runs are spread over this time."""
 _OF_EXIT_CODE: dict[int | None, str] = {0: "passing", 1: "warning"}
+_REFUSED = InstanceState("critical", "The cluster refuses the token of this alias.")
+_MISSING = InstanceState("critical", "The aliased service is missing, or hidden from the token.")
 
 log = structlog.get_logger()
 
@@ -202,13 +205,36 @@ class Checks:
             self._set(alias, _mirrored(found))
 
     async def _mirror_remote(self, alias: Running) -> None:
-        given = alias.check.definition
-        target = f"health/node/{quote(given.alias_node, safe='')}?stale"
-        service = self._registry.services.get(alias.check.service_id)
-        async for reply in self._follow(target, "" if service is None else service.token):
-            checks = msgspec.json.decode(reply.body, type=list[_RemoteCheck])
-            found = [c.status for c in checks if c.service_id in (HOST, given.alias_service)]
-            self._set(alias, _mirrored(found or ["critical"]))
+        wanted, presence = alias.check.definition.alias_service, None
+        async with asyncio.TaskGroup() as tasks:
+            async for reply in self._follow_node(alias, "health"):
+                if presence is not None:
+                    presence.cancel()
+                if reply.status == 403:
+                    self._set(alias, _REFUSED)
+                    continue
+                checks = msgspec.json.decode(reply.body, type=list[_RemoteCheck])
+                found = [c.status for c in checks if c.service_id in (HOST, wanted)]
+                if found and wanted and all(c.service_id != wanted for c in checks):
+                    presence = tasks.create_task(self._mirror_presence(alias, _mirrored(found)))
+                else:
+                    self._set(alias, _mirrored(found or ["critical"]))
+
+    async def _mirror_presence(self, alias: Running, of_node: InstanceState) -> None:
+        """For a service that shows no checks: it may have none, or be gone, or be hidden from the token."""
+        async for reply in self._follow_node(alias, "catalog"):
+            if reply.status != 403:
+                node = msgspec.json.decode(reply.body)
+                present = node and alias.check.definition.alias_service in node["Services"]
+                self._set(alias, of_node if present else _MISSING)
+
+    def _follow_node(self, alias: Running, view: str) -> AsyncIterator[Reply]:
+        def token() -> str:
+            service = self._registry.services.get(alias.check.service_id)
+            return "" if service is None else service.token
+
+        node = quote(alias.check.definition.alias_node, safe="")
+        return self._follow(f"{view}/node/{node}?stale", token)
 
 
 def _mirrored(statuses: list[str]) -> InstanceState:

@@ -81,10 +81,11 @@ class AgentHost:
         self,
         edit: Callable[[Registry], object],
         approve: Callable[[Registry], Awaitable[None]] | None = None,
+        caller: str = "",
     ) -> None:
         """Applies a change. Raises ConsulError if `approve` or the cluster refuses it.
 
-        If the cluster can't be reached, it gets the change later.
+        If the cluster can't be reached, it gets the change later. `caller`: the token that was sent with it.
         """
         async with self.sync.lock:
             new = self.registry.copy()
@@ -94,20 +95,24 @@ class AgentHost:
             try:
                 with contextlib.suppress(Unavailable):
                     for id in dict.fromkeys(new.differences(self.registry)):
-                        await self._write(new, id)
+                        await self._write(new, id, self.token_of_caller(caller))
                 await self._adopt(new)
             finally:
                 self.sync.wake()
 
-    async def _write(self, new: Registry, id: str) -> None:
-        """Maintenance needs only the caller's rights, and not the token with which a service was registered."""
+    async def _write(self, new: Registry, id: str, caller: str) -> None:
+        """A change needs only the caller's rights: the token of the service, or of the agent, may have ended."""
         entry, old = self._entry_in(new, id), self.registry
         try:
             await self.sync.write(id, entry)
         except ConsulError as error:
-            same = (old.services, old.checks) == (new.services, new.checks)
-            if error.code >= 500 or not (same and await self.sync.report(id, entry)):
+            if (old.services, old.checks) == (new.services, new.checks):
+                if error.code >= 500 or not await self.sync.report(id, entry):
+                    raise
+            elif error.code != 403 or id == HOST or (entry and entry.token == caller):
                 raise
+            elif entry is not None:  # A removal is left to the repair.
+                await self.sync.write(id, entry._replace(token=caller))
 
     async def publish(self, id: str) -> None:
         """Writes a service now, if it has changed. A failure is left to the repair."""
@@ -201,8 +206,8 @@ class AgentHost:
 
     # --- watches ----------------------------------------------------------------------------------------
 
-    def _follow(self, target: str, token: str) -> AsyncIterator[Reply]:
-        return watches.follow(self.nodes, target, lambda: self._token_of_files(token))
+    def _follow(self, target: str, token: Callable[[], str]) -> AsyncIterator[Reply]:
+        return watches.follow(self.nodes, target, lambda: self._token_of_files(token()))
 
     def _watch(self, wanted: Iterable[watches.Watch]) -> None:
         """Runs exactly these watches. One that stays does not call its handler again."""

@@ -79,6 +79,11 @@ class KnownTokens:
         known = self._known.get(token)
         return known is not None and known.ends_at_s <= asyncio.get_running_loop().time()
 
+    def _of_services(self) -> set[str]:
+        """Returns the tokens with which programs have registered, also before the agent was restarted."""
+        services = self._host.registry.services.values()
+        return {self._host.token_of_caller(each.token) for each in services if not each.from_file}
+
     def age_s_max(self, token: str) -> float:
         """Returns how old an answer to a token may be: older ones were given with rights that it may have lost."""
         if (known := self._known.get(token)) is None:
@@ -104,7 +109,8 @@ class KnownTokens:
                 for token, known in self._known.items()
                 if known.asked_at_s < sync.accounts_changed_at_s and not self._has_ended(token)
             )
-            for token in list(itertools.islice(due, REVIEWS_PER_BEAT_MAX)):
+            new = self._of_services().difference(self._known) if sync.authentication else ()
+            for token in list(itertools.islice(itertools.chain(new, due), REVIEWS_PER_BEAT_MAX)):
                 with contextlib.suppress(ConsulError):
                     await self._check(token)
 
@@ -126,12 +132,7 @@ class KnownTokens:
             return
         if ended:
             raise ConsulError(403, UNKNOWN_TOKEN)
-        # These were accepted before the agent was restarted.
-        earlier = (
-            host.token_of_caller(each.token)
-            for each in host.registry.remembered().services.values()
-        )
-        if policy == "deny" or (policy and known is None and token not in earlier):
+        if policy == "deny" or (policy and known is None and token not in self._of_services()):
             why = f"no node can be reached, and acl.down_policy is {policy}"
             raise ConsulError(403, f"{UNKNOWN_TOKEN}: {why}")
 
@@ -146,8 +147,9 @@ class KnownTokens:
         except ConsulError as error:
             if error.code != 403:
                 return False
-            if token in self._known and not self._has_ended(token):
-                self._known[token] = self._known[token]._replace(mark=-1, ends_at_s=now_s)
+            followed = token in self._known or token in self._of_services()
+            if followed and not self._has_ended(token):
+                self._keep(token, _Known(now_s, -1, now_s, now_s))
             raise
         changed_at_s = -math.inf
         if (before := self._known.pop(token, None)) is not None:
@@ -155,7 +157,10 @@ class KnownTokens:
             mark = mark or max(before.mark, 0)
             changed_at_s = before.changed_at_s if before.mark in (0, mark) else now_s
         ends_at_s = now_s + left_ms / 1000 if left_ms else math.inf
-        self._known[token] = _Known(now_s, mark, ends_at_s, changed_at_s)
+        self._keep(token, _Known(now_s, mark, ends_at_s, changed_at_s))
+        return True
+
+    def _keep(self, token: str, known: _Known) -> None:
+        self._known[token] = known
         if len(self._known) > TOKENS_MAX:
             del self._known[next(iter(self._known))]
-        return True

@@ -84,12 +84,14 @@ class Rights:
         """Returns the access to registered services, or the host; None: it is unknown."""
         names = {id: name for id in ids if (name := self._name_of(id)) is not None}
         access = await self._access(token, names.values())
-        found: dict[str, int | None] = {}
-        for id, name in names.items():
-            service = self._host.registry.services.get(id)
-            own = service is not None and not service.from_file and service.token == token
-            found[id] = access.get(name, WRITE if own else None)
-        return found
+        return {id: access.get(name, self._presumed(token, id)) for id, name in names.items()}
+
+    def _presumed(self, token: str, id: str) -> int | None:
+        """In an outage, a token may change what it has registered, unless its rights are known to have changed."""
+        service, sent = self._host.registry.services.get(id), self._host.token_of_caller(token)
+        own = service is not None and not service.from_file and service.token == token
+        changed = self._tokens.age_s_max(sent) < math.inf or self._host.sync.denied.get(id) == sent
+        return WRITE if own and not changed else None
 
     async def require(self, token: str, *ids: str, access: int = WRITE) -> None:
         """Raises unless the caller has this access to those of the services that exist."""

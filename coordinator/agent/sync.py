@@ -72,6 +72,8 @@ class Sync:
         self._written: dict[str, tuple[Entry, int]] = {}
         """What was last written, with its mark after that."""
         self._refused: dict[str, tuple[Entry | None, float]] = {}
+        self.denied: dict[str, str] = {}
+        """By the id of a service, its token, if the cluster does not let that write it."""
         self._due = asyncio.Event()
         self._trouble = ""
         self._left = False
@@ -195,7 +197,8 @@ class Sync:
             await self._due.wait()
             self._due.clear()
             if not self._trouble:
-                await self._repair(dict.fromkeys([HOST, *self._wanted.ids(), *self._marks]))
+                ids = [HOST, *self._wanted.ids(), *self._marks, *self.denied]
+                await self._repair(dict.fromkeys(ids))
                 await self._remove_former()
 
     async def _remove_former(self) -> None:
@@ -226,6 +229,7 @@ class Sync:
                     continue
                 try:
                     await self.write(id, entry)
+                    self.denied.pop(id, None)
                 except Unavailable:
                     # The next heartbeat begins again.
                     self._refused[id] = None, 0.0
@@ -233,6 +237,8 @@ class Sync:
                 except ConsulError as error:
                     log.error("the cluster refuses an entry", id=id or "host", reason=error.message)
                     self._refused[id] = entry, now_s + REFUSED_PAUSE_S * (error.code < 500)
+                    if error.code == 403 and entry is not None:
+                        self.denied[id] = entry.token
                     try:
                         await self.report(id, entry)
                     except ConsulError as second:

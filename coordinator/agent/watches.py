@@ -23,7 +23,7 @@ from coordinator.gateways.consul.errors import ConsulError
 RETRY_S = 5.0
 INDEX = "X-Consul-Index"
 
-Follow = Callable[[str, str], AsyncIterator[Reply]]
+Follow = Callable[[str, Callable[[], str]], AsyncIterator[Reply]]
 """`follow` for a target and a token; empty: the default token."""
 
 log = structlog.get_logger()
@@ -96,35 +96,45 @@ class Watch(Document, forbid_unknown_fields=True):
 
 
 async def follow(nodes: Nodes, target: str, token: Callable[[], str]) -> AsyncIterator[Reply]:
-    """Yields the result of a query, and then each one that differs, for ever. `target` has a `?`."""
-    index, last, failing = "0", None, False
+    """Yields the results of a blocking query, for ever. `target` has a `?`.
+
+    If the token is refused, that is a result with the status 403.
+    """
+    index, failing = "0", False
     while True:
+        sent = token()
         try:
             reply = await nodes.ask(
                 "GET",
                 f"{target}&index={index}",
-                token=token(),
+                token=sent,
                 repeatable=True,
                 wait_s=WAIT_S_DEFAULT,
             )
             if INDEX not in reply.headers:
                 raise ConsulError(reply.status, reply.body.decode(errors="replace"))
         except ConsulError as error:
+            if token() != sent:
+                continue
+            if error.code == 403:
+                index = "0"
+                yield Reply(status=403, headers={}, body=b"")
             if not failing:
                 log.warning("a watch fails", query=target, reason=error.message)
             failing = True
             await asyncio.sleep(RETRY_S)
             continue
         index, failing = reply.headers[INDEX], False
-        if reply.body != last:
-            last = reply.body
-            yield reply
+        yield reply
 
 
 async def run(watch: Watch, events: Events, replies: Follow) -> None:
-    """Calls the handler for each result, for ever."""
-    new, first = events.of_watch(watch.name), True
-    async for reply in replies(watch.target(), watch.token):
+    """Calls the handler for each result that differs from the last, for ever."""
+    new, first, last = events.of_watch(watch.name), True, None
+    async for reply in replies(watch.target(), lambda: watch.token):
+        if reply.status == 403 or reply.body == last:
+            continue
+        last = reply.body
         found: Any = msgspec.json.decode(reply.body or b"[]")
         if watch.type == "key":
             found = found[0] if found else None
