@@ -25,6 +25,8 @@ from coordinator.net.outbound.resolver import AllowedNetworks, Resolver
 
 FIRST_RUN_S = 1.0
 """First runs are spread over this time."""
+ALIAS_WAIT_S = 30.0
+"""A lost right does not end a blocking query, so an alias of another host notices it after this time."""
 _OF_EXIT_CODE: dict[int | None, str] = {0: "passing", 1: "warning"}
 _REFUSED = InstanceState("critical", "The cluster refuses the token of this alias.")
 _MISSING = InstanceState("critical", "The aliased service is missing, or hidden from the token.")
@@ -234,7 +236,7 @@ class Checks:
             return "" if service is None else service.token
 
         node = quote(alias.check.definition.alias_node, safe="")
-        return self._follow(f"{view}/node/{node}?stale", token)
+        return self._follow(f"{view}/node/{node}?stale", token, ALIAS_WAIT_S)
 
 
 def _mirrored(statuses: list[str]) -> InstanceState:

@@ -206,8 +206,8 @@ class AgentHost:
 
     # --- watches ----------------------------------------------------------------------------------------
 
-    def _follow(self, target: str, token: Callable[[], str]) -> AsyncIterator[Reply]:
-        return watches.follow(self.nodes, target, lambda: self._token_of_files(token()))
+    def _follow(self, target: str, token: Callable[[], str], wait_s: float) -> AsyncIterator[Reply]:
+        return watches.follow(self.nodes, target, lambda: self._token_of_files(token()), wait_s)
 
     def _watch(self, wanted: Iterable[watches.Watch]) -> None:
         """Runs exactly these watches. One that stays does not call its handler again."""

@@ -236,7 +236,9 @@ class Sync:
                     return
                 except ConsulError as error:
                     log.error("the cluster refuses an entry", id=id or "host", reason=error.message)
-                    self._refused[id] = entry, now_s + REFUSED_PAUSE_S * (error.code < 500)
+                    # A removal has no entry that would differ once the agent has a new token.
+                    lasting = error.code < 500 and entry is not None
+                    self._refused[id] = entry, now_s + REFUSED_PAUSE_S * lasting
                     if error.code == 403 and entry is not None:
                         self.denied[id] = entry.token
                     try:

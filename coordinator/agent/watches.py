@@ -23,8 +23,8 @@ from coordinator.gateways.consul.errors import ConsulError
 RETRY_S = 5.0
 INDEX = "X-Consul-Index"
 
-Follow = Callable[[str, Callable[[], str]], AsyncIterator[Reply]]
-"""`follow` for a target and a token; empty: the default token."""
+Follow = Callable[[str, Callable[[], str], float], AsyncIterator[Reply]]
+"""`follow` without the nodes. An empty token stands for the default one."""
 
 log = structlog.get_logger()
 
@@ -95,7 +95,9 @@ class Watch(Document, forbid_unknown_fields=True):
         return f"{quote(path)}?{urlencode({n: v for n, v in query.items() if v}, doseq=True)}"
 
 
-async def follow(nodes: Nodes, target: str, token: Callable[[], str]) -> AsyncIterator[Reply]:
+async def follow(
+    nodes: Nodes, target: str, token: Callable[[], str], wait_s: float
+) -> AsyncIterator[Reply]:
     """Yields the results of a blocking query, for ever. `target` has a `?`.
 
     If the token is refused, that is a result with the status 403.
@@ -109,7 +111,7 @@ async def follow(nodes: Nodes, target: str, token: Callable[[], str]) -> AsyncIt
                 f"{target}&index={index}",
                 token=sent,
                 repeatable=True,
-                wait_s=WAIT_S_DEFAULT,
+                wait_s=wait_s,
             )
             if INDEX not in reply.headers:
                 raise ConsulError(reply.status, reply.body.decode(errors="replace"))
@@ -131,7 +133,7 @@ async def follow(nodes: Nodes, target: str, token: Callable[[], str]) -> AsyncIt
 async def run(watch: Watch, events: Events, replies: Follow) -> None:
     """Calls the handler for each result that differs from the last, for ever."""
     new, first, last = events.of_watch(watch.name), True, None
-    async for reply in replies(watch.target(), lambda: watch.token):
+    async for reply in replies(watch.target(), lambda: watch.token, WAIT_S_DEFAULT):
         if reply.status == 403 or reply.body == last:
             continue
         last = reply.body

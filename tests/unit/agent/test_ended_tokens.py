@@ -137,7 +137,9 @@ async def test_an_alias_uses_the_newest_token_and_fails_without_one(operator, ag
 
 @pytest.mark.parametrize("status", ["", "warning"])
 @pytest.mark.parametrize("hidden", [False, True])
-async def test_an_alias_of_a_missing_service_fails(operator, agent, status, hidden):
+async def test_an_alias_of_a_missing_service_fails(operator, agent, monkeypatch, status, hidden):
+    if hidden:
+        monkeypatch.setattr("coordinator.agent.checks.ALIAS_WAIT_S", 0.5)
     await operator.register("web", "passing")
     await operator.register("db", status, "db")
     async with agent.running():
