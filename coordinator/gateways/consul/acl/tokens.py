@@ -237,7 +237,7 @@ async def delete(call: Call) -> web.Response:
         raise ConsulError(
             400, "This is a token's SecretID: give its AccessorID, from acl/token/self"
         )
-    if call.name in ("", "self", anonymous.SECRET):
+    if call.name in ("", anonymous.SECRET):
         raise ConsulError(400, "Give the token's AccessorID, from acl/token/self")
     if call.name == anonymous.TOKEN.id and (found is None or found[1].hash == anonymous.TOKEN.hash):
         raise ConsulError(400, "The anonymous token can't be deleted: take its policies away")

@@ -250,5 +250,5 @@ async def test_no_deletion_succeeds_that_would_leave_the_rights(consul):
         await consul.put(f"acl/{kind}", {"Name": "shop"}, **root)
         for name in "shop", "name/shop":
             assert (await consul.ask("DELETE", f"acl/{kind}/{name}", **root)).status == 400
-    for name in "", "self", "anonymous":
+    for name in "", "anonymous":
         assert (await consul.ask("DELETE", f"acl/token/{name}", **root)).status == 400
