@@ -157,6 +157,7 @@ def test_reflection_shows_the_registry(shared_cluster: Cluster) -> None:
             "SetState",
             "List",
             "Watch",
+            "Follow",
             "ListMachines",
             "DrainMachine",
         ]
