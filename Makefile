@@ -11,7 +11,8 @@ VENV := .venv
 BIN := $(VENV)/bin
 INSTALLED := $(VENV)/installed
 FUZZ_INSTALLED := $(VENV)/fuzz-installed
-BENCH_INSTALLED := $(VENV)/bench-installed
+BENCH_ENV := build/bench-python
+BENCH_INSTALLED := $(BENCH_ENV)/installed
 DOCS_INSTALLED := $(VENV)/docs-installed
 BROWSER_INSTALLED := $(VENV)/browser-installed
 GEN_VENV := .gen-venv
@@ -102,8 +103,8 @@ wheel: $(INSTALLED) ## Build wheels and source distributions of server and clien
 try-install: $(INSTALLED) ## Install into an empty environment and use it there (ARGS: for pip install)
 	@$(BIN)/python scripts/try-install $(ARGS)
 
-bench: $(INSTALLED) $(BENCH_INSTALLED) peers ## Compare with etcd, ZooKeeper, Consul and Eureka (ARGS: --quick, or other options of benchmarks/run.py)
-	@$(BIN)/python benchmarks/run.py $(ARGS)
+bench: $(BENCH_INSTALLED) peers ## Compare with etcd, ZooKeeper, Consul and Eureka (ARGS: --quick, or other options of benchmarks/run.py)
+	@$(BENCH_ENV)/bin/python benchmarks/run.py $(ARGS)
 
 # Systems that can't be installed are left out of the comparison.
 peers:
@@ -144,8 +145,14 @@ $(DOCS_INSTALLED): $(INSTALLED)
 	@PYTHONWARNINGS=ignore $(BIN)/python -m pip install $(PIP_FLAGS) -e '.[docs]'
 	@touch $@
 
-$(BENCH_INSTALLED): $(INSTALLED)
-	@PYTHONWARNINGS=ignore $(BIN)/python -m pip install $(PIP_FLAGS) -e '.[bench]'
+# conda-forge's Python is built with profile-guided optimization, unlike one that pyenv builds by default.
+$(BENCH_INSTALLED): pyproject.toml client/pyproject.toml
+	@echo "Installing into $(BENCH_ENV) ..."
+	@test -x $(BENCH_ENV)/bin/python || { command -v micromamba >/dev/null && \
+	    micromamba create --yes --quiet --channel conda-forge --prefix '$(abspath $(BENCH_ENV))' python=3.14 pip; } || { \
+	    echo "micromamba is missing or can't install Python 3.14, so the benchmark uses $(PYTHON), which may be slower."; \
+	    $(MAKE) --no-print-directory python && $(PYTHON) -m venv --clear $(BENCH_ENV); }
+	@PYTHONWARNINGS=ignore $(BENCH_ENV)/bin/python -m pip install $(PIP_FLAGS) --root-user-action ignore -e './client[cli]' -e '.[dev,bench]'
 	@touch $@
 
 $(GEN_INSTALLED): scripts/gen-requirements.txt

@@ -5,6 +5,7 @@ process took, in the kernel and outside it. py-spy samples the threads that hold
 outside the kernel is divided accordingly. A sample counts for the innermost frame that belongs to a part. The time of
 h2load is not included. py-spy pauses a process for each sample, and on a virtual machine it often stops at the next
 system call, so parts that make system calls appear somewhat larger than they are.
+To install py-spy: `pip install -e '.[bench]'`.
 """
 
 from __future__ import annotations

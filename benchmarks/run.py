@@ -6,43 +6,44 @@ docs/reference/benchmarks.md describes the method.
 from __future__ import annotations
 
 import argparse
-import json
 import resource
 import shutil
 import sys
-from dataclasses import asdict
+from datetime import UTC, datetime
 from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).resolve().parent.parent))
 
-from benchmarks.comparison.document import facts_of, write
-from benchmarks.comparison.plan import Found, Scale, measure, systems_for, units
+import msgspec
+
+from benchmarks.comparison.document import machine, version_of, write
+from benchmarks.comparison.plan import Scale, measure, systems_for, units
 from benchmarks.comparison.registries import INSTALLERS, install
-from benchmarks.comparison.report import Sample, table
-from benchmarks.comparison.systems import JAR, PROGRAMS, SYSTEMS
+from benchmarks.comparison.report import table
+from benchmarks.comparison.runs import Conditions, Run, check_alike, facts_of, joined
+from benchmarks.comparison.systems import JAR, SYSTEMS, etcd_program
 
 ROOT = Path(__file__).resolve().parent.parent
 NAMES = [*SYSTEMS, *INSTALLERS]
 
 
 def installed(name: str) -> bool:
-    """Returns whether a system is installed. Consul and Eureka are installed now, if possible."""
+    """Returns whether a system is installed. Etcd, Consul and Eureka are installed now, if possible."""
     if name in INSTALLERS:
         return install(name)
-    program = PROGRAMS.get(name)
-    if program is None or shutil.which(program) is not None:
-        return name != "zookeeper" or JAR.exists()
-    return False
+    if name == "etcd":
+        return shutil.which(etcd_program()) is not None
+    return name != "zookeeper" or (shutil.which("java") is not None and JAR.exists())
 
 
-def main() -> None:
+def make_parser() -> argparse.ArgumentParser:
     parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
     parser.add_argument("--systems", default=",".join(NAMES), help="systems, separated by commas")
     parser.add_argument(
         "--workloads",
         help="run only workloads whose names contain one of these texts, separated by semicolons",
     )
-    parser.add_argument("--rounds", type=int, default=3)
+    parser.add_argument("--rounds", type=int, default=3, help="0: only report the runs of --add")
     parser.add_argument(
         "--seconds",
         type=float,
@@ -67,9 +68,13 @@ def main() -> None:
         default=[],
         help="include the samples of an earlier run, written with --json",
     )
-    options = parser.parse_args()
-    if options.quick:
-        options.rounds, options.seconds = 1, 0.5
+    return parser
+
+
+def chosen(
+    parser: argparse.ArgumentParser, options: argparse.Namespace
+) -> tuple[list[str], list[str]]:
+    """Returns the systems and the rows to measure."""
     systems = options.systems.split(",")
     if unknown := set(systems) - set(NAMES):
         parser.error(
@@ -88,50 +93,55 @@ def main() -> None:
             flush=True,
         )
         systems.remove(name)
+    return systems, rows
+
+
+def measure_rounds(run: Run, rows: list[str]) -> None:
+    """Fills in the samples of a run."""
     # A ZooKeeper client needs a connection for each session.
     most = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
     resource.setrlimit(resource.RLIMIT_NOFILE, (most, most))
-    found: Found = {}
-    scale = Scale(options.seconds, options.quick, options.keys)
-    for number in range(options.rounds):
-        for name in systems:
-            print(f"round {number + 1} of {options.rounds}: {name} ...", flush=True)
-            for at, samples in measure(name, rows, scale).items():
-                found.setdefault(at, []).extend(samples)
-    facts = facts_of(systems, options.rounds, options.seconds)
+    scale = Scale(run.conditions.seconds, run.conditions.quick, run.conditions.keys)
+    for number in range(run.rounds):
+        for name in run.versions:
+            print(f"round {number + 1} of {run.rounds}: {name} ...", flush=True)
+            for (row, system), samples in measure(name, rows, scale).items():
+                run.samples.setdefault(row, {}).setdefault(system, []).extend(samples)
+
+
+def main() -> None:
+    parser = make_parser()
+    options = parser.parse_args()
+    if options.quick:
+        options.rounds, options.seconds = min(options.rounds, 1), 0.5
+    if options.rounds < 1 and (options.json or not options.add):
+        parser.error("without rounds, --add is needed, and there is nothing for --json")
+    runs = []
+    for file in options.add:
+        try:
+            runs.append(msgspec.json.decode(Path(file).read_bytes(), type=Run))
+        except (OSError, msgspec.DecodeError) as error:
+            parser.error(f"can't add {file}: {error}")
+    rows: list[str] = []
+    if options.rounds > 0:
+        systems, rows = chosen(parser, options)
+        conditions = Conditions(machine(), options.seconds, options.keys, options.quick)
+        versions = {name: version_of(name) for name in systems}
+        runs.append(Run(conditions, versions, f"{datetime.now(UTC):%Y-%m-%d}", options.rounds, {}))
+    try:
+        check_alike(runs)
+    except ValueError as error:
+        parser.error(str(error))
+    if rows:
+        measure_rounds(runs[-1], rows)
     if options.json:
-        samples_of = {
-            row: {system: [asdict(each) for each in samples] for system, samples in by.items()}
-            for row, by in by_row(found, rows).items()
-        }
-        Path(options.json).write_text(
-            json.dumps({"run": facts[-1], "samples": samples_of}, indent=2)
-        )
-    facts += [add_earlier(found, Path(name)) for name in options.add]
-    results = by_row(found, list(unit_of))
+        Path(options.json).write_bytes(msgspec.json.format(msgspec.json.encode(runs[-1])))
+    unit_of = units(runs[0].conditions.quick, runs[0].conditions.keys)
+    results, facts = joined(runs, unit_of), facts_of(runs)
     print("\n" + "\n".join(facts) + "\n")
     print(table(results, unit_of))
     if options.write:
         write(results, unit_of, facts, ROOT)
-
-
-def add_earlier(found: Found, file: Path) -> str:
-    """Adds the samples of an earlier run; returns its date and command."""
-    earlier = json.loads(file.read_text())
-    for row, by_system in earlier["samples"].items():
-        for system, samples in by_system.items():
-            found.setdefault((row, system), []).extend(Sample(**each) for each in samples)
-    return str(earlier["run"])
-
-
-def by_row(found: Found, rows: list[str]) -> dict[str, dict[str, list[Sample]]]:
-    """Returns the samples by row and system, in the order of `rows`."""
-    results: dict[str, dict[str, list[Sample]]] = {}
-    for row in rows:
-        of_row = {system: samples for (at, system), samples in found.items() if at == row}
-        if of_row:
-            results[row] = of_row
-    return results
 
 
 if __name__ == "__main__":

@@ -10,15 +10,16 @@ import platform
 import re
 import subprocess
 import sys
+import sysconfig
 from collections.abc import Mapping
 from dataclasses import dataclass
-from datetime import UTC, datetime
 from importlib.metadata import PackageNotFoundError, version
 from pathlib import Path
 from statistics import median
 
 from benchmarks.comparison.report import Results, shown_median, table
-from benchmarks.comparison.systems import JAR
+from benchmarks.comparison.systems import JAR, etcd_program
+from coordinator import __version__
 from tests.clients.packages import CACHE
 from tests.consul.servers import VERSION as CONSUL_VERSION
 
@@ -93,23 +94,29 @@ FIGURES = (
 )
 
 
-def systems_measured(systems: list[str]) -> list[str]:
-    """Returns the versions of the measured systems."""
-    lines = [f"Coordinator {version('raft-coordinator')}"]
-    if "etcd" in systems:
-        told = subprocess.run(["etcd", "--version"], capture_output=True, text=True, check=False)
-        lines.append(
-            told.stdout.splitlines()[0].replace(" Version:", "") if told.stdout else "etcd"
-        )
-    if "zookeeper" in systems:
+def version_of(system: str) -> str:
+    """Returns the name and version of an installed system."""
+    if system == "etcd":
+        told = subprocess.check_output([etcd_program(), "--version"], text=True)
+        return told.splitlines()[0].replace(" Version:", "")
+    if system == "zookeeper":
         jars = sorted(path.stem for path in JAR.parent.glob("zookeeper-[0-9]*.jar"))
-        lines.append(" ".join(jars).replace("zookeeper-", "ZooKeeper ") or "ZooKeeper")
-    if "consul" in systems:
-        lines.append(f"Consul {CONSUL_VERSION}")
-    if "eureka" in systems:
+        return " ".join(jars).replace("zookeeper-", "ZooKeeper ") or "ZooKeeper"
+    if system == "consul":
+        return f"Consul {CONSUL_VERSION}"
+    if system == "eureka":
         jars = [path.stem for path in (CACHE / "eureka-server" / "lib").glob("eureka-core-[0-9]*")]
-        lines.append(" ".join(jars).replace("eureka-core-", "Eureka "))
-    return lines
+        return " ".join(jars).replace("eureka-core-", "Eureka ")
+    return f"Coordinator {__version__}"
+
+
+def _python() -> str:
+    """Names the Python that runs nodes and clients."""
+    optimized = "--enable-optimizations" in (sysconfig.get_config_var("CONFIG_ARGS") or "")
+    traits = ["conda-forge"] * ("conda-forge" in sys.version) + [
+        "optimized" if optimized else "built without `--enable-optimizations`"
+    ]
+    return f"Python {platform.python_version()} ({', '.join(traits)})"
 
 
 def _version(library: str) -> str:
@@ -128,22 +135,12 @@ def machine() -> list[str]:
     libraries = ", ".join(_version(name) for name in LIBRARIES)
     return [
         f"{os.cpu_count()} cores ({model}), {gib}, {platform.system()} {platform.release()}",
-        f"Python {platform.python_version()}, {libraries}",
+        f"{_python()}, {libraries}",
     ]
 
 
 def _rounds(count: int) -> str:
     return f"{count} round{'' if count == 1 else 's'}"
-
-
-def facts_of(systems: list[str], rounds: int, seconds: float) -> list[str]:
-    command = " ".join(["python", "benchmarks/run.py", *sys.argv[1:]])
-    extent = f"{_rounds(rounds)}, {seconds:g} s for each loop"
-    return [
-        *systems_measured(systems),
-        *machine(),
-        f"{datetime.now(UTC):%Y-%m-%d}, `{command}`: {extent}",
-    ]
 
 
 def summary(results: Results, units: Mapping[str, str], rows: Mapping[str, str]) -> str:

@@ -26,6 +26,8 @@ RETRY_S = 0.02
 MEMBERS = 3
 HOST_VARIABLE = "COORDINATOR_GRPC_HOST"
 """Environment variable that selects the nodes' gRPC server."""
+ETCD_VARIABLE = "BENCH_ETCD"
+"""Environment variable with the path of etcd. Child processes inherit it, so that no build counts as etcd's start."""
 JAR = Path("/usr/share/java/zookeeper.jar")
 """Debian's package of ZooKeeper, whose manifest lists its dependencies."""
 
@@ -195,8 +197,27 @@ class Spawned:
             child.wait()
 
 
+def etcd_program() -> str:
+    """Returns the current etcd, which is built at the first call; if that is not possible, the installed one."""
+    if ETCD_VARIABLE not in os.environ:
+        # Late, as they are large, and the processes of clients import this module.
+        import pytest
+
+        from tests.etcd import peers
+
+        try:
+            os.environ[ETCD_VARIABLE] = peers.newest()
+        except (pytest.skip.Exception, subprocess.TimeoutExpired) as reason:
+            print(
+                f"The current etcd can't be built, so the installed one is used: {reason}",
+                flush=True,
+            )
+            os.environ[ETCD_VARIABLE] = peers.DEBIAN
+    return os.environ[ETCD_VARIABLE]
+
+
 class Etcd(Spawned):
-    """Three members of Debian's etcd."""
+    """Three members of etcd."""
 
     name = "etcd"
 
@@ -217,7 +238,7 @@ class Etcd(Spawned):
                 *("--initial-cluster", cluster),
             ]
             data = str(folder / name)
-            commands.append(["etcd", "--name", name, "--data-dir", data, *urls])
+            commands.append([etcd_program(), "--name", name, "--data-dir", data, *urls])
         self._start(commands)
         self._endpoints = [clients[name].removeprefix("http://") for name in names]
 
@@ -319,5 +340,3 @@ SYSTEMS: dict[str, Callable[[Path], System]] = {
     "etcd": Etcd,
     "zookeeper": ZooKeeper,
 }
-PROGRAMS = {"etcd": "etcd", "zookeeper": "java"}
-"""The program that must be installed for each system."""

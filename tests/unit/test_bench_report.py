@@ -2,8 +2,13 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+
+import pytest
+
 from benchmarks.comparison.plan import units
 from benchmarks.comparison.report import TARGETS, Sample, median, shown_median, verdict
+from benchmarks.comparison.runs import Conditions, Run, check_alike, facts_of, joined
 
 PUT = "put, 64 callers"
 
@@ -51,3 +56,38 @@ def test_a_system_that_did_not_recover_shows_a_lower_bound() -> None:
     assert shown_median([unrecovered, Sample(2), unrecovered]) == "over 9.00"
     assert shown_median([Sample(1), Sample(2), unrecovered]) == "2.00"
     assert shown_median([]) == ""
+
+
+def run_of(system: str, *rates: float) -> Run:
+    conditions = Conditions(["2 cores"], seconds=1.0, keys=100, quick=False)
+    return Run(
+        conditions,
+        {system: f"{system} 1"},
+        "2026-01-01",
+        len(rates),
+        {PUT: {system: samples(*rates)}},
+    )
+
+
+def test_rounds_and_systems_that_ran_apart_are_reported_as_one_run() -> None:
+    runs = [run_of("coordinator", 1, 2), run_of("etcd", 4, 5, 6), run_of("coordinator", 3)]
+    check_alike(runs)
+    assert joined(runs, ["other", PUT]) == {
+        PUT: {"coordinator": samples(1, 2, 3), "etcd": samples(4, 5, 6)}
+    }
+    command = "`make bench ARGS='--rounds 3 --seconds 1 --keys 100'`"
+    assert facts_of(runs) == [
+        "coordinator 1",
+        "etcd 1",
+        "2 cores",
+        f"2026-01-01, {command}: 3 rounds, 1 s for each loop",
+    ]
+    assert ": 2 to 3 rounds" in facts_of(runs[:2])[-1]
+
+
+def test_runs_under_other_conditions_are_not_joined() -> None:
+    run = run_of("etcd", 1)
+    longer = replace(run.conditions, seconds=5.0)
+    for other in (replace(run, conditions=longer), replace(run, versions={"etcd": "etcd 2"})):
+        with pytest.raises(ValueError, match="the runs differ"):
+            check_alike([run, other])

@@ -1,0 +1,70 @@
+"""The record of a run. Rounds, systems and workloads can be measured apart, and joined later."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterable, Sequence
+from dataclasses import dataclass
+
+from benchmarks.comparison.report import Sample
+
+
+@dataclass(frozen=True)
+class Conditions:
+    """What runs must have in common to be joined."""
+
+    machine: list[str]
+    seconds: float
+    keys: int
+    quick: bool
+
+
+@dataclass(frozen=True)
+class Run:
+    """What one command has measured."""
+
+    conditions: Conditions
+    versions: dict[str, str]
+    """By system, its name and version."""
+    date: str
+    rounds: int
+    samples: dict[str, dict[str, list[Sample]]]
+    """By row and system."""
+
+
+def check_alike(runs: Sequence[Run]) -> None:
+    """Raises ValueError unless the samples of the runs can stand in one table."""
+    versions: dict[str, str] = {}
+    for run in runs:
+        if run.conditions != runs[0].conditions:
+            raise ValueError(f"the runs differ: {runs[0].conditions}, and {run.conditions}")
+        for system, version in run.versions.items():
+            if versions.setdefault(system, version) != version:
+                raise ValueError(f"the runs differ: {versions[system]}, and {version}")
+
+
+def joined(runs: Sequence[Run], rows: Iterable[str]) -> dict[str, dict[str, list[Sample]]]:
+    """Returns all samples by row and system, in the order of `rows`."""
+    results: dict[str, dict[str, list[Sample]]] = {}
+    for row in rows:
+        for run in runs:
+            for system, samples in run.samples.get(row, {}).items():
+                results.setdefault(row, {}).setdefault(system, []).extend(samples)
+    return results
+
+
+def facts_of(runs: Sequence[Run]) -> list[str]:
+    """Returns the versions, the machine, and the one command that measures as much as the runs together."""
+    rounds: Counter[tuple[str, str]] = Counter()
+    for run in runs:
+        rounds.update({(row, name): run.rounds for row, by in run.samples.items() for name in by})
+    least, most = min(rounds.values(), default=0), max(rounds.values(), default=0)
+    extent = f"{least} to " * (least < most) + f"{most} round" + "s" * (most != 1)
+    given = runs[0].conditions
+    options = f"--rounds {most} --seconds {given.seconds:g} --keys {given.keys}"
+    command = f"make bench ARGS='{'--quick' if given.quick else options}'"
+    return [
+        *dict.fromkeys(version for run in runs for version in run.versions.values()),
+        *given.machine,
+        f"{max(run.date for run in runs)}, `{command}`: {extent}, {given.seconds:g} s for each loop",
+    ]
