@@ -1,0 +1,107 @@
+"""The command `coordinator` with small caches, which reports on a signal what holds its memory."""
+
+from __future__ import annotations
+
+import functools
+import gc
+import importlib
+import json
+import os
+import signal
+import sys
+from collections import Counter, OrderedDict, defaultdict, deque
+from pathlib import Path
+from types import ModuleType
+
+COMMAND = [sys.executable, "-P", __file__]
+SMALL = 8
+BOUNDS = (
+    "catalog.index.ABSENT_MAX",
+    "catalog.index.EMPTIED_MAX",
+    "catalog.subscribers.RECENT_MAX",
+    "gateways.consul.blocking.IDLE_QUERIES_MAX",
+    "gateways.dns.zone.CACHED_INSTANCES_MAX",
+    "gateways.dns.zone.CACHED_RECORDS_MAX",
+    "gateways.etcd.whole_ranges.RANGES_MAX",
+    "gateways.eureka.recent_changes.CHANGES_MAX",
+    "gateways.rest.live.SAMPLES_KEPT",
+    "net.grpc.front.deadlines.EMPTIED_MAX",
+    "node.channels.hub.SILENT_MAX",
+    "node.health.integrity.REPORTS_MAX",
+    "node.health.load.PERIODS_MAX",
+    "node.reads.snapshot_downloads.INDICES_MAX",
+    "node.sessions.deadlines.PART_SESSIONS",
+    "node.sessions.explanations.KEPT_MAX",
+)
+"""Limits that are no settings, and that would take hours to reach."""
+PLAIN = {
+    bytearray,
+    bytes,
+    Counter,
+    defaultdict,
+    deque,
+    dict,
+    float,
+    frozenset,
+    int,
+    list,
+    OrderedDict,
+    set,
+    str,
+    tuple,
+}
+
+
+def references_by_owner() -> Counter[str]:
+    """Counts references, for the nearest object that is not a plain container.
+
+    Unlike sizes, they don't jump when a container makes room in advance.
+    """
+    gc.collect()
+    gc.unfreeze()  # Only now, so that garbage which the node has frozen counts.
+    waiting = deque((each, "") for each in gc.get_objects() if type(each) not in PLAIN)
+    seen = {id(each) for each, _ in waiting}
+    counts: Counter[str] = Counter()
+    while waiting:
+        each, owner = waiting.popleft()
+        if (kind := type(each)) not in PLAIN:
+            owner = each.__name__ if kind is ModuleType else f"{kind.__module__}.{kind.__name__}"
+        for other in gc.get_referents(each):
+            counts[owner] += 1
+            if id(other) not in seen:
+                seen.add(id(other))
+                waiting.append((other, owner))
+    del counts["uvloop.loop.LruCache"]  # Of addresses; its limit of 2,048 is compiled in.
+    return counts
+
+
+def report(*_: object) -> None:
+    """Writes the file with the node's pid as its name, in a child process, as it takes longer than an election."""
+    file = Path(os.environ["CENSUS"], str(os.getpid()))
+    if not os.fork():
+        try:
+            file.with_suffix(".new").write_text(json.dumps(references_by_owner()))
+            file.with_suffix(".new").rename(file)
+        finally:
+            os._exit(0)
+
+
+def main() -> None:
+    lru_cache = functools.lru_cache
+
+    def small_cache(maxsize=SMALL, typed=False):
+        if callable(maxsize):
+            return lru_cache(SMALL)(maxsize)
+        return lru_cache(maxsize and min(maxsize, SMALL), typed)
+
+    functools.lru_cache = small_cache
+    for bound in BOUNDS:
+        path, _, name = bound.rpartition(".")
+        module = importlib.import_module(f"coordinator.{path}")
+        setattr(module, name, min(getattr(module, name), SMALL))
+    signal.signal(signal.SIGUSR2, report)
+    importlib.import_module("coordinator.cli").main()
+
+
+if __name__ == "__main__":
+    main()
