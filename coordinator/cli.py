@@ -152,6 +152,9 @@ def _run(settings: Settings) -> None:
 
         import uvloop
 
+        from coordinator.net.outbound.tls import import_aiohttp_without_authorities
+
+        import_aiohttp_without_authorities()
         from coordinator.server.server import serve
 
         for gateway in GATEWAYS:

@@ -9,6 +9,7 @@ import msgspec
 from yarl import URL
 
 from coordinator.net.outbound.resolver import Address
+from coordinator.net.outbound.tls import client_context
 from coordinator_client._shared.check_definitions import HttpTarget
 
 USER_AGENT = "coordinator-check"
@@ -96,7 +97,7 @@ class HttpProbe:
             headers={"Host": target.authority, **dict(target.headers)},
             data=target.body.encode() or None,
             allow_redirects=False,
-            ssl=target.tls_verify,
+            ssl=await client_context(verify=target.tls_verify) if target.tls else True,
             server_hostname=(target.server_name or target.host) if target.tls else None,
         )
 

@@ -5,14 +5,13 @@ from __future__ import annotations
 import asyncio
 import os
 import socket
-import ssl
-from functools import cache
 
 import structlog
 
 from coordinator.checks.grpc_probe import probe_grpc
 from coordinator.checks.http_probe import HttpProbe, Warned
 from coordinator.net.outbound.resolver import EXHAUSTED, Address, Resolver, Unreachable
+from coordinator.net.outbound.tls import client_context
 from coordinator_client._shared.check_definitions import Check, GrpcTarget, HttpTarget, TcpTarget
 
 NOTE_SIZE_MAX = 512
@@ -102,19 +101,10 @@ def describe(error: OSError) -> str:
     return os.strerror(error.errno) if error.errno and error.errno > 0 else str(error)
 
 
-@cache
-def _context(verify: bool) -> ssl.SSLContext:
-    context = ssl.create_default_context()
-    if not verify:
-        context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
-    return context
-
-
 async def probe_tls(target: TcpTarget, address: Address) -> str | None:
     """Returns why a TLS handshake failed, or None if it passed. Raises OSError if it can't connect."""
     loop, name = asyncio.get_running_loop(), target.server_name or target.host
-    # Loading the authorities takes a while.
-    context = await asyncio.to_thread(_context, target.tls_verify)
+    context = await client_context(verify=target.tls_verify, http=False)
     with socket.socket(address.family, socket.SOCK_STREAM) as connection:
         connection.setblocking(False)
         await loop.sock_connect(connection, address.sockaddr)

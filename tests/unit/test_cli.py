@@ -17,6 +17,7 @@ from click.testing import CliRunner
 import coordinator_client
 from coordinator.cli import main
 from coordinator.version import BUILD
+from tests.certificates import Authority
 from tests.ports import find_free_ports
 from tests.preloaded import Python
 
@@ -93,6 +94,21 @@ assert {"pysyncobj", "structlog"} <= sys.modules.keys()
 assert not {"cryptography", "grpc", "rich", "yaml"} & sys.modules.keys()
 import cryptography.x509  # as with TLS
 """
+    subprocess.run([sys.executable, "-c", program, *arguments(tmp_path)[3:]], check=True)
+
+
+def test_a_node_loads_authorities_only_when_it_needs_them(tmp_path, monkeypatch):
+    program = """
+import asyncio, uvloop
+from coordinator.cli import main
+uvloop.run = lambda serving: serving.close()
+main(standalone_mode=False)
+from aiohttp.connector import _SSL_CONTEXT_VERIFIED
+from coordinator.net.outbound.tls import client_context
+assert not _SSL_CONTEXT_VERIFIED.get_ca_certs()
+assert len(asyncio.run(client_context()).get_ca_certs()) == 1
+"""
+    monkeypatch.setenv("SSL_CERT_FILE", str(Authority(tmp_path).file))
     subprocess.run([sys.executable, "-c", program, *arguments(tmp_path)[3:]], check=True)
 
 

@@ -23,6 +23,7 @@ from coordinator.checks.probes import describe, one_line
 from coordinator.features.webhooks.definitions import Sent
 from coordinator.features.webhooks.requests import Request
 from coordinator.net.outbound.resolver import Address, Resolver, Unreachable
+from coordinator.net.outbound.tls import client_context
 from coordinator_client._shared.check_definitions import HttpTarget
 
 USER_AGENT = "coordinator-webhook"
@@ -149,6 +150,7 @@ class Sender:
                     "webhook-signature": sign(self._key, id, now, body),
                 },
                 allow_redirects=False,
+                ssl=await client_context() if target.tls else True,
                 server_hostname=target.host if target.tls else None,
             ) as response:
                 await _skip(response)

@@ -7,7 +7,6 @@ import pytest
 from aiohttp import web
 from aiohttp.test_utils import TestServer
 
-from coordinator.checks import probes
 from coordinator.checks.scheduled_check import ResultCounter
 from tests.certificates import Authority
 from tests.unit.agent.conftest import shows
@@ -19,9 +18,8 @@ async def secure(tmp_path, monkeypatch):
     """The address of a server whose certificate is trusted, and only has the name `web.example`."""
     authority, context = Authority(tmp_path), ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     context.load_cert_chain(*authority.issue("web.example"))
-    trusting, others = ssl.create_default_context(cafile=authority.file), probes._context
-    monkeypatch.setattr("aiohttp.connector._SSL_CONTEXT_VERIFIED", trusting)
-    monkeypatch.setattr(probes, "_context", lambda verify: trusting if verify else others(False))
+    monkeypatch.setenv("SSL_CERT_FILE", str(authority.file))
+    monkeypatch.setattr("coordinator.net.outbound.tls._contexts", {})
 
     async def answer(request):
         return web.Response()

@@ -6,10 +6,12 @@ import asyncio
 import base64
 import contextlib
 import socket
+import ssl
 from collections.abc import AsyncIterator
 
 import pytest
 from aiohttp import web
+from aiohttp.test_utils import RawTestServer
 
 from coordinator.features.webhooks.definitions import parse_url
 from coordinator.features.webhooks.sender import NotDelivered, Sender, sign
@@ -17,6 +19,7 @@ from coordinator.net.outbound import resolver as resolver_module
 from coordinator.net.outbound.networks import WebhookNetworks
 from coordinator.net.outbound.resolver import Address, Resolver
 from coordinator.settings.core import Limits
+from tests.certificates import Authority
 from tests.unit.features.webhooks.conftest import Target, open_target
 
 KEY = b"k" * 32
@@ -169,3 +172,20 @@ async def test_a_closed_port_is_named(target: Target) -> None:
         async with open_sender(f"http://127.0.0.1:{bound.getsockname()[1]}") as sender:
             with pytest.raises(NotDelivered, match=r"^127\.0\.0\.1:\d+: Connection refused$"):
                 await sender.send("id", b"{}")
+
+
+async def test_a_target_needs_a_certificate_of_a_trusted_authority(tmp_path, monkeypatch) -> None:
+    authority, context = Authority(tmp_path), ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    context.load_cert_chain(*authority.issue("localhost"))
+
+    async def answer(request):
+        return web.Response()
+
+    server = RawTestServer(answer)
+    await server.start_server(ssl=context)
+    async with server, open_sender(f"https://localhost:{server.port}/") as sender:
+        with pytest.raises(NotDelivered, match="certificate"):
+            await sender.send("id", b"{}")
+        monkeypatch.setenv("SSL_CERT_FILE", str(authority.file))
+        monkeypatch.setattr("coordinator.net.outbound.tls._contexts", {})
+        assert await sender.send("id", b"{}") == 200

@@ -1,0 +1,51 @@
+"""TLS for health checks and webhooks. The system's authorities are loaded when the first of them needs them."""
+
+from __future__ import annotations
+
+import asyncio
+import importlib
+import os
+import ssl
+import threading
+
+AUTHORITIES_VARIABLE = "SSL_CERT_FILE"
+
+_contexts: dict[tuple[bool, bool], ssl.SSLContext] = {}
+_loading = threading.Lock()
+
+
+async def client_context(*, verify: bool = True, http: bool = True) -> ssl.SSLContext:
+    """Returns the shared context for connections to other programs. `http`: it offers HTTP/1.1 in the handshake."""
+    if (verify, http) in _contexts:
+        return _contexts[verify, http]
+    return await asyncio.to_thread(_load, verify, http)
+
+
+def _load(verify: bool, http: bool) -> ssl.SSLContext:
+    with _loading:  # Many checks may begin at once.
+        if (verify, http) not in _contexts:
+            if verify:
+                context = ssl.create_default_context()
+            else:
+                context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+                context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
+            if http:
+                context.set_alpn_protocols(["http/1.1"])
+            _contexts[verify, http] = context
+        return _contexts[verify, http]
+
+
+def import_aiohttp_without_authorities() -> None:
+    """Keeps aiohttp from loading all authorities twice, which most nodes never use.
+
+    Its requests with TLS then need a `client_context`. Must be called before any thread starts.
+    """
+    before = os.environ.get(AUTHORITIES_VARIABLE)
+    os.environ[AUTHORITIES_VARIABLE] = os.devnull
+    try:
+        importlib.import_module("aiohttp")
+    finally:
+        if before is None:
+            del os.environ[AUTHORITIES_VARIABLE]
+        else:
+            os.environ[AUTHORITIES_VARIABLE] = before
