@@ -16,6 +16,9 @@ from types import ModuleType
 COMMAND = [sys.executable, "-P", __file__]
 SMALL = 8
 BOUNDS = (
+    "catalog.dead_services.RECORDS_MAX",
+    "catalog.dead_services.TOGETHER",
+    "catalog.departures.SERVICES_MAX",
     "catalog.index.ABSENT_MAX",
     "catalog.index.EMPTIED_MAX",
     "catalog.subscribers.RECENT_MAX",
