@@ -22,6 +22,7 @@ BOUNDS = (
     "catalog.index.ABSENT_MAX",
     "catalog.index.EMPTIED_MAX",
     "catalog.subscribers.RECENT_MAX",
+    "features.flags.use.PERIOD_S",
     "gateways.consul.blocking.IDLE_QUERIES_MAX",
     "gateways.dns.zone.CACHED_INSTANCES_MAX",
     "gateways.dns.zone.CACHED_RECORDS_MAX",

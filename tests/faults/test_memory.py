@@ -48,7 +48,7 @@ class Memory(NamedTuple):
 
 
 def churn(cluster: Cluster, phase: int) -> None:
-    """Returns when the nodes have removed all instances of the phase."""
+    """Returns when the nodes have removed what the clients of the phase have left."""
 
     def repeat(visit) -> None:
         for number in range(phase * ROUNDS, (phase + 1) * ROUNDS):
@@ -58,7 +58,11 @@ def churn(cluster: Cluster, phase: int) -> None:
     with ThreadPoolExecutor(len(VISITS)) as threads:
         list(threads.map(repeat, VISITS))
     with connect(cluster.endpoints, timeout_s=WAIT_S) as client:
-        wait_until(lambda: not client.services(), WAIT_S, lambda: f"left: {client.services()}")
+
+        def left() -> list:
+            return [*client.services(), *client.range("/flags-evaluated/", prefix=True).kvs]
+
+        wait_until(lambda: not left(), WAIT_S, lambda: f"left: {left()}")
 
 
 def memory_of(pid: int, folder: Path) -> Memory:

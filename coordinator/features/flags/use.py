@@ -62,10 +62,10 @@ class UseRecorder:
                 known[name] = kv.value
         value = use.write_time(now_s)
         puts = [Put(key_of_use(name), value) for name in use.outdated(names, known, now_s)]
-        if not puts:
-            return
-        # Such records count for nobody's share, so those of deleted flags must not pile up.
+        # Such records count for nobody's share, so those of deleted flags must not pile up. Programs write them too.
         deletes = [DeleteRange(Selector(key)) for key in await self._orphans()]
+        if not puts and not deletes:
+            return
         deadline = asyncio.get_running_loop().time() + timeout_s
         try:
             await self._node.propose(Write(Txn((), (*puts, *deletes))), deadline)
