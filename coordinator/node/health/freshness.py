@@ -137,7 +137,11 @@ class Freshness:
 
         Clients give up after a refusal, so they should get `error()` instead, and ask another member.
         """
-        return error.reason in _REFUSALS and (self.is_stale() or self.age_s is None)
+        if error.reason not in _REFUSALS or (consensus := self._consensus) is None:
+            return False
+        # After a start, the age is only known a heartbeat after this member has begun to serve.
+        unsure = consensus.status.leader is None or consensus.condition.behind
+        return self.is_stale() or (self.age_s is None and unsure)
 
     def patience_s(self) -> float:
         """The `Patience` for clients whose protocol promises nothing that ends earlier."""

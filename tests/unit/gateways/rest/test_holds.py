@@ -161,7 +161,7 @@ async def test_a_node_that_may_have_missed_a_grant_sends_the_program_on(rest: Re
             for each in ("Bearer new", basic("ann", "new"), basic("bob", "secret"))
         ] + [(await rest.get("/endpoints/web", Authorization="Bearer new")).status]
 
-    rest.bus.make_stale(2, age_s=age_s)
+    rest.bus.make_stale(2, behind=age_s is None, age_s=age_s)
     assert await statuses() == [503] * 4
     assert (await rest.get("/keys/a?local=1", Authorization="Bearer new")).status == 401
     rest.bus.make_current(2)
