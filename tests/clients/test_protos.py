@@ -54,7 +54,9 @@ def test_each_file_has_the_name_that_reflection_gives_it_and_options() -> None:
         assert described.name == file
         assert options.go_package == f"coordinator/{last};coordinator{last}", file
         assert options.java_package == described.package and options.java_multiple_files, file
-        assert options.java_outer_classname == f"{Path(file).stem.capitalize()}Proto", file
+        assert options.java_outer_classname == f"{Path(file).stem.title().replace('_', '')}Proto", (
+            file
+        )
 
 
 @pytest.mark.full
