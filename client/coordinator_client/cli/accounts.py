@@ -187,6 +187,12 @@ def change_password(name: str, password_file: BinaryIO | None) -> None:
     """Changes the password of a user, who then has to log in again."""
     password = read_password(password_file, f"New password of {name}", new=True)
     with options().connect() as client:
+        # The cluster would accept the change and store no password, as etcd does.
+        if not client.get_user(name).has_password:
+            raise click.UsageError(
+                "this user was added without a password, and can't get one: "
+                "use `coordctl token create`, or add another user"
+            )
         client.change_password(name, password)
     report(f"changed the password of {name}", user=name)
 
