@@ -167,7 +167,7 @@ PACKAGES = {
     ),
     "features.dead_services": allow(
         f"access.changes api.render audit gateways.rest.services {GATEWAY}",
-        "msgspec prometheus_client coordinator_client.pb",
+        "msgspec prometheus_client structlog coordinator_client.pb",
     ),
     "features.doctor": allow(
         f"net.outbound.resolver {GATEWAY}", "coordinator_client._shared.diagnosis"

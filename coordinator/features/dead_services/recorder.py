@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 
+import structlog
 from msgspec.structs import replace
 
 from coordinator.access.changes import change
@@ -15,9 +16,11 @@ from coordinator.catalog.dead_services import CURSOR, record_key
 from coordinator.catalog.encoding import check_service_field
 from coordinator.errors import RequestError, invalid
 from coordinator.gateways.interface import User
-from coordinator.state.commands import DeleteRange, Selector, Txn
+from coordinator.state.commands import DeleteRange, Put, Selector, Txn
 
 PERIOD_S = 1.0
+
+log = structlog.get_logger()
 
 
 class Recorder:
@@ -43,8 +46,16 @@ class Recorder:
 
     async def _write(self, deadline: float) -> None:
         await listing.catch_up(self._node, self._catalog, deadline, local=False)
-        if (txn := self._catalog.dead_records().next_write()) is not None:
-            await writes.run(self._node, txn, None, deadline)
+        records = self._catalog.dead_records()
+        if (txn := records.next_write()) is None:
+            return
+        if (await writes.run(self._node, txn, None, deadline)).result.succeeded:
+            stored = {op.key for op in txn.success if isinstance(op, Put)}
+            for name, death in records.all().items():
+                if record_key(name) in stored:
+                    log.info(
+                        "service died", service=name, cause=death.cause, revision=death.revision
+                    )
 
     async def dismiss(self, user: User, peer: str, name: str, deadline: float) -> bool:
         """Stops reporting a service as dead; returns whether it was. Raises RequestError."""

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import grpc
 import pytest
+from structlog.testing import capture_logs
 
 from coordinator.catalog.dead_services import record_key
 from coordinator.features.dead_services.metrics import DeadServiceMetrics
@@ -57,6 +58,19 @@ async def test_a_team_sees_and_dismisses_only_its_own():
         assert await dead(teams) == {"bank": True}
         audit = (await teams.do("root", "GET", "/api/v1/audit?user=shop")).text
         assert audit.count("dismiss service") == 1
+
+
+async def test_each_death_is_logged_once():
+    async with sharing() as teams:
+        with capture_logs() as lines:
+            for name in ("bank", "shop"):
+                await teams.do(name, "PUT", f"/api/v1/services/{name}/1", PLACE)
+                await expire(teams, name)
+                await until(lambda name=name: any(each.get("service") == name for each in lines))
+        died = [
+            (each["service"], each["cause"]) for each in lines if each["event"] == "service died"
+        ]
+        assert died == [("bank", "session_expired"), ("shop", "session_expired")]
 
 
 async def test_a_cancelled_lease_of_eureka_is_orderly_and_an_expired_one_is_not():
