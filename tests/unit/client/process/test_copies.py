@@ -121,6 +121,8 @@ async def test_the_answer_to_another_write_is_not_taken_for_the_own(client, monk
 def test_forks_that_notice_nothing_lose_no_write_and_share_no_lock(stage_thread, monkeypatch):
     stage_thread.run(lambda: use_nonces(stage_thread.stage))
     client = coordinator_client.connect(stage_thread.addresses, transport=HTTP2, timeout_s=4)
+    # Otherwise a thread does that now, and a fork would copy the locks that it holds.
+    client._connection.cluster.compared = True
     client.put("/before")
     without_hooks(monkeypatch)
     start, starter = os.pipe()
