@@ -15,7 +15,7 @@ import platform
 import shutil
 import subprocess
 import sys
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from pathlib import Path
 
 import pytest
@@ -48,12 +48,11 @@ ExecStart=sh -c 'udevadm settle; tar -xf /dev/vdb -C /opt && exec python3 /opt/a
 ExecStopPost=systemctl --force --force poweroff
 StandardOutput=journal+console
 """
-NETWORK = f"""
+NETWORK = """
 ssh-keygen -q -t ed25519 -N '' -f .ssh/id_ed25519
 cp .ssh/id_ed25519.pub .ssh/authorized_keys
 printf '%s\\n' 'StrictHostKeyChecking no' 'LogLevel error' 'KexAlgorithms curve25519-sha256' >.ssh/config
 echo 'UsePAM no' >/etc/ssh/sshd_config.d/quick.conf
-ln -s {CURRENT}/bin/coordinator {CURRENT}/bin/coordctl /usr/local/bin
 ip link add switch up type bridge
 ip address add 10.0.0.4/24 dev switch
 for n in 1 2 3; do
@@ -66,6 +65,7 @@ done
 mkdir /run/machines
 mount -t tmpfs -o mode=755 memory /run/machines
 """
+"""Prepares the guest for `new_machine`."""
 POWER = """
 power_on() {
     systemd-run --quiet --collect --unit m$1 -p Delegate=yes -p RestartForceExitStatus=133 -p KillMode=mixed \\
@@ -98,7 +98,7 @@ class Guest:
     def __init__(self, qemu: subprocess.Popen[str], console: Path) -> None:
         self._qemu, self._console = qemu, console
         assert self._read() == "ready\n"
-        self.run(NETWORK)
+        self.run(f"ln -s {CURRENT}/bin/coordinator {CURRENT}/bin/coordctl /usr/local/bin")
 
     def _read(self) -> str:
         assert self._qemu.stdout is not None
@@ -122,8 +122,11 @@ class Guest:
 
 
 @contextlib.contextmanager
-def booted(folder: Path) -> Iterator[Guest]:
-    """Boots the guest, whose disk forgets all changes. Skips the test if that is not possible here."""
+def booted(folder: Path, earlier: Mapping[str, str]) -> Iterator[Guest]:
+    """Boots the guest, whose disk forgets all changes. Skips the test if that is not possible here.
+
+    `earlier`: the releases to install beside this version, as in EARLIER.
+    """
     for program in ("debootstrap", "mke2fs", "qemu-system-x86_64"):
         need(program)
     if os.geteuid() or (platform.machine(), sys.version_info[:2]) != ("x86_64", (3, 11)):
@@ -137,7 +140,7 @@ def booted(folder: Path) -> Iterator[Guest]:
         *("-no-reboot", "-serial", f"file:{console}", "-device", "virtio-rng"),
         *("-kernel", image / "vmlinuz", "-initrd", image / "initrd.img", "-append", kernel),
         *("-drive", f"file={image / 'disk'},format=raw,if=virtio,snapshot=on"),
-        *("-drive", f"file={_programs(folder)},format=raw,if=virtio,readonly=on"),
+        *("-drive", f"file={_programs(folder, earlier)},format=raw,if=virtio,readonly=on"),
         *("-chardev", "stdio,id=agent,signal=off", "-device", "virtio-serial"),
         *("-device", "virtserialport,chardev=agent,name=agent"),
     ]
@@ -176,10 +179,10 @@ def _build(*command: str | Path) -> None:
     assert done.returncode == 0, f"{command}\n{done.stdout[-2_000:]}\n{done.stderr[-2_000:]}"
 
 
-def _programs(folder: Path) -> Path:
+def _programs(folder: Path, earlier: Mapping[str, str]) -> Path:
     """Returns an archive for /opt, with the agent and a virtual environment for each version."""
     opt = folder / "opt"
-    for commit, path in {"": CURRENT, **EARLIER}.items():
+    for commit, path in {"": CURRENT, **earlier}.items():
         venv = opt / Path(path).name
         if not commit:
             for name in ("coordinator", "client"):

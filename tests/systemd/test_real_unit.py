@@ -9,7 +9,7 @@ import pytest
 from coordinator.state.model import VERSION
 from tests.cluster.desk import script_and_output
 from tests.faults import releases
-from tests.systemd.guest import CURRENT, EARLIER, Guest, booted
+from tests.systemd.guest import CURRENT, EARLIER, NETWORK, Guest, booted
 from tests.test_docs import assert_matches
 
 pytestmark = [pytest.mark.full, pytest.mark.timeout(5400)]
@@ -26,7 +26,8 @@ SWITCH = f"{N1} {CURRENT}/bin/coordinator systemd switch"
 
 @pytest.fixture(scope="module")
 def guest(tmp_path_factory):
-    with booted(tmp_path_factory.mktemp("guest")) as guest:
+    with booted(tmp_path_factory.mktemp("guest"), EARLIER) as guest:
+        guest.run(NETWORK)
         yield guest
 
 
