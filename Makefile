@@ -25,7 +25,7 @@ export PYTHONDONTWRITEBYTECODE :=
 export PATH := $(CURDIR)/$(BIN):$(PATH)
 
 .DEFAULT_GOAL := help
-.PHONY: help install run demo test test-all test-etcd test-zookeeper test-consul test-eureka test-systemd qemu programs etcd zookeeper browser fuzzers gen docs check fix wheel try-install bench peers clean python
+.PHONY: help install run demo test test-all test-etcd test-zookeeper test-consul test-eureka test-systemd podman-tools qemu programs etcd zookeeper browser fuzzers gen docs check fix wheel try-install bench peers clean python
 
 help: ## List the targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-14s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -64,7 +64,7 @@ test-systemd: $(INSTALLED) qemu ## Run the manual's commands with a real systemd
 programs: ## Install the Debian packages that tests need, if they are missing; this needs root
 	@scripts/install-debian chromium curl dig etcd gcc haproxy ip nghttp nginx openssl redis systemd-analyze zookeeper
 
-etcd qemu zookeeper:
+etcd podman-tools qemu zookeeper:
 	@scripts/install-debian $@
 
 browser: $(BROWSER_INSTALLED) ## Install Debian's Chromium, for the tests of the dashboard

@@ -5,6 +5,7 @@ from __future__ import annotations
 import errno
 import importlib
 import os
+import signal
 import sys
 from collections.abc import Callable
 from pathlib import Path
@@ -99,6 +100,12 @@ class Program(click.Group):
 def main() -> None:
     """Runs a node of a Coordinator cluster, and inspects, restores and migrates its data."""
     open_missing()
+    if os.getpid() == 1:
+        # SIGTERM has no default action in the first process of a container.
+        signal.signal(signal.SIGTERM, lambda number, _: os._exit(128 + number))
+    if sys.platform == "linux":
+        # The image's entry point blocks it until here.
+        signal.pthread_sigmask(signal.SIG_UNBLOCK, {signal.SIGTERM})
 
 
 def _setting_flags(command: Callable[..., None]) -> Callable[..., None]:

@@ -15,8 +15,6 @@ x-node: &node
     init: {condition: service_completed_successfully}
   restart: unless-stopped
   stop_grace_period: 30s
-  ulimits:
-    nofile: 65536
   healthcheck:
     test:
       - CMD

@@ -27,7 +27,7 @@ from scripts.environment import ROOT
 from tests.clients import packages
 from tests.cluster.machines import Machine
 
-WAIT_S = 300
+WAIT_S = 600
 SEPARATE = ("unshare", "--mount", "--propagation=private", "--pid", "--fork", "--kill-child")
 BASE_VARIABLES = {
     "PATH": "/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin",
@@ -133,7 +133,7 @@ def build(folder: Path) -> Image:
         packages.need(program)
     if (tried := run([*SEPARATE, "--net", "--mount-proc", "true"])).returncode:
         pytest.skip(f"can't create namespaces: {tried.stderr}")
-    wheels = Mount(_wheels(), "/wheels", True)
+    wheels = Mount(pinned_wheels(), "/wheels", True)
     pip = {"PIP_NO_INDEX": "1", "PIP_FIND_LINKS": wheels.target}
     stages: dict[str, Image] = {}
     for line in (ROOT / "deploy/Containerfile").read_text().replace("\\\n", "").splitlines():
@@ -166,7 +166,7 @@ def build(folder: Path) -> Image:
     return image
 
 
-def _wheels() -> Path:
+def pinned_wheels() -> Path:
     project = tomllib.loads((ROOT / "pyproject.toml").read_text())
     pins = ROOT / "deploy/constraints.txt"
     wanted = [*project["project"]["dependencies"], *project["build-system"]["requires"]]

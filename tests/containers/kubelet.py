@@ -121,17 +121,10 @@ class Kubelet:
         variables = {}
         for source in spec["envFrom"]:
             variables |= self._get(f"configmaps/{source['configMapRef']['name']}")["data"]
-        for each in spec["env"]:
-            if "valueFrom" in each:
-                part, name = each["valueFrom"]["fieldRef"]["fieldPath"].split(".")
-                variables[each["name"]] = pod[part][name]
-            else:
-                value = re.sub(r"\$\((\w+)\)", lambda found: variables[found[1]], each["value"])
-                variables[each["name"]] = value
         container = partial(
             self._image.command,
             mounts=[Mount(self.hosts, "/etc/hosts", True), *mounts],
-            variables=variables,
+            variables=environment(pod, variables),
             user=f"{security['runAsUser']}:{security['runAsGroup']}",
         )
         command = container([*spec.get("command", self._image.entrypoint), *spec["args"]])
@@ -159,7 +152,7 @@ class Kubelet:
                     return None
                 source = self._folder / claim["uid"]
                 (source / "lost+found").mkdir(parents=True, exist_ok=True)
-                _give(source, group, 0o2775)
+                give(source, group, 0o2775)
             mounts.append(Mount(source, mount["mountPath"], mount.get("readOnly", False)))
         return mounts
 
@@ -173,16 +166,29 @@ class Kubelet:
             version = Path(tempfile.mkdtemp(prefix="..", dir=folder))
             for name, content in files.items():
                 (version / name).write_bytes(base64.b64decode(content))
-                _give(version / name, group, volume["defaultMode"])
+                give(version / name, group, volume["defaultMode"])
                 if not (folder / name).is_symlink():
                     (folder / name).symlink_to(f"..data/{name}")
             for each in (folder, version):
-                _give(each, group, 0o755)
+                give(each, group, 0o755)
             (folder / "..new").symlink_to(version.name)
             (folder / "..new").replace(folder / "..data")
         return folder
 
 
-def _give(path: Path, group: int, mode: int) -> None:
+def environment(pod: Any, settings: dict[str, str]) -> dict[str, str]:
+    """Returns the variables of a pod's container. `settings`: those from its ConfigMap."""
+    variables = dict(settings)
+    for each in pod["spec"]["containers"][0]["env"]:
+        if "valueFrom" in each:
+            part, name = each["valueFrom"]["fieldRef"]["fieldPath"].split(".")
+            variables[each["name"]] = pod[part][name]
+        else:
+            value = re.sub(r"\$\((\w+)\)", lambda found: variables[found[1]], each["value"])
+            variables[each["name"]] = value
+    return variables
+
+
+def give(path: Path, group: int, mode: int) -> None:
     os.chown(path, 0, group)
     path.chmod(mode)

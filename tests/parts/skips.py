@@ -21,6 +21,7 @@ REASONS = (
     "there is no IPv6",
     "can't create a network namespace",
     "can't create namespaces",
+    "can't run containers",
 )
 """The beginnings of reasons."""
 WITHOUT_HISTORY = "the history "

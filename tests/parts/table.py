@@ -100,7 +100,7 @@ BY_FOLDER = (
     Part("consul", ("tests/consul",), slices=6),
     Part("eureka", ("tests/eureka",), slices=3),
     Part("clients", ("tests/clients",)),
-    Part("containers", ("tests/containers",)),
+    Part("containers", ("tests/containers",), needs=("podman-tools",)),
     Part("systemd", ("tests/systemd",), processes=1, needs=("qemu",)),
     Part("simulation", ("tests/simulation",), by_file=False),
     Part("mutations", ("tests/mutations",), processes=3, by_file=False),
