@@ -68,13 +68,15 @@ class Acceptor:
         http2: bool = True,
         refusal: bytes = b"",
         try_again: Callable[[bytes], bytes] | None = None,
+        busy: Callable[[], bool] = lambda: False,
     ) -> None:
         """`bound`: a listening socket, which is closed with this object; `timeout_s`: for each handshake.
 
         `full`: for the log, about a connection beyond the limit. `refusal`: sent to its client, if there is no TLS.
         `http2`: offer HTTP/2 in the handshake. `try_again` returns the reply to the input of a connection that has
-        waited for too long; None: `refusal`.
+        waited for too long; None: `refusal`. `busy` returns whether requests of accepted connections are waiting.
         """
+        self._busy = busy
         self._try_again = try_again or (lambda _: refusal)
         self._standing_since = math.inf
         """Since when the queue has not been empty."""
@@ -124,7 +126,8 @@ class Acceptor:
                     accepted.send(self._try_again(received))
 
     def _accept_some(self, now: float) -> None:
-        for _ in range(ACCEPTED_PER_TURN):
+        # Otherwise, the clients of a flood would give up in the next queue, after they have cost much more.
+        for _ in range(1 if self._sheds and self._busy() else ACCEPTED_PER_TURN):
             try:
                 accepted, address = self._socket.accept()
             except (BlockingIOError, InterruptedError, ConnectionAbortedError):

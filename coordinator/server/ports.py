@@ -22,6 +22,7 @@ from coordinator.net.rpc import CLIENT
 from coordinator.server.callers import Client
 from coordinator.shares.connections import Connections
 from coordinator.work.jobs import Rechecks
+from coordinator.work.scheduler import current_scheduler
 
 BACKLOG = 1024
 """How many connections the system queues until they are accepted."""
@@ -181,6 +182,7 @@ class TcpPort:
                     self.users.full,
                     http2=False,
                     refusal=self.endpoint.refusal,
+                    busy=lambda: bool(current_scheduler().queues),
                 )
             )
 

@@ -174,3 +174,18 @@ async def test_connections_that_wait_too_long_are_refused_if_clients_give_up(imp
             assert clients[-1].recv(1024) == settings([]) + goaway(0, 0, b"overloaded")
         async with connected(port) as client:
             assert (await client.call(ECHO, framed(put(b"x")))).status == "0"
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="connecting must fill the queue at once")
+@pytest.mark.parametrize(
+    ("sheds", "busy", "count"), [(True, True, 1), (True, False, 5), (False, True, 5)]
+)
+async def test_a_flooded_port_accepts_slowly_while_requests_wait(sheds, busy, count) -> None:
+    async with serving() as (front, _, port):
+        (one,) = front._acceptors
+        one._sheds, one._busy = sheds, lambda: busy
+        with contextlib.ExitStack() as stack:
+            for _ in range(5):
+                stack.enter_context(socket.create_connection(("127.0.0.1", port)))
+            one._accept_some(asyncio.get_running_loop().time())
+            assert front.statistics.connections_accepted == count
