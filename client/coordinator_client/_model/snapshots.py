@@ -61,11 +61,7 @@ class IncomingSnapshot:
         os.fsync(self._file.fileno())
         self._file.close()
         os.replace(self._temporary, self._path)
-        folder = os.open(self._path.parent, os.O_RDONLY)
-        try:
-            os.fsync(folder)
-        finally:
-            os.close(folder)
+        private.sync_folder(self._path.parent)
         about = self._about
         return model.SavedSnapshot(
             str(self._path),

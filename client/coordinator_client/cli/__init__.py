@@ -46,4 +46,5 @@ def main() -> None:
         sys.stdout.reconfigure(errors="backslashreplace")
     # The warnings of the library may quote what others have written, too.
     logging.lastResort = StandardError(logging.WARNING)
-    root(prog_name="coordctl")
+    # On Windows, click would replace `*`, `~` and `$NAME` in keys and values, even in quoted ones.
+    root(prog_name="coordctl", windows_expand_args=False)

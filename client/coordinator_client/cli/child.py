@@ -10,15 +10,16 @@ import threading
 import time
 from collections.abc import Callable, Mapping, Sequence
 
+from coordinator_client import errors
 from coordinator_client.cli import job_control, process_group
-from coordinator_client.cli.job_control import FROM_KEYBOARD, JobControl
+from coordinator_client.cli.job_control import JobControl
 from coordinator_client.cli.options import warn
 from coordinator_client.cli.process_group import ProcessGroup
-from coordinator_client.cli.signals import handling
+from coordinator_client.cli.signals import FROM_KEYBOARD, handling, named
 
-FOR_COMMAND = (signal.SIGHUP, signal.SIGUSR1, signal.SIGUSR2)
+FOR_COMMAND = named("SIGHUP SIGUSR1 SIGUSR2")
 """These make a server reload, and would kill its workers. So only the command itself gets them."""
-HANDLED = (signal.SIGTERM, *FROM_KEYBOARD, *FOR_COMMAND, signal.SIGTSTP, signal.SIGWINCH)
+HANDLED = (signal.SIGTERM, *FROM_KEYBOARD, *FOR_COMMAND, *named("SIGTSTP SIGWINCH"))
 
 POLL_S = 0.1
 LINGER_S = 0.5
@@ -28,6 +29,14 @@ LEFT_BEHIND = (
     "ending the processes that the command has left behind; run a server in the foreground, or start with setsid "
     "what should go on"
 )
+
+
+def require_unix() -> None:
+    """Raises InvalidArgument on a system where `Child` does not work."""
+    if not named("SIGCHLD"):
+        raise errors.InvalidArgument(
+            "running a COMMAND needs Linux or macOS: on Windows, use WSL or the Python client"
+        )
 
 
 class Child:

@@ -65,6 +65,8 @@ def _file_name(key: bytes) -> str:
 
 def _run_editor(file: Path) -> None:
     editor = os.environ.get("VISUAL") or os.environ.get("EDITOR")
+    if sys.platform == "win32":
+        editor = editor or "notepad"
     if not editor and not (sys.stdin and sys.stdin.isatty()):
         raise errors.InvalidArgument(
             "vi needs a terminal: set $VISUAL to another editor, or use `coordctl put`"
@@ -72,9 +74,12 @@ def _run_editor(file: Path) -> None:
     editor = editor or "vi"
     with left_to_child():
         # As in git, the variable is a command of the shell, such as `code --wait`.
-        code = subprocess.call(
-            ["/bin/sh", "-c", f'trap : INT QUIT; {editor} "$@"', "coordctl", file]
-        )
+        if sys.platform == "win32":
+            code = subprocess.call(f'{editor} "{file}"', shell=True)
+        else:
+            code = subprocess.call(
+                ["/bin/sh", "-c", f'trap : INT QUIT; {editor} "$@"', "coordctl", file]
+            )
     if code == EXIT_INTERRUPTED:
         raise KeyboardInterrupt
     if code:

@@ -13,9 +13,9 @@ import signal
 from collections.abc import Iterator
 
 from coordinator_client.cli.process_group import ProcessGroup
+from coordinator_client.cli.signals import FROM_KEYBOARD, named
 
-NEEDS_TERMINAL = (signal.SIGTTIN, signal.SIGTTOU)
-FROM_KEYBOARD = (signal.SIGINT, signal.SIGQUIT)
+NEEDS_TERMINAL = named("SIGTTIN SIGTTOU")
 
 
 class JobControl:

@@ -10,7 +10,7 @@ from coordinator_client import Lock, errors
 from coordinator_client._shared import validation
 from coordinator_client._transport.failures import Backoff
 from coordinator_client.cli import arguments
-from coordinator_client.cli.child import KILL_AFTER_S, Child
+from coordinator_client.cli.child import KILL_AFTER_S, Child, require_unix
 from coordinator_client.cli.options import EXIT_FAILED, options, print_error, shared_options, warn
 from coordinator_client.cli.signals import Ended, raising_on_signal
 
@@ -53,6 +53,7 @@ def lock(
 
     If the cluster can't be reached at the start, the exit code is 4. A later outage does not end the wait.
     """
+    require_unix()
     validation.wait(kill_after, "--kill-after")
     if wait_s is not None:
         validation.wait(wait_s, "--timeout")

@@ -37,7 +37,7 @@ from coordinator_client._shared.service_rules import (
 )
 from coordinator_client.cli import arguments, completion, output
 from coordinator_client.cli.calls import ask
-from coordinator_client.cli.child import Child
+from coordinator_client.cli.child import Child, require_unix
 from coordinator_client.cli.keys import fail_not_found
 from coordinator_client.cli.options import (
     StandardError,
@@ -182,6 +182,8 @@ def register(
         raise click.UsageError("--deregister-after needs a check")
     if register_first and not command:
         raise click.UsageError("--register-first needs a COMMAND")
+    if command:
+        require_unix()
     validation.wait(drain, "drain")
     with printing_client_logs(), options().connect() as client:
         registration = client.register(

@@ -17,6 +17,14 @@ POLL_S = 0.2
 """How long it may take to notice a signal, because a signal does not interrupt a wait for another thread."""
 
 
+def named(names: str) -> tuple[int, ...]:
+    """Returns those of the signals that this system has. Windows has few."""
+    return tuple(getattr(signal, name) for name in names.split() if hasattr(signal, name))
+
+
+FROM_KEYBOARD = named("SIGINT SIGQUIT")
+
+
 class Ended(BaseException):
     """A signal arrived that ends this program."""
 
@@ -46,7 +54,7 @@ def raising_on_signal() -> contextlib.AbstractContextManager[None]:
     def end(number: int) -> None:
         raise Ended(number)
 
-    return handling((signal.SIGINT, signal.SIGTERM, signal.SIGHUP), end)
+    return handling(named("SIGINT SIGTERM SIGHUP SIGBREAK"), end)
 
 
 def never(seconds: float) -> bool:
@@ -73,7 +81,7 @@ def wait_for_signal(
 def left_to_child() -> Iterator[None]:
     """Lets a program that has the terminal decide what SIGINT and SIGQUIT mean, while this one waits for it."""
     # Unlike an ignored signal, a handler is not inherited.
-    before = {each: signal.signal(each, _do_nothing) for each in (signal.SIGINT, signal.SIGQUIT)}
+    before = {each: signal.signal(each, _do_nothing) for each in FROM_KEYBOARD}
     try:
         yield
     finally:

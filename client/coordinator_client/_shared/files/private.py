@@ -51,12 +51,13 @@ def replacing(path: Path, *, durable: bool = True) -> Iterator[BinaryIO]:
             os.unlink(name)
         raise
     if durable:
-        _sync_folder(path.parent)
+        with contextlib.suppress(OSError):  # Some file systems can't sync a folder.
+            sync_folder(path.parent)
 
 
-def _sync_folder(folder: Path) -> None:
-    # Some systems can't open a folder; there, the rename may not be durable.
-    with contextlib.suppress(OSError):
+def sync_folder(folder: Path) -> None:
+    """Makes a rename durable, unless the folder can't be opened, as on Windows. Raises OSError."""
+    with contextlib.suppress(PermissionError):
         number = os.open(folder, os.O_RDONLY)
         try:
             os.fsync(number)
