@@ -16,11 +16,14 @@ from coordinator_client._shared import lazy as _lazy
 
 if typing.TYPE_CHECKING:
     from coordinator_client._blocking import *  # noqa: F403  the same names, not a second list
+    from coordinator_client._version import __version__ as __version__
 else:
     __all__, _get, __dir__ = _lazy.exports(globals(), _names.homes("_sync", "blocking_channel"))
 
     def __getattr__(name: str) -> object:
         """Loads a part of the blocking client when its name is used, or a module such as `aio`."""
+        if name == "__version__":
+            return _lazy.Module("_version").__version__
         if name in __all__ or importlib.util.find_spec(f"{__name__}.{name}") is None:
             return _get(name)
         return importlib.import_module(f"{__name__}.{name}")

@@ -81,9 +81,33 @@ MUTATIONS = [
     of_client(
         "a-restored-process-gives-up-its-sessions",
         "_async/keepalive",
-        "if self._jumps == clock.jumps():",
+        "if self._jumps == jumps:",
         "if True:",
         COPIES,
+    ),
+    of_client(
+        "only-an-old-stream-ends-the-doubt",
+        "_async/keepalive",
+        "        if in_doubt:",
+        "        if False:",
+        COPIES,
+    ),
+    of_client(
+        "only-a-new-keep-alive-ends-the-doubt",
+        "_async/keepalive",
+        "if self._schedule.confirmed_since(self._asked_s):",
+        "if True:",
+        COPIES,
+    ),
+    of_client(
+        "sessions-in-doubt-wait-for-a-slow-node",
+        "_async/keepalive",
+        "if late and in_doubt:",
+        "if False:",
+        COPIES,
+    ),
+    of_client(
+        "no-guarded-write-while-in-doubt", "_async/writes", "elif needed:", "elif False:", COPIES
     ),
     of_client(
         "a-view-is-stale-after-a-long-pause",

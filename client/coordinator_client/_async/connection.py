@@ -11,6 +11,7 @@ from google.protobuf.message import Message
 
 from coordinator_client import errors
 from coordinator_client._async.cluster_identity import ClusterIdentity
+from coordinator_client._async.deadline import Deadline
 from coordinator_client._async.keepalive import KeepAlive
 from coordinator_client._async.login import Login
 from coordinator_client._async.pacing import Pacing
@@ -163,6 +164,13 @@ class Connection:
         for keep_alive in keep_alives:
             keep_alive.give_up(reason)
 
+    async def resolve_doubt(self, timeout_s: float) -> bool:
+        """Like `KeepAlive.resolve_doubt`, for all sessions."""
+        deadline = Deadline(timeout_s)
+        keep_alives = [each for each in self._keep_alives[:] if not each.ended]
+        resolved = [await each.resolve_doubt(deadline) for each in keep_alives]
+        return all(resolved)
+
     def reconnect(self) -> None:
         """Makes new calls and watches use new connections."""
         with self._mutex:
@@ -280,8 +288,7 @@ class Connection:
         if self.crowd.spread_s:
             # The nodes of a crowd are late now and then, and new connections would keep them so.
             self._reconnects.forget_failures()
-        if self._held_back and not self._sessions_at_risk():
-            self._release_held_back()
+        self.release_held_back()
         self.tidy()
 
     async def hold_back(self, released: io.Flag, timeout_s: float) -> None:
@@ -302,7 +309,10 @@ class Connection:
         with self._mutex:
             return self.crowd.spread_s > 0 and any(each.at_risk for each in self._keep_alives)
 
-    def _release_held_back(self) -> None:
+    def release_held_back(self) -> None:
+        """Ends `hold_back`, unless there still are keep-alives to wait for."""
+        if not self.closed and (not self._held_back or self._sessions_at_risk()):
+            return
         with self._mutex:
             waiting = list(self._held_back)
         for released in waiting:
@@ -669,7 +679,7 @@ class Connection:
     async def close(self) -> None:
         """Closes all connections. Calls that wait for an answer raise Closed, or OutcomeUnknown."""
         self._closed.set()
-        self._release_held_back()
+        self.release_held_back()
         with self._mutex:
             links = list(self._links.values())
             keep_alives = list(self._keep_alives)

@@ -12,7 +12,7 @@ from typing import Self, TypeVar
 from coordinator_client import errors
 from coordinator_client._async.blocks import Closing, Iterating
 from coordinator_client._async.deadline import Deadline
-from coordinator_client._async.lock import BaseLock, put_guarded
+from coordinator_client._async.lock import BaseLock, put_guarded, still_held
 from coordinator_client._async.watch import Watch
 from coordinator_client._model import values as model
 from coordinator_client._model.compares import Key
@@ -98,7 +98,7 @@ class Election(BaseLock):
             await self._campaign_until_elected(value)
             try:
                 result = await lead(self)
-                if self.held:
+                if await still_held(self):
                     return result
                 reason = self.lost_reason or "it does not lead any more"
             except OUTAGE as error:

@@ -3,6 +3,10 @@
 To a node, a cancelled stream looks like a crash, and starts the disconnect grace of its sessions. So a stream that is
 left is ended regularly, and the one that the sessions are tied to only after another one has taken them over: then a
 real crash is also noticed in between.
+
+After a jump of the time of day, this process may be a copy of the one that opened the sessions, or its clock was only
+set. A node would confirm the sessions to both copies, but only one of them can continue a connection. So the sessions
+are in doubt until they are confirmed on a stream from before the jump, and are given up if that stream has ended.
 """
 
 from __future__ import annotations
@@ -13,6 +17,7 @@ from typing import Protocol
 
 from coordinator_client import errors
 from coordinator_client._async.cluster_identity import ClusterIdentity
+from coordinator_client._async.deadline import Deadline
 from coordinator_client._async.login import Login
 from coordinator_client._model import calls
 from coordinator_client._model.calls import Method, Reply, Request
@@ -35,9 +40,13 @@ HURRIED_MAX = 3
 SLOW_S = 10.0
 """After a late answer, the node or this program counts as busy until a timely one, or for this long."""
 
+DOUBT_PAUSE_S = 0.005
+"""How often a caller looks whether the sessions are still in doubt."""
+
 CLUSTER_REPLACED = "its cluster was recreated or restored from a backup"
 CLOCK_JUMPED = (
-    "the time of day jumped ahead, as in a process that was restored from a checkpoint or cloned"
+    "the time of day jumped ahead and its connection is gone, as in a process that was restored from a checkpoint "
+    "or cloned"
 )
 COPIED = "another process uses the sessions of this client, so one is a copy of the other"
 UNCONFIRMED = "no node confirmed it within its TTL"
@@ -60,6 +69,10 @@ class Nodes(Protocol):
     def closed(self) -> bool:
         """Whether the client is closed."""
 
+    @property
+    def stream_endpoint(self) -> str:
+        """The node in use."""
+
     def open_stream(self, method: Method[Request, Reply]) -> io.Stream[Request, Reply]:
         """Opens a stream to the node in use."""
 
@@ -71,6 +84,9 @@ class Nodes(Protocol):
 
     def note_renewal(self, endpoint: str, member_id: int) -> None:
         """Called when a member has answered a keep-alive."""
+
+    def release_held_back(self) -> None:
+        """Lets watches go on that wait for keep-alives, unless other sessions are at risk."""
 
     def shun(self, endpoint: str) -> None:
         """Like `leave`, for a node of another cluster."""
@@ -87,7 +103,9 @@ class KeepAlive:
         self._on_lost: dict[int, Callable[[str], None]] = {}
         """By session id."""
         self._ended = False
-        self._jumps = clock.jumps()
+        self._jumps = self._asked_jumps = clock.jumps()
+        """The jumps of the clock after which the sessions were confirmed, and after which a node was asked."""
+        self._asked_s = 0.0
         self._woken = False
         self._moving = False
         self._failures = 0
@@ -102,6 +120,8 @@ class KeepAlive:
         self._ending: deque[_Stream] = deque()
         """Streams that were left, and that their nodes have not ended yet."""
         self._mailbox: io.Mailbox[_Message] = io.Mailbox()
+        self._unused = self._open_stream()
+        """The stream for the next keep-alive, opened early so that it is older than a jump of the clock."""
         self._worker = io.Worker(self._run, "coordinator-keep-alive")
 
     @property
@@ -121,12 +141,20 @@ class KeepAlive:
         searching = self._failures > 0 or self._stream is not self._confirmed
         return not self._ended and (searching or io.now_s() < self._slow_until_s)
 
-    def outdated(self) -> bool:
-        """Returns whether this process may be a copy of the one that opened the sessions. They are then given up."""
-        if self._jumps == clock.jumps():
+    def in_doubt(self) -> bool:
+        """Returns whether this process may be a copy of the one that opened the sessions. A node is then asked."""
+        jumps = clock.jumps()
+        if self._jumps == jumps:
             return False
-        self.wake()
+        if self._asked_jumps != jumps:
+            self.wake()
         return True
+
+    async def resolve_doubt(self, deadline: Deadline) -> bool:
+        """Waits until the sessions are confirmed or given up; returns whether they are free of doubt."""
+        while self.in_doubt() and not (self._ended or deadline.passed):
+            await io.Flag().wait(deadline.limit_s(DOUBT_PAUSE_S))
+        return not self.in_doubt()
 
     def give_up(self, reason: str) -> None:
         """Reports all sessions as lost. They go on in the cluster, for whoever else keeps them alive."""
@@ -142,9 +170,9 @@ class KeepAlive:
         `life` is kept up to date. `tied`: the session ends soon after its stream breaks, so the cluster has to learn at
         once which stream that is. `on_lost` is called with the reason when the session is lost; it must not block.
         """
-        outdated = self.outdated()
+        in_doubt = self.in_doubt()
         with self._mutex:
-            if self._ended or outdated or len(self._schedule) >= SESSIONS_MAX:
+            if self._ended or in_doubt or len(self._schedule) >= SESSIONS_MAX:
                 return False
             is_next = self._schedule.add(session_id, life, io.now_s(), tied)
             self._on_lost[session_id] = on_lost
@@ -183,8 +211,10 @@ class KeepAlive:
 
     async def _run(self) -> None:
         while not self._ended:
-            if self._jumps != clock.jumps():
-                self.give_up(CLOCK_JUMPED)
+            if self._asked_jumps != (jumps := clock.jumps()):
+                self._asked_jumps, self._asked_s = jumps, io.now_s()
+                with self._mutex:
+                    self._schedule.renew_all(self._asked_s)
             # Answers that have arrived come first: they may be those that seem overdue.
             wait_s = 0.0 if len(self._mailbox) else self._do_due_work()
             try:
@@ -199,6 +229,8 @@ class KeepAlive:
                 self._receive_late(stream, message)
         self._drop_stream()
         self._confirm(None)
+        self._drop_unused()
+        self._nodes.release_held_back()
         if self._nodes.closed:
             # The program gives up its sessions, so they get their disconnect grace.
             for stream in self._ending:
@@ -220,8 +252,12 @@ class KeepAlive:
             self._lose(self._schedule.ids(), "its client was closed")
             return 0.0
         refusal = f": {self._refusal}" if self._refusal else ""
-        self._lose(expired, UNCONFIRMED + refusal)
-        if late:
+        in_doubt = self.in_doubt()
+        self._lose(expired, CLOCK_JUMPED if in_doubt else UNCONFIRMED + refusal)
+        if late and in_doubt:
+            with self._mutex:
+                self._schedule.wait_longer(now_s)
+        elif late:
             self._leave_node(now_s)
         # A node may be slow to take in new clients, but it serves the keep-alives of its own first.
         arriving = self._stream is None or self._stream is not self._confirmed
@@ -236,14 +272,39 @@ class KeepAlive:
     def _send(self, ids: list[int]) -> None:
         stream = self._stream
         if stream is None:
-            login_number = self._nodes.login.number
-            try:
-                stream = self._nodes.open_stream(calls.SESSION_KEEP_ALIVE)
-            except errors.Closed:
-                return  # `_do_due_work` will notice that the client is closed
+            if (opened := self._next_stream()) is None:
+                return
+            stream, login_number = opened
             self._stream, self._moving = stream, False
             self._listen(stream, login_number)
         stream.send(session_pb2.SessionKeepAliveRequest(ids=ids))
+
+    def _next_stream(self) -> tuple[_Stream, int] | None:
+        """Like `_open_stream`, but prefers the unused one. Without that, it gives up sessions that are in doubt."""
+        in_doubt, unused = self.in_doubt(), self._unused
+        if unused is not None and not unused[0].ended:
+            current = self._nodes.stream_endpoint, self._nodes.login.number
+            if in_doubt or (unused[0].endpoint, unused[1]) == current:
+                self._unused = None
+                return unused
+        self._drop_unused()
+        if in_doubt:
+            self.give_up(CLOCK_JUMPED)
+            return None
+        return self._open_stream()
+
+    def _open_stream(self) -> tuple[_Stream, int] | None:
+        """Returns a new stream, and the number of its log-in."""
+        login_number = self._nodes.login.number
+        try:
+            return self._nodes.open_stream(calls.SESSION_KEEP_ALIVE), login_number
+        except errors.Closed:
+            return None  # `_do_due_work` will notice that the client is closed
+
+    def _drop_unused(self) -> None:
+        unused, self._unused = self._unused, None
+        if unused is not None:
+            unused[0].cancel()
 
     def _listen(self, stream: _Stream, login_number: int) -> None:
         def take(response: session_pb2.SessionKeepAliveResponse) -> bool:
@@ -288,9 +349,14 @@ class KeepAlive:
         with self._mutex:
             ended = self._schedule.answered(message.results, now_s, crowded=message.spread_ms > 0)
             renew = (stream.long or self._moving) and not self._schedule.unanswered
-        if renew:
-            self._drop_stream()
         self._lose(ended, "it expired or was closed by someone else")
+        if self._jumps != self._asked_jumps:
+            with self._mutex:
+                if self._schedule.confirmed_since(self._asked_s):
+                    self._jumps = self._asked_jumps
+        if renew and not self.in_doubt():
+            self._drop_stream()
+            self._unused = self._open_stream()
         self._nodes.crowd.advised(message.spread_ms, now_s)
         if message.HasField("learners"):
             self._nodes.crowd.learners = (*message.learners.addresses,)

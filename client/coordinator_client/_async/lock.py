@@ -16,9 +16,9 @@ from typing import Any, Self
 from coordinator_client import errors
 from coordinator_client._async.blocks import Loss
 from coordinator_client._async.deadline import Deadline
-from coordinator_client._async.keepalive import CLUSTER_REPLACED
+from coordinator_client._async.keepalive import CLOCK_JUMPED, CLUSTER_REPLACED
 from coordinator_client._async.keys import KeySpace
-from coordinator_client._async.session import SESSION_UNKNOWN, Session
+from coordinator_client._async.session import SESSION_UNKNOWN, Session, resolve_doubt
 from coordinator_client._async.watch import Watch
 from coordinator_client._model import values as model
 from coordinator_client._model.compares import Compare, Key
@@ -36,6 +36,8 @@ PAGE_SIZE = 1000
 """Contenders that are read with one call."""
 RELEASE_TIMEOUT_S = 1.0
 """How long a contender that gives up tries to delete its key before it leaves that to the session's TTL."""
+DOUBT_S_MAX = 2.0
+"""How long `still_held` waits."""
 ALREADY_HELD = "ALREADY_HELD"
 """The reason of the RequestRefused that an object raises when it is acquired while it is held or being acquired."""
 
@@ -130,6 +132,7 @@ class BaseLock(io.LoopBound):
     ) -> model.PutResult:
         """Writes a key like `Client.put`, but only if this is still held at that revision; else raises FenceStale."""
         operation = Put(key, value, session, prev=prev)
+        await resolve_doubt(self._held_by().session, timeout_s)
         holder = self._held_by()
         # In a restored cluster, the key outlives its session.
         holds = holder.guard(), Key(holder.key).session == holder.session.id
@@ -330,6 +333,14 @@ class Semaphore(BaseLock):
         self._check_block(relied_on, await self.release(), error)
 
 
+async def still_held(lock: BaseLock) -> bool:
+    """Like `held`, for callers that end work if it is false: after a jump of the clock, it waits for the cluster."""
+    if lock.held:
+        return True
+    session = lock.session
+    return session is not None and await resolve_doubt(session, DOUBT_S_MAX) and lock.held
+
+
 async def put_guarded(
     keys: KeySpace, holds: tuple[Compare, ...], operation: Put, timeout_s: float | None
 ) -> model.PutResult:
@@ -433,7 +444,10 @@ class Contender:
         try:
             await self.enter(value, timeout)
             await self.wait_turn(timeout)
-        except errors.SessionLost:
+            if not await resolve_doubt(self.session):
+                self.session.declare_lost(CLOCK_JUMPED)
+                self.check_alive()
+        except (errors.SessionLost, errors.Unavailable):
             if self.session.inherited:
                 return False
             raise

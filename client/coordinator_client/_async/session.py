@@ -10,6 +10,7 @@ from typing import Self
 from coordinator_client import errors
 from coordinator_client._async.blocks import Loss, Opening
 from coordinator_client._async.connection import Connection
+from coordinator_client._async.deadline import Deadline
 from coordinator_client._async.keepalive import CLOCK_JUMPED, COPIED, UNCONFIRMED, KeepAlive
 from coordinator_client._async.writes import Writes
 from coordinator_client._model import calls
@@ -106,7 +107,7 @@ class Session(Opening):
     @property
     def inherited(self) -> bool:
         """Whether this process is a fork or another copy of the one that opened it. Only the copy has lost it."""
-        return self._inherited or self._outdated()
+        return self._inherited
 
     @property
     def cluster_id(self) -> int:
@@ -122,14 +123,9 @@ class Session(Opening):
     def remaining_s(self) -> float:
         """How long the session certainly lives if no more keep-alives reach the cluster, in seconds."""
         keep_alive = self._keep_alive  # Only while it is open and not lost.
-        if keep_alive is None or self._stop.is_set() or keep_alive.outdated():
+        if keep_alive is None or self._stop.is_set() or keep_alive.in_doubt():
             return 0.0
         return self._life.remaining_s(io.now_s())
-
-    def _outdated(self) -> bool:
-        """Whether it is about to be lost; see `KeepAlive.outdated`."""
-        keep_alive = self._keep_alive
-        return keep_alive is not None and keep_alive.outdated()
 
     @property
     def expired(self) -> bool:
@@ -204,7 +200,7 @@ class Session(Opening):
         self._stop.set()
         if self._id == 0:
             return False
-        alive = not self.lost.is_set() and not self._outdated()
+        alive = not self.lost.is_set() and await resolve_doubt(self, timeout_s)
         if alive:
             try:
                 await self._end(self._connection.timeout_s if timeout_s is None else timeout_s)
@@ -237,8 +233,6 @@ class Session(Opening):
 
     def check_alive(self) -> bool:
         """Returns True, or raises SessionLost if the session is lost, and Closed if it is not open."""
-        if self._outdated():
-            self._lose(CLOCK_JUMPED)
         if self.lost.is_set():
             raise errors.SessionLost(self.lost_reason, self._id)
         if self._id == 0 or self._stop.is_set():
@@ -305,6 +299,15 @@ class Session(Opening):
         keep_alive, self._keep_alive = self._keep_alive, None
         if keep_alive is not None:
             keep_alive.remove(self._id)
+
+
+async def resolve_doubt(session: Session, timeout_s: float | None = None) -> bool:
+    """Waits while a session is in doubt after a jump of the clock; returns False if it may belong to another process."""
+    keep_alive = session._keep_alive
+    if keep_alive is None:
+        return not session.inherited
+    deadline = Deadline(session._connection.timeout_s if timeout_s is None else timeout_s)
+    return await keep_alive.resolve_doubt(deadline)
 
 
 async def resume(lost: Session, on_lost: Callable[[Session], None]) -> Session | None:

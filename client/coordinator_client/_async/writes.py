@@ -2,8 +2,26 @@
 
 from __future__ import annotations
 
+from google.protobuf.message import Message
+
+from coordinator_client import errors
 from coordinator_client._async.connection import Connection
 from coordinator_client._model.calls import Method, Reply, Request
+from coordinator_client._process import clock
+from coordinator_client._shared import validation
+from coordinator_client.pb import kv_pb2
+
+DOUBT_S_MAX = 0.25
+"""How long a write that needs none of the program's sessions waits while they are in doubt."""
+
+
+def needs_session(request: Message) -> bool:
+    """Returns whether a write names a session, or may be guarded by a lock or a claim."""
+    if not isinstance(request, kv_pb2.TxnRequest):
+        return bool(getattr(request, "session", 0))
+    return any(each.session or each.create_revision for each in request.compares) or any(
+        op.put.session or needs_session(op.txn) for op in (*request.success, *request.failure)
+    )
 
 
 class Writes:
@@ -11,6 +29,8 @@ class Writes:
 
     def __init__(self, connection: Connection) -> None:
         self._connection = connection
+        self._jumps = clock.jumps()
+        """The jumps of the clock after which no session is in doubt."""
 
     async def call(
         self, method: Method[Request, Reply], request: Request, timeout_s: float | None = None
@@ -19,7 +39,22 @@ class Writes:
 
         The request must have a field `request`, and must not be used by the caller afterwards.
         """
+        if self._jumps != clock.jumps():
+            await self._resolve_doubt(request, timeout_s)
         return await self._connection.call(method, request, safe=False, timeout_s=timeout_s)
+
+    async def _resolve_doubt(self, request: Message, timeout_s: float | None) -> None:
+        """After a jump of the clock, keeps a copy of this process from writing as the holder of a lock."""
+        jumps, needed = clock.jumps(), needs_session(request)
+        wait_s = (
+            validation.timeout(self._connection.timeout_s if timeout_s is None else timeout_s) / 2
+        )
+        if await self._connection.resolve_doubt(wait_s if needed else min(wait_s, DOUBT_S_MAX)):
+            self._jumps = jumps
+        elif needed:
+            raise errors.Unavailable(
+                "nothing was written: the time of day jumped ahead, and no node has confirmed the sessions since"
+            )
 
     async def close(self) -> None:
         """Ends what the writes needed; no write can be made afterwards."""

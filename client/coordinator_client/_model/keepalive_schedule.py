@@ -348,6 +348,23 @@ class KeepAliveSchedule:
                 entry.due_s, entry.repeat = min(entry.due_s, now_s), True
                 self._queue(session_id, entry)
 
+    def renew_all(self, now_s: float) -> None:
+        """Makes a keep-alive due for every session, after the answer to any that is under way."""
+        self._separate()
+        for session_id, entry in self._entries.items():
+            entry.due_s, entry.repeat = min(entry.due_s, now_s), True
+            self._queue(session_id, entry)
+
+    def confirmed_since(self, since_s: float) -> bool:
+        """Returns whether a keep-alive that was sent since then was confirmed for every session."""
+        lives = (entry.life for entry in self._entries.values())
+        return all(life.ends_s >= since_s + life.ttl_s for life in lives)
+
+    def wait_longer(self, now_s: float) -> None:
+        """Gives the node more time for overdue answers."""
+        for request in self._requests:
+            request.patience = Patience(Lifetime.ANSWER_S_MAX, now_s)
+
     def failed(self, now_s: float, wait_s: float = 0.0, *, broke: bool = False) -> None:
         """Called when the stream has ended. All sessions need a keep-alive on another stream.
 

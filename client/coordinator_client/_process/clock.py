@@ -7,6 +7,7 @@ its timers are overdue, although the answers that they wait for may only have to
 from __future__ import annotations
 
 import math
+import sys
 import time
 from collections.abc import Callable
 from functools import partial
@@ -16,11 +17,14 @@ LAST_LOOK_S = 0.05
 JUMP_S = 10.0
 """More than the steps by which a running system corrects its clock."""
 
-_CLOCK: int | None = getattr(time, "CLOCK_BOOTTIME", None)
+# `time.monotonic` stands still while the machine sleeps, on Linux and on macOS.
+_CLOCK: int | None = getattr(
+    time, "CLOCK_MONOTONIC_RAW" if sys.platform == "darwin" else "CLOCK_BOOTTIME", None
+)
 
 
 def now_s() -> float:
-    """Returns the time of a monotonic clock that, on Linux, also counts while the machine is suspended."""
+    """Returns the time of a monotonic clock that, on Linux and macOS, also counts while the machine is suspended."""
     return time.monotonic() if _CLOCK is None else time.clock_gettime(_CLOCK)
 
 
@@ -28,7 +32,7 @@ def jumps() -> int:
     """Returns how often the time of day has jumped ahead of `now_s` by more than `JUMP_S`.
 
     That is all that a program sees of being restored from a checkpoint, or of a virtual machine that was suspended or
-    cloned: time has passed that `now_s` has not counted.
+    cloned: time has passed that `now_s` has not counted. But it looks the same when the clock is set.
     """
     if abs(_time_of_day() - _monotonic() - _jumps.offset_s) < 1.0:
         return _jumps.count

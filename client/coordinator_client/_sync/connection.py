@@ -21,6 +21,7 @@ from coordinator_client._shared.grpc_options import MESSAGE_SIZE_BYTES_MAX
 from coordinator_client._shared.sizes import over_limit
 from coordinator_client._shared.tls import Tls, explain, is_distrust, is_unclear, secured
 from coordinator_client._sync.cluster_identity import ClusterIdentity
+from coordinator_client._sync.deadline import Deadline
 from coordinator_client._sync.keepalive import KeepAlive
 from coordinator_client._sync.login import Login
 from coordinator_client._sync.pacing import Pacing
@@ -164,6 +165,13 @@ class Connection:
         for keep_alive in keep_alives:
             keep_alive.give_up(reason)
 
+    def resolve_doubt(self, timeout_s: float) -> bool:
+        """Like `KeepAlive.resolve_doubt`, for all sessions."""
+        deadline = Deadline(timeout_s)
+        keep_alives = [each for each in self._keep_alives[:] if not each.ended]
+        resolved = [each.resolve_doubt(deadline) for each in keep_alives]
+        return all(resolved)
+
     def reconnect(self) -> None:
         """Makes new calls and watches use new connections."""
         with self._mutex:
@@ -281,8 +289,7 @@ class Connection:
         if self.crowd.spread_s:
             # The nodes of a crowd are late now and then, and new connections would keep them so.
             self._reconnects.forget_failures()
-        if self._held_back and not self._sessions_at_risk():
-            self._release_held_back()
+        self.release_held_back()
         self.tidy()
 
     def hold_back(self, released: io.Flag, timeout_s: float) -> None:
@@ -303,7 +310,10 @@ class Connection:
         with self._mutex:
             return self.crowd.spread_s > 0 and any(each.at_risk for each in self._keep_alives)
 
-    def _release_held_back(self) -> None:
+    def release_held_back(self) -> None:
+        """Ends `hold_back`, unless there still are keep-alives to wait for."""
+        if not self.closed and (not self._held_back or self._sessions_at_risk()):
+            return
         with self._mutex:
             waiting = list(self._held_back)
         for released in waiting:
@@ -670,7 +680,7 @@ class Connection:
     def close(self) -> None:
         """Closes all connections. Calls that wait for an answer raise Closed, or OutcomeUnknown."""
         self._closed.set()
-        self._release_held_back()
+        self.release_held_back()
         with self._mutex:
             links = list(self._links.values())
             keep_alives = list(self._keep_alives)

@@ -18,7 +18,7 @@ from coordinator_client._recipes.leaders import Leader, LeaderTable, leader_of
 from coordinator_client._shared import validation
 from coordinator_client._sync.blocks import Closing, Iterating
 from coordinator_client._sync.deadline import Deadline
-from coordinator_client._sync.lock import BaseLock, put_guarded
+from coordinator_client._sync.lock import BaseLock, put_guarded, still_held
 from coordinator_client._sync.watch import Watch
 from coordinator_client._transport.failures import Backoff
 
@@ -97,7 +97,7 @@ class Election(BaseLock):
             self._campaign_until_elected(value)
             try:
                 result = lead(self)
-                if self.held:
+                if still_held(self):
                     return result
                 reason = self.lost_reason or "it does not lead any more"
             except OUTAGE as error:

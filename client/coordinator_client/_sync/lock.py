@@ -24,9 +24,9 @@ from coordinator_client._recipes.lock_rules import Rule, Wait, describe_program,
 from coordinator_client._shared import validation
 from coordinator_client._sync.blocks import Loss
 from coordinator_client._sync.deadline import Deadline
-from coordinator_client._sync.keepalive import CLUSTER_REPLACED
+from coordinator_client._sync.keepalive import CLOCK_JUMPED, CLUSTER_REPLACED
 from coordinator_client._sync.keys import KeySpace
-from coordinator_client._sync.session import SESSION_UNKNOWN, Session
+from coordinator_client._sync.session import SESSION_UNKNOWN, Session, resolve_doubt
 from coordinator_client._sync.watch import Watch
 from coordinator_client._transport import io_sync as io
 from coordinator_client._transport.failures import Backoff
@@ -37,6 +37,8 @@ PAGE_SIZE = 1000
 """Contenders that are read with one call."""
 RELEASE_TIMEOUT_S = 1.0
 """How long a contender that gives up tries to delete its key before it leaves that to the session's TTL."""
+DOUBT_S_MAX = 2.0
+"""How long `still_held` waits."""
 ALREADY_HELD = "ALREADY_HELD"
 """The reason of the RequestRefused that an object raises when it is acquired while it is held or being acquired."""
 
@@ -131,6 +133,7 @@ class BaseLock(io.LoopBound):
     ) -> model.PutResult:
         """Writes a key like `Client.put`, but only if this is still held at that revision; else raises FenceStale."""
         operation = Put(key, value, session, prev=prev)
+        resolve_doubt(self._held_by().session, timeout_s)
         holder = self._held_by()
         # In a restored cluster, the key outlives its session.
         holds = holder.guard(), Key(holder.key).session == holder.session.id
@@ -331,6 +334,14 @@ class Semaphore(BaseLock):
         self._check_block(relied_on, self.release(), error)
 
 
+def still_held(lock: BaseLock) -> bool:
+    """Like `held`, for callers that end work if it is false: after a jump of the clock, it waits for the cluster."""
+    if lock.held:
+        return True
+    session = lock.session
+    return session is not None and resolve_doubt(session, DOUBT_S_MAX) and lock.held
+
+
 def put_guarded(
     keys: KeySpace, holds: tuple[Compare, ...], operation: Put, timeout_s: float | None
 ) -> model.PutResult:
@@ -434,7 +445,10 @@ class Contender:
         try:
             self.enter(value, timeout)
             self.wait_turn(timeout)
-        except errors.SessionLost:
+            if not resolve_doubt(self.session):
+                self.session.declare_lost(CLOCK_JUMPED)
+                self.check_alive()
+        except (errors.SessionLost, errors.Unavailable):
             if self.session.inherited:
                 return False
             raise

@@ -10,22 +10,20 @@ import time
 from collections import deque
 from dataclasses import dataclass
 
-from google.protobuf.message import Message
-
 from coordinator_client import errors
 from coordinator_client._model import calls
 from coordinator_client._model.calls import Method, Reply, Request
-from coordinator_client._process import forks
+from coordinator_client._process import clock, forks
 from coordinator_client._shared import validation
 from coordinator_client._sync.connection import Connection
 from coordinator_client._sync.keepalive import COPIED
 from coordinator_client._sync.session import SESSION_UNKNOWN, Session
 from coordinator_client._sync.single_flight import SingleFlight
-from coordinator_client._sync.writes import Writes
+from coordinator_client._sync.writes import Writes, needs_session
 from coordinator_client._transport import failures
 from coordinator_client._transport import io_sync as io
 from coordinator_client._transport.failures import Backoff, CallFailed, Failure, NumberedDecision
-from coordinator_client.pb import common_pb2, kv_pb2, session_pb2
+from coordinator_client.pb import common_pb2, session_pb2
 
 _log = logging.getLogger("coordinator_client")
 
@@ -164,15 +162,6 @@ class _Waiter:
         """The number that it got under `numbering`; 0: it has to try again."""
 
 
-def _needs_session(request: Message) -> bool:
-    """Returns whether a write names a session, or may be guarded by a lock or a claim."""
-    if not isinstance(request, kv_pb2.TxnRequest):
-        return bool(getattr(request, "session", 0))
-    return any(each.session or each.create_revision for each in request.compares) or any(
-        op.put.session or _needs_session(op.txn) for op in (*request.success, *request.failure)
-    )
-
-
 class NumberedWrites(Writes):
     """Numbers every write under a session of the client, so that it can be sent again until its outcome is known.
 
@@ -213,6 +202,8 @@ class NumberedWrites(Writes):
         connection.check_size(request)
         timeout_s = connection.timeout_s if timeout_s is None else validation.timeout(timeout_s)
         write = _Write(timeout_s, io.now_s() + timeout_s, self._draw_nonce())
+        if self._jumps != clock.jumps():
+            self._resolve_doubt(request, timeout_s)
         while True:
             numbering, number = self._take_free_number() or self._wait_for_number(write.deadline_s)
             try:
@@ -221,7 +212,7 @@ class NumberedWrites(Writes):
                 self._finish(numbering, number)
             if not isinstance(answer, Failure):
                 return answer
-            if numbering.shared and _needs_session(request):
+            if numbering.shared and needs_session(request):
                 raise errors.SessionLost(f"nothing was written: {COPIED}")
             if failures.is_forgotten(answer) or failures.is_reused(answer):
                 numbering.session.declare_lost(SESSION_UNKNOWN)

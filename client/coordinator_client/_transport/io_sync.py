@@ -88,7 +88,7 @@ class Mutex:
     """A mutual exclusion lock between threads."""
 
     def __init__(self) -> None:
-        self._lock = threading.Lock()
+        self._lock = threading.RLock()
         forks.register_lock(self)
 
     def __enter__(self) -> None:
@@ -103,7 +103,7 @@ class Mutex:
 
     def restart_in_child(self) -> None:
         """See `forks`."""
-        self._lock = threading.Lock()
+        self._lock = threading.RLock()
 
 
 class Flag:

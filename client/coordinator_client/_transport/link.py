@@ -212,6 +212,11 @@ class BaseStream(Generic[Request, Reply]):
         """Whether so much was sent that its user should continue on another stream."""
         return self._sent_bytes >= STREAM_SIZE_BYTES
 
+    @property
+    def ended(self) -> bool:
+        """Whether nothing more is sent or received."""
+        return self._ended is not None
+
     def _break(self, failure: Failure) -> None:
         """Ends the stream; `next` raises `failure` after the messages that have arrived."""
         self.end(failure)

@@ -8,6 +8,7 @@ import click
 
 from coordinator_client import Lock, errors
 from coordinator_client._shared import validation
+from coordinator_client._sync.lock import still_held
 from coordinator_client._transport.failures import Backoff
 from coordinator_client.cli import arguments
 from coordinator_client.cli.child import KILL_AFTER_S, Child, require_unix
@@ -65,11 +66,14 @@ def lock(
                 _acquire(wanted, name, wait_s)
             variables = {FENCE_VARIABLE: str(wanted.fence), KEY_VARIABLE: wanted.key.decode()}
             child = Child(
-                command, variables=variables, may_run=lambda: wanted.held, kill_after_s=kill_after
+                command,
+                variables=variables,
+                may_run=lambda: still_held(wanted),
+                kill_after_s=kill_after,
             )
             code = child.run()
             # A late answer to a keep-alive can make it held again, after the command was ended.
-            held = wanted.held and not child.cut_short
+            held = still_held(wanted) and not child.cut_short
         except Ended as ended:
             context.exit(128 + ended.number)
         finally:

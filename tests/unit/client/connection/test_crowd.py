@@ -105,7 +105,7 @@ async def test_nodes_of_a_crowd_that_answer_in_between_get_no_new_connections(
     assert bool(reconnects) is replaced
 
 
-@pytest.mark.parametrize("then", ["answered", "closed"])
+@pytest.mark.parametrize("then", ["answered", "closed", "no session"])
 async def test_in_a_crowd_watches_return_after_the_keep_alives(
     stage: Stage, monkeypatch, then: str
 ) -> None:
@@ -119,7 +119,7 @@ async def test_in_a_crowd_watches_return_after_the_keep_alives(
     monkeypatch.setattr(SessionService, "_renew", renew_later)
     async with (
         aio.connect(stage.endpoints[1:], shuffle=False, timeout_s=10 * WAIT_S) as client,
-        client.session(WAIT_S, disconnect_grace=10),
+        client.session(WAIT_S, disconnect_grace=10) as session,
         client.discover("web") as view,
     ):
         await stage.stop_front(stage.endpoints[1])
@@ -127,6 +127,9 @@ async def test_in_a_crowd_watches_return_after_the_keep_alives(
         assert view.stale and not stage.bus.nodes[2].watch_count
         if then == "closed":
             view._watch.cancel()
+        elif then == "no session":
+            await session.close()
+            await until(lambda: not view.stale, WAIT_S)
         else:
             answers.set()
             await until(lambda: not view.stale, WAIT_S)

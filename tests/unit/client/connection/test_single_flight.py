@@ -35,7 +35,7 @@ def test_no_caller_starts_before_the_waiting_ones_are_woken(
     free: list[bool] = []
 
     def wake() -> None:
-        free.append(not flight._mutex._lock.locked())
+        free.append(not flight._mutex._lock._is_owned())
 
     monkeypatch.setattr(flight._finished, "set", wake)
     flight.finish()

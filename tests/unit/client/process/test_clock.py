@@ -2,11 +2,16 @@
 
 from __future__ import annotations
 
+import runpy
+import sys
+import time
+
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
 from coordinator_client._async.deadline import Deadline
+from coordinator_client._process import clock
 from coordinator_client._process.clock import LAST_LOOK_S, Patience
 from coordinator_client._transport import io_async as io
 
@@ -38,3 +43,9 @@ def test_a_deadline_that_passes_in_a_pause_leaves_one_look(
     deadline = Deadline(timeout_s)
     assert deadline.left_s() == pytest.approx(left_s)
     assert deadline.passed
+
+
+def test_macos_gets_a_clock_that_counts_sleep(monkeypatch) -> None:
+    with monkeypatch.context() as patch:
+        patch.setattr(sys, "platform", "darwin")
+        assert runpy.run_path(clock.__file__)["_CLOCK"] == time.CLOCK_MONOTONIC_RAW

@@ -14,6 +14,7 @@ from coordinator.state.commands import Put, RequestId, UseVersion, Write
 from coordinator.state.model import NONCES_VERSION
 from coordinator_client import CoordinatorError, FenceStale, SessionLost, aio
 from coordinator_client._async import watch_stream
+from coordinator_client._async.lock import still_held
 from coordinator_client._model import calls
 from coordinator_client._process import clock, forks
 from coordinator_client._transport import io_async
@@ -171,11 +172,18 @@ def step_clock(monkeypatch):
     return step
 
 
-async def test_a_restored_process_gives_up_its_sessions_without_asking(step_clock, client):
+def cut_streams(client):
+    """A restored process finds its connections gone, or continued by its original."""
+    for keep_alive in client._connection._keep_alives:
+        (keep_alive._stream or keep_alive._unused[0]).cancel()
+
+
+async def test_a_restored_process_gives_up_its_sessions(step_clock, client):
     lock = client.lock("job")
     await lock.acquire()
     key, shared = lock.key, client._writes._numbering.session.id
     step_clock(3600)
+    cut_streams(client)
     assert not lock.held
     with pytest.raises(FenceStale):
         await lock.guarded_put("/guarded")
@@ -183,6 +191,75 @@ async def test_a_restored_process_gives_up_its_sessions_without_asking(step_cloc
     assert client._writes._numbering.session.id != shared
     assert await lock.lost.wait(5) and "checkpoint" in lock.lost_reason
     assert not await lock.release() and await client.get(key) is not None
+
+
+@pytest.mark.parametrize("numbered", [True, False])
+@pytest.mark.parametrize("first", ["write", "release"])
+async def test_a_restored_process_does_not_act_as_the_holder(step_clock, stage, numbered, first):
+    async with aio.connect(stage.addresses, numbered_writes=numbered) as client:
+        lock = client.lock("job")
+        await lock.acquire()
+        key = lock.key
+        step_clock(3600)
+        cut_streams(client)
+        if first == "write":
+            with pytest.raises(aio.Unavailable, match="nothing was written"):
+                await client.txn().when(lock.guard()).then(aio.Put("/guarded")).commit()
+        assert not await lock.release()
+        assert await client.get(key) is not None and await client.get("/guarded") is None
+
+
+@pytest.mark.parametrize("steps", [[12], [-3600, 3600, 86400]])
+async def test_a_step_of_the_clock_takes_nothing_from_a_healthy_holder(step_clock, client, steps):
+    election = client.election("boss")
+    await election.campaign("me")
+    async with (
+        client.lock("job") as lock,
+        client.session() as session,
+        client.register("web", "127.0.0.1", 80) as mine,
+    ):
+        before = {each.id for each in await client.sessions()}
+        for seconds in steps:
+            step_clock(seconds)
+            assert lock.held == election.held == (seconds < 0)
+            await session.put("/owned")
+            await lock.guarded_put("/guarded")
+            assert lock.held and election.held and mine.registered
+        assert {each.id for each in await client.sessions()} == before
+    assert await election.resign()
+
+
+async def test_a_lock_changes_hands_right_after_a_step(step_clock, client):
+    first, second = client.lock("job"), client.lock("job")
+    await first.acquire()
+    step_clock(12)
+    assert await still_held(first)
+    step_clock(12)
+    assert await first.release()
+    step_clock(12)
+    await second.acquire(0)
+    assert second.held and await second.release()
+
+
+async def test_after_a_step_only_the_answer_to_a_later_keep_alive_counts(step_clock, client):
+    async with client.lock("job") as lock:
+        step_clock(12)
+        await until(lambda: lock.held)
+        keep_alive, answers = lock.session._keep_alive, []
+        deliver, keep_alive._stream.intercept = keep_alive._stream.intercept, answers.append
+        keep_alive._schedule.renew_all(io_async.now_s())
+        keep_alive.wake()
+        await until(lambda: answers)
+        step_clock(12)
+        # The answer is overdue, too, but another node could not end the doubt.
+        keep_alive._schedule._requests[0].patience = clock.Patience(0, 0)
+        assert not lock.held
+        await until(lambda: not keep_alive._woken)
+        deliver(answers.pop())
+        await until(lambda: answers)
+        assert not lock.held
+        deliver(answers.pop())
+        await until(lambda: lock.held)
 
 
 @pytest.mark.parametrize("steps", [[5], [5, 5, 5], [-3600]])
