@@ -341,8 +341,8 @@ CLIENT_PACKAGES = {
 
 CLIENT_CORE = {
     "": "_blocking _moved _names _process _transport _version aio errors",
-    "_async.": "blocks check_reporter cluster_identity connection deadline discovery keepalive keys live_view login "
-    "numbered_writes pacing proxies registration session single_flight txn watch watch_stream writes",
+    "_async.": "blocks check_reporter cleanup cluster_identity connection deadline discovery keepalive keys "
+    "live_view login numbered_writes pacing proxies registration session single_flight txn watch watch_stream writes",
     "_model.": "calls compares keepalive_schedule operations values watch_cursor",
     "_services.": "ejection instances service_settings service_table",
     "_shared.": "grpc_options lazy mixed_clusters prefixes printing service_reader service_rules sizes statuses tls "

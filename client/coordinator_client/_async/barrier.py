@@ -7,6 +7,7 @@ from types import TracebackType
 from typing import Self
 
 from coordinator_client import errors
+from coordinator_client._async.cleanup import OnFailure
 from coordinator_client._async.deadline import Deadline
 from coordinator_client._async.key_changes import await_change
 from coordinator_client._async.keys import KeySpace
@@ -144,15 +145,13 @@ class DoubleBarrier(io.LoopBound):
         if self._session is not None:
             raise errors.Closed("this participant has already entered, or is entering")
         self._round = 0
-        self._session = await self._make_session().open()
-        try:
+        async with OnFailure(self._close_session):
+            self._session = self._make_session()
+            await self._session.open()
             if not await self._arrive(deadline) or not await self._gather(deadline):
                 raise errors.DeadlineExceeded(
                     f"{self.prefix}: fewer than {self._count} participants entered within {timeout_s} s"
                 )
-        except BaseException:
-            await self._close_session()
-            raise
 
     async def leave(self, timeout_s: float | None = None) -> None:
         """Leaves, and waits until all participants of the round have left, at most `timeout_s` seconds.
@@ -174,10 +173,8 @@ class DoubleBarrier(io.LoopBound):
                     raise errors.DeadlineExceeded(
                         f"{self.prefix}: others are still inside after {timeout_s} s"
                     )
-        except errors.DeadlineExceeded:
-            raise
-        except BaseException:
-            await self._close_session()
+        except BaseException as error:
+            await self._close_session(keep_round=isinstance(error, errors.DeadlineExceeded))
             raise
         await self._close_session()
 

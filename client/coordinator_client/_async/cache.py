@@ -6,6 +6,7 @@ from collections.abc import Callable, Iterator
 from typing import Self
 
 from coordinator_client import errors
+from coordinator_client._async.cleanup import OnFailure
 from coordinator_client._async.deadline import Deadline
 from coordinator_client._async.live_view import LiveView, OnError, Reader
 from coordinator_client._async.single_flight import SingleFlight
@@ -138,13 +139,10 @@ class Cache(LiveView[CacheChange]):
                 "a cache can be opened only once: make another one with Client.cache"
             )
         validation.timeout(timeout_s)
-        try:
+        async with OnFailure(self.close):
             await self._watch.open()
             self._apply(await self._watch.next(timeout_s))
-        except BaseException:
-            await self._watch.close()
-            raise
-        self._start()
+            self._start()
         return self
 
     def changes(self) -> CacheChanges:

@@ -9,6 +9,7 @@ from typing import Self
 
 from coordinator_client import errors
 from coordinator_client._async.blocks import Iterating, Opening
+from coordinator_client._async.cleanup import OnFailure
 from coordinator_client._async.connection import Connection
 from coordinator_client._async.deadline import Deadline
 from coordinator_client._model import calls
@@ -94,6 +95,14 @@ class Subscription(Opening, Iterating[ChannelMessage]):
 
         Raises Unavailable if none does within the client's timeout, and the error for a refusal by the cluster.
         """
+        async with OnFailure(self._undo_open):
+            return await self._open()
+
+    async def _undo_open(self) -> None:
+        """Leaves the node, but can still be opened or read later."""
+        self._drop_stream()
+
+    async def _open(self) -> Self:
         deadline = Deadline(self._connection.timeout_s)
         while not self._confirmed:
             if not await self._receive(deadline) and not self._confirmed:

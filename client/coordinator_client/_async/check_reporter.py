@@ -7,6 +7,7 @@ from collections.abc import Mapping
 
 from coordinator_client import errors
 from coordinator_client._async.connection import Connection
+from coordinator_client._async.deadline import Deadline
 from coordinator_client._async.single_flight import SingleFlight
 from coordinator_client._async.writes import Writes
 from coordinator_client._model import calls
@@ -73,10 +74,16 @@ class CheckReporter:
             if self._session:
                 request = session_pb2.SessionCloseRequest(id=self._session)
                 self._session = 0
+                connection, expiry = self._connection, Deadline(self._ttl_ms / 1000)
+
+                async def end() -> None:
+                    if not expiry.passed and connection.cluster.id == self._cluster_id:
+                        await connection.call(
+                            calls.SESSION_CLOSE, request, safe=True, timeout_s=timeout_s
+                        )
+
                 with contextlib.suppress(errors.CoordinatorError):
-                    await self._connection.call(
-                        calls.SESSION_CLOSE, request, safe=True, timeout_s=timeout_s
-                    )
+                    await connection.cleanup.run(end)
         finally:
             self._report.finish()
 

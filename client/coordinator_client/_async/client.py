@@ -12,6 +12,7 @@ import coordinator_client.aio as api
 from coordinator_client import errors
 from coordinator_client._async.accounts import Accounts
 from coordinator_client._async.administration import Administration
+from coordinator_client._async.cleanup import Cleanup, OnFailure
 from coordinator_client._async.configuration import Configuration
 from coordinator_client._async.connection import Connection
 from coordinator_client._async.coordination import Coordination
@@ -92,10 +93,18 @@ class Client(Coordination, Configuration, Administration, Accounts, Quotas, Webh
 
         The session that numbers the client's writes is closed too, if a node answers within a second.
         """
-        try:
-            await self._writes.close()
-        finally:
-            await self._connection.close()
+        # Not the connection's own, which would wait for itself.
+        await Cleanup().run(self._close, self._close_anyway)
+
+    async def _close(self) -> None:
+        await self._connection.cleanup.close()
+        await self._writes.close()
+        await self._connection.close()
+
+    async def _close_anyway(self) -> None:
+        """Closes the connections even if the event loop ends first."""
+        async with OnFailure(self._connection.close):
+            await self._close()
 
     @property
     def endpoints(self) -> tuple[str, ...]:

@@ -10,6 +10,7 @@ from typing import ParamSpec
 from google.protobuf.message import Message
 
 from coordinator_client import errors
+from coordinator_client._async.cleanup import Cleanup
 from coordinator_client._async.cluster_identity import ClusterIdentity
 from coordinator_client._async.deadline import Deadline
 from coordinator_client._async.keepalive import KeepAlive
@@ -135,6 +136,7 @@ class Connection:
         self._leader_probe = SingleFlight()
         self.cluster = ClusterIdentity(self)
         self.new_registrations = Pacing()
+        self.cleanup = Cleanup()
         self._mutex = io.Mutex()
         self._closed = io.Flag()
         self._affinity = io.Affinity()

@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Self
 
 import coordinator_client.aio as api
 from coordinator_client import errors
+from coordinator_client._async.cleanup import OnFailure
 from coordinator_client._async.deadline import Deadline
 from coordinator_client._async.live_view import KEEP_WAIT_S, LiveView, OnError, Reader
 from coordinator_client._async.watch import Watch
@@ -113,18 +114,15 @@ class ServiceView(LiveView[Change]):
         then.
         """
         stored = None if self._saver is None else await self._saver.load()
-        try:
+        async with OnFailure(self.close):
             if stored is None:
                 await self._watch.open()
                 self._apply(await self._watch.next(FILL_TIMEOUT_S))
             else:
                 await self._fill_in_time(stored)
-        except BaseException:
-            await self._watch.close()
-            raise
-        if self._saver is not None:
-            self._saver.start()
-        self._start()
+            if self._saver is not None:
+                self._saver.start()
+            self._start()
         return self
 
     async def _fill_in_time(self, stored: StoredView) -> None:
@@ -174,9 +172,10 @@ class ServiceView(LiveView[Change]):
 
     async def close(self) -> None:
         """Ends the view and every iteration over it; `instances()` keeps returning the last known state."""
-        if self._closed.is_set():
-            return
         await super().close()
+
+    async def _shut_down(self) -> None:
+        await super()._shut_down()
         if self._saver is not None:
             await self._saver.close()
 
@@ -223,13 +222,10 @@ class ServicesView(LiveView[Change]):
 
     async def open(self) -> Self:
         """Waits until the view contains all instances, and returns it; raises Unavailable, DeadlineExceeded, …"""
-        try:
+        async with OnFailure(self.close):
             await self._watch.open()
             self._apply(await self._watch.next(FILL_TIMEOUT_S))
-        except BaseException:
-            await self._watch.close()
-            raise
-        self._start()
+            self._start()
         return self
 
     def _apply(self, batch: EventBatch) -> list[Change]:

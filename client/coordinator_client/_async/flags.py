@@ -9,6 +9,7 @@ from typing import Any, Self, TypeVar, cast
 from uuid import UUID
 
 from coordinator_client import errors
+from coordinator_client._async.cleanup import OnFailure
 from coordinator_client._async.flag_use import UseReporter
 from coordinator_client._async.keys import KeySpace
 from coordinator_client._async.live_view import KEEP_WAIT_S, LiveView, OnError, Reader
@@ -154,21 +155,18 @@ class Flags(LiveView[str]):
         if self._worker is not None or self._closed.is_set():
             raise errors.Closed("flags can be opened only once: call Client.flags again")
         stored = None if self._saver is None else await self._saver.load()
-        try:
+        async with OnFailure(self.close):
             if stored is None:
                 await self._watch.open()
                 self._apply(await self._watch.next(FILL_TIMEOUT_S))
                 await self._restore_lost()
             else:
                 await self._fill_in_time(stored)
-        except BaseException:
-            await self._watch.close()
-            raise
-        if self._saver is not None:
-            self._saver.start()
-        self._reporter.start()
-        self._known_stale = self.stale
-        self._start()
+            if self._saver is not None:
+                self._saver.start()
+            self._reporter.start()
+            self._known_stale = self.stale
+            self._start()
         return self
 
     async def _fill_in_time(self, stored: StoredView) -> None:
@@ -253,10 +251,11 @@ class Flags(LiveView[str]):
 
     async def close(self) -> None:
         """Ends the updates; evaluations keep using the last known flags."""
-        if self._closed.is_set():
-            return
-        reachable = self._worker is not None and not self.stale
         await super().close()
+
+    async def _shut_down(self) -> None:
+        reachable = self._worker is not None and not self.stale
+        await super()._shut_down()
         await self._reporter.close(reachable=reachable)
         if self._saver is not None:
             await self._saver.close()

@@ -13,6 +13,7 @@ from typing import Generic, Self
 from coordinator_client import errors
 from coordinator_client._async.blocks import Opening
 from coordinator_client._async.cache import FILL_TIMEOUT_S
+from coordinator_client._async.cleanup import OnFailure
 from coordinator_client._async.deadline import Deadline
 from coordinator_client._async.joint_keys import JointKeys
 from coordinator_client._async.live_view import JOIN_TIMEOUT_S, OnError
@@ -73,7 +74,9 @@ class LiveConfig(Opening, Generic[SettingsT]):
         """`open_watch`: returns a watch of a prefix. `reporter`: for faults."""
         self._request = request
         prefixes = [prefix_of(application) for application in request.all_applications]
-        self._keys = JointKeys({each: open_watch(each) for each in prefixes}, self._report_error)
+        watches = {each: open_watch(each) for each in prefixes}
+        self._keys = JointKeys(watches, self._report_error)
+        self._cleanup = watches[prefixes[0]]._connection.cleanup
         self._into = into
         self._strict = strict
         self._on_change = on_change
@@ -158,7 +161,7 @@ class LiveConfig(Opening, Generic[SettingsT]):
             raise errors.Closed("a configuration can be opened only once")
         stored = None if self._saver is None else await self._saver.load()
         deadline = Deadline(FILL_TIMEOUT_S if stored is None else self._keep_wait_s)
-        try:
+        async with OnFailure(self.close):
             await self._keys.open(None if stored is None else deadline.left_s())
             try:
                 kvs: Sequence[KeyValue] = await self._keys.next(deadline.left_s())
@@ -177,29 +180,25 @@ class LiveConfig(Opening, Generic[SettingsT]):
                     raise
                 await self._load(stored.kvs)
                 self._refuse(error)
-        except BaseException:
-            await self._keys.close()
-            await self._close_reporters()
-            raise
-        if self._saver is not None:
-            self._saver.start()
-        self._worker = io.Worker(self._follow, WORKER_NAME)
+            if self._saver is not None:
+                self._saver.start()
+            self._worker = io.Worker(self._follow, WORKER_NAME)
         return self
 
     async def close(self) -> None:
         """Ends the updates; `current` stays as it is."""
+        await self._cleanup.run(self._shut_down)
+
+    async def _shut_down(self) -> None:
         await self._keys.close()
         worker, self._worker = self._worker, None
         if worker is not None:
             await worker.join(JOIN_TIMEOUT_S)
-        await self._close_reporters()
-        if self._saver is not None:
-            await self._saver.close()
-
-    async def _close_reporters(self) -> None:
         await self._reporter.close()
         if self._version_reporter is not None:
             await self._version_reporter.close()
+        if self._saver is not None:
+            await self._saver.close()
 
     # --- changes --------------------------------------------------------------------------------
 

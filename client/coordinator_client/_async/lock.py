@@ -15,6 +15,7 @@ from typing import Any, Self
 
 from coordinator_client import errors
 from coordinator_client._async.blocks import Loss
+from coordinator_client._async.cleanup import OnFailure
 from coordinator_client._async.deadline import Deadline
 from coordinator_client._async.keepalive import CLOCK_JUMPED, CLUSTER_REPLACED
 from coordinator_client._async.keys import KeySpace
@@ -34,8 +35,6 @@ _log = logging.getLogger("coordinator_client")
 
 PAGE_SIZE = 1000
 """Contenders that are read with one call."""
-RELEASE_TIMEOUT_S = 1.0
-"""How long a contender that gives up tries to delete its key before it leaves that to the session's TTL."""
 DOUBT_S_MAX = 2.0
 """How long `still_held` waits."""
 ALREADY_HELD = "ALREADY_HELD"
@@ -141,15 +140,22 @@ class BaseLock(io.LoopBound):
     async def _acquire(self, value: str | bytes, timeout_s: float | None) -> int:
         """Waits until it is held and returns the fence; if that fails, the contender leaves the queue."""
         timeout = _AcquireTimeout(self._queue, timeout_s)
-        with self._mutex:
-            if self._acquiring or self._contender is not None:
-                raise errors.RequestRefused(
-                    f"this object already holds {self._queue.name}, or is acquiring it; make another one",
-                    ALREADY_HELD,
-                )
-            self._acquiring = True
         contender = Contender(self._queue, self._note_loss)
-        try:
+        mine = False
+
+        async def give_up() -> None:
+            if mine:
+                self._contender, self._acquiring = None, False
+                await contender.session._give_up()
+
+        async with OnFailure(give_up):
+            with self._mutex:
+                if self._acquiring or self._contender is not None:
+                    raise errors.RequestRefused(
+                        f"this object already holds {self._queue.name}, or is acquiring it; make another one",
+                        ALREADY_HELD,
+                    )
+                mine = self._acquiring = True
             while not await contender.contend(value, timeout):
                 contender = Contender(self._queue, self._note_loss)
             with self._mutex:
@@ -159,11 +165,6 @@ class BaseLock(io.LoopBound):
                 self._contender = contender
             # From here on `_note_loss` sets `lost`; an earlier loss is found by this check.
             contender.check_alive()
-        except BaseException:
-            self._contender = None
-            await contender.leave(timeout_s=min(RELEASE_TIMEOUT_S, self._queue.call_timeout_s))
-            raise
-        finally:
             self._acquiring = False
         return contender.fence
 
@@ -258,7 +259,8 @@ class Lock(BaseLock):
         """Releases the lock; returns whether it was held until then.
 
         False means that it was lost or is not held; releasing it again does nothing. A reentrant lock must be released
-        as often as it was acquired. If no node can be reached, the lock is free once the session's TTL is over.
+        as often as it was acquired. If no node can be reached or the call is interrupted, the client goes on trying,
+        and the lock is free after the session's TTL at the latest.
         """
         with self._mutex:
             if self._depth > 1:
@@ -494,9 +496,9 @@ class Contender:
             await self._wait(wait, revision + 1, timeout)
             waited = True
 
-    async def leave(self, *, timeout_s: float | None = None) -> bool:
+    async def leave(self) -> bool:
         """Closes the session, which deletes the key; returns whether both existed until then."""
-        return await self.session.close(timeout_s=timeout_s)
+        return await self.session.close()
 
     async def _look(
         self, timeout: _AcquireTimeout, waited: bool

@@ -9,6 +9,7 @@ from types import TracebackType
 from typing import Self
 
 from coordinator_client import errors
+from coordinator_client._async.cleanup import AGAIN
 from coordinator_client._async.deadline import Deadline
 from coordinator_client._async.key_changes import await_change
 from coordinator_client._async.keys import KeySpace
@@ -162,8 +163,18 @@ class ItemQueue(io.LoopBound):
         # Each claim has its own value, so that it can be recognised later if the reply is lost.
         mark = secrets.token_hex(8)
         txn.then(Put(claim_key, mark, session), Get(item_key))
+        connection = self._keys._connection
+        # An interrupted write may still be applied until its own time is over.
+        in_flight = Deadline(2 * connection.timeout_s)
+
+        async def release() -> object:
+            last = in_flight.passed
+            if _lives(session) and not await self._release_marked(id, mark) and not last:
+                return AGAIN
+            return self._uncertain_claims.pop(mark, None)
+
         try:
-            return await txn.commit()
+            return await connection.cleanup.run(txn.commit, release)
         except errors.SessionNotFound as error:
             session.declare_lost(SESSION_UNKNOWN)
             raise errors.SessionLost(session.lost_reason, session.id) from error
@@ -204,11 +215,19 @@ class ItemQueue(io.LoopBound):
         )
 
     async def _release_uncertain(self) -> None:
-        """Releases claims whose calls ended without learning that they had made them."""
+        """Releases claims with an unknown outcome ahead of the background, so that the next claim finds their items."""
         for mark, id in tuple(self._uncertain_claims.items()):
-            key = self._claim_key(id)
-            await self._keys.txn().when(Key(key).value == mark).then(Delete(key)).commit()
+            await self._release_marked(id, mark)
             self._uncertain_claims.pop(mark, None)
+
+    async def _release_marked(self, id: str, mark: str) -> bool:
+        """Releases the claim of an item if it has this value; returns whether it had."""
+        key = self._claim_key(id)
+        found = await self._keys.get(key)
+        if found is None or found.value != mark.encode():
+            return False
+        await self._keys.txn().when(Key(key).value == mark).then(Delete(key)).commit()
+        return True
 
     def _item_key(self, id: str) -> str:
         return f"{self._layout.items}{id}"
@@ -261,6 +280,8 @@ class Claim(io.LoopBound):
 
     Use it as a context manager: at the end of the block the item is done, and after an exception it is released. The
     claim lasts as long as its session: check `session.lost` before a step that must not be done twice.
+
+    If `done` or `release` is interrupted or reaches no node, the client goes on trying in the background.
     """
 
     def __init__(
@@ -317,7 +338,7 @@ class Claim(io.LoopBound):
             await self.release()
         except errors.CoordinatorError as failure:
             _log.warning(
-                "%s could not be released, and is released when its session ends: %s",
+                "%s could not be released now, and is released when its session ends at the latest: %s",
                 self._claim_key,
                 failure,
             )
@@ -331,7 +352,7 @@ class Claim(io.LoopBound):
         self._check()
         txn = self._mine().then(Delete(self._item_key), Delete(self._claim_key))
         try:
-            result = await txn.otherwise(Get(self._item_key)).commit()
+            result = await self._end(txn.otherwise(Get(self._item_key)))
         except BaseException:
             self._maybe_done = True
             raise
@@ -343,8 +364,17 @@ class Claim(io.LoopBound):
     async def release(self) -> None:
         """Makes the item available again at once, at its old place. Raises Closed like `done`."""
         self._check()
-        await self._mine().then(Delete(self._claim_key)).commit()
+        await self._end(self._mine().then(Delete(self._claim_key)))
         self._ended = True
+
+    async def _end(self, txn: Txn) -> TxnResult:
+        """Commits a transaction that ends the claim. Its session lives on, so nothing else would free the item."""
+
+        async def commit_later() -> None:
+            if not self._ended and _lives(self._session):
+                await txn.commit()
+
+        return await self._keys._connection.cleanup.run(txn.commit, commit_later)
 
     def _check(self) -> None:
         if self._ended:
@@ -354,3 +384,8 @@ class Claim(io.LoopBound):
     def _mine(self) -> Txn:
         """Returns a transaction on condition that the claim is still held."""
         return self._keys.txn().when(Key(self._claim_key).create_revision == self._revision)
+
+
+def _lives(session: Session) -> bool:
+    """Whether the client still renews a session. If not, its claims end with it."""
+    return not (session.lost.is_set() or session._stop.is_set())

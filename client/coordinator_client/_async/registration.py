@@ -14,9 +14,10 @@ from typing import Self
 from coordinator_client import errors
 from coordinator_client._async.blocks import Opening
 from coordinator_client._async.check_reporter import CheckReporter
+from coordinator_client._async.cleanup import OnFailure
 from coordinator_client._async.connection import Connection
 from coordinator_client._async.keepalive import CLUSTER_REPLACED
-from coordinator_client._async.session import SESSION_UNKNOWN, Session, resume
+from coordinator_client._async.session import GIVE_UP_TIMEOUT_S, SESSION_UNKNOWN, Session, resume
 from coordinator_client._async.txn import Txn
 from coordinator_client._async.watch import Watch
 from coordinator_client._async.writes import Writes
@@ -52,8 +53,6 @@ REGISTER_ATTEMPTS_MAX = 5
 REPORTS_CLOSE_TIMEOUT_S = 1.0
 FIRST_TIMEOUT_S_MIN = 1.0
 """How long the first attempt may at least take, even if `open` waits for a shorter time."""
-CANCELLED_CLOSE_TIMEOUT_S = 1.0
-"""How long deregistering may take when `open` or draining is cancelled."""
 
 REMOVALS = {
     Cause.DEREGISTERED: "an operator deregistered it",
@@ -113,6 +112,8 @@ class Registration(Opening):
         self._drain_s = drain_s
         self._wait_s = wait_s
         self._opened = False
+        self._started = False
+        """Whether its background work may have begun."""
         self._attempted = False
         self._session: Session | None = None
         self._shared: weakref.WeakSet[Session] = weakref.WeakSet()
@@ -223,28 +224,28 @@ class Registration(Opening):
             )
         self._opened = True
         name = f"coordinator-register-{self._instance.id}"
-        if self._wait_s is None:
-            try:
+        async with OnFailure(self._undo_open):
+            if self._wait_s is None:
                 await self._register_first()
-            except BaseException:
-                self._opened = False
-                session, self._session = self._session, None
-                if session is not None:
-                    await session.close()
-                raise
+            self._started = True
             self._worker = io.Worker(self._stay_registered, name)
-            return self
-        self._worker = io.Worker(self._stay_registered, name)
-        try:
-            await self._first_attempt_done.wait(self._wait_s)
-            with self._mutex:
-                self._first_attempt_done.set()
-            if self._refusal is not None:
-                raise self._refusal
-        except BaseException:
-            await self._deregister(CANCELLED_CLOSE_TIMEOUT_S)
-            raise
+            if self._wait_s is not None:
+                await self._first_attempt_done.wait(self._wait_s)
+                with self._mutex:
+                    self._first_attempt_done.set()
+                if self._refusal is not None:
+                    raise self._refusal
         return self
+
+    async def _undo_open(self) -> None:
+        if self._started:
+            await self._deregister(GIVE_UP_TIMEOUT_S)
+            return
+        # It can be opened again.
+        self._opened = False
+        session, self._session = self._session, None
+        if session is not None:
+            await session._give_up()
 
     async def close(self, *, drain_s: float | None = None) -> None:
         """Deregisters the instance. If no node can be reached, it is removed after the session's TTL.
@@ -266,18 +267,17 @@ class Registration(Opening):
     async def _close(self, drain_s: float, last_state: InstanceState | None) -> None:
         if self._stop.is_set():
             return
-        if last_state is not None and self.registered:
-            try:
+        async with OnFailure(lambda: self._deregister(GIVE_UP_TIMEOUT_S)):
+            if last_state is not None and self.registered:
                 await self._drain(drain_s, last_state)
-            except BaseException:
-                await self._deregister(CANCELLED_CLOSE_TIMEOUT_S)
-                raise
-        await self._deregister(None)
+            await self._deregister(None)
 
     async def _deregister(self, timeout_s: float | None) -> None:
+        if not self._stop.is_set():
+            await self._connection.cleanup.run(lambda: self._shut_down(timeout_s))
+
+    async def _shut_down(self, timeout_s: float | None) -> None:
         with self._mutex:
-            if self._stop.is_set():
-                return
             self._stop.set()
             session, watch = self._session, self._watch
         self._registered.clear()
@@ -454,9 +454,11 @@ class Registration(Opening):
             )
 
     async def _open_session(self, timeout_s: float | None) -> Session:
-        session = await self._make_session(self._note_loss).open(timeout_s=timeout_s)
-        self._status, self._session_unused = _Status.MISSING, True
-        await self._use_session(session)
+        session = self._make_session(self._note_loss)
+        async with OnFailure(session._give_up):
+            await session.open(timeout_s=timeout_s)
+            self._status, self._session_unused = _Status.MISSING, True
+            await self._use_session(session)
         return session
 
     async def _resume_session(self, lost: Session) -> Session | None:

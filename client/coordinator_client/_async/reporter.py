@@ -71,6 +71,12 @@ class Reporter:
             await self._worker.join(ROUTINE_JOIN_TIMEOUT_S if self._routine else JOIN_TIMEOUT_S)
 
     async def _run(self) -> None:
+        try:
+            await self._keep_written()
+        finally:  # `close` cancels it if a write takes too long.
+            await self._end()
+
+    async def _keep_written(self) -> None:
         while not self._stop.is_set():
             if self._routine and await self._stop.wait(random.uniform(0.3, 1) * ROUTINE_DELAY_S):
                 break
@@ -91,7 +97,6 @@ class Reporter:
                 pause_s = RETRY_S
             if not self._stop.is_set():
                 await self._changed.wait(pause_s)
-        await self._end()
 
     async def _write(self, report: bytes | None) -> None:
         if report is None:

@@ -10,6 +10,7 @@ from typing import Self
 
 from coordinator_client import errors
 from coordinator_client._async.blocks import Opening
+from coordinator_client._async.cleanup import OnFailure
 from coordinator_client._async.connection import Connection
 from coordinator_client._async.deadline import Deadline
 from coordinator_client._async.watch_stream import Lagged, Subscription
@@ -170,6 +171,14 @@ class Watch(Opening):
         Raises Unavailable if no node does within the client's timeout, TlsMismatch at once if no node ever will because
         of its encryption, and the error for a refusal by the cluster.
         """
+        async with OnFailure(self._undo_open):
+            return await self._open()
+
+    async def _undo_open(self) -> None:
+        """Leaves the node, but can still be opened or read later."""
+        self._drop_subscription()
+
+    async def _open(self) -> Self:
         deadline = Deadline(self._connection.timeout_s)
         with_tls_fault: set[str] = set()
         while not self._cursor.created:

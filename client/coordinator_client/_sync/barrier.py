@@ -12,6 +12,7 @@ from coordinator_client._model.compares import Key, Prefix
 from coordinator_client._model.operations import Delete, Get, Nested, Put, Range, owner_id
 from coordinator_client._model.values import EventBatch, KeyValue, RangeResult, TxnResult
 from coordinator_client._shared import validation
+from coordinator_client._sync.cleanup import OnFailure
 from coordinator_client._sync.deadline import Deadline
 from coordinator_client._sync.key_changes import await_change
 from coordinator_client._sync.keys import KeySpace
@@ -145,15 +146,13 @@ class DoubleBarrier(io.LoopBound):
         if self._session is not None:
             raise errors.Closed("this participant has already entered, or is entering")
         self._round = 0
-        self._session = self._make_session().open()
-        try:
+        with OnFailure(self._close_session):
+            self._session = self._make_session()
+            self._session.open()
             if not self._arrive(deadline) or not self._gather(deadline):
                 raise errors.DeadlineExceeded(
                     f"{self.prefix}: fewer than {self._count} participants entered within {timeout_s} s"
                 )
-        except BaseException:
-            self._close_session()
-            raise
 
     def leave(self, timeout_s: float | None = None) -> None:
         """Leaves, and waits until all participants of the round have left, at most `timeout_s` seconds.
@@ -175,10 +174,8 @@ class DoubleBarrier(io.LoopBound):
                     raise errors.DeadlineExceeded(
                         f"{self.prefix}: others are still inside after {timeout_s} s"
                     )
-        except errors.DeadlineExceeded:
-            raise
-        except BaseException:
-            self._close_session()
+        except BaseException as error:
+            self._close_session(keep_round=isinstance(error, errors.DeadlineExceeded))
             raise
         self._close_session()
 

@@ -10,6 +10,7 @@ from coordinator_client import errors
 from coordinator_client._model.cached_keys import CacheChange, CacheChangeBuffer, SortedKeys
 from coordinator_client._model.values import EventBatch, KeyValue
 from coordinator_client._shared import validation
+from coordinator_client._sync.cleanup import OnFailure
 from coordinator_client._sync.deadline import Deadline
 from coordinator_client._sync.live_view import LiveView, OnError, Reader
 from coordinator_client._sync.single_flight import SingleFlight
@@ -139,13 +140,10 @@ class Cache(LiveView[CacheChange]):
                 "a cache can be opened only once: make another one with Client.cache"
             )
         validation.timeout(timeout_s)
-        try:
+        with OnFailure(self.close):
             self._watch.open()
             self._apply(self._watch.next(timeout_s))
-        except BaseException:
-            self._watch.close()
-            raise
-        self._start()
+            self._start()
         return self
 
     def changes(self) -> CacheChanges:

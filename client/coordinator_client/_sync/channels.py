@@ -14,6 +14,7 @@ from coordinator_client._model.channel_messages import ChannelMessage, read_mess
 from coordinator_client._process import forks
 from coordinator_client._process.clock import Patience
 from coordinator_client._sync.blocks import Iterating, Opening
+from coordinator_client._sync.cleanup import OnFailure
 from coordinator_client._sync.connection import Connection
 from coordinator_client._sync.deadline import Deadline
 from coordinator_client._transport import io_sync as io
@@ -95,6 +96,14 @@ class Subscription(Opening, Iterating[ChannelMessage]):
 
         Raises Unavailable if none does within the client's timeout, and the error for a refusal by the cluster.
         """
+        with OnFailure(self._undo_open):
+            return self._open()
+
+    def _undo_open(self) -> None:
+        """Leaves the node, but can still be opened or read later."""
+        self._drop_stream()
+
+    def _open(self) -> Self:
         deadline = Deadline(self._connection.timeout_s)
         while not self._confirmed:
             if not self._receive(deadline) and not self._confirmed:

@@ -15,6 +15,7 @@ from coordinator_client._process import forks
 from coordinator_client._process.clock import Patience
 from coordinator_client._services.instances import CheckResult, result_json
 from coordinator_client._sync.connection import Connection
+from coordinator_client._sync.deadline import Deadline
 from coordinator_client._sync.single_flight import SingleFlight
 from coordinator_client._sync.writes import Writes
 from coordinator_client._transport import io_sync as io
@@ -74,10 +75,16 @@ class CheckReporter:
             if self._session:
                 request = session_pb2.SessionCloseRequest(id=self._session)
                 self._session = 0
+                connection, expiry = self._connection, Deadline(self._ttl_ms / 1000)
+
+                def end() -> None:
+                    if not expiry.passed and connection.cluster.id == self._cluster_id:
+                        connection.call(
+                            calls.SESSION_CLOSE, request, safe=True, timeout_s=timeout_s
+                        )
+
                 with contextlib.suppress(errors.CoordinatorError):
-                    self._connection.call(
-                        calls.SESSION_CLOSE, request, safe=True, timeout_s=timeout_s
-                    )
+                    connection.cleanup.run(end)
         finally:
             self._report.finish()
 

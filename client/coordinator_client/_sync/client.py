@@ -18,6 +18,7 @@ from coordinator_client._shared import lazy, validation
 from coordinator_client._shared.tls import Tls
 from coordinator_client._sync.accounts import Accounts
 from coordinator_client._sync.administration import Administration
+from coordinator_client._sync.cleanup import Cleanup, OnFailure
 from coordinator_client._sync.configuration import Configuration
 from coordinator_client._sync.connection import Connection
 from coordinator_client._sync.coordination import Coordination
@@ -93,10 +94,18 @@ class Client(Coordination, Configuration, Administration, Accounts, Quotas, Webh
 
         The session that numbers the client's writes is closed too, if a node answers within a second.
         """
-        try:
-            self._writes.close()
-        finally:
-            self._connection.close()
+        # Not the connection's own, which would wait for itself.
+        Cleanup().run(self._close, self._close_anyway)
+
+    def _close(self) -> None:
+        self._connection.cleanup.close()
+        self._writes.close()
+        self._connection.close()
+
+    def _close_anyway(self) -> None:
+        """Closes the connections even if the event loop ends first."""
+        with OnFailure(self._connection.close):
+            self._close()
 
     @property
     def endpoints(self) -> tuple[str, ...]:

@@ -20,6 +20,7 @@ from coordinator_client._shared import validation
 from coordinator_client._shared.grpc_options import MESSAGE_SIZE_BYTES_MAX
 from coordinator_client._shared.sizes import over_limit
 from coordinator_client._shared.tls import Tls, explain, is_distrust, is_unclear, secured
+from coordinator_client._sync.cleanup import Cleanup
 from coordinator_client._sync.cluster_identity import ClusterIdentity
 from coordinator_client._sync.deadline import Deadline
 from coordinator_client._sync.keepalive import KeepAlive
@@ -136,6 +137,7 @@ class Connection:
         self._leader_probe = SingleFlight()
         self.cluster = ClusterIdentity(self)
         self.new_registrations = Pacing()
+        self.cleanup = Cleanup()
         self._mutex = io.Mutex()
         self._closed = io.Flag()
         self._affinity = io.Affinity()

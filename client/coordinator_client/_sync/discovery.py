@@ -20,6 +20,7 @@ from coordinator_client._services.service_table import (
     ServiceTables,
 )
 from coordinator_client._shared import service_rules, validation
+from coordinator_client._sync.cleanup import OnFailure
 from coordinator_client._sync.deadline import Deadline
 from coordinator_client._sync.live_view import KEEP_WAIT_S, LiveView, OnError, Reader
 from coordinator_client._sync.watch import Watch
@@ -114,18 +115,15 @@ class ServiceView(LiveView[Change]):
         then.
         """
         stored = None if self._saver is None else self._saver.load()
-        try:
+        with OnFailure(self.close):
             if stored is None:
                 self._watch.open()
                 self._apply(self._watch.next(FILL_TIMEOUT_S))
             else:
                 self._fill_in_time(stored)
-        except BaseException:
-            self._watch.close()
-            raise
-        if self._saver is not None:
-            self._saver.start()
-        self._start()
+            if self._saver is not None:
+                self._saver.start()
+            self._start()
         return self
 
     def _fill_in_time(self, stored: StoredView) -> None:
@@ -175,9 +173,10 @@ class ServiceView(LiveView[Change]):
 
     def close(self) -> None:
         """Ends the view and every iteration over it; `instances()` keeps returning the last known state."""
-        if self._closed.is_set():
-            return
         super().close()
+
+    def _shut_down(self) -> None:
+        super()._shut_down()
         if self._saver is not None:
             self._saver.close()
 
@@ -224,13 +223,10 @@ class ServicesView(LiveView[Change]):
 
     def open(self) -> Self:
         """Waits until the view contains all instances, and returns it; raises Unavailable, DeadlineExceeded, …"""
-        try:
+        with OnFailure(self.close):
             self._watch.open()
             self._apply(self._watch.next(FILL_TIMEOUT_S))
-        except BaseException:
-            self._watch.close()
-            raise
-        self._start()
+            self._start()
         return self
 
     def _apply(self, batch: EventBatch) -> list[Change]:

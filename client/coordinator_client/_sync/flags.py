@@ -14,6 +14,7 @@ from coordinator_client._model.values import EventBatch, KeyValue
 from coordinator_client._services.stored_views import StoredView
 from coordinator_client._shared.flags.evaluation import SCALARS, Evaluation, fit
 from coordinator_client._shared.flags.table import PREFIX, FlagTable, encode_name, name_of
+from coordinator_client._sync.cleanup import OnFailure
 from coordinator_client._sync.flag_use import UseReporter
 from coordinator_client._sync.keys import KeySpace
 from coordinator_client._sync.live_view import KEEP_WAIT_S, LiveView, OnError, Reader
@@ -155,21 +156,18 @@ class Flags(LiveView[str]):
         if self._worker is not None or self._closed.is_set():
             raise errors.Closed("flags can be opened only once: call Client.flags again")
         stored = None if self._saver is None else self._saver.load()
-        try:
+        with OnFailure(self.close):
             if stored is None:
                 self._watch.open()
                 self._apply(self._watch.next(FILL_TIMEOUT_S))
                 self._restore_lost()
             else:
                 self._fill_in_time(stored)
-        except BaseException:
-            self._watch.close()
-            raise
-        if self._saver is not None:
-            self._saver.start()
-        self._reporter.start()
-        self._known_stale = self.stale
-        self._start()
+            if self._saver is not None:
+                self._saver.start()
+            self._reporter.start()
+            self._known_stale = self.stale
+            self._start()
         return self
 
     def _fill_in_time(self, stored: StoredView) -> None:
@@ -254,10 +252,11 @@ class Flags(LiveView[str]):
 
     def close(self) -> None:
         """Ends the updates; evaluations keep using the last known flags."""
-        if self._closed.is_set():
-            return
-        reachable = self._worker is not None and not self.stale
         super().close()
+
+    def _shut_down(self) -> None:
+        reachable = self._worker is not None and not self.stale
+        super()._shut_down()
         self._reporter.close(reachable=reachable)
         if self._saver is not None:
             self._saver.close()

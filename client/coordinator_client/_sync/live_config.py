@@ -23,6 +23,7 @@ from coordinator_client._shared.configuration.typed import Binding, SettingsT, b
 from coordinator_client._shared.configuration.values import Properties, budgeted
 from coordinator_client._sync.blocks import Opening
 from coordinator_client._sync.cache import FILL_TIMEOUT_S
+from coordinator_client._sync.cleanup import OnFailure
 from coordinator_client._sync.deadline import Deadline
 from coordinator_client._sync.joint_keys import JointKeys
 from coordinator_client._sync.live_view import JOIN_TIMEOUT_S, OnError
@@ -74,7 +75,9 @@ class LiveConfig(Opening, Generic[SettingsT]):
         """`open_watch`: returns a watch of a prefix. `reporter`: for faults."""
         self._request = request
         prefixes = [prefix_of(application) for application in request.all_applications]
-        self._keys = JointKeys({each: open_watch(each) for each in prefixes}, self._report_error)
+        watches = {each: open_watch(each) for each in prefixes}
+        self._keys = JointKeys(watches, self._report_error)
+        self._cleanup = watches[prefixes[0]]._connection.cleanup
         self._into = into
         self._strict = strict
         self._on_change = on_change
@@ -159,7 +162,7 @@ class LiveConfig(Opening, Generic[SettingsT]):
             raise errors.Closed("a configuration can be opened only once")
         stored = None if self._saver is None else self._saver.load()
         deadline = Deadline(FILL_TIMEOUT_S if stored is None else self._keep_wait_s)
-        try:
+        with OnFailure(self.close):
             self._keys.open(None if stored is None else deadline.left_s())
             try:
                 kvs: Sequence[KeyValue] = self._keys.next(deadline.left_s())
@@ -178,29 +181,25 @@ class LiveConfig(Opening, Generic[SettingsT]):
                     raise
                 self._load(stored.kvs)
                 self._refuse(error)
-        except BaseException:
-            self._keys.close()
-            self._close_reporters()
-            raise
-        if self._saver is not None:
-            self._saver.start()
-        self._worker = io.Worker(self._follow, WORKER_NAME)
+            if self._saver is not None:
+                self._saver.start()
+            self._worker = io.Worker(self._follow, WORKER_NAME)
         return self
 
     def close(self) -> None:
         """Ends the updates; `current` stays as it is."""
+        self._cleanup.run(self._shut_down)
+
+    def _shut_down(self) -> None:
         self._keys.close()
         worker, self._worker = self._worker, None
         if worker is not None:
             worker.join(JOIN_TIMEOUT_S)
-        self._close_reporters()
-        if self._saver is not None:
-            self._saver.close()
-
-    def _close_reporters(self) -> None:
         self._reporter.close()
         if self._version_reporter is not None:
             self._version_reporter.close()
+        if self._saver is not None:
+            self._saver.close()
 
     # --- changes --------------------------------------------------------------------------------
 

@@ -191,8 +191,11 @@ class LiveView(Opening, Generic[Item]):
 
     def close(self) -> None:
         """Ends the updates, and every iteration over changes; reads keep returning the last known state."""
-        if self._closed.is_set():
-            return
+        if not self._closed.is_set():
+            self._watch._connection.cleanup.run(self._shut_down)
+
+    def _shut_down(self) -> None:
+        """Does the work of `close`. It is called again if it is interrupted."""
         self._closed.set()
         self._watch.close()
         if self._worker is not None:

@@ -15,6 +15,7 @@ from coordinator_client._model.operations import Delete, Get, Operation, Put, Ra
 from coordinator_client._model.values import DeleteResult, KeyValue, RangeResult, TxnResult
 from coordinator_client._recipes.queue_items import Layout, QueueItem, Spread, item, priority_prefix
 from coordinator_client._shared import validation
+from coordinator_client._sync.cleanup import AGAIN
 from coordinator_client._sync.deadline import Deadline
 from coordinator_client._sync.key_changes import await_change
 from coordinator_client._sync.keys import KeySpace
@@ -161,8 +162,18 @@ class ItemQueue(io.LoopBound):
         # Each claim has its own value, so that it can be recognised later if the reply is lost.
         mark = secrets.token_hex(8)
         txn.then(Put(claim_key, mark, session), Get(item_key))
+        connection = self._keys._connection
+        # An interrupted write may still be applied until its own time is over.
+        in_flight = Deadline(2 * connection.timeout_s)
+
+        def release() -> object:
+            last = in_flight.passed
+            if _lives(session) and not self._release_marked(id, mark) and not last:
+                return AGAIN
+            return self._uncertain_claims.pop(mark, None)
+
         try:
-            return txn.commit()
+            return connection.cleanup.run(txn.commit, release)
         except errors.SessionNotFound as error:
             session.declare_lost(SESSION_UNKNOWN)
             raise errors.SessionLost(session.lost_reason, session.id) from error
@@ -201,11 +212,19 @@ class ItemQueue(io.LoopBound):
         )
 
     def _release_uncertain(self) -> None:
-        """Releases claims whose calls ended without learning that they had made them."""
+        """Releases claims with an unknown outcome ahead of the background, so that the next claim finds their items."""
         for mark, id in tuple(self._uncertain_claims.items()):
-            key = self._claim_key(id)
-            self._keys.txn().when(Key(key).value == mark).then(Delete(key)).commit()
+            self._release_marked(id, mark)
             self._uncertain_claims.pop(mark, None)
+
+    def _release_marked(self, id: str, mark: str) -> bool:
+        """Releases the claim of an item if it has this value; returns whether it had."""
+        key = self._claim_key(id)
+        found = self._keys.get(key)
+        if found is None or found.value != mark.encode():
+            return False
+        self._keys.txn().when(Key(key).value == mark).then(Delete(key)).commit()
+        return True
 
     def _item_key(self, id: str) -> str:
         return f"{self._layout.items}{id}"
@@ -258,6 +277,8 @@ class Claim(io.LoopBound):
 
     Use it as a context manager: at the end of the block the item is done, and after an exception it is released. The
     claim lasts as long as its session: check `session.lost` before a step that must not be done twice.
+
+    If `done` or `release` is interrupted or reaches no node, the client goes on trying in the background.
     """
 
     def __init__(
@@ -314,7 +335,7 @@ class Claim(io.LoopBound):
             self.release()
         except errors.CoordinatorError as failure:
             _log.warning(
-                "%s could not be released, and is released when its session ends: %s",
+                "%s could not be released now, and is released when its session ends at the latest: %s",
                 self._claim_key,
                 failure,
             )
@@ -328,7 +349,7 @@ class Claim(io.LoopBound):
         self._check()
         txn = self._mine().then(Delete(self._item_key), Delete(self._claim_key))
         try:
-            result = txn.otherwise(Get(self._item_key)).commit()
+            result = self._end(txn.otherwise(Get(self._item_key)))
         except BaseException:
             self._maybe_done = True
             raise
@@ -340,8 +361,17 @@ class Claim(io.LoopBound):
     def release(self) -> None:
         """Makes the item available again at once, at its old place. Raises Closed like `done`."""
         self._check()
-        self._mine().then(Delete(self._claim_key)).commit()
+        self._end(self._mine().then(Delete(self._claim_key)))
         self._ended = True
+
+    def _end(self, txn: Txn) -> TxnResult:
+        """Commits a transaction that ends the claim. Its session lives on, so nothing else would free the item."""
+
+        def commit_later() -> None:
+            if not self._ended and _lives(self._session):
+                txn.commit()
+
+        return self._keys._connection.cleanup.run(txn.commit, commit_later)
 
     def _check(self) -> None:
         if self._ended:
@@ -351,3 +381,8 @@ class Claim(io.LoopBound):
     def _mine(self) -> Txn:
         """Returns a transaction on condition that the claim is still held."""
         return self._keys.txn().when(Key(self._claim_key).create_revision == self._revision)
+
+
+def _lives(session: Session) -> bool:
+    """Whether the client still renews a session. If not, its claims end with it."""
+    return not (session.lost.is_set() or session._stop.is_set())

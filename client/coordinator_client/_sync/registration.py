@@ -36,9 +36,10 @@ from coordinator_client._shared.service_reader import TTL
 from coordinator_client._shared.service_rules import OPERATORS_STATUSES, definition_fault
 from coordinator_client._sync.blocks import Opening
 from coordinator_client._sync.check_reporter import CheckReporter
+from coordinator_client._sync.cleanup import OnFailure
 from coordinator_client._sync.connection import Connection
 from coordinator_client._sync.keepalive import CLUSTER_REPLACED
-from coordinator_client._sync.session import SESSION_UNKNOWN, Session, resume
+from coordinator_client._sync.session import GIVE_UP_TIMEOUT_S, SESSION_UNKNOWN, Session, resume
 from coordinator_client._sync.txn import Txn
 from coordinator_client._sync.watch import Watch
 from coordinator_client._sync.writes import Writes
@@ -53,8 +54,6 @@ REGISTER_ATTEMPTS_MAX = 5
 REPORTS_CLOSE_TIMEOUT_S = 1.0
 FIRST_TIMEOUT_S_MIN = 1.0
 """How long the first attempt may at least take, even if `open` waits for a shorter time."""
-CANCELLED_CLOSE_TIMEOUT_S = 1.0
-"""How long deregistering may take when `open` or draining is cancelled."""
 
 REMOVALS = {
     Cause.DEREGISTERED: "an operator deregistered it",
@@ -114,6 +113,8 @@ class Registration(Opening):
         self._drain_s = drain_s
         self._wait_s = wait_s
         self._opened = False
+        self._started = False
+        """Whether its background work may have begun."""
         self._attempted = False
         self._session: Session | None = None
         self._shared: weakref.WeakSet[Session] = weakref.WeakSet()
@@ -224,28 +225,28 @@ class Registration(Opening):
             )
         self._opened = True
         name = f"coordinator-register-{self._instance.id}"
-        if self._wait_s is None:
-            try:
+        with OnFailure(self._undo_open):
+            if self._wait_s is None:
                 self._register_first()
-            except BaseException:
-                self._opened = False
-                session, self._session = self._session, None
-                if session is not None:
-                    session.close()
-                raise
+            self._started = True
             self._worker = io.Worker(self._stay_registered, name)
-            return self
-        self._worker = io.Worker(self._stay_registered, name)
-        try:
-            self._first_attempt_done.wait(self._wait_s)
-            with self._mutex:
-                self._first_attempt_done.set()
-            if self._refusal is not None:
-                raise self._refusal
-        except BaseException:
-            self._deregister(CANCELLED_CLOSE_TIMEOUT_S)
-            raise
+            if self._wait_s is not None:
+                self._first_attempt_done.wait(self._wait_s)
+                with self._mutex:
+                    self._first_attempt_done.set()
+                if self._refusal is not None:
+                    raise self._refusal
         return self
+
+    def _undo_open(self) -> None:
+        if self._started:
+            self._deregister(GIVE_UP_TIMEOUT_S)
+            return
+        # It can be opened again.
+        self._opened = False
+        session, self._session = self._session, None
+        if session is not None:
+            session._give_up()
 
     def close(self, *, drain_s: float | None = None) -> None:
         """Deregisters the instance. If no node can be reached, it is removed after the session's TTL.
@@ -267,18 +268,17 @@ class Registration(Opening):
     def _close(self, drain_s: float, last_state: InstanceState | None) -> None:
         if self._stop.is_set():
             return
-        if last_state is not None and self.registered:
-            try:
+        with OnFailure(lambda: self._deregister(GIVE_UP_TIMEOUT_S)):
+            if last_state is not None and self.registered:
                 self._drain(drain_s, last_state)
-            except BaseException:
-                self._deregister(CANCELLED_CLOSE_TIMEOUT_S)
-                raise
-        self._deregister(None)
+            self._deregister(None)
 
     def _deregister(self, timeout_s: float | None) -> None:
+        if not self._stop.is_set():
+            self._connection.cleanup.run(lambda: self._shut_down(timeout_s))
+
+    def _shut_down(self, timeout_s: float | None) -> None:
         with self._mutex:
-            if self._stop.is_set():
-                return
             self._stop.set()
             session, watch = self._session, self._watch
         self._registered.clear()
@@ -455,9 +455,11 @@ class Registration(Opening):
             )
 
     def _open_session(self, timeout_s: float | None) -> Session:
-        session = self._make_session(self._note_loss).open(timeout_s=timeout_s)
-        self._status, self._session_unused = _Status.MISSING, True
-        self._use_session(session)
+        session = self._make_session(self._note_loss)
+        with OnFailure(session._give_up):
+            session.open(timeout_s=timeout_s)
+            self._status, self._session_unused = _Status.MISSING, True
+            self._use_session(session)
         return session
 
     def _resume_session(self, lost: Session) -> Session | None:

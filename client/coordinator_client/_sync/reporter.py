@@ -72,6 +72,12 @@ class Reporter:
             self._worker.join(ROUTINE_JOIN_TIMEOUT_S if self._routine else JOIN_TIMEOUT_S)
 
     def _run(self) -> None:
+        try:
+            self._keep_written()
+        finally:  # `close` cancels it if a write takes too long.
+            self._end()
+
+    def _keep_written(self) -> None:
         while not self._stop.is_set():
             if self._routine and self._stop.wait(random.uniform(0.3, 1) * ROUTINE_DELAY_S):
                 break
@@ -92,7 +98,6 @@ class Reporter:
                 pause_s = RETRY_S
             if not self._stop.is_set():
                 self._changed.wait(pause_s)
-        self._end()
 
     def _write(self, report: bytes | None) -> None:
         if report is None:

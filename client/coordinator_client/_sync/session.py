@@ -16,6 +16,7 @@ from coordinator_client._model.values import PutResult
 from coordinator_client._process import forks
 from coordinator_client._shared import validation
 from coordinator_client._sync.blocks import Loss, Opening
+from coordinator_client._sync.cleanup import OnFailure
 from coordinator_client._sync.connection import Connection
 from coordinator_client._sync.deadline import Deadline
 from coordinator_client._sync.keepalive import CLOCK_JUMPED, COPIED, UNCONFIRMED, KeepAlive
@@ -25,6 +26,8 @@ from coordinator_client.pb import session_pb2
 
 _log = logging.getLogger("coordinator_client")
 
+GIVE_UP_TIMEOUT_S = 1.0
+"""How long an operation that has failed waits for the end of its session, before it leaves that to the background."""
 SESSION_UNKNOWN = "the cluster does not know it any more"
 """Why a session is lost after the cluster refused a write that named it."""
 
@@ -160,11 +163,12 @@ class Session(Opening):
         reply, sent_s = self._connection.timed_call(
             calls.SESSION_OPEN, self._request, safe=self._request.id == 0, timeout_s=timeout_s
         )
-        self._life = Lifetime(reply.ttl_ms / 1000, sent_s)
-        self._id, self._cluster_id = reply.id, reply.header.cluster_id
-        # With a disconnect grace, the first keep-alive is sent at once, as it ties the session to a stream.
-        tied = self._request.HasField("disconnect_grace_ms")
-        self._start_keep_alive(self._lose, tied)
+        with OnFailure(self._give_up):
+            self._life = Lifetime(reply.ttl_ms / 1000, sent_s)
+            self._id, self._cluster_id = reply.id, reply.header.cluster_id
+            # With a disconnect grace, the first keep-alive is sent at once, as it ties the session to a stream.
+            tied = self._request.HasField("disconnect_grace_ms")
+            self._start_keep_alive(self._lose, tied)
         return self
 
     def _resume(self, lost: Session) -> bool:
@@ -193,26 +197,37 @@ class Session(Opening):
     def close(self, *, timeout_s: float | None = None) -> bool:
         """Closes the session, which deletes its keys; returns whether it lived until then, as far as is known.
 
-        If no node can be reached within `timeout_s` seconds, by default as long as any call, the session ends after its
-        TTL; that is not an error.
+        If no node can be reached within `timeout_s` seconds, by default as long as any call, that is not an error.
+        Then, and if the call is interrupted, the client goes on trying; the session ends after its TTL at the latest.
         """
         if self._stop.is_set():
             return False
-        self._stop.set()
-        if self._id == 0:
+        end_s = self._connection.timeout_s if timeout_s is None else timeout_s
+        try:
+            self._stop.set()
+            if self._id == 0 or self.lost.is_set() or not resolve_doubt(self, timeout_s):
+                return False
+            self._connection.cleanup.run(lambda: self._end(end_s), self._end_later)
+        except errors.SessionNotFound:
             return False
-        alive = not self.lost.is_set() and resolve_doubt(self, timeout_s)
-        if alive:
-            try:
-                self._end(self._connection.timeout_s if timeout_s is None else timeout_s)
-            except errors.SessionNotFound:
-                alive = False
-            except errors.CoordinatorError as error:
-                _log.warning(
-                    "session %d could not be closed, and ends after its TTL: %s", self._id, error
-                )
-        self._stop_keep_alive()
-        return alive
+        except errors.CoordinatorError as error:
+            _log.warning(
+                "session %d could not be closed, and ends after its TTL at the latest: %s",
+                self._id, error,
+            )  # fmt: skip
+        finally:
+            self._stop_keep_alive()
+        return True
+
+    def _give_up(self) -> None:
+        """Closes the session for a caller that has failed or was interrupted, and so should not wait long."""
+        self.close(timeout_s=min(GIVE_UP_TIMEOUT_S, self._connection.timeout_s))
+
+    def _end_later(self) -> None:
+        """Closes the session in the cluster, unless its id may belong to another session by now."""
+        left_s = min(self._life.remaining_s(io.now_s()), self._connection.timeout_s)
+        if left_s > 0 and not self._request.id and self._connection.cluster.id == self._cluster_id:
+            self._end(left_s)
 
     def _end(self, timeout_s: float) -> None:
         """Closes the session in the cluster; raises SessionNotFound if it had certainly ended before."""

@@ -23,6 +23,7 @@ from coordinator_client._process import forks
 from coordinator_client._process.clock import Patience
 from coordinator_client._shared.tls import explain
 from coordinator_client._sync.blocks import Opening
+from coordinator_client._sync.cleanup import OnFailure
 from coordinator_client._sync.connection import Connection
 from coordinator_client._sync.deadline import Deadline
 from coordinator_client._sync.watch_stream import Lagged, Subscription
@@ -171,6 +172,14 @@ class Watch(Opening):
         Raises Unavailable if no node does within the client's timeout, TlsMismatch at once if no node ever will because
         of its encryption, and the error for a refusal by the cluster.
         """
+        with OnFailure(self._undo_open):
+            return self._open()
+
+    def _undo_open(self) -> None:
+        """Leaves the node, but can still be opened or read later."""
+        self._drop_subscription()
+
+    def _open(self) -> Self:
         deadline = Deadline(self._connection.timeout_s)
         with_tls_fault: set[str] = set()
         while not self._cursor.created:
