@@ -13,6 +13,7 @@ from typing import NamedTuple
 import httpx
 
 from coordinator_client import errors
+from coordinator_client._async.cleanup import Cleanup
 from coordinator_client._process import forks
 from coordinator_client._services.balancing import Balancer, Call, Ejection, Policy
 from coordinator_client._services.grpc_channels.subchannels import target_of
@@ -154,16 +155,19 @@ class BalancedTransport(httpx.AsyncBaseTransport, forks.Checked):
 
     async def aclose(self) -> None:
         """Ends all connections."""
-        if self._closed.is_set():
-            return
+        if not self._closed.is_set():
+            await Cleanup().run(self._shut_down)
+
+    async def _shut_down(self) -> None:
         self._closed.set()
         await self._changes.close()
         if self._worker is not None:
             await self._worker.join(JOIN_S)
         with self._mutex:
-            pools, self._pools = self._pools, {}
-        for pool in pools.values():
+            pools = list(self._pools.values())
+        for pool in pools:
             await pool.transport.aclose()
+        self._pools = {}
 
     async def _attempt(
         self, request: httpx.Request, attempts: Attempts, tried: set[_Target]

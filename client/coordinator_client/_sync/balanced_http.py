@@ -22,6 +22,7 @@ from coordinator_client._services.http_retries import Attempts, blames_instance,
 from coordinator_client._services.instances import Instance
 from coordinator_client._services.service_table import accepting, usable
 from coordinator_client._shared import validation
+from coordinator_client._sync.cleanup import Cleanup
 from coordinator_client._transport import io_sync as io
 
 __all__ = ["BalancedTransport", "Connections"]
@@ -155,16 +156,19 @@ class BalancedTransport(httpx.BaseTransport, forks.Checked):
 
     def close(self) -> None:
         """Ends all connections."""
-        if self._closed.is_set():
-            return
+        if not self._closed.is_set():
+            Cleanup().run(self._shut_down)
+
+    def _shut_down(self) -> None:
         self._closed.set()
         self._changes.close()
         if self._worker is not None:
             self._worker.join(JOIN_S)
         with self._mutex:
-            pools, self._pools = self._pools, {}
-        for pool in pools.values():
+            pools = list(self._pools.values())
+        for pool in pools:
             pool.transport.close()
+        self._pools = {}
 
     def _attempt(
         self, request: httpx.Request, attempts: Attempts, tried: set[_Target]

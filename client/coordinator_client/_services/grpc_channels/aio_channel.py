@@ -245,6 +245,9 @@ class BalancedChannel(Channel):
             return
         self._closed = True
         self._notify()
+        await asyncio.shield(self._shut_down(grace))
+
+    async def _shut_down(self, grace: float | None) -> None:
         await self._changes.close()
         channels = [each.channel for each in (*self._table.subchannels, *self._retired)]
         await asyncio.gather(self.facade.close(grace), *(each.close(grace) for each in channels))

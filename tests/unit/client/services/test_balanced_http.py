@@ -287,3 +287,12 @@ def test_a_request_that_http2_marks_as_unprocessed_is_retried(connect: Open) -> 
         client.close()
     finally:
         server.stop()
+
+
+async def test_a_canceled_close_leaves_no_connection(servers: list[WebServer]) -> None:
+    client = httpx.AsyncClient(transport=aio.http_transport(AioView(servers[0].instance())))
+    await client.get(f"{URL}/")
+    closing = asyncio.create_task(client.aclose())
+    asyncio.get_running_loop().call_soon(closing.cancel)
+    await asyncio.to_thread(servers[0].wait_open, 0)
+    assert closing.cancelled()

@@ -246,3 +246,16 @@ async def test_no_call_fails_while_instances_are_added_and_removed(
 
     await until(over)
     assert not any(each.outstanding for each in channel._table.subchannels)
+
+
+async def test_a_cancelled_close_goes_on(
+    aio_view: AioView, aio_servers: list[AioEcho], open_aio_channel: Open
+) -> None:
+    aio_view.show(aio_view.instances()[0])
+    channel = open_aio_channel(aio_view)
+    held = channel.unary_unary(SAY)(b"hold")
+    await asyncio.wait_for(aio_servers[0].holding.acquire(), WAIT_S)
+    closing = asyncio.create_task(channel.close())
+    asyncio.get_running_loop().call_soon(closing.cancel)
+    assert await asyncio.wait_for(held.code(), WAIT_S) is grpc.StatusCode.CANCELLED
+    assert closing.cancelled()
