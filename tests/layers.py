@@ -341,7 +341,7 @@ CLIENT_PACKAGES = {
 
 CLIENT_CORE = {
     "": "_blocking _moved _names _process _transport _version aio errors",
-    "_async.": "blocks check_reporter cleanup cluster_identity connection deadline discovery keepalive keys "
+    "_async.": "blocks callbacks check_reporter cleanup cluster_identity connection deadline discovery keepalive keys "
     "live_view login numbered_writes pacing proxies registration session single_flight txn watch watch_stream writes",
     "_model.": "calls compares keepalive_schedule operations values watch_cursor",
     "_services.": "ejection instances service_settings service_table",

@@ -10,6 +10,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from coordinator_client import errors
+from coordinator_client._async import callbacks
 from coordinator_client._async.connection import Connection
 from coordinator_client._model import calls
 from coordinator_client._model import values as model
@@ -148,7 +149,7 @@ class Administration(io.LoopBound):
         self,
         path: str | os.PathLike[str],
         *,
-        progress: Callable[[int, int], None] | None = None,
+        progress: Callable[[int, int], object] | None = None,
         timeout_s: float | None = None,
     ) -> model.SavedSnapshot:
         """Saves the whole state of the cluster, not older than now, to a file from which it can be restored.
@@ -157,6 +158,7 @@ class Administration(io.LoopBound):
         called with the number of bytes received and the total. `timeout_s`: how long to wait for the start, and for
         each part. Raises OSError if the file can't be written.
         """
+        callbacks.check(progress=progress)
         target = Path(path)
         snapshots.check_target(target)
         timeout_s = validation.timeout(
@@ -191,7 +193,7 @@ class Administration(io.LoopBound):
         stream: io.Stream[cluster_pb2.SnapshotSaveRequest, cluster_pb2.SnapshotSaveResponse],
         first: cluster_pb2.SnapshotSaveResponse,
         target: Path,
-        progress: Callable[[int, int], None] | None,
+        progress: Callable[[int, int], object] | None,
         timeout_s: float,
     ) -> model.SavedSnapshot:
         incoming = await io.run_blocking(lambda: snapshots.IncomingSnapshot(target, first.about))
@@ -203,8 +205,7 @@ class Administration(io.LoopBound):
                         "the member sent an empty part of the snapshot: try again"
                     )
                 await io.run_blocking(functools.partial(incoming.add, chunk))
-                if progress is not None:
-                    progress(incoming.received, incoming.size)
+                await callbacks.call("progress", progress, incoming.received, incoming.size)
             return await io.run_blocking(incoming.finish)
         finally:
             incoming.discard()

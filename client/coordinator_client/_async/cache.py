@@ -43,7 +43,7 @@ class Cache(LiveView[CacheChange]):
         self,
         watch: Watch,
         prefix: bytes,
-        on_change: Callable[[CacheChange], None] | None,
+        on_change: Callable[[CacheChange], object] | None,
         on_error: OnError | None = None,
     ) -> None:
         shown_prefix = prefix.decode(errors="backslashreplace")

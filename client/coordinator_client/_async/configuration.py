@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Any, TypeVar, overload
 
 import coordinator_client.aio as api
 from coordinator_client import errors
+from coordinator_client._async import callbacks
 from coordinator_client._async.keys import KeySpace
 from coordinator_client._async.live_view import KEEP_WAIT_S, saver_for
 from coordinator_client._async.session import Session, open_request
@@ -35,8 +36,8 @@ class Configuration(KeySpace):
         *,
         profile: str | Sequence[str] = (),
         label: str = "",
-        on_change: Callable[[dict[str, Any]], None] | None = None,
-        on_error: Callable[[errors.CoordinatorError], None] | None = None,
+        on_change: Callable[[dict[str, Any]], object] | None = None,
+        on_error: Callable[[errors.CoordinatorError], object] | None = None,
         keep_in: str | os.PathLike[str] | None = None,
         keep_wait_s: float = KEEP_WAIT_S,
         instance: str | None = None,
@@ -53,8 +54,8 @@ class Configuration(KeySpace):
         profile: str | Sequence[str] = (),
         label: str = "",
         into: type[SettingsT],
-        on_change: Callable[[SettingsT], None] | None = None,
-        on_error: Callable[[errors.CoordinatorError], None] | None = None,
+        on_change: Callable[[SettingsT], object] | None = None,
+        on_error: Callable[[errors.CoordinatorError], object] | None = None,
         keep_in: str | os.PathLike[str] | None = None,
         keep_wait_s: float = KEEP_WAIT_S,
         instance: str | None = None,
@@ -70,8 +71,8 @@ class Configuration(KeySpace):
         profile: str | Sequence[str] = (),
         label: str = "",
         into: type[Any] = dict,
-        on_change: Callable[[Any], None] | None = None,
-        on_error: Callable[[errors.CoordinatorError], None] | None = None,
+        on_change: Callable[[Any], object] | None = None,
+        on_error: Callable[[errors.CoordinatorError], object] | None = None,
         keep_in: str | os.PathLike[str] | None = None,
         keep_wait_s: float = KEEP_WAIT_S,
         instance: str | None = None,
@@ -114,7 +115,7 @@ class Configuration(KeySpace):
                 validation.pairs(instance_labels, "instance_labels"),
             ),
         )
-        validation.callbacks(on_change=on_change, on_error=on_error)
+        callbacks.check(on_change=on_change, on_error=on_error)
         if not isinstance(into, type):
             raise errors.InvalidArgument(f"into is {validation.shown(into)}, not a class")
         title = f"configuration {application} {','.join(request.profiles)} {request.label}"

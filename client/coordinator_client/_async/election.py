@@ -5,11 +5,11 @@ from __future__ import annotations
 import contextlib
 import logging
 from collections.abc import Awaitable, Callable
-from inspect import iscoroutinefunction
 from types import TracebackType
 from typing import Self, TypeVar
 
 from coordinator_client import errors
+from coordinator_client._async import callbacks
 from coordinator_client._async.blocks import Closing, Iterating
 from coordinator_client._async.deadline import Deadline
 from coordinator_client._async.lock import BaseLock, put_guarded, still_held
@@ -88,16 +88,14 @@ class Election(BaseLock):
         """
         if not callable(lead):
             raise errors.InvalidArgument(f"lead is {validation.shown(lead)}, not a function")
-        if iscoroutinefunction(lead) and not iscoroutinefunction(self.campaign):
-            raise errors.InvalidArgument(
-                "lead is a coroutine function, which the blocking client can't run"
-            )
+        callbacks.check(lead=lead)
         # Also between leaderships, so that a `lead` that fails at once does not flood the cluster.
         pauses = Backoff(1)
         while True:
             await self._campaign_until_elected(value)
             try:
                 result = await lead(self)
+                validation.no_coroutine(result, "lead")
                 if await still_held(self):
                     return result
                 reason = self.lost_reason or "it does not lead any more"

@@ -6,6 +6,7 @@ import builtins
 from collections.abc import AsyncGenerator, Callable
 
 from coordinator_client import errors
+from coordinator_client._async import callbacks
 from coordinator_client._async.connection import Connection
 from coordinator_client._async.txn import Txn
 from coordinator_client._async.watch import Watch
@@ -282,8 +283,8 @@ class KeySpace(io.LoopBound):
         range_end: str | bytes | None = None,
         prev: bool = False,
         in_parts: bool = False,
-        progress: Callable[[int], None] | None = None,
-        on_part: Callable[[model.DeleteResult], None] | None = None,
+        progress: Callable[[int], object] | None = None,
+        on_part: Callable[[model.DeleteResult], object] | None = None,
         timeout_s: float | None = None,
     ) -> model.DeleteResult:
         """Deletes a key, all keys that start with it (`prefix`), or those in [key, range_end), in one revision.
@@ -296,6 +297,7 @@ class KeySpace(io.LoopBound):
         """
         request = Delete(key, prefix, range_end, prev).message()
         if validation.flag(in_parts, "in_parts"):
+            callbacks.check(progress=progress, on_part=on_part)
             return await self._delete_in_parts(request, progress, on_part, timeout_s)
         if progress is not None or on_part is not None:
             raise errors.InvalidArgument("progress and on_part are only called with in_parts=True")
@@ -320,8 +322,8 @@ class KeySpace(io.LoopBound):
     async def _delete_in_parts(
         self,
         whole: kv_pb2.DeleteRangeRequest,
-        progress: Callable[[int], None] | None,
-        on_part: Callable[[model.DeleteResult], None] | None,
+        progress: Callable[[int], object] | None,
+        on_part: Callable[[model.DeleteResult], object] | None,
         timeout_s: float | None,
     ) -> model.DeleteResult:
         # Each part reads the current keys, not those of one revision, which the deletes themselves could get compacted.
@@ -345,10 +347,8 @@ class KeySpace(io.LoopBound):
                 deleted, revision = deleted + done.deleted, done.revision
                 prevs += done.prevs
                 read.start_after = page.last
-                if on_part is not None:
-                    on_part(done)
-                if progress is not None:
-                    progress(deleted)
+                await callbacks.call("on_part", on_part, done)
+                await callbacks.call("progress", progress, deleted)
         except errors.CoordinatorError as error:
             if not deleted:
                 raise

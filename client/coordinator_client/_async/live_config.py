@@ -11,6 +11,7 @@ from dataclasses import dataclass
 from typing import Generic, Self
 
 from coordinator_client import errors
+from coordinator_client._async import callbacks
 from coordinator_client._async.blocks import Opening
 from coordinator_client._async.cache import FILL_TIMEOUT_S
 from coordinator_client._async.cleanup import OnFailure
@@ -63,7 +64,7 @@ class LiveConfig(Opening, Generic[SettingsT]):
         request: Request,
         open_watch: Callable[[str], Watch],
         into: type[SettingsT],
-        on_change: Callable[[SettingsT], None] | None,
+        on_change: Callable[[SettingsT], object] | None,
         on_error: OnError | None,
         saver: ViewSaver | None,
         keep_wait_s: float,
@@ -224,11 +225,8 @@ class LiveConfig(Opening, Generic[SettingsT]):
         self._error = None
         now = self._known
         changed = now.properties != before.properties or now.binding.digest != before.binding.digest
-        if changed and self._on_change is not None:
-            try:
-                self._on_change(now.binding.settings)
-            except Exception:
-                _log.exception("on_change of %r failed", self)
+        if changed:
+            callbacks.notify(f"on_change of {self!r}", self._on_change, now.binding.settings)
 
     def _read(self, kvs: Sequence[KeyValue]) -> _Loaded[SettingsT]:
         """Returns the settings in these documents, which can take seconds. Raises InvalidConfig."""
@@ -283,8 +281,4 @@ class LiveConfig(Opening, Generic[SettingsT]):
         self._reporter.note(json.dumps(report).encode())
 
     def _report_error(self, error: errors.CoordinatorError) -> None:
-        if self._on_error is not None:
-            try:
-                self._on_error(error)
-            except Exception:
-                _log.exception("on_error of %r failed", self)
+        callbacks.notify(f"on_error of {self!r}", self._on_error, error)

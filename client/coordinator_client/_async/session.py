@@ -8,6 +8,7 @@ from collections.abc import Callable, Mapping
 from typing import Self
 
 from coordinator_client import errors
+from coordinator_client._async import callbacks
 from coordinator_client._async.blocks import Loss, Opening
 from coordinator_client._async.cleanup import OnFailure
 from coordinator_client._async.connection import Connection
@@ -59,7 +60,7 @@ class Session(Opening):
         self,
         connection: Connection,
         request: session_pb2.SessionOpenRequest,
-        on_lost: Callable[[Session], None] | None,
+        on_lost: Callable[[Session], object] | None,
         writes: Writes,
     ) -> None:
         self._connection = connection
@@ -296,11 +297,7 @@ class Session(Opening):
             io.run_aside(self._call_on_lost)
 
     def _call_on_lost(self) -> None:
-        if self._on_lost is not None:
-            try:
-                self._on_lost(self)
-            except Exception:
-                _log.exception("on_lost of session %d failed", self._id)
+        callbacks.notify(f"on_lost of session {self._id}", self._on_lost, self)
 
     def _start_keep_alive(self, on_lost: Callable[[str], None], tied: bool) -> None:
         self._keep_alive = self._connection.keep_alive(
@@ -317,7 +314,7 @@ class Session(Opening):
 
 
 async def resolve_doubt(session: Session, timeout_s: float | None = None) -> bool:
-    """Waits while a session is in doubt after a jump of the clock; returns False if it may belong to another process."""
+    """Waits while a session is in doubt after a jump of the clock; returns False if another process may own it."""
     keep_alive = session._keep_alive
     if keep_alive is None:
         return not session.inherited

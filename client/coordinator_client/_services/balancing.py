@@ -284,7 +284,11 @@ class Balancer(forks.Checked):
             if not candidates:
                 raise NoInstance("no instance of the service is healthy")
             if avoid is not None:
-                others = tuple(instance for instance in candidates if not avoid(instance))
+                others = tuple(
+                    instance
+                    for instance in candidates
+                    if not validation.no_coroutine(avoid(instance), "avoid")
+                )
                 if 0 < len(others) < len(candidates):
                     candidates = others
             chosen = self._policy.choose(candidates, self._load, wanted)

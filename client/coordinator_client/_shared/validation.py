@@ -8,7 +8,7 @@ from __future__ import annotations
 import json
 import math
 import re
-from collections.abc import Iterable, Mapping
+from collections.abc import Coroutine, Iterable, Mapping
 from typing import Any, NoReturn
 
 from coordinator_client.errors import InvalidArgument
@@ -140,6 +140,14 @@ def callbacks(**named: object) -> None:
     for name, value in named.items():
         if value is not None and not callable(value):
             raise InvalidArgument(f"{name} is {shown(value)}, not a function")
+
+
+def no_coroutine(result: Any, name: str) -> Any:
+    """Returns the result of a function of the program; raises InvalidArgument if it is a coroutine."""
+    if isinstance(result, Coroutine):
+        result.close()
+        raise InvalidArgument(f"{name} returned a coroutine, but must be a plain function here")
+    return result
 
 
 def flag(value: bool, name: str) -> bool:

@@ -14,6 +14,7 @@ from coordinator_client import errors
 from coordinator_client._model import calls
 from coordinator_client._model import values as model
 from coordinator_client._shared import lazy, validation
+from coordinator_client._sync import callbacks
 from coordinator_client._sync.connection import Connection
 from coordinator_client._transport import io_sync as io
 from coordinator_client._transport.failures import CallFailed, Decision, decide, error_of
@@ -145,7 +146,7 @@ class Administration(io.LoopBound):
         self,
         path: str | os.PathLike[str],
         *,
-        progress: Callable[[int, int], None] | None = None,
+        progress: Callable[[int, int], object] | None = None,
         timeout_s: float | None = None,
     ) -> model.SavedSnapshot:
         """Saves the whole state of the cluster, not older than now, to a file from which it can be restored.
@@ -154,6 +155,7 @@ class Administration(io.LoopBound):
         called with the number of bytes received and the total. `timeout_s`: how long to wait for the start, and for
         each part. Raises OSError if the file can't be written.
         """
+        callbacks.check(progress=progress)
         target = Path(path)
         snapshots.check_target(target)
         timeout_s = validation.timeout(
@@ -188,7 +190,7 @@ class Administration(io.LoopBound):
         stream: io.Stream[cluster_pb2.SnapshotSaveRequest, cluster_pb2.SnapshotSaveResponse],
         first: cluster_pb2.SnapshotSaveResponse,
         target: Path,
-        progress: Callable[[int, int], None] | None,
+        progress: Callable[[int, int], object] | None,
         timeout_s: float,
     ) -> model.SavedSnapshot:
         incoming = io.run_blocking(lambda: snapshots.IncomingSnapshot(target, first.about))
@@ -200,8 +202,7 @@ class Administration(io.LoopBound):
                         "the member sent an empty part of the snapshot: try again"
                     )
                 io.run_blocking(functools.partial(incoming.add, chunk))
-                if progress is not None:
-                    progress(incoming.received, incoming.size)
+                callbacks.call("progress", progress, incoming.received, incoming.size)
             return io.run_blocking(incoming.finish)
         finally:
             incoming.discard()

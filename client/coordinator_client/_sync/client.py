@@ -16,6 +16,7 @@ from coordinator_client._model import values as model
 from coordinator_client._model.operations import LEASE_ID_MIN, owner_id
 from coordinator_client._shared import lazy, validation
 from coordinator_client._shared.tls import Tls
+from coordinator_client._sync import callbacks
 from coordinator_client._sync.accounts import Accounts
 from coordinator_client._sync.administration import Administration
 from coordinator_client._sync.cleanup import Cleanup, OnFailure
@@ -126,7 +127,7 @@ class Client(Coordination, Configuration, Administration, Accounts, Quotas, Webh
         id: int | None = None,
         disconnect_grace: float | None = None,
         metadata: Mapping[str, str] | None = None,
-        on_lost: Callable[[Session], None] | None = None,
+        on_lost: Callable[[Session], object] | None = None,
     ) -> Session:
         """Returns a session: a context manager that opens it, keeps it alive and closes it.
 
@@ -135,7 +136,7 @@ class Client(Coordination, Configuration, Administration, Accounts, Quotas, Webh
         `close`.
         """
         request = open_request(ttl, disconnect_grace, metadata, owner_id(id, "id"))
-        validation.callbacks(on_lost=on_lost)
+        callbacks.check(on_lost=on_lost)
         return Session(self._connection, request, on_lost, self._writes)
 
     def sessions(self, *, local: bool = False) -> tuple[model.SessionRecord, ...]:
@@ -244,7 +245,7 @@ class Client(Coordination, Configuration, Administration, Accounts, Quotas, Webh
         tag: str | None = None,
         zone: str | None = None,
         proxies: bool = True,
-        on_error: Callable[[errors.CoordinatorError], None] | None = None,
+        on_error: Callable[[errors.CoordinatorError], object] | None = None,
         keep_in: str | os.PathLike[str] | None = None,
         keep_wait_s: float = KEEP_WAIT_S,
     ) -> api.ServiceView:
@@ -258,7 +259,7 @@ class Client(Coordination, Configuration, Administration, Accounts, Quotas, Webh
         `keep_in`: a file in which the view stores the instances. If no node can be reached within `keep_wait_s` seconds
         at the next start of this program or another one, the view opens with the instances in the file, and is `stale`.
         """
-        validation.callbacks(on_error=on_error)
+        callbacks.check(on_error=on_error)
         watch = self.watch(layout.service_prefix(service), prefix=True, snapshot=True)
         table = service_table.ServiceTable(
             service,
@@ -279,14 +280,14 @@ class Client(Coordination, Configuration, Administration, Accounts, Quotas, Webh
         tag: str | None = None,
         zone: str | None = None,
         proxies: bool = True,
-        on_error: Callable[[errors.CoordinatorError], None] | None = None,
+        on_error: Callable[[errors.CoordinatorError], object] | None = None,
     ) -> api.ServicesView:
         """Returns a view of all services whose names begin with `prefix`, also of later ones. It takes one watch.
 
         The other parameters are those of `discover`, and apply to each service. It needs the right to discover every
         possible service with this prefix.
         """
-        validation.callbacks(on_error=on_error)
+        callbacks.check(on_error=on_error)
         prefix = layout.validate_prefix(prefix)
         options = (
             service_table.accepting(tag, zone),
@@ -365,9 +366,9 @@ class Client(Coordination, Configuration, Administration, Accounts, Quotas, Webh
     def flags(
         self,
         *,
-        on_change: Callable[[Sequence[str]], None] | None = None,
-        on_stale: Callable[[bool], None] | None = None,
-        on_error: Callable[[errors.CoordinatorError], None] | None = None,
+        on_change: Callable[[Sequence[str]], object] | None = None,
+        on_stale: Callable[[bool], object] | None = None,
+        on_error: Callable[[errors.CoordinatorError], object] | None = None,
         keep_in: str | os.PathLike[str] | None = None,
         keep_wait_s: float = KEEP_WAIT_S,
     ) -> api.Flags:
@@ -385,7 +386,7 @@ class Client(Coordination, Configuration, Administration, Accounts, Quotas, Webh
         with lazy.importing():
             from coordinator_client._shared.flags.definitions import ROOT as FLAGS
             from coordinator_client._sync.flags import STORED_AS
-        validation.callbacks(on_change=on_change, on_stale=on_stale, on_error=on_error)
+        callbacks.check(on_change=on_change, on_stale=on_stale, on_error=on_error)
         watch = self.watch(FLAGS, prefix=True, snapshot=True, readable_only=True)
         saver = saver_for(keep_in, STORED_AS, (FLAGS,))
         wait_s = validation.wait(keep_wait_s, "keep_wait_s")
@@ -499,15 +500,15 @@ class Client(Coordination, Configuration, Administration, Accounts, Quotas, Webh
         self,
         prefix: str | bytes,
         *,
-        on_change: Callable[[api.CacheChange], None] | None = None,
-        on_error: Callable[[errors.CoordinatorError], None] | None = None,
+        on_change: Callable[[api.CacheChange], object] | None = None,
+        on_error: Callable[[errors.CoordinatorError], object] | None = None,
     ) -> api.Cache:
         """Returns a copy of all keys that start with `prefix`: a context manager that is updated in the background.
 
         `on_change`: called in the background with every change after the cache was first filled. `on_error`: called
         with the reason when the cache can't follow changes; see its `error`.
         """
-        validation.callbacks(on_change=on_change, on_error=on_error)
+        callbacks.check(on_change=on_change, on_error=on_error)
         watch = self.watch(prefix, prefix=True, snapshot=True, progress=True)
         return api.Cache(watch, validation.to_bytes(prefix, "prefix"), on_change, on_error)
 

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Any, TypeVar, overload
 import coordinator_client as api
 from coordinator_client import errors
 from coordinator_client._shared import lazy, validation
+from coordinator_client._sync import callbacks
 from coordinator_client._sync.keys import KeySpace
 from coordinator_client._sync.live_view import KEEP_WAIT_S, saver_for
 from coordinator_client._sync.session import Session, open_request
@@ -36,8 +37,8 @@ class Configuration(KeySpace):
         *,
         profile: str | Sequence[str] = (),
         label: str = "",
-        on_change: Callable[[dict[str, Any]], None] | None = None,
-        on_error: Callable[[errors.CoordinatorError], None] | None = None,
+        on_change: Callable[[dict[str, Any]], object] | None = None,
+        on_error: Callable[[errors.CoordinatorError], object] | None = None,
         keep_in: str | os.PathLike[str] | None = None,
         keep_wait_s: float = KEEP_WAIT_S,
         instance: str | None = None,
@@ -54,8 +55,8 @@ class Configuration(KeySpace):
         profile: str | Sequence[str] = (),
         label: str = "",
         into: type[SettingsT],
-        on_change: Callable[[SettingsT], None] | None = None,
-        on_error: Callable[[errors.CoordinatorError], None] | None = None,
+        on_change: Callable[[SettingsT], object] | None = None,
+        on_error: Callable[[errors.CoordinatorError], object] | None = None,
         keep_in: str | os.PathLike[str] | None = None,
         keep_wait_s: float = KEEP_WAIT_S,
         instance: str | None = None,
@@ -71,8 +72,8 @@ class Configuration(KeySpace):
         profile: str | Sequence[str] = (),
         label: str = "",
         into: type[Any] = dict,
-        on_change: Callable[[Any], None] | None = None,
-        on_error: Callable[[errors.CoordinatorError], None] | None = None,
+        on_change: Callable[[Any], object] | None = None,
+        on_error: Callable[[errors.CoordinatorError], object] | None = None,
         keep_in: str | os.PathLike[str] | None = None,
         keep_wait_s: float = KEEP_WAIT_S,
         instance: str | None = None,
@@ -115,7 +116,7 @@ class Configuration(KeySpace):
                 validation.pairs(instance_labels, "instance_labels"),
             ),
         )
-        validation.callbacks(on_change=on_change, on_error=on_error)
+        callbacks.check(on_change=on_change, on_error=on_error)
         if not isinstance(into, type):
             raise errors.InvalidArgument(f"into is {validation.shown(into)}, not a class")
         title = f"configuration {application} {','.join(request.profiles)} {request.label}"

@@ -11,6 +11,7 @@ from coordinator_client._model import values as model
 from coordinator_client._model.compares import Key
 from coordinator_client._model.operations import Owner, Put
 from coordinator_client._shared import lazy, validation
+from coordinator_client._sync import callbacks
 from coordinator_client._sync.keys import KeySpace
 from coordinator_client._sync.session import Session, open_request
 
@@ -40,16 +41,18 @@ class Coordination(KeySpace):
         reentrant: bool = False,
         owner: str | None = None,
         disconnect_grace: float | None = None,
-        on_lost: Callable[[api.Lock], None] | None = None,
+        on_lost: Callable[[api.Lock], object] | None = None,
+        timeout_s: float | None = None,
     ) -> api.Lock:
         """Returns a fair lock, which has one holder at a time: a context manager with `acquire` and `release`.
 
         `ttl`: how many seconds the holder keeps it without a keep-alive; `disconnect_grace`: after its connection
         broke. `reentrant`: the task or thread that holds it may acquire it again. `owner`: describes the holder for
         people, by default by its host and process. `on_lost`: called once, in the background, with a lock that is lost.
+        `timeout_s`: how long entering the block waits before it raises DeadlineExceeded, and the default of `acquire`.
         """
         queue = self._queue(
-            lock_rules.LOCK, name, lock_rules.Exclusive(), ttl, owner, disconnect_grace
+            lock_rules.LOCK, name, lock_rules.Exclusive(), ttl, owner, disconnect_grace, timeout_s
         )
         return api.Lock(queue, reentrant, on_lost)
 
@@ -60,14 +63,16 @@ class Coordination(KeySpace):
         ttl: float = 10.0,
         owner: str | None = None,
         disconnect_grace: float | None = None,
-        on_lost: Callable[[api.Lock], None] | None = None,
+        on_lost: Callable[[api.Lock], object] | None = None,
+        timeout_s: float | None = None,
     ) -> api.RWLock:
         """Returns a fair lock that many readers can hold together, with `reader()`, or one writer, with `writer()`."""
+        callbacks.check(on_lost=on_lost)
         reading = self._queue(
-            lock_rules.LOCK, name, lock_rules.Shared(), ttl, owner, disconnect_grace
+            lock_rules.LOCK, name, lock_rules.Shared(), ttl, owner, disconnect_grace, timeout_s
         )
         writing = self._queue(
-            lock_rules.LOCK, name, lock_rules.Exclusive(), ttl, owner, disconnect_grace
+            lock_rules.LOCK, name, lock_rules.Exclusive(), ttl, owner, disconnect_grace, timeout_s
         )
         return api.RWLock(
             lambda: api.Lock(reading, False, on_lost), lambda: api.Lock(writing, False, on_lost)
@@ -81,14 +86,17 @@ class Coordination(KeySpace):
         ttl: float = 10.0,
         owner: str | None = None,
         disconnect_grace: float | None = None,
-        on_lost: Callable[[api.Semaphore], None] | None = None,
+        on_lost: Callable[[api.Semaphore], object] | None = None,
+        timeout_s: float | None = None,
     ) -> api.Semaphore:
         """Returns one permit of a semaphore that has `permits` of them: a context manager with `acquire` and `release`.
 
         All programs must use the same number of permits, 1 to 1,000,000.
         """
         rule = lock_rules.check_permits(permits)
-        queue = self._queue(lock_rules.SEMAPHORE, name, rule, ttl, owner, disconnect_grace)
+        queue = self._queue(
+            lock_rules.SEMAPHORE, name, rule, ttl, owner, disconnect_grace, timeout_s
+        )
         return api.Semaphore(queue, on_lost)
 
     def election(
@@ -97,7 +105,7 @@ class Coordination(KeySpace):
         *,
         ttl: float = 10.0,
         disconnect_grace: float | None = None,
-        on_lost: Callable[[api.Election], None] | None = None,
+        on_lost: Callable[[api.Election], object] | None = None,
     ) -> api.Election:
         """Returns an election: `run` makes this program a candidate, `leader` and `observe` show who leads."""
         rule = lock_rules.Exclusive("candidate")
@@ -132,7 +140,10 @@ class Coordination(KeySpace):
         ttl: float,
         owner: str | None,
         disconnect_grace: float | None,
+        timeout_s: float | None = None,
     ) -> locks.ContenderQueue:
+        if timeout_s is not None:
+            validation.wait(timeout_s)
         prefix = lock_rules.prefix_of(kind, name)
         request = open_request(ttl, disconnect_grace, {"purpose": prefix.decode().rstrip("/")})
 
@@ -140,5 +151,5 @@ class Coordination(KeySpace):
             return Session(self._connection, request, on_lost, self._writes)
 
         return locks.ContenderQueue(
-            self, prefix, rule, make_session, self._connection.timeout_s, owner
+            self, prefix, rule, make_session, self._connection.timeout_s, owner, timeout_s
         )

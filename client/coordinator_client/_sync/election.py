@@ -6,7 +6,6 @@ from __future__ import annotations
 import contextlib
 import logging
 from collections.abc import Callable
-from inspect import iscoroutinefunction
 from types import TracebackType
 from typing import Self, TypeVar
 
@@ -16,6 +15,7 @@ from coordinator_client._model.compares import Key
 from coordinator_client._model.operations import Put
 from coordinator_client._recipes.leaders import Leader, LeaderTable, leader_of
 from coordinator_client._shared import validation
+from coordinator_client._sync import callbacks
 from coordinator_client._sync.blocks import Closing, Iterating
 from coordinator_client._sync.deadline import Deadline
 from coordinator_client._sync.lock import BaseLock, put_guarded, still_held
@@ -87,16 +87,14 @@ class Election(BaseLock):
         """
         if not callable(lead):
             raise errors.InvalidArgument(f"lead is {validation.shown(lead)}, not a function")
-        if iscoroutinefunction(lead) and not iscoroutinefunction(self.campaign):
-            raise errors.InvalidArgument(
-                "lead is a coroutine function, which the blocking client can't run"
-            )
+        callbacks.check(lead=lead)
         # Also between leaderships, so that a `lead` that fails at once does not flood the cluster.
         pauses = Backoff(1)
         while True:
             self._campaign_until_elected(value)
             try:
                 result = lead(self)
+                validation.no_coroutine(result, "lead")
                 if still_held(self):
                     return result
                 reason = self.lost_reason or "it does not lead any more"

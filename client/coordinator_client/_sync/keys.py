@@ -13,6 +13,7 @@ from coordinator_client._model.compares import selector
 from coordinator_client._model.operations import Delete, Owner, put_fields
 from coordinator_client._model.watch_cursor import WatchSpec
 from coordinator_client._shared import validation
+from coordinator_client._sync import callbacks
 from coordinator_client._sync.connection import Connection
 from coordinator_client._sync.txn import Txn
 from coordinator_client._sync.watch import Watch
@@ -280,8 +281,8 @@ class KeySpace(io.LoopBound):
         range_end: str | bytes | None = None,
         prev: bool = False,
         in_parts: bool = False,
-        progress: Callable[[int], None] | None = None,
-        on_part: Callable[[model.DeleteResult], None] | None = None,
+        progress: Callable[[int], object] | None = None,
+        on_part: Callable[[model.DeleteResult], object] | None = None,
         timeout_s: float | None = None,
     ) -> model.DeleteResult:
         """Deletes a key, all keys that start with it (`prefix`), or those in [key, range_end), in one revision.
@@ -294,6 +295,7 @@ class KeySpace(io.LoopBound):
         """
         request = Delete(key, prefix, range_end, prev).message()
         if validation.flag(in_parts, "in_parts"):
+            callbacks.check(progress=progress, on_part=on_part)
             return self._delete_in_parts(request, progress, on_part, timeout_s)
         if progress is not None or on_part is not None:
             raise errors.InvalidArgument("progress and on_part are only called with in_parts=True")
@@ -318,8 +320,8 @@ class KeySpace(io.LoopBound):
     def _delete_in_parts(
         self,
         whole: kv_pb2.DeleteRangeRequest,
-        progress: Callable[[int], None] | None,
-        on_part: Callable[[model.DeleteResult], None] | None,
+        progress: Callable[[int], object] | None,
+        on_part: Callable[[model.DeleteResult], object] | None,
         timeout_s: float | None,
     ) -> model.DeleteResult:
         # Each part reads the current keys, not those of one revision, which the deletes themselves could get compacted.
@@ -343,10 +345,8 @@ class KeySpace(io.LoopBound):
                 deleted, revision = deleted + done.deleted, done.revision
                 prevs += done.prevs
                 read.start_after = page.last
-                if on_part is not None:
-                    on_part(done)
-                if progress is not None:
-                    progress(deleted)
+                callbacks.call("on_part", on_part, done)
+                callbacks.call("progress", progress, deleted)
         except errors.CoordinatorError as error:
             if not deleted:
                 raise

@@ -21,6 +21,7 @@ from coordinator_client._shared.configuration.sources import Request, find_sourc
 from coordinator_client._shared.configuration.text import InvalidDocument
 from coordinator_client._shared.configuration.typed import Binding, SettingsT, bind
 from coordinator_client._shared.configuration.values import Properties, budgeted
+from coordinator_client._sync import callbacks
 from coordinator_client._sync.blocks import Opening
 from coordinator_client._sync.cache import FILL_TIMEOUT_S
 from coordinator_client._sync.cleanup import OnFailure
@@ -64,7 +65,7 @@ class LiveConfig(Opening, Generic[SettingsT]):
         request: Request,
         open_watch: Callable[[str], Watch],
         into: type[SettingsT],
-        on_change: Callable[[SettingsT], None] | None,
+        on_change: Callable[[SettingsT], object] | None,
         on_error: OnError | None,
         saver: ViewSaver | None,
         keep_wait_s: float,
@@ -225,11 +226,8 @@ class LiveConfig(Opening, Generic[SettingsT]):
         self._error = None
         now = self._known
         changed = now.properties != before.properties or now.binding.digest != before.binding.digest
-        if changed and self._on_change is not None:
-            try:
-                self._on_change(now.binding.settings)
-            except Exception:
-                _log.exception("on_change of %r failed", self)
+        if changed:
+            callbacks.notify(f"on_change of {self!r}", self._on_change, now.binding.settings)
 
     def _read(self, kvs: Sequence[KeyValue]) -> _Loaded[SettingsT]:
         """Returns the settings in these documents, which can take seconds. Raises InvalidConfig."""
@@ -284,8 +282,4 @@ class LiveConfig(Opening, Generic[SettingsT]):
         self._reporter.note(json.dumps(report).encode())
 
     def _report_error(self, error: errors.CoordinatorError) -> None:
-        if self._on_error is not None:
-            try:
-                self._on_error(error)
-            except Exception:
-                _log.exception("on_error of %r failed", self)
+        callbacks.notify(f"on_error of {self!r}", self._on_error, error)

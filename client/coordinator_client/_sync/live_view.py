@@ -13,6 +13,7 @@ from coordinator_client import errors
 from coordinator_client._model.values import EventBatch
 from coordinator_client._process import forks, uwsgi
 from coordinator_client._shared import lazy
+from coordinator_client._sync import callbacks
 from coordinator_client._sync.blocks import Iterating, Opening
 from coordinator_client._sync.deadline import Deadline
 from coordinator_client._sync.watch import Watch
@@ -28,7 +29,7 @@ KEEP_WAIT_S = 1.0
 """How long a view with a file waits for a node before it opens with what the file contains."""
 
 Item = TypeVar("Item")
-OnError = Callable[[errors.CoordinatorError], None]
+OnError = Callable[[errors.CoordinatorError], object]
 
 
 def saver_for(
@@ -247,14 +248,10 @@ class LiveView(Opening, Generic[Item]):
             self._error = None
             _log.info("%s is updated again", self._title)
 
-    def _notify(self, name: str, callback: Callable[[Any], None] | None, news: Any) -> None:
+    def _notify(self, name: str, callback: Callable[[Any], object] | None, news: Any) -> None:
         """Calls a function of the program, which may fail."""
-        if callback is None:
-            return
-        try:
-            callback(news)
-        except Exception:
-            _log.exception("%s of %s failed", name, self._title)
+        if callback is not None:
+            callbacks.notify(f"{name} of {self._title}", callback, news)
 
     def _apply(self, batch: EventBatch) -> list[Item]:
         """Applies a batch of the watch to the copy; returns what changed. The caller holds the mutex."""

@@ -8,7 +8,6 @@ session, which deletes the key. `lock_rules` has the layout of the keys, and dec
 
 from __future__ import annotations
 
-import logging
 from collections.abc import Callable
 from dataclasses import dataclass
 from types import TracebackType
@@ -22,6 +21,7 @@ from coordinator_client._model.values import KeyValue, RangeResult
 from coordinator_client._process import forks
 from coordinator_client._recipes.lock_rules import Rule, Wait, describe_program, make_key
 from coordinator_client._shared import validation
+from coordinator_client._sync import callbacks
 from coordinator_client._sync.blocks import Loss
 from coordinator_client._sync.cleanup import OnFailure
 from coordinator_client._sync.deadline import Deadline
@@ -31,8 +31,6 @@ from coordinator_client._sync.session import SESSION_UNKNOWN, Session, resolve_d
 from coordinator_client._sync.watch import Watch
 from coordinator_client._transport import io_sync as io
 from coordinator_client._transport.failures import Backoff
-
-_log = logging.getLogger("coordinator_client")
 
 PAGE_SIZE = 1000
 """Contenders that are read with one call."""
@@ -48,11 +46,10 @@ class BaseLock(io.LoopBound):
     One object is held once at a time. Creating one costs nothing, so make one for each task or thread.
     """
 
-    def __init__(self, queue: ContenderQueue, on_lost: Callable[[Any], None] | None) -> None:
+    def __init__(self, queue: ContenderQueue, on_lost: Callable[[Any], object] | None) -> None:
         if queue.owner is not None:
             validation.text(queue.owner, "owner")
-        if on_lost is not None and not callable(on_lost):
-            raise errors.InvalidArgument(f"on_lost is {validation.shown(on_lost)}, not a function")
+        callbacks.check(on_lost=on_lost)
         self._queue = queue
         self._on_lost = on_lost
         self._mutex = io.Mutex()
@@ -140,7 +137,9 @@ class BaseLock(io.LoopBound):
 
     def _acquire(self, value: str | bytes, timeout_s: float | None) -> int:
         """Waits until it is held and returns the fence; if that fails, the contender leaves the queue."""
-        timeout = _AcquireTimeout(self._queue, timeout_s)
+        timeout = _AcquireTimeout(
+            self._queue, self._queue.timeout_s if timeout_s is None else timeout_s
+        )
         contender = Contender(self._queue, self._note_loss)
         mine = False
 
@@ -203,11 +202,7 @@ class BaseLock(io.LoopBound):
             if self._contender is not contender:
                 return
             self._mark_lost(contender.session.lost_reason)
-        if self._on_lost is not None:
-            try:
-                self._on_lost(self)
-            except Exception:
-                _log.exception("on_lost of %r failed", self)
+        callbacks.notify(f"on_lost of {self!r}", self._on_lost, self)
 
 
 class Lock(BaseLock):
@@ -221,7 +216,7 @@ class Lock(BaseLock):
         self,
         queue: ContenderQueue,
         reentrant: bool,
-        on_lost: Callable[[Any], None] | None,
+        on_lost: Callable[[Any], object] | None,
     ) -> None:
         super().__init__(queue, on_lost)
         self._reentrant = validation.flag(reentrant, "reentrant")
@@ -236,8 +231,9 @@ class Lock(BaseLock):
         self._holder, self._depth = None, 0
 
     def acquire(self, timeout_s: float | None = None) -> int:
-        """Waits until it holds the lock, at most `timeout_s` seconds, by default without limit; returns the fence.
+        """Waits until it holds the lock, at most `timeout_s` seconds; returns the fence.
 
+        The default is the `timeout_s` that this object was made with, or no limit.
         With 0 it acquires the lock only if it is free. Raises DeadlineExceeded after `timeout_s`, and SessionLost if
         its session ended while it waited. When it raises or is cancelled, it has left the queue.
 
@@ -311,8 +307,9 @@ class Semaphore(BaseLock):
     """
 
     def acquire(self, timeout_s: float | None = None) -> int:
-        """Waits for a permit, at most `timeout_s` seconds, by default without limit; returns the fence.
+        """Waits for a permit, at most `timeout_s` seconds; returns the fence.
 
+        The default is the `timeout_s` that this object was made with, or no limit.
         With 0 it acquires a permit only if one is free. Raises what `Lock.acquire` raises, and InvalidArgument if
         another program uses this semaphore with a different number of permits.
         """
@@ -373,6 +370,8 @@ class ContenderQueue:
     """How long a call may take."""
     owner: str | None = None
     """A description of this program for people, the value of its keys; None: its host and process."""
+    timeout_s: float | None = None
+    """How long a contender waits by default; None: without limit."""
 
     @property
     def name(self) -> str:

@@ -15,6 +15,7 @@ from coordinator_client._model.operations import Put
 from coordinator_client._model.values import PutResult
 from coordinator_client._process import forks
 from coordinator_client._shared import validation
+from coordinator_client._sync import callbacks
 from coordinator_client._sync.blocks import Loss, Opening
 from coordinator_client._sync.cleanup import OnFailure
 from coordinator_client._sync.connection import Connection
@@ -60,7 +61,7 @@ class Session(Opening):
         self,
         connection: Connection,
         request: session_pb2.SessionOpenRequest,
-        on_lost: Callable[[Session], None] | None,
+        on_lost: Callable[[Session], object] | None,
         writes: Writes,
     ) -> None:
         self._connection = connection
@@ -293,11 +294,7 @@ class Session(Opening):
             io.run_aside(self._call_on_lost)
 
     def _call_on_lost(self) -> None:
-        if self._on_lost is not None:
-            try:
-                self._on_lost(self)
-            except Exception:
-                _log.exception("on_lost of session %d failed", self._id)
+        callbacks.notify(f"on_lost of session {self._id}", self._on_lost, self)
 
     def _start_keep_alive(self, on_lost: Callable[[str], None], tied: bool) -> None:
         self._keep_alive = self._connection.keep_alive(
@@ -314,7 +311,7 @@ class Session(Opening):
 
 
 def resolve_doubt(session: Session, timeout_s: float | None = None) -> bool:
-    """Waits while a session is in doubt after a jump of the clock; returns False if it may belong to another process."""
+    """Waits while a session is in doubt after a jump of the clock; returns False if another process may own it."""
     keep_alive = session._keep_alive
     if keep_alive is None:
         return not session.inherited

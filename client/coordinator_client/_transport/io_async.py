@@ -39,6 +39,7 @@ __all__ = [
     "own_turn",
     "resume_in_child",
     "run_aside",
+    "run_awaitable",
     "run_blocking",
 ]
 
@@ -228,3 +229,20 @@ class Worker:
 def resume_in_child(run: Callable[[], Awaitable[None]], name: str) -> Worker | None:
     """Restarts background work in a forked process. Returns None: that process has no event loop yet."""
     return None
+
+
+_running: set[asyncio.Future[Any]] = set()
+"""The event loop itself does not keep a task from being collected."""
+
+
+def run_awaitable(work: Awaitable[Any], on_error: Callable[[BaseException], None]) -> None:
+    """Runs a coroutine of the program as a task."""
+
+    def end(task: asyncio.Future[Any]) -> None:
+        _running.discard(task)
+        if not task.cancelled() and (error := task.exception()) is not None:
+            on_error(error)
+
+    task = asyncio.ensure_future(work)
+    _running.add(task)
+    task.add_done_callback(end)

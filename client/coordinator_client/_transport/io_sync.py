@@ -9,7 +9,7 @@ import logging
 import queue
 import threading
 import time
-from collections.abc import Callable, Generator
+from collections.abc import Awaitable, Callable, Generator
 from typing import Generic, NoReturn, TypeVar
 
 from coordinator_client import errors
@@ -37,6 +37,7 @@ __all__ = [
     "own_turn",
     "resume_in_child",
     "run_aside",
+    "run_awaitable",
     "run_blocking",
 ]
 
@@ -217,3 +218,16 @@ def resume_in_child(run: Callable[[], None], name: str) -> Worker | None:
         run()
 
     return Worker(later, name)
+
+
+def run_awaitable(work: Awaitable[object], on_error: Callable[[BaseException], None]) -> None:
+    """Runs a coroutine of the program in another thread, with an event loop of its own."""
+    import asyncio  # Most blocking programs never load it.
+
+    async def run() -> None:
+        try:
+            await work
+        except Exception as error:
+            on_error(error)
+
+    run_aside(lambda: asyncio.run(run()))

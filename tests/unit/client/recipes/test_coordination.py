@@ -45,3 +45,19 @@ async def test_the_metadata_of_a_session_names_its_purpose(client: aio.Client) -
 async def test_the_cluster_refuses_a_ttl_outside_its_limits(client: aio.Client) -> None:
     with pytest.raises(InvalidArgument):
         await client.lock("a", ttl=0.001).acquire()
+
+
+@pytest.mark.parametrize("timeout_s", [0, 0.02])
+async def test_a_block_can_have_a_timeout(client: aio.Client, timeout_s: float) -> None:
+    both = client.rwlock("a", timeout_s=timeout_s)
+    lock = client.lock("a", timeout_s=timeout_s)
+    permit = client.semaphore("a", 1, timeout_s=timeout_s)
+    async with client.lock("a", timeout_s=0), client.semaphore("a", 1):
+        for each in (lock, both.reader(), both.writer(), permit):
+            with pytest.raises(aio.DeadlineExceeded, match=f"within {timeout_s} s"):
+                async with each:
+                    pytest.fail("it has two holders")
+        with pytest.raises(aio.DeadlineExceeded, match=r"within 0\.03 s"):
+            await lock.acquire(0.03)
+    with pytest.raises(aio.InvalidArgument, match="timeout_s"):
+        client.lock("a", timeout_s=-1)

@@ -1,0 +1,56 @@
+"""Calls the functions that a program has passed in. A coroutine is run or refused, but never dropped."""
+
+from __future__ import annotations
+
+import inspect
+import logging
+from collections.abc import Callable
+from typing import Any
+
+from coordinator_client import errors
+from coordinator_client._shared import validation
+from coordinator_client._transport import io_async as io
+
+_log = logging.getLogger("coordinator_client")
+
+_BLOCKING = not inspect.iscoroutinefunction(io.run_blocking)
+
+
+def check(**named: object) -> None:
+    """Raises InvalidArgument if one of these arguments is neither None nor a function that this client can run."""
+    validation.callbacks(**named)
+    for name, value in named.items():
+        for function in () if value is None else (value, type(value).__call__):
+            if inspect.isgeneratorfunction(function) or inspect.isasyncgenfunction(function):
+                raise errors.InvalidArgument(f"{name} contains yield, so a call would not run it")
+            if _BLOCKING and inspect.iscoroutinefunction(function):
+                raise errors.InvalidArgument(
+                    f"{name} is a coroutine function, which the blocking client can't run"
+                )
+
+
+def notify(title: str, callback: Callable[[Any], object] | None, news: object) -> None:
+    """Calls a function from the background, and logs its failure. A coroutine that it returns runs on its own."""
+
+    def log(error: BaseException) -> None:
+        _log.error("%s failed", title, exc_info=error)
+
+    try:
+        result: Any = None if callback is None else callback(news)
+        if _needs_running(result):
+            io.run_awaitable(result, log)
+    except Exception as error:
+        log(error)
+
+
+async def call(name: str, callback: Callable[..., Any] | None, *arguments: object) -> Any:
+    """Calls a function as a step of the program's own call, and waits for a coroutine that it returns."""
+    result: Any = None if callback is None else callback(*arguments)
+    if _BLOCKING or not _needs_running(result):
+        return validation.no_coroutine(result, name)
+    return await result
+
+
+def _needs_running(result: object) -> bool:
+    # A task or a future runs already.
+    return inspect.isawaitable(result) and not hasattr(result, "add_done_callback")
