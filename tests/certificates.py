@@ -16,7 +16,7 @@ needs_openssl = pytest.mark.skipif(
 
 
 class Authority:
-    """Signs certificates of servers and clients."""
+    """Signs certificates of servers and clients. Like many private authorities, it lacks `keyUsage`."""
 
     def __init__(self, folder: Path, days: int = 2) -> None:
         self._folder = folder
@@ -79,7 +79,8 @@ class Authority:
         self, *protocols: str, shown: tuple[Path, Path] | None = None
     ) -> ssl.SSLContext:
         """Returns the TLS context of a client that trusts this authority. `shown` is its own certificate and key."""
-        context = ssl.create_default_context(cafile=str(self.file))
+        context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+        context.load_verify_locations(self.file)
         if protocols:
             context.set_alpn_protocols(list(protocols))
         if shown is not None:

@@ -263,7 +263,7 @@ PACKAGES = {
     ),
     "tools.tls_options": allow("", "click coordinator_client._shared.tls"),
     "tools.bridge": allow(
-        "errors net.naming catalog.interface tools.cluster_identity tools.marks tools.tls_options",
+        "errors net.naming net.outbound catalog.interface tools.cluster_identity tools.marks tools.tls_options",
         "aiohttp click yarl coordinator_client._shared.printing coordinator_client._shared.service_rules "
         "coordinator_client._shared.tls coordinator_client.errors",
     ),

@@ -19,6 +19,7 @@ from coordinator.gateways.consul.calls import WAIT_S_DEFAULT
 from coordinator.gateways.consul.documents import Document
 from coordinator.gateways.consul.durations import SECOND, Duration
 from coordinator.gateways.consul.errors import ConsulError
+from coordinator.net.outbound.tls import client_context
 
 RETRY_S = 5.0
 INDEX = "X-Consul-Index"
@@ -160,12 +161,11 @@ async def _post(handler: HttpHandler, content: bytes, index: str) -> str:
     headers = {name: ", ".join(values) for name, values in handler.header.items()}
     headers |= {"Content-Type": "application/json", INDEX: index}
     timeout = aiohttp.ClientTimeout(total=handler.timeout.seconds)
+    context = await client_context(verify=not handler.tls_skip_verify)
     try:
         async with (
             aiohttp.ClientSession(timeout=timeout, headers=headers) as session,
-            session.request(
-                handler.method, handler.path, data=content, ssl=not handler.tls_skip_verify
-            ) as response,
+            session.request(handler.method, handler.path, data=content, ssl=context) as response,
         ):
             return "" if response.status < 300 else f"status {response.status}"
     except (aiohttp.ClientError, OSError, ValueError) as error:

@@ -64,6 +64,8 @@ def is_loopback(host: str) -> bool:
     if host == "localhost":
         return True
     try:
-        return ipaddress.ip_address(host).is_loopback
+        address = ipaddress.ip_address(host)
     except ValueError:
         return False
+    # Only newer versions of Python look into a mapped address by themselves.
+    return (getattr(address, "ipv4_mapped", None) or address).is_loopback

@@ -1,4 +1,4 @@
-"""TLS for health checks and webhooks. The system's authorities are loaded when the first of them needs them."""
+"""TLS for connections to other programs. The system's authorities are loaded when the first one needs them."""
 
 from __future__ import annotations
 
@@ -24,10 +24,13 @@ async def client_context(*, verify: bool = True, http: bool = True) -> ssl.SSLCo
 def _load(verify: bool, http: bool) -> ssl.SSLContext:
     with _loading:  # Many checks may begin at once.
         if (verify, http) not in _contexts:
+            context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
             if verify:
-                context = ssl.create_default_context()
+                # The rules of `ssl.create_default_context` depend on Python's version. These are curl's: an authority
+                # needs no `keyUsage`, and may be an intermediate one.
+                context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
+                context.load_default_certs()
             else:
-                context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
                 context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
             if http:
                 context.set_alpn_protocols(["http/1.1"])

@@ -13,6 +13,7 @@ import aiohttp
 from yarl import URL
 
 from coordinator.catalog.interface import PARTIAL_VIEW
+from coordinator.net.outbound.tls import client_context
 from coordinator.tools.bridge.registry import MALFORMED, Hiding, Mixed, Refused, Unavailable
 from coordinator.tools.cluster_identity import Identity, mismatched_pair, mixed
 from coordinator_client._shared.tls import CurrentContext
@@ -138,7 +139,7 @@ class Servers:
             URL(f"{server.url}/{path}", encoded=True),
             json=body,
             headers={"Accept": "application/json", **server.headers},
-            ssl=context or True,
+            ssl=context or await client_context(),
             timeout=READ if method == "GET" else WRITE,
             allow_redirects=False,
         ) as response:

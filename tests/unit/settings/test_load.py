@@ -242,6 +242,7 @@ def test_addresses_and_clusters_are_parsed() -> None:
     assert parse_address("a", "host:80") == ("host", 80)
     assert parse_cluster("cluster", "a=h:1, b=h:2") == (Member("a", "h:1"), Member("b", "h:2"))
     assert is_loopback("localhost") and is_loopback("127.9.9.9") and is_loopback("::1")
+    assert is_loopback("::ffff:127.0.0.1") and not is_loopback("::ffff:192.0.2.1")
     assert not is_loopback("example.org") and not is_loopback("0.0.0.0")
 
 

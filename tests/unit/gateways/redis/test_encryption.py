@@ -49,7 +49,7 @@ async def test_clients_need_a_certificate(tmp_path: Path) -> None:
         except OSError:
             return b""
 
-    known, unknown = (ssl.create_default_context(cafile=str(authority.file)) for _ in range(2))
+    known, unknown = (authority.client_context() for _ in range(2))
     known.load_cert_chain(*authority.issue("ann"))
     try:
         async with asyncio.timeout(WAIT_S):
