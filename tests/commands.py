@@ -28,7 +28,7 @@ from coordinator.tools.localcluster.layout import Launch, Node
 from coordinator_client._shared.quick_imports import quick_imports
 from scripts.environment import ROOT
 from tests.cluster import nursery
-from tests.exits import run_and_end
+from tests.exits import end_of, run_and_end
 
 FORWARDED = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
 MODULES = {
@@ -126,7 +126,7 @@ def attend(connection: socket.socket) -> NoReturn:
     if pid == 0:
         connection.close()
         become(words[: int(count)], words[int(count)], words[int(count) + 1 :], streams)
-    ended = os.pidfd_open(pid)
+    ended = end_of(pid)
     while ended not in select.select([connection, ended], [], [])[0]:
         if number := connection.recv(1):
             os.kill(pid, number[0])

@@ -1,12 +1,34 @@
-"""Ends processes that were forked from one with all modules loaded."""
+"""The ends of processes that tests start."""
 
 from __future__ import annotations
 
+import ctypes
 import os
+import select
 import sys
 import traceback
 from collections.abc import Callable
 from typing import NoReturn
+
+SYS_PIDFD_OPEN = 434
+
+
+def end_of(pid: int) -> int:
+    """Returns a descriptor that is readable once a process has ended."""
+    if sys.platform == "linux":
+        # Builds of Python for old kernels, such as conda-forge's, lack `os.pidfd_open`.
+        descriptor = ctypes.CDLL(None, use_errno=True).syscall(SYS_PIDFD_OPEN, pid, 0)
+        if descriptor < 0:
+            raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()))
+        return descriptor
+    queue = select.kqueue()
+    try:
+        queue.control([select.kevent(pid, select.KQ_FILTER_PROC, fflags=select.KQ_NOTE_EXIT)], 0)
+        return os.dup(queue.fileno())
+    except ProcessLookupError:  # macOS says this of a child that has ended already.
+        return os.open(os.devnull, os.O_RDONLY)
+    finally:
+        queue.close()
 
 
 def run_and_end(program: Callable[[], object]) -> NoReturn:

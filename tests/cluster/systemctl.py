@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import contextlib
 import os
+import runpy
 import select
 import shlex
 import shutil
@@ -16,6 +17,9 @@ import socket
 import subprocess
 import sys
 from pathlib import Path
+
+# This program runs without the packages of the repository.
+end_of = runpy.run_path(str(Path(__file__).parents[1] / "exits.py"))["end_of"]
 
 UNIT = Path("/etc/systemd/system/coordinator.service")
 LOADED = Path("/run/coordinator.unit")
@@ -33,7 +37,7 @@ def reload() -> None:
 def running() -> int | None:
     """Returns a descriptor of the service's process, which is readable when that has ended."""
     with contextlib.suppress(FileNotFoundError, ProcessLookupError):
-        process = os.pidfd_open(int(PID.read_text()))
+        process = end_of(int(PID.read_text()))
         if not select.select([process], [], [], 0)[0]:
             return process
     return None
@@ -76,14 +80,14 @@ def start() -> None:
         PID.write_text(str(service.pid))
         if unit["Type"] != "notify":
             return
-        ready = select.select([notices, os.pidfd_open(service.pid)], [], [])[0]
+        ready = select.select([notices, end_of(service.pid)], [], [])[0]
         if notices not in ready or notices.recv(100) != b"READY=1":
             sys.exit(f"Job for {UNIT.name} failed.")
 
 
 def stop() -> None:
     if (process := running()) is not None:
-        signal.pidfd_send_signal(process, signal.SIGTERM)
+        os.kill(int(PID.read_text()), signal.SIGTERM)
         select.select([process], [], [])
 
 

@@ -11,6 +11,7 @@ import pytest
 
 from coordinator_client.testing import NodeError, Nodes
 from coordinator_client.testing.nodes import find_free_ports
+from tests.exits import end_of
 
 pytestmark = pytest.mark.xdist_group("testing")
 
@@ -76,7 +77,7 @@ def test_nodes_end_with_a_killed_program(tmp_path: Path) -> None:
     ) as started:
         assert started.stdout is not None
         pid = int(started.stdout.readline())
-        end = os.pidfd_open(pid)
+        end = end_of(pid)
         started.send_signal(signal.SIGKILL)
     try:
         assert select.select([end], [], [], 10)[0]
