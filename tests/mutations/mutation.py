@@ -11,6 +11,8 @@ import sys
 from dataclasses import dataclass
 from pathlib import Path
 
+from pytest import ExitCode
+
 ROOT = Path(__file__).resolve().parents[2]
 TIMEOUT_S = 240
 _ages_s = itertools.count(1)
@@ -51,6 +53,24 @@ def copy_checkout(folder: Path) -> None:
 
 def run_mutated(mutation: Mutation, folder: Path) -> str | None:
     """Runs the tests against a copy with one mutation. Returns what is wrong if they did not detect it."""
+    # The quick tests detect most mutations.
+    for marks in ("not ci", "ci"):
+        try:
+            result = _run_tests(mutation, folder, marks)
+        except subprocess.TimeoutExpired:
+            return f"{mutation.name}: its tests did not end within {TIMEOUT_S} s"
+        if result.returncode not in (ExitCode.OK, ExitCode.NO_TESTS_COLLECTED):
+            break
+    else:
+        return f"{mutation.name} survived: {mutation.tests} don't detect it; add a test"
+    # In the second case, tests/conftest.py ended a test that ignored its timeout.
+    detected = re.search(r"\d+ failed", result.stdout) or "Timeout (" in result.stderr
+    if result.returncode != 1 or not detected:
+        return f"{mutation.name}: its tests could not be run:\n{result.stdout}{result.stderr}"
+    return None
+
+
+def _run_tests(mutation: Mutation, folder: Path, marks: str) -> subprocess.CompletedProcess[str]:
     path = folder / mutation.file
     original = path.read_text(encoding="utf-8")
     modified_s = path.stat().st_mtime
@@ -59,13 +79,13 @@ def run_mutated(mutation: Mutation, folder: Path) -> str | None:
     mutated_s = modified_s - next(_ages_s)
     os.utime(path, (mutated_s, mutated_s))
     command = [sys.executable, "-m", "pytest", "-q", "-x", "--timeout=30", "--tb=line"]
-    command += ["-p", "no:cacheprovider", "-p", "no:xdist", "-m", "not ci", *mutation.tests.split()]
+    command += ["-p", "no:cacheprovider", "-p", "no:xdist", "-m", marks, *mutation.tests.split()]
     ignored = ("PYTEST", "PYTHONDONTWRITEBYTECODE", "SKIPS_FAIL")
     environment = {k: v for k, v in os.environ.items() if not k.startswith(ignored)}
     # The environment's packages are those of the repository, also for the processes that a test starts.
     environment["PYTHONPATH"] = f"{folder}{os.pathsep}{folder / 'client'}"
     try:
-        result = subprocess.run(
+        return subprocess.run(
             command,
             cwd=folder,
             env=environment,
@@ -73,18 +93,9 @@ def run_mutated(mutation: Mutation, folder: Path) -> str | None:
             text=True,
             timeout=TIMEOUT_S,
         )
-    except subprocess.TimeoutExpired:
-        return f"{mutation.name}: its tests did not end within {TIMEOUT_S} s"
     finally:
         path.write_text(original, encoding="utf-8")
         os.utime(path, (modified_s, modified_s))
-    if result.returncode == 0:
-        return f"{mutation.name} survived: {mutation.tests} don't detect it; add a test"
-    # In the second case, tests/conftest.py ended a test that ignored its timeout.
-    detected = re.search(r"\d+ failed", result.stdout) or "Timeout (" in result.stderr
-    if result.returncode != 1 or not detected:
-        return f"{mutation.name}: its tests could not be run:\n{result.stdout}{result.stderr}"
-    return None
 
 
 def of_consensus(name: str, module: str, old: str, new: str, *tests: str) -> Mutation:
