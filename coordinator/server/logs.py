@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import atexit
 import contextlib
 import io
 import logging
@@ -11,6 +12,7 @@ from typing import TextIO, cast
 import structlog
 
 from coordinator_client._shared.printing import visible
+from coordinator_client._shared.standard_streams import drop_output
 
 
 class LossyStream(io.TextIOBase):
@@ -50,6 +52,7 @@ def configure(level: str, form: str) -> None:
         *([structlog.processors.format_exc_info] if form == "json" else [_keep_to_one_line]),
     ]
     file = cast(TextIO, LossyStream(sys.stderr))
+    atexit.register(_drop_unwritten)
     number = logging.getLevelNamesMapping()[level.upper()]
     structlog.configure(
         processors=[*prepare, renderer],
@@ -67,6 +70,14 @@ def configure(level: str, form: str) -> None:
     )
     logging.basicConfig(level=logging.WARNING, handlers=[handler])
     logging.getLogger("coordinator").setLevel(number)
+
+
+def _drop_unwritten() -> None:
+    """Python exits with 120 if the buffer still holds lines that can't be written."""
+    try:
+        sys.stderr.flush()
+    except (OSError, ValueError):
+        drop_output(sys.stderr)
 
 
 def _keep_to_one_line(

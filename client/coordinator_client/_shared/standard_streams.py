@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import os
 import sys
+from typing import TextIO
 
 __all__ = ["drop_output", "open_missing"]
 
@@ -21,7 +22,7 @@ def open_missing() -> None:
             setattr(sys, name, os.fdopen(number, mode, encoding="utf-8", closefd=False))
 
 
-def drop_output() -> None:
-    """Discards the remaining output."""
+def drop_output(stream: TextIO | None = None) -> None:
+    """Discards the remaining output of a stream; by default, of standard output."""
     with contextlib.suppress(OSError, ValueError), open(os.devnull, "wb") as nowhere:
-        os.dup2(nowhere.fileno(), sys.stdout.fileno())
+        os.dup2(nowhere.fileno(), (stream or sys.stdout).fileno())
