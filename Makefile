@@ -4,11 +4,14 @@
 PYTHON ?= python3
 ARGS ?=
 PARTS ?=
+# The versions that all targets but `run` and `demo` install. Empty: the newest ones.
+PINS ?= tests/pins/newest.txt
 # For the simulation: the first seed (random if not set), and the number of seeds in `make test-all`. PROGRAMS: see test-etcd.
 export SEED SEEDS PROGRAMS
 
 VENV := .venv
 BIN := $(VENV)/bin
+RUNNABLE := $(VENV)/runnable
 INSTALLED := $(VENV)/installed
 FUZZ_INSTALLED := $(VENV)/fuzz-installed
 BENCH_ENV := build/bench-python
@@ -18,24 +21,26 @@ BROWSER_INSTALLED := $(VENV)/browser-installed
 GEN_VENV := .gen-venv
 GEN_INSTALLED := $(GEN_VENV)/installed
 
-PIP_FLAGS := --quiet --disable-pip-version-check --no-input
+# Older versions of pip take the pins of build tools from the first variable, and newer ones from the second.
+PINNED := PIP_CONSTRAINT=$(PINS) PIP_BUILD_CONSTRAINT=$(PINS)
+INSTALL := scripts/pip-install
 # If this is set, Python compiles all modules at each start, and the tests start thousands of processes.
 export PYTHONDONTWRITEBYTECODE :=
 # The commands of this repository's virtual environment come first, for the targets and the programs that they start.
 export PATH := $(CURDIR)/$(BIN):$(PATH)
 
 .DEFAULT_GOAL := help
-.PHONY: help install run demo test test-all test-etcd test-zookeeper test-consul test-eureka test-systemd podman-tools qemu programs etcd zookeeper browser fuzzers gen docs check fix wheel try-install bench peers clean python
+.PHONY: help install run demo test test-all test-etcd test-zookeeper test-consul test-eureka test-systemd podman-tools qemu programs etcd zookeeper browser fuzzers gen pins docs check fix wheel try-install bench peers clean python
 
 help: ## List the targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-14s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
 
 install: $(INSTALLED) ## Install the server, the client and the tools into .venv
 
-run: $(INSTALLED) ## Start a cluster of three nodes in the foreground (ARGS: for `coordinator cluster start`)
+run: $(RUNNABLE) ## Start a cluster of three nodes in the foreground (ARGS: for `coordinator cluster start`)
 	@$(BIN)/coordinator cluster start $(ARGS)
 
-demo: $(INSTALLED) ## Show how a client notices at once when an instance of a service starts or ends
+demo: $(RUNNABLE) ## Show how a client notices at once when an instance of a service starts or ends
 	@$(BIN)/python scripts/demo $(ARGS)
 
 # More processes than cores, because many tests wait for other processes. `make check` runs tests/test_tidy.py.
@@ -76,6 +81,11 @@ gen: $(INSTALLED) $(GEN_INSTALLED) ## Generate the protobuf code, the blocking c
 	@$(GEN_VENV)/bin/python scripts/gen $(ARGS)
 	@$(BIN)/python -m scripts.reference $(ARGS)
 
+pins: $(RUNNABLE) ## Pin the packages of the tests and of the image to today's versions
+	@$(INSTALL) $(VENV) uv
+	@$(BIN)/python -m scripts.pins
+	@rm -rf .etcd-clients    # The tests install their clients again.
+
 docs: $(DOCS_INSTALLED) ## Build the manual as a site with search in build/site (ARGS=serve: show it in a browser)
 	@NO_MKDOCS_2_WARNING=1 $(BIN)/mkdocs $(or $(ARGS),build) --config-file scripts/site/mkdocs.yml
 
@@ -101,7 +111,7 @@ wheel: $(INSTALLED) ## Build wheels and source distributions of server and clien
 	@rm dist/log; ls dist/*
 
 try-install: $(INSTALLED) ## Install into an empty environment and use it there (ARGS: for pip install)
-	@$(BIN)/python scripts/try-install $(ARGS)
+	@$(PINNED) $(BIN)/python scripts/try-install $(ARGS)
 
 bench: $(BENCH_INSTALLED) peers ## Compare with etcd, ZooKeeper, Consul and Eureka (ARGS: --quick, or other options of benchmarks/run.py)
 	@$(BENCH_ENV)/bin/python benchmarks/run.py $(ARGS)
@@ -111,7 +121,7 @@ peers:
 	@scripts/install-debian etcd nghttp zookeeper || true
 
 clean: ## Stop the cluster of this repository; delete its data, the virtual environments, builds and caches
-	@if [ -e .cluster/cluster.json ]; then $(MAKE) --no-print-directory install && $(BIN)/coordinator cluster stop --data-dir .cluster; fi
+	@if [ -e .cluster/cluster.json ]; then $(MAKE) --no-print-directory $(RUNNABLE) && $(BIN)/coordinator cluster stop --data-dir .cluster; fi
 	rm -rf .cluster .etcd-clients $(VENV) $(GEN_VENV) build dist *.egg-info client/*.egg-info
 	rm -rf .mypy_cache .ruff_cache .pytest_cache .hypothesis .fuzz
 	find . -name __pycache__ -type d -prune -exec rm -rf {} +
@@ -125,38 +135,44 @@ python:
 	@$(PYTHON) -c 'import ensurepip, venv' 2>/dev/null || { \
 	    echo "$(PYTHON) can't create virtual environments. On Debian and Ubuntu: apt install python3-venv" >&2; exit 1; }
 
-$(INSTALLED): pyproject.toml client/pyproject.toml
-	@test -x $(BIN)/python || { $(MAKE) --no-print-directory python && $(PYTHON) -m venv $(VENV); }
-	@echo "Installing into $(VENV) ..."
-	@PYTHONWARNINGS=ignore $(BIN)/python -m pip install $(PIP_FLAGS) -e './client[cli]' -e '.[dev]'
+# pip comes last, so an environment whose creation was interrupted lacks it.
+$(BIN)/pip $(GEN_VENV)/bin/pip:
+	@$(MAKE) --no-print-directory python
+	@echo "Creating $(@:/bin/pip=) ..."
+	@$(PYTHON) -m venv $(@:/bin/pip=)
+
+# Python compiles a module when it is first imported, and a cluster imports few of them.
+$(RUNNABLE): pyproject.toml | $(BIN)/pip
+	@$(INSTALL) $(VENV) --no-compile -e .
 	@touch $@
 
+$(INSTALLED): pyproject.toml client/pyproject.toml $(PINS) | $(BIN)/pip
+	@$(PINNED) $(INSTALL) $(VENV) -e './client[cli]' -e '.[dev]'
+	@touch $(RUNNABLE) $@
+
 $(FUZZ_INSTALLED): $(INSTALLED)
-	@PYTHONWARNINGS=ignore $(BIN)/python -m pip install $(PIP_FLAGS) -e '.[fuzz]'
+	@$(PINNED) $(INSTALL) $(VENV) -e '.[fuzz]'
 	@$(BIN)/python -m venv $(VENV)/schemathesis    # It needs another version of jsonschema-rs than a node.
-	@PYTHONWARNINGS=ignore $(VENV)/schemathesis/bin/python -m pip install $(PIP_FLAGS) 'schemathesis>=4.32'
+	@$(INSTALL) $(VENV)/schemathesis -r tests/pins/separate/schemathesis.txt
 	@touch $@
 
 $(BROWSER_INSTALLED): $(INSTALLED)
-	@PYTHONWARNINGS=ignore $(BIN)/python -m pip install $(PIP_FLAGS) -e '.[browser]'
+	@$(PINNED) $(INSTALL) $(VENV) -e '.[browser]'
 	@touch $@
 
 $(DOCS_INSTALLED): $(INSTALLED)
-	@PYTHONWARNINGS=ignore $(BIN)/python -m pip install $(PIP_FLAGS) -e '.[docs]'
+	@$(PINNED) $(INSTALL) $(VENV) -e '.[docs]'
 	@touch $@
 
 # conda-forge's Python is built with profile-guided optimization, unlike one that pyenv builds by default.
-$(BENCH_INSTALLED): pyproject.toml client/pyproject.toml
-	@echo "Installing into $(BENCH_ENV) ..."
+$(BENCH_INSTALLED): pyproject.toml client/pyproject.toml $(PINS)
 	@test -x $(BENCH_ENV)/bin/python || { command -v micromamba >/dev/null && \
 	    micromamba create --yes --quiet --channel conda-forge --prefix '$(abspath $(BENCH_ENV))' python=3.14 pip; } || { \
 	    echo "micromamba is missing or can't install Python 3.14, so the benchmark uses $(PYTHON), which may be slower."; \
 	    $(MAKE) --no-print-directory python && $(PYTHON) -m venv --clear $(BENCH_ENV); }
-	@PYTHONWARNINGS=ignore $(BENCH_ENV)/bin/python -m pip install $(PIP_FLAGS) --root-user-action ignore -e './client[cli]' -e '.[dev,bench]'
+	@$(PINNED) $(INSTALL) $(BENCH_ENV) --root-user-action ignore -e './client[cli]' -e '.[dev,bench]'
 	@touch $@
 
-$(GEN_INSTALLED): scripts/gen-requirements.txt
-	@test -x $(GEN_VENV)/bin/python || { $(MAKE) --no-print-directory python && $(PYTHON) -m venv $(GEN_VENV); }
-	@echo "Installing into $(GEN_VENV) ..."
-	@$(GEN_VENV)/bin/python -m pip install $(PIP_FLAGS) -r scripts/gen-requirements.txt
+$(GEN_INSTALLED): scripts/gen-requirements.txt | $(GEN_VENV)/bin/pip
+	@$(INSTALL) $(GEN_VENV) -r scripts/gen-requirements.txt
 	@touch $@

@@ -1,4 +1,4 @@
-"""The build hook of both distributions: records the commit from which they are built."""
+"""The build hook of both distributions: adds the files that an editable installation must not have."""
 
 import runpy
 import tempfile
@@ -10,15 +10,18 @@ from hatchling.builders.hooks.plugin.interface import BuildHookInterface
 PACKAGE = Path(__file__).parent / "coordinator_client"
 
 
-class CommitStamp(BuildHookInterface):
-    """Adds the file that `_shared/commit.py` reads, without writing to the checkout."""
+class BuiltFiles(BuildHookInterface):
+    """Adds those of `include-unless-editable`, and the commit that `_shared/commit.py` reads."""
 
     def initialize(self, version: str, build_data: dict[str, Any]) -> None:
-        """Skips an editable installation, which follows its checkout, and a source that has the file already."""
+        """Writes nothing to the checkout, and keeps the commit of a source that has one already."""
         self._folder = tempfile.TemporaryDirectory()
+        if version == "editable":
+            return
+        build_data["force_include"].update(self.config.get("include-unless-editable", {}))
         reader = runpy.run_path(str(PACKAGE / "_shared" / "commit.py"))
         commit, target = reader["find_commit"](PACKAGE), PACKAGE / reader["STAMP"]
-        if commit and version != "editable" and not target.exists():
+        if commit and not target.exists():
             stamp = Path(self._folder.name, target.name)
             stamp.write_text(f"{commit}\n")
             build_data["force_include"][str(stamp)] = str(target.relative_to(self.root))

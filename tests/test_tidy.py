@@ -14,7 +14,10 @@ from functools import cache
 from pathlib import Path
 
 import pytest
+from packaging.requirements import Requirement
+from packaging.utils import canonicalize_name
 
+from scripts import pins
 from tests.layers import (
     CLIENT_CORE,
     COMPOSITION,
@@ -340,6 +343,21 @@ def real_sleeps(text: str) -> Iterator[int]:
 )
 def test_sleep_rule(text: str, lines: list[int]) -> None:
     assert list(real_sleeps(text)) == lines
+
+
+def test_the_pins_fit_the_requirements() -> None:
+    """In particular, the tests run with exactly the lower bounds."""
+    complaints = []
+    for file, wanted in (
+        ("lowest.txt", pins.lower_bounds()),
+        ("newest.txt", pins.requirements(".") + pins.requirements("client")),
+    ):
+        found = dict(re.findall(r"^(\S+)==(\S+)", (pins.FOLDER / file).read_text(), re.MULTILINE))
+        for each in map(Requirement, wanted):
+            version = found.get(canonicalize_name(each.name))
+            if version is None or version not in each.specifier:
+                complaints.append(f"tests/pins/{file}: lacks {each}; run `make pins`")
+    report(complaints)
 
 
 def test_the_distributions_fit_together() -> None:

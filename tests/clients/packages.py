@@ -12,6 +12,7 @@ from pathlib import Path
 import pytest
 
 CACHE = Path(__file__).resolve().parents[2] / ".etcd-clients"
+PINS = CACHE.parent / "tests" / "pins"
 INSTALL_S = 300
 GO_CLIENT_VERSION = "v3.7.4"
 
@@ -36,19 +37,26 @@ def install(*commands: list[str], into: Path) -> None:
         done.touch()
 
 
+def pinned(name: str) -> list[str]:
+    """Returns the arguments for pip or npm that `make pins` has written."""
+    lines = (PINS / f"{name}.txt").read_text().splitlines()
+    return [line for line in lines if not line.startswith("#")]
+
+
 def need(program: str) -> None:
     """Skips the test if a program is not installed."""
     if shutil.which(program) is None:
         pytest.skip(f"{program} is not installed")
 
 
-def python_with(package: str, *more: str) -> str:
-    """Returns a Python with a package of PyPI."""
+def python_with(package: str) -> str:
+    """Returns a Python with a package of PyPI. One without a version must be listed in scripts/pins.py."""
+    wanted = [package] if "==" in package else pinned(f"separate/{package}")
     folder = CACHE / package
     python = str(folder / "venv" / "bin" / "python")
     install(
         [sys.executable, "-m", "venv", "venv"],
-        [python, "-m", "pip", "install", "--quiet", "--no-input", package, *more],
+        [python, "-m", "pip", "install", "--quiet", "--no-input", *wanted],
         into=folder,
     )
     return python
@@ -58,7 +66,7 @@ def npm(*packages: str, name: str) -> Path:
     """Installs packages of npm. Returns the folder in which programs that use them must be."""
     need("npm")
     folder = CACHE / name
-    install(["npm", "install", "--no-audit", "--no-fund", *packages], into=folder)
+    install(["npm", "install", "--no-audit", "--no-fund", *pinned("npm"), *packages], into=folder)
     return folder
 
 

@@ -90,7 +90,7 @@ def test_etcd3_of_npm(nodes: Nodes) -> None:
 
 
 def test_etcd3_py(nodes: Nodes) -> None:
-    python = python_with("etcd3-py", "setuptools")
+    python = python_with("etcd3-py")
     output = run(nodes, [python, str(PROGRAMS / "program_etcd3py.py"), a_follower(nodes)])
     assert {"compacted": "2"} in output
     expect(output)
