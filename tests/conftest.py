@@ -5,6 +5,7 @@ from __future__ import annotations
 import faulthandler
 import gc
 import os
+import random
 import signal
 from collections.abc import Generator, Iterable
 from pathlib import Path
@@ -45,6 +46,8 @@ for _name in [name for name in os.environ if name.startswith("COORDINATOR_")]:
         del os.environ[_name]
 # Nor must the contexts of the user who runs them. No file can have this path.
 os.environ["COORDINATOR_CONTEXTS"] = os.path.join(os.devnull, "contexts.json")
+# Programs must flush their output themselves.
+os.environ.pop("PYTHONUNBUFFERED", None)
 
 # Programs such as nohup start the tests with ignored signals, which child processes would inherit.
 for _number, _action in (
@@ -65,8 +68,8 @@ WAITING_END = 0.8
 
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
     if hasattr(config, "workerinput"):
-        places = places_of([item.path for item in items])
-        items.sort(key=lambda item: places[item.path])
+        places = places_of(sorted({item.path for item in items}))
+        items.sort(key=lambda item: (places[item.path], item.path))
 
 
 def places_of(paths: Iterable[Path]) -> dict[Path, float]:
@@ -89,6 +92,17 @@ def pytest_collection() -> Generator[None, object, object]:
     finally:
         gc.freeze()
         gc.enable()
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_make_collect_report(
+    collector: pytest.Collector,
+) -> Generator[None, pytest.CollectReport, pytest.CollectReport]:
+    """Each process imports the files in its own order, so that in a new clone only one of them compiles a file."""
+    report = yield
+    if isinstance(collector, pytest.Directory) and hasattr(collector.config, "workerinput"):
+        random.Random(collector.config.workerinput["workerid"]).shuffle(report.result)
+    return report
 
 
 STUCK_S = 15.0

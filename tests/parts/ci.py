@@ -9,39 +9,63 @@ import zlib
 from collections.abc import Sequence
 from dataclasses import replace
 
-from tests.parts import history
-from tests.parts.commands import Command, make, pytest, run
+from tests.parts import history, newcomer
+from tests.parts.commands import Command, make, module, pytest, run
 from tests.parts.table import CI, GRPCIO, PARTS, Part
 
 MUTATIONS = 50
 MUTATIONS_S_MAX = 120
 SLICE_S_MAX = 180
 """After these times no further test begins, so that a slow machine stays within its time."""
-RUN_S_MAX = 30 * 60
+RUN_S_MAX = 36 * 60
 """Nor does one of these two parts begin a test after this time of the whole run."""
+LONG_LEFT_S_MIN = 6 * 60
+"""A slice includes the longest tests only if this much of that time is left."""
+SIMULATED_SEEDS = 40
+WITH_LOWEST = (
+    "tests/cluster/test_client_async.py",
+    "tests/cluster/test_client_sync.py",
+    "tests/cluster/test_http.py",
+    "tests/unit/certificates",
+    "tests/unit/checks",
+    "tests/unit/metrics",
+    "tests/unit/schemas",
+    "tests/unit/server",
+    "tests/unit/settings",
+    "tests/unit/test_cli.py",
+)
+"""Tests that run with the oldest allowed dependencies."""
 
 
-def slice_of(parts: Sequence[Part], commit: str, time_s: int = SLICE_S_MAX) -> Command:
+def seed_of(commit: str) -> int:
+    return zlib.crc32(f"seed {commit}".encode()) >> 2
+
+
+def slice_of(parts: Sequence[Part], commit: str, left_s: int = RUN_S_MAX) -> Command:
     """Returns one of the slices of these parts. The commit decides which."""
     slices = [(part, f"{n + 1}/{part.slices}") for part in parts for n in range(part.slices)]
     part, which = slices[zlib.crc32(commit.encode()) % len(slices)]
-    return limited(part, time_s, f"--slice={which}")
+    short = ["--no-long"] if left_s < LONG_LEFT_S_MIN else []
+    return limited(part, seed_of(commit), min(SLICE_S_MAX, left_s), f"--slice={which}", *short)
 
 
-def limited(part: Part, time_s: int, selection: str) -> Command:
+def limited(part: Part, seed: int, time_s: int, *selection: str) -> Command:
     """Returns some tests of a part, as `make test-all` runs them."""
-    command = part.command(selection, f"--time-limit={time_s}")
-    note = f"To repeat this: SEED={os.environ['SEED']} {part.again(selection)}"
-    return replace(command, variables={**command.variables, "THOROUGH": "1"}, note=note)
+    command = part.command(*selection, f"--time-limit={max(time_s, 1)}")
+    variables = {**command.variables, "THOROUGH": "1", "SEED": str(seed)}
+    note = f"To repeat this: SEED={seed} {part.again(*selection)}"
+    return replace(command, variables=variables, note=note)
 
 
 def plan(commit: str, left_s: int = RUN_S_MAX) -> dict[str, list[Command]]:
     """Returns the parts. Those that find most in the least time come first."""
-    mutations_s, slice_s = (max(min(most, left_s), 1) for most in (MUTATIONS_S_MAX, SLICE_S_MAX))
+    seed = seed_of(commit)
+    seeds = f"{seed}..{seed + SIMULATED_SEEDS - 1}"
     two = ("-n2", "--dist=loadfile")
     return {
         "check": [make("check")],
         "test": [make("test")],
+        "simulation": [module("tests.simulation", "--seeds", seeds, "--jobs", "2")],
         "upgrade": [
             pytest(
                 "-n2",
@@ -102,13 +126,25 @@ def plan(commit: str, left_s: int = RUN_S_MAX) -> dict[str, list[Command]]:
         "eureka": [pytest("tests/eureka/test_programs.py", PROGRAMS="3")],
         "docs": [PARTS["docs"].command()],
         "ci": [CI.command()],
-        "mutations": [limited(PARTS["mutations"], mutations_s, f"--recent={MUTATIONS}")],
-        "slice": [slice_of([*PARTS.values()], commit, slice_s)],
+        "newcomer": [module(newcomer.__name__, newcomer.NEWEST, "SEED=1", "ARGS=--quiet")],
+        "lowest": [
+            module(
+                newcomer.__name__,
+                newcomer.OLDEST,
+                "SEED=1",
+                "PINS=tests/pins/lowest.txt",
+                f"ARGS=--quiet {' '.join(WITH_LOWEST)}",
+            )
+        ],
+        "slice": [slice_of([*PARTS.values()], commit, left_s)],
+        "mutations": [
+            limited(PARTS["mutations"], 1, min(MUTATIONS_S_MAX, left_s), f"--recent={MUTATIONS}")
+        ],
     }
 
 
 def main(names: list[str]) -> int:
-    # A result must not depend on luck. `make test` and `make test-all` try other seeds.
+    # A result must not depend on luck. The slice and the simulation take their seeds from the commit.
     os.environ["SEED"] = os.environ.get("SEED") or "1"
     if os.environ.get("CI") == "true":
         os.environ["SKIPS_FAIL"] = "1"

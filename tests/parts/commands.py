@@ -30,6 +30,10 @@ def make(*words: str, **variables: str) -> Command:
     return Command((*MAKE, *words), variables)
 
 
+def module(name: str, *words: str) -> Command:
+    return Command((sys.executable, "-m", name, *words))
+
+
 def pytest(*words: str, needs: tuple[str, ...] = (), **variables: str) -> Command:
     return Command((sys.executable, "-m", "pytest", "--quiet", *words), variables, needs)
 

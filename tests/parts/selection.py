@@ -3,20 +3,26 @@
 from __future__ import annotations
 
 import argparse
+import os
+import re
 import time
+from pathlib import Path
 
 import pytest
 
 from tests.parts.skips import OUT_OF_TIME
+from tests.parts.table import QUICK
 
-TOO_LONG = (
+LONG = (
     "tests/cluster/test_deployment.py::test_upgrade_set_up_replace_renew_and_restore",
     "tests/etcd/test_kubernetes.py::test_its_api_server_restarts_with_200_mb_of_secrets",
     "tests/faults/test_rounds.py::test_many_rounds",
+    "tests/faults/test_memory.py",
 )
-"""Tests that alone take longer than a slice may."""
+"""Tests that take up to ten minutes each. A slice begins with them."""
 BUILDS_ETCD = "[newest]"
 """Ends the names of tests that first build etcd, which takes as long."""
+MARKS_OF_FILE = re.compile(r"^pytestmark = .*(\n .*)*", re.MULTILINE)
 BEGAN_S = pytest.StashKey[float]()
 
 
@@ -24,6 +30,7 @@ def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addoption("--slice", type=fraction, metavar="N/M", help="run the Nth of M slices")
     parser.addoption("--recent", type=int, metavar="N", help="try N mutations of recent changes")
     parser.addoption("--time-limit", type=float, metavar="S", help="begin no test after S seconds")
+    parser.addoption("--no-long", action="store_true", help="skip the few longest tests")
 
 
 def fraction(text: str) -> tuple[int, int]:
@@ -38,20 +45,31 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
     config.stash[BEGAN_S] = time.monotonic()
     if config.option.slice:
         number, count = config.option.slice
-        # The tests of a function stay together, as they often share a costly fixture.
-        names = sorted({function_of(item) for item in items} - {*TOO_LONG})
-        chosen = {*names[number - 1 :: count]}
-        kept = {i for i in items if function_of(i) in chosen and not i.name.endswith(BUILDS_ETCD)}
-        config.hook.pytest_deselected(items=[item for item in items if item not in kept])
-        items[:] = [item for item in items if item in kept]
+        # Neighbours stay together, as they often share a costly fixture.
+        kept = items[len(items) * (number - 1) // count : len(items) * number // count]
+        # Each test comes first with some seed, so a time limit excludes none for good.
+        first = int(os.environ.get("SEED") or 0) % max(len(kept), 1)
+        kept = sorted(kept[first:] + kept[:first], key=is_long, reverse=True)
+        config.hook.pytest_deselected(items=[*{*items} - {*kept}])
+        items[:] = kept
 
 
-def function_of(item: pytest.Item) -> str:
-    return item.nodeid.partition("[")[0].partition("@")[0]
+def is_long(item: pytest.Item) -> bool:
+    return item.nodeid.startswith(LONG) or item.name.endswith(BUILDS_ETCD)
+
+
+def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool | None:
+    """Saves the import of files without quick tests, if only those are wanted."""
+    if not collection_path.match("test_*.py") or config.option.markexpr != QUICK.marks:
+        return None
+    marks = MARKS_OF_FILE.search(collection_path.read_text(encoding="utf-8"))
+    return bool(marks and re.search(r"pytest\.mark\.(full|ci)\b", marks[0])) or None
 
 
 @pytest.hookimpl(tryfirst=True)
 def pytest_runtest_setup(item: pytest.Item) -> None:
     limit_s = item.config.option.time_limit
     if limit_s is not None and time.monotonic() - item.config.stash[BEGAN_S] >= limit_s:
+        pytest.skip(OUT_OF_TIME)
+    if item.config.option.no_long and is_long(item):
         pytest.skip(OUT_OF_TIME)

@@ -50,8 +50,8 @@ class Part:
         return " ".join(("make test-all", f"PARTS={self.name}", *more))
 
 
-QUICK = Part("quick", ("tests",), "not full and not ci", processes=MANY)
-CI = Part("ci", ("tests",), "ci and not full", processes=4, needs=("browser",))
+QUICK = Part("quick", ("tests",), "not full and not ci", slices=3, processes=MANY)
+CI = Part("ci", ("tests",), "ci and not full", slices=5, processes=4, needs=("browser",))
 ON_GRPCIO = Part(
     "grpcio",
     (
@@ -64,6 +64,7 @@ ON_GRPCIO = Part(
         "tests/unit/test_costs.py",
     ),
     "not full",
+    slices=3,
     processes=MANY,
     variables=GRPCIO,
 )
@@ -84,8 +85,8 @@ BY_FOLDER = (
         ),
         slices=2,
     ),
-    Part("docs", ("tests/test_docs.py",), processes=1),
-    Part("dashboard", ("tests/dashboard",), processes=1, needs=("browser",)),
+    Part("docs", ("tests/test_docs.py",), slices=1, processes=1),
+    Part("dashboard", ("tests/dashboard",), slices=2, processes=1, needs=("browser",)),
     Part("cluster", ("tests/cluster",), slices=8),
     Part(
         "upgrades",
@@ -93,18 +94,24 @@ BY_FOLDER = (
         slices=3,
         by_file=False,
     ),
-    Part("faults", ("tests/faults",), by_file=False),
+    Part("faults", ("tests/faults",), slices=6, by_file=False),
     Part("sick", ("tests/sick",), slices=8, by_file=False),
     Part("etcd", ("tests/etcd",), slices=6),
     Part("zookeeper", ("tests/zookeeper",), slices=6),
     Part("consul", ("tests/consul",), slices=6),
     Part("eureka", ("tests/eureka",), slices=3),
-    Part("clients", ("tests/clients",)),
+    Part("clients", ("tests/clients",), slices=8),
     Part("containers", ("tests/containers",), needs=("podman-tools",)),
     Part("systemd", ("tests/systemd",), processes=1, needs=("qemu",)),
-    Part("simulation", ("tests/simulation",), by_file=False),
-    Part("mutations", ("tests/mutations",), processes=3, by_file=False),
-    Part("fuzz", ("tests/cluster/test_http.py", "tests/fuzz"), by_file=False, needs=("fuzzers",)),
+    Part("simulation", ("tests/simulation",), slices=8, by_file=False),
+    Part("mutations", ("tests/mutations",), slices=8, processes=3, by_file=False),
+    Part(
+        "fuzz",
+        ("tests/cluster/test_http.py", "tests/fuzz"),
+        slices=6,
+        by_file=False,
+        needs=("fuzzers",),
+    ),
 )
 """The tests marked `full`. Each test file is in one of these parts: that with the longest path to it."""
 

@@ -12,7 +12,7 @@ import pytest
 
 from tests.parts import ci, history
 from tests.parts.commands import ROOT, Command
-from tests.parts.selection import TOO_LONG
+from tests.parts.selection import LONG
 from tests.parts.table import BY_FOLDER, PARTS, within
 
 
@@ -33,16 +33,28 @@ def test_every_file_belongs_to_a_part():
 def test_the_parts_name_tests_that_exist():
     commands = [part.command() for part in PARTS.values()]
     commands += [command for part in ci.plan("").values() for command in part]
-    for name in (*TOO_LONG, *(w for c in commands for w in c.words if w.startswith("tests/"))):
+    for name in (
+        *LONG,
+        *ci.WITH_LOWEST,
+        *(w for c in commands for w in c.words if w.startswith("tests/")),
+    ):
         path, _, function = name.partition("::")
         assert (ROOT / path).exists(), name
         assert not function or f"def {function}(" in (ROOT / path).read_text(), name
 
 
+@pytest.mark.ci
 def test_commits_choose_every_slice():
     parts = [*PARTS.values()]
-    notes = {ci.slice_of(parts, str(commit)).note for commit in range(2000)}
-    assert len(notes) == sum(part.slices for part in parts)
+    assert {part.name for part in parts if not part.slices} == {"containers", "systemd"}
+    slices = [ci.slice_of(parts, str(commit)) for commit in range(1000)]
+    assert len({each.words for each in slices}) == sum(part.slices for part in parts)
+    assert len({each.variables["SEED"] for each in slices}) == len(slices)
+    assert all(f"SEED={each.variables['SEED']} " in each.note for each in slices)
+
+
+def test_each_commit_simulates_its_own_seeds():
+    assert ci.plan("a")["simulation"] == ci.plan("a")["simulation"] != ci.plan("b")["simulation"]
 
 
 def test_a_run_stops_at_the_first_failure(monkeypatch, capfd):
@@ -97,8 +109,23 @@ def test_only_listed_reasons_may_skip(tmp_path):
 @pytest.mark.ci
 def test_slices_contain_each_test_once(tmp_path):
     (tmp_path / "test_some.py").write_text("".join(f"def test_{x}(): pass\n" for x in "abc"))
-    assert [[*outcomes(tmp_path, f"--slice={n}/2")] for n in (1, 2)] == [["a", "c"], ["b"]]
+    assert [[*outcomes(tmp_path, f"--slice={n}/2")] for n in (1, 2)] == [["a"], ["b", "c"]]
+    assert [*outcomes(tmp_path, "--slice=2/2", SEED="1")] == ["c", "b"]
     assert {*outcomes(tmp_path, "--time-limit=0").values()} == {"SKIPPED"}
+
+
+@pytest.mark.ci
+def test_only_files_without_quick_tests_are_not_imported(tmp_path):
+    (tmp_path / "test_slow.py").write_text("pytestmark = [\n    pytest.mark.full,\n]\n")
+    (tmp_path / "test_mixed.py").write_text(
+        "import pytest\n"
+        "pytestmark = []\n"
+        "@pytest.mark.ci\n"
+        "def test_long(): pass\n"
+        "def test_quick(): pass\n"
+    )
+    assert outcomes(tmp_path, "-m", PARTS["quick"].marks) == {"quick": "PASSED"}
+    assert outcomes(tmp_path, "-m", "full") == {"slow": "ERROR"}
 
 
 @pytest.mark.ci
