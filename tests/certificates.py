@@ -132,4 +132,6 @@ def _replace(file: Path, content: bytes) -> None:
 
 
 def _openssl(*arguments: str) -> None:
+    if shutil.which("openssl") is None:
+        pytest.skip("openssl is not installed")
     subprocess.run(["openssl", *arguments], check=True, capture_output=True)

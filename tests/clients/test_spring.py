@@ -99,6 +99,7 @@ def ask(url: str, accept: str = "*/*") -> tuple[int, str, str]:
             kind = answer.headers["Content-Type"].partition(";")[0]
             return answer.status, kind, answer.read().decode()
     except urllib.error.HTTPError as error:
+        error.close()
         return error.code, "", ""
 
 

@@ -32,7 +32,6 @@ class Shell:
         self.command = str(command)
         self.environment = os.environ | {
             "COORDINATOR_ENDPOINTS": endpoints,
-            "PYTHONUNBUFFERED": "1",
         }
 
     def run(self, *arguments: str, code: int = 0, stdin: bytes = b"") -> Result:

@@ -23,7 +23,8 @@ def post(url: str, body: Any, method: str = "POST") -> str:
     content = body if isinstance(body, bytes) else json.dumps(body).encode()
     with pytest.raises(urllib.error.HTTPError) as caught:
         urllib.request.urlopen(urllib.request.Request(url, content, method=method), timeout=20)
-    return caught.value.read().decode()
+    with caught.value as response:
+        return response.read().decode()
 
 
 def test_a_schema_applies_to_all_interfaces(shared_cluster: Cluster) -> None:

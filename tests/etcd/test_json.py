@@ -80,7 +80,8 @@ def post(base: str, path: str, body: str) -> tuple[int, list[object]]:
         with urllib.request.urlopen(f"{base}/v3/{path}", body.encode(), timeout=10) as answer:
             status, text = answer.status, answer.read().decode()
     except urllib.error.HTTPError as error:
-        status, text = error.code, error.read().decode()
+        with error:
+            status, text = error.code, error.read().decode()
     lines = [json.loads(line) for line in text.splitlines()]
     strip(lines)
     return NEWER_STATUS.get(status, status), lines

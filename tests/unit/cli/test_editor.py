@@ -9,7 +9,8 @@ from coordinator_client.cli import editor
 
 
 @pytest.fixture(autouse=True)
-def folder(tmp_path, monkeypatch):
+def folder(live, tmp_path, monkeypatch):
+    # The node starts first, as its ports need a lock in the real folder.
     monkeypatch.setattr(tempfile, "tempdir", str(tmp_path))
     monkeypatch.delenv("VISUAL", raising=False)
     return tmp_path

@@ -29,8 +29,10 @@ def measured(*errors, calls_max, bytes_max):
         if cost.calls > calls_max:
             pytest.fail(f"more than {calls_max} calls")
 
-    tracemalloc.start()
+    # In this order, because from 3.12 on Python allocates tables for all running functions when profiling begins.
     sys.setprofile(count)
+    tracemalloc.start()
+    cost.calls = 0
     try:
         with contextlib.suppress(*errors):
             yield cost

@@ -33,7 +33,7 @@ os._exit(0)
 
 
 def run(program: str, transport: str, *arguments: str, **environment: str) -> str:
-    command = [sys.executable, "-c", program, *arguments]
+    command = [sys.executable, "-u", "-c", program, *arguments]
     environment = {**os.environ, VARIABLE: transport, **environment}
     done = subprocess.run(command, env=environment, capture_output=True, text=True, timeout=60)
     assert done.returncode == 0, done.stderr
