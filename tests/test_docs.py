@@ -318,6 +318,7 @@ def test_every_block_has_a_language_that_is_tested() -> None:
     assert not strange, "see CONTRIBUTING.md for what a block may be"
 
 
+@pytest.mark.ci
 def test_pages_that_the_source_names_exist() -> None:
     """`make check` verifies the links between pages."""
     missing = []

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import re
 
+import pytest
+
 from scripts.environment import ROOT
 
 PAGES = ("docs/troubleshooting.md", "docs/reference/messages.md")
@@ -30,6 +32,7 @@ def occurs(message: str, source: str) -> bool:
     return re.search(".*".join(map(re.escape, parts)), source) is not None
 
 
+@pytest.mark.ci
 def test_quoted_messages_exist() -> None:
     packages = ("coordinator", "client/coordinator_client")
     files = (path for package in packages for path in (ROOT / package).rglob("*.py"))

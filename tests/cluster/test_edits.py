@@ -32,6 +32,7 @@ def coordctl(shared_cluster):
     return run
 
 
+@pytest.mark.ci
 def test_commands_keep_the_session(client, coordctl, tmp_path):
     (file := tmp_path / "app.yaml").write_text("a: 2")
     with client.session(ttl=600) as session:

@@ -137,6 +137,7 @@ def test_a_store_is_copied_over_tls(guarded: Guarded, tmp_path: Path) -> None:
                 assert done.output.endswith(": no differences\n") and "compared 1" in done.output
 
 
+@pytest.mark.ci
 @pytest.mark.skipif(HOST != "front", reason="grpcio's server only supports HTTP/2")
 @pytest.mark.skipif(shutil.which("curl") is None, reason="curl is not installed")
 def test_curl(guarded: Guarded) -> None:
@@ -159,6 +160,7 @@ def test_curl(guarded: Guarded) -> None:
     assert "use https" in run("curl", "-sS", f"{plain}/v3/kv/range", "-d", '{"key": "Zm9v"}')
 
 
+@pytest.mark.ci
 async def test_refused_clients_get_the_reason(guarded: Guarded, tmp_path: Path) -> None:
     endpoint, ours = guarded.cluster.endpoints[0], guarded.tls
     stranger = Authority(tmp_path)

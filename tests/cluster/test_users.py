@@ -58,6 +58,7 @@ def test_a_user_keeps_its_sessions_and_rights_when_the_leader_dies(cluster: Clus
         root.disable_auth()
 
 
+@pytest.mark.ci
 def test_a_node_joins_with_its_secret(cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
     cluster.wait_accounts()
     spare = plan_next_node(cluster.path, cluster.nodes)

@@ -37,6 +37,7 @@ def test_a_small_disk_can_be_filled_and_keeps_its_content(tmp_path: Path) -> Non
     assert not (folder / "filler").exists()
 
 
+@pytest.mark.ci
 def test_fsync_fails_while_a_file_exists(tmp_path: Path) -> None:
     environment = build_fsync_fault(tmp_path)
     if isinstance(environment, str):

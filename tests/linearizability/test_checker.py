@@ -197,6 +197,7 @@ def test_without_time_a_history_is_undecided() -> None:
     assert "undecided" in report.explanation
 
 
+@pytest.mark.ci
 def test_a_counterexample_is_small_and_described() -> None:
     before = [op(10 * i, 10 * i + 5, Put(f"v{i}")) for i in range(300)]
     reads = [op(10 * i + 6, 10 * i + 9, Get(), Answer(f"v{i}")) for i in range(300)]
@@ -213,6 +214,7 @@ def test_a_counterexample_is_small_and_described() -> None:
     assert len(text.splitlines()) <= 6
 
 
+@pytest.mark.ci
 @settings(max_examples=share(400))
 @given(any_history())
 def test_a_counterexample_is_not_linearizable(history: list[RegisterOperation]) -> None:

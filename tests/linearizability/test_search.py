@@ -46,6 +46,7 @@ def test_agrees_with_brute_force(history: list[RegisterOperation]) -> None:
     assert verdict(history) is expected(history)
 
 
+@pytest.mark.ci
 @settings(max_examples=share(300))
 @given(st.data())
 def test_agrees_with_brute_force_about_almost_linearizable_histories(data: st.DataObject) -> None:
@@ -54,6 +55,7 @@ def test_agrees_with_brute_force_about_almost_linearizable_histories(data: st.Da
     assert verdict(changed) is expected(changed)
 
 
+@pytest.mark.ci
 @settings(max_examples=share(300))
 @given(any_history())
 def test_an_unknown_start_is_like_some_start(history: list[RegisterOperation]) -> None:
@@ -63,6 +65,7 @@ def test_an_unknown_start_is_like_some_start(history: list[RegisterOperation]) -
     assert found is Verdict.LINEARIZABLE or not some
 
 
+@pytest.mark.ci
 @settings(max_examples=share(300))
 @given(true_history())
 def test_accepts_the_history_of_a_real_register(history: list[RegisterOperation]) -> None:

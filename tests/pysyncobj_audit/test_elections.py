@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
+import pytest
+
 from coordinator.consensus.codec import RequestVote, Vote
 from tests.pysyncobj_audit.cluster import Cluster
 from tests.pysyncobj_audit.member import ELECTION_S_MAX
 from tests.pysyncobj_audit.scenario import Bench, require, scenario
 
 
+@pytest.mark.ci
 @scenario
 async def test_e_rejoin(bench: Bench) -> None:
     """A follower that reconnects does not depose a working leader."""
@@ -25,6 +28,7 @@ async def test_e_rejoin(bench: Bench) -> None:
     require(not deposed, f"term {term} -> {leader.term}")
 
 
+@pytest.mark.ci
 @scenario
 async def test_e_disruption(bench: Bench) -> None:
     """A follower that can reach the others but not the leader does not disturb them."""

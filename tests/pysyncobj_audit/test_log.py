@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import pytest
+
 from coordinator.consensus.codec import Append, AppendAck, Vote
 from tests.pysyncobj_audit.cluster import Cluster
 from tests.pysyncobj_audit.member import Member
@@ -58,6 +60,7 @@ async def test_b_stale_reply(bench: Bench) -> None:
     assert proposal.outcome is None
 
 
+@pytest.mark.ci
 @scenario
 async def test_c_healthy(bench: Bench) -> None:
     """Without faults, under load on a slow network, no follower truncates acknowledged entries."""
@@ -123,6 +126,7 @@ async def test_n_forged_member(bench: Bench) -> None:
     require(not member.leads, "leads with the vote of a stranger")
 
 
+@pytest.mark.ci
 @scenario
 async def test_n_flow_control(bench: Bench) -> None:
     """Data in flight to a follower that does not answer is bounded."""

@@ -8,6 +8,8 @@ from collections.abc import Awaitable, Callable, Iterator
 from contextlib import contextmanager
 from unittest import mock
 
+import pytest
+
 from coordinator.consensus.codec import Append, AppendAck, Message, Payload, Probe, ReadRequest
 from coordinator.consensus.engine.scheduler import PassScheduler
 from coordinator.state.commands import Put, SessionOpen, Write
@@ -82,6 +84,7 @@ async def read(node: ObservedNode, number: int) -> None:
     await node.read(local=False, min_revision=0, deadline=asyncio.get_running_loop().time() + 5)
 
 
+@pytest.mark.ci
 def test_writes_on_the_leader() -> None:
     async def work(world: World) -> None:
         leader = await world.start()
@@ -95,6 +98,7 @@ def test_writes_on_the_leader() -> None:
     run(1, 3, work)
 
 
+@pytest.mark.ci
 def test_writes_of_a_single_caller() -> None:
     """The caller waits for the answer each time. Its next write arrives before the followers are told of the commit."""
 
@@ -129,6 +133,7 @@ def test_writes_of_a_single_caller() -> None:
     run(1, 3, work, loop_syncs=1.0)
 
 
+@pytest.mark.ci
 def test_writes_on_a_follower() -> None:
     async def work(world: World) -> None:
         leader = await world.start()
@@ -158,6 +163,7 @@ def test_concurrent_reads_share_a_request() -> None:
     run(1, 3, work)
 
 
+@pytest.mark.ci
 def test_keep_alives_write_nothing_to_the_log() -> None:
     async def work(world: World) -> None:
         leader = await world.start()

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import asyncio
 
+import pytest
+
 from coordinator.settings.core import KIB, MIB
 from coordinator.state.commands import Put, Write
 from tests.simulation.world import run
@@ -27,6 +29,7 @@ def log_size(host):
     return host.engine.replica.journal.memory_size_bytes
 
 
+@pytest.mark.ci
 def test_a_pause_after_many_writes_is_used_for_a_snapshot():
     async def work(world):
         leader = await world.start()
@@ -58,6 +61,7 @@ def test_a_member_that_was_down_meanwhile_needs_no_snapshot():
     run(1, 3, work)
 
 
+@pytest.mark.ci
 def test_a_lost_leader_is_no_pause():
     async def work(world):
         leader = await world.start()

@@ -59,6 +59,7 @@ async def lead(world: World) -> Host:
     return leader
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("seed", range(6))
 def test_a_member_with_a_shortened_journal_does_not_vote_until_it_has_caught_up(seed: int) -> None:
     async def work(world: World) -> None:

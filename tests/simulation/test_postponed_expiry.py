@@ -65,6 +65,7 @@ async def pause(world: World, leader: Host) -> None:
     leader.life.thaw(timers_first=True)
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize(
     ("depose", "term_s"), [(transfer, 0.4), (transfer, 5.0), (crash, 1.5), (pause, 2.0)]
 )

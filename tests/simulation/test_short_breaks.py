@@ -62,6 +62,7 @@ async def ending(client: Awaitable[None]) -> str:
     return caught.value.reason
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("survive", [True, False], ids=["stalled", "reset"])
 @pytest.mark.parametrize(("members", "break_s"), [(3, 3.7), (3, 5.0), (5, 6.0)])
 def test_no_patient_client_notices_a_total_break(
@@ -89,6 +90,7 @@ def test_no_patient_client_notices_a_total_break(
         assert not any(shed) and not [each for each in clients if each.done()]
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("role", ["leader", "follower"])
 @pytest.mark.parametrize("ttl_s", [9, 60])
 def test_a_member_that_is_cut_off_alone_ends_its_waits_in_time(role: str, ttl_s: int) -> None:

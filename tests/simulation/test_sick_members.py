@@ -121,6 +121,7 @@ def in_ward(
 # The disk of the leader.
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("members", [3, 5])
 def test_a_leader_whose_disk_hangs_hands_over_and_no_write_waits(members: int) -> None:
     @in_ward(members)
@@ -142,6 +143,7 @@ def test_one_write_is_enough_to_find_a_disk_that_hangs() -> None:
         assert await ward.world.gap_s(ward.leader) < 2
 
 
+@pytest.mark.ci
 def test_a_leader_whose_disk_hangs_hands_over_when_a_majority_without_it_is_back() -> None:
     @in_ward()
     async def _(ward: Ward) -> None:
@@ -166,6 +168,7 @@ def test_a_leader_with_a_slow_disk_hands_over_and_no_write_waits(
         assert len(ward.leaders) == 1 and not is_stale(ward.leader)
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("delay_s", [0.03, 0.045, 0.07, SLOW_S, 1.5])
 def test_a_leader_hands_over_for_its_disk_exactly_if_that_is_its_trouble(delay_s: float) -> None:
     @in_ward(pause_s=0.01)
@@ -178,6 +181,7 @@ def test_a_leader_hands_over_for_its_disk_exactly_if_that_is_its_trouble(delay_s
         assert (len(ward.leaders), trouble(ward.leader)) == expected
 
 
+@pytest.mark.ci
 def test_a_leader_stays_if_its_disk_is_slow_now_and_then() -> None:
     @in_ward()
     async def _(ward: Ward) -> None:
@@ -187,6 +191,7 @@ def test_a_leader_stays_if_its_disk_is_slow_now_and_then() -> None:
         assert not ward.leaders
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("others_s", [0.07, 0.1, SLOW_S])
 def test_nobody_steps_down_if_all_disks_are_slow(others_s: float) -> None:
     @in_ward()
@@ -197,6 +202,7 @@ def test_nobody_steps_down_if_all_disks_are_slow(others_s: float) -> None:
         assert not ward.leaders and not any(map(is_stale, ward.hosts.running()))
 
 
+@pytest.mark.ci
 def test_nobody_steps_down_or_is_stale_while_all_disks_hang() -> None:
     @in_ward()
     async def _(ward: Ward) -> None:
@@ -254,6 +260,7 @@ def test_a_leader_whose_disk_hangs_hands_over_when_it_is_stopped_and_ends_with_t
 # No flapping.
 
 
+@pytest.mark.ci
 def test_disks_that_are_slow_in_turn_pass_the_leadership_round_once_in_a_minute() -> None:
     @in_ward(pause_s=0.4)
     async def _(ward: Ward) -> None:
@@ -294,6 +301,7 @@ def test_a_member_that_resigned_leads_again_if_no_other_can() -> None:
         await ward.world.until(lambda: ward.hosts.leader() is ward.leader, 2 * ELECTION_S)
 
 
+@pytest.mark.ci
 def test_a_member_that_resigned_is_better_than_one_whose_disk_hangs() -> None:
     @in_ward()
     async def _(ward: Ward) -> None:
@@ -306,6 +314,7 @@ def test_a_member_that_resigned_is_better_than_one_whose_disk_hangs() -> None:
 # The disk of a follower, and low disks.
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("log", [{}, SHORT_LOG], ids=["entries", "snapshot"])
 @pytest.mark.parametrize("sickness", ["disk-hangs", "disk-low"])
 def test_a_follower_with_a_bad_disk_is_behind_and_returns(sickness: str, log: dict) -> None:
@@ -327,6 +336,7 @@ def test_a_follower_with_a_bad_disk_is_behind_and_returns(sickness: str, log: di
         assert not ward.leaders
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("sickness", ["disk-hangs", "disk-low"])
 def test_a_member_with_a_bad_disk_does_not_campaign(sickness: str) -> None:
     @in_ward(5, **SPACE)
@@ -349,6 +359,7 @@ def test_a_leader_that_is_low_on_disk_hands_over_and_drops_out() -> None:
         assert len(ward.leaders) == 1 and await write(ward.leader) == "BEHIND"
 
 
+@pytest.mark.ci
 def test_two_of_five_drop_out() -> None:
     @in_ward(5, **SPACE)
     async def _(ward: Ward) -> None:
@@ -362,6 +373,7 @@ def test_two_of_five_drop_out() -> None:
         assert await ward.slowest_write_s(2) < QUICK_S
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("log", [{}, SHORT_LOG], ids=["entries", "snapshot"])
 @pytest.mark.parametrize("other", ["is killed", "loses power", "hangs", "loses the leader"])
 def test_a_member_that_dropped_out_returns_when_it_is_needed(other: str, log: dict) -> None:
@@ -387,6 +399,7 @@ def test_a_member_that_dropped_out_returns_when_it_is_needed(other: str, log: di
 # Processors and links.
 
 
+@pytest.mark.ci
 def test_a_starved_leader_hands_over() -> None:
     @in_ward()
     async def _(ward: Ward) -> None:
@@ -422,6 +435,7 @@ def test_members_that_are_all_overloaded_serve_again_after_an_outage() -> None:
         await ward.world.until(lambda: not any(map(is_stale, hosts)), 6)
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("turn_s", [0.0, 0.13, 0.2, 0.25])
 def test_a_leader_in_a_minority_and_its_follower_are_stale_even_if_it_keeps_stalling(
     turn_s: float,
@@ -435,6 +449,7 @@ def test_a_leader_in_a_minority_and_its_follower_are_stale_even_if_it_keeps_stal
         await ward.world.until(lambda: all(map(is_stale, few)), STALE_S + 2 * ELECTION_S)
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("role", ["leader", "follower"])
 def test_messages_that_waited_during_a_pause_do_not_make_a_member_current(role: str) -> None:
     @in_ward()
@@ -461,6 +476,7 @@ def test_nobody_is_stale_after_all_were_paused() -> None:
         assert not any(changes)
 
 
+@pytest.mark.ci
 def test_a_follower_far_from_its_leader_becomes_current_after_a_pause() -> None:
     @in_ward()
     async def _(ward: Ward) -> None:

@@ -58,6 +58,7 @@ def term_of(host: Host) -> int:
     return host.engine.status.term
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize(("members", "power"), [(3, False), (3, True), (5, False), (5, True)])
 @pytest.mark.parametrize("sync_s", [0.45, 1.0])
 def test_a_lost_leader_is_replaced_once(sync_s: float, members: int, power: bool) -> None:
@@ -93,6 +94,7 @@ def test_a_transfer_takes_one_term() -> None:
         assert ward.leaders == [target] and ward.world.terms() == {term + 1}
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("power", [False, True])
 def test_a_session_is_renewed_again_within_the_default_ttl(power: bool) -> None:
     """A client renews it after a third of the TTL, and counts it as lost at the end."""
@@ -114,6 +116,7 @@ def test_a_session_is_renewed_again_within_the_default_ttl(power: bool) -> None:
         assert now() < lost_at
 
 
+@pytest.mark.ci
 def test_failover_is_quick_again_once_the_disks_are() -> None:
     @in_ward(5, **DEFAULTS)
     async def _(ward: Ward) -> None:
@@ -126,6 +129,7 @@ def test_failover_is_quick_again_once_the_disks_are() -> None:
         assert await ward.world.gap_s(leader) < 0.15
 
 
+@pytest.mark.ci
 def test_a_cluster_starts_on_slow_disks() -> None:
     async def work(world: World) -> None:
         for host in world.hosts.all.values():

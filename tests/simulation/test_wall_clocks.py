@@ -184,6 +184,7 @@ def test_a_restored_cluster_waits_for_a_third_clock_if_two_differ(error_s):
     run(7, 3, work)
 
 
+@pytest.mark.ci
 def test_a_restored_cluster_does_not_wait_for_a_third_clock_for_ever():
     backup = backup_at(0)
 

@@ -25,6 +25,7 @@ async def test_no_timeout_passes_while_the_loop_computes() -> None:
             await asyncio.sleep(0)
 
 
+@pytest.mark.ci
 @pytest.mark.skipif(not THREADS.exists(), reason="only Linux tells which threads are busy")
 async def test_no_timeout_passes_while_a_thread_computes() -> None:
     async with asyncio.timeout(0.03):

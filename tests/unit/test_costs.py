@@ -29,6 +29,7 @@ from tests.waiting import idle
 WAIT_S = 20
 
 
+@pytest.mark.ci
 async def test_calls_of_one_turn_share_messages() -> None:
     async with Stage() as stage, aio.connect(stage.endpoints[0]) as client:
         await client.put("/a")

@@ -60,6 +60,7 @@ async def test_a_team_sees_and_dismisses_only_its_own():
         assert audit.count("dismiss service") == 1
 
 
+@pytest.mark.ci
 async def test_each_death_is_logged_once():
     async with sharing() as teams:
         with capture_logs() as lines:
@@ -73,6 +74,7 @@ async def test_each_death_is_logged_once():
         assert died == [("bank", "session_expired"), ("shop", "session_expired")]
 
 
+@pytest.mark.ci
 async def test_a_cancelled_lease_of_eureka_is_orderly_and_an_expired_one_is_not():
     fields = {"instanceId": "1", "app": "SHOP", "hostName": "a", "ipAddr": HERE}
     body = {"instance": fields | {"status": "DOWN", "dataCenterInfo": {"name": "MyOwn"}}}

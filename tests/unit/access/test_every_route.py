@@ -462,6 +462,7 @@ async def use_every_route(teams, chance, sessions) -> None:
         await talk.ask((Op[name], case().zookeeper()[name]))
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("run", range(share(5)))
 async def test_nothing_changes_for_another_team(run):
     seed = int(os.environ.get("SEED") or random.randrange(1 << 30))

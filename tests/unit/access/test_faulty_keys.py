@@ -334,6 +334,7 @@ def without_errors(logged):
         assert not errors, errors[0].get("exception", errors[0])
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("run", range(share(5)))
 async def test_readers_survive_what_users_store(run, monkeypatch):
     seed = int(os.environ.get("SEED") or random.randrange(1 << 30))

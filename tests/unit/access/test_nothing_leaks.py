@@ -217,6 +217,7 @@ def webhooks_of_others(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(management, "_may_see", lambda *_: True)
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize(
     ("plant", "interfaces"),
     [

@@ -162,6 +162,7 @@ async def test_the_own_service_is_known_by_the_connection_or_guessed_by_the_addr
         await until(lambda: not teams.hosted.access.subscribers._sessions)
 
 
+@pytest.mark.ci
 async def test_only_operators_see_subscribers_and_only_root_sees_who_others_are():
     async with sharing() as teams:
         await register(teams, "bank", HERE)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from types import SimpleNamespace
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -24,6 +25,7 @@ def catalog_of(names: list[str], ranges: list[tuple[bytes, bytes]]) -> UserCatal
     return UserCatalog(SimpleNamespace(catalog=whole), SimpleNamespace(rights=rights))
 
 
+@pytest.mark.ci
 @given(st.sets(NAMES), st.lists(st.tuples(BOUNDS, BOUNDS | st.just(b"")), max_size=4))
 def test_the_list_has_exactly_the_services_that_are_shown(names: set, ranges: list) -> None:
     catalog = catalog_of(names, ranges)

@@ -6,6 +6,7 @@ import dns.message
 import dns.rcode
 import dns.rdatatype
 import dns.rrset
+import pytest
 from structlog.testing import capture_logs
 
 from coordinator.agent.recursors import addresses_in
@@ -27,6 +28,7 @@ async def found(agent, service, kind="A"):
     return records or dns.rcode.to_text(answer.rcode())
 
 
+@pytest.mark.ci
 async def test_tokens(consul, agent):
     root, own = await consul.user("root"), await machine_user(consul, "db1")
     tokens = {"agent": own["X_Consul_Token"]}

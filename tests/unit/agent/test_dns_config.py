@@ -70,6 +70,7 @@ async def test_limits(agent, truncate):
         assert (len(records(answer)), bool(answer.flags & dns.flags.TC)) == (2, truncate)
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize(
     ("settings", "kept"),
     [({"max_stale": "1h"}, True), ({"max_stale": "1ms"}, False), ({"allow_stale": False}, False)],

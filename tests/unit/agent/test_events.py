@@ -10,6 +10,7 @@ from coordinator.agent.registry import Registry
 from tests.waiting import until
 
 
+@pytest.mark.ci
 async def test_old_events_reach_no_handler(consul, agent, tmp_path):
     file = tmp_path / "events"
     watch = {"type": "event", "handler": f"cat >>{file}"}

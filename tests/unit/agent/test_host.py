@@ -60,6 +60,7 @@ async def test_a_service_that_its_check_removes_is_dead(consul, agent, monkeypat
         await until(lambda: list(consul.hosted.catalog.dead().all()) == ["web"])
 
 
+@pytest.mark.ci
 async def test_a_dead_host_fails_its_instances_and_ends_its_sessions(consul, agent):
     agent.write("web", service=WEB)
     async with agent.running():
@@ -83,6 +84,7 @@ async def test_a_dead_host_fails_its_instances_and_ends_its_sessions(consul, age
     assert (await consul.get("catalog/node/db1")).json is None
 
 
+@pytest.mark.ci
 async def test_a_restart_writes_nothing(consul, tmp_path):
     agent = Agent(tmp_path, consul.port, ttl_s=30)
     agent.write("web", service={"name": "web", "check": {"ttl": "60s"}})
@@ -101,6 +103,7 @@ async def test_a_restart_writes_nothing(consul, tmp_path):
     assert consul.node.state.revision == revision
 
 
+@pytest.mark.ci
 async def test_the_catalog_is_repaired_but_an_operators_state_stays(consul, agent):
     agent.write("web", service=WEB)
     async with agent.running():
@@ -121,6 +124,7 @@ def web_id(consul):
     return consul.hosted.catalog.service("web")[0].id.encode()
 
 
+@pytest.mark.ci
 async def test_reload(consul, agent):
     agent.write("web", service=WEB)
     async with agent.running():
@@ -137,6 +141,7 @@ async def test_reload(consul, agent):
         await until(lambda: not consul.hosted.catalog.service("api")[0].healthy)
 
 
+@pytest.mark.ci
 async def test_checks_run_on_the_host(consul, agent, monkeypatch):
     monkeypatch.setattr("coordinator.agent.checks.FIRST_RUN_S", 0)
     monkeypatch.setattr(declared_checks, "DEREGISTER_MS_MIN", 1)
@@ -166,6 +171,7 @@ async def test_checks_run_on_the_host(consul, agent, monkeypatch):
             assert refused.status == 500 and "Scripts are disabled" in refused.text
 
 
+@pytest.mark.ci
 async def test_outage(consul, cable, tmp_path):
     agent = Agent(tmp_path, cable.port)
     agent.write("web", service=WEB)
@@ -195,6 +201,7 @@ async def test_outage(consul, cable, tmp_path):
         assert agent.left.is_set() and (await consul.get("catalog/node/db1")).json is None
 
 
+@pytest.mark.ci
 async def test_two_agents_cannot_have_one_name(consul, agent, tmp_path):
     agent.write("web", service=WEB)
     async with agent.running(), Agent(tmp_path / "second", consul.port).running() as second:
@@ -205,6 +212,7 @@ async def test_two_agents_cannot_have_one_name(consul, agent, tmp_path):
         assert (await consul.get("catalog/node/db1")).json["Node"]["ID"] == first
 
 
+@pytest.mark.ci
 async def test_the_guard_marks_the_instances_when_most_hosts_vanish(consul, tmp_path):
     async with contextlib.AsyncExitStack() as stack:
         for number in range(4):
@@ -216,6 +224,7 @@ async def test_the_guard_marks_the_instances_when_most_hosts_vanish(consul, tmp_
     assert sum(each.spare for each in consul.hosted.catalog.service("web")) >= 2
 
 
+@pytest.mark.ci
 async def test_a_host_that_stays_dead_is_removed(tmp_path, monkeypatch):
     monkeypatch.setattr(hosts, "SWEEP_PERIOD_S", 0.1)
     monkeypatch.setattr(hosts, "LOST_S_MAX", 0.2)
@@ -260,6 +269,7 @@ async def machine_user(consul, name, *, controls=True):
     return header
 
 
+@pytest.mark.ci
 async def test_rights(consul, cable, tmp_path):
     root, owner = await consul.user("root"), await machine_user(consul, "db1")
     other = await machine_user(consul, "db2")
@@ -311,6 +321,7 @@ async def test_rights(consul, cable, tmp_path):
         assert (await consul.get("catalog/service/web", **root)).json == []
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("persistent", [False, True])
 async def test_tokens_are_set_through_the_api(consul, agent, persistent):
     owner, ann = await machine_user(consul, "db1"), await consul.user("ann", b"/consul/")
@@ -340,6 +351,7 @@ async def test_tokens_are_set_through_the_api(consul, agent, persistent):
         assert (await agent.get("kv/a")).status == 403
 
 
+@pytest.mark.ci
 async def test_only_the_right_to_the_agent_controls_it(consul, agent, monkeypatch):
     owner = await machine_user(consul, "db1", controls=False)
     operator = await consul.user("operator", b"/system/agents/db")
@@ -362,6 +374,7 @@ async def test_only_the_right_to_the_agent_controls_it(consul, agent, monkeypatc
             ).status == status
 
 
+@pytest.mark.ci
 async def test_a_revoked_token_stays_so_in_an_outage(consul, cable, tmp_path):
     owner, web = await machine_user(consul, "db1"), await consul.user("web", b"/services/web/")
     agent = Agent(tmp_path, cable.port)
@@ -380,6 +393,7 @@ async def test_a_revoked_token_stays_so_in_an_outage(consul, cable, tmp_path):
         await cable.connect()
 
 
+@pytest.mark.ci
 async def test_a_refused_token_loses_all_its_rights_for_an_outage(consul, cable, tmp_path):
     owner, old = await machine_user(consul, "db1"), await consul.user("old", b"/")
     agent = Agent(tmp_path, cable.port)
@@ -422,6 +436,7 @@ async def test_the_recovery_token_controls_an_agent_without_its_cluster(tmp_path
     assert 'coordinator_agent_checks{status="passing"} 1\n' in text
 
 
+@pytest.mark.ci
 async def test_a_check_can_ask_the_agent_itself(agent):
     check = {"Name": "agent", "HTTP": f"http://127.0.0.1:{agent.port}", "Interval": "1s"}
     async with agent.running():

@@ -30,6 +30,7 @@ async def test_a_renamed_host_leaves_nothing_behind(consul, agent, address):
         assert (await consul.get("catalog/node/db1")).json is None
 
 
+@pytest.mark.ci
 async def test_a_copy_of_a_machine_leaves_the_original_alone(consul, tmp_path):
     id, agents = str(uuid.uuid4()), []
     for number in 1, 2:

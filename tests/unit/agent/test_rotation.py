@@ -194,6 +194,7 @@ async def test_the_catalog_has_the_true_health_whatever_becomes_of_tokens(
             await stack.aclose()
 
 
+@pytest.mark.ci
 async def test_before_the_upgrade_is_finalized_an_agent_writes_its_record_again(tmp_path):
     async with serving(version=FORMER_RIGHTS_VERSION - 1) as consul:
         old, root = await machine_user(consul, "db1"), await consul.user("root")

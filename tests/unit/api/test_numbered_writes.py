@@ -60,6 +60,7 @@ async def test_writes_beyond_the_window_take_no_log_entry(api: Api) -> None:
     assert len(api.bus.log) == entries + 2
 
 
+@pytest.mark.ci
 async def test_the_size_of_results_counts_too(api: Api) -> None:
     await open_session(api)
     value = b"x" * (1 << 20)

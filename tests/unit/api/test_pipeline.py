@@ -173,6 +173,7 @@ async def test_calls_beyond_the_limit_wait() -> None:
         assert all(result.HasField("range") for result in found)
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("in_one_message", [True, False])
 async def test_few_replies_are_made_for_a_client_that_does_not_read(
     monkeypatch: pytest.MonkeyPatch, in_one_message: bool

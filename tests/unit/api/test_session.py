@@ -174,6 +174,7 @@ async def test_requests_beyond_a_limit_are_refused(small_api: Api) -> None:
     assert error_of(caught.value)[0] == exhausted
 
 
+@pytest.mark.ci
 async def test_long_replies_end_early_with_more_set(small_api: Api) -> None:
     api = small_api
     one = await opened(api, id=1)

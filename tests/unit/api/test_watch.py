@@ -139,6 +139,7 @@ async def test_a_delete_has_its_cause(api: Api) -> None:
     await client.done()
 
 
+@pytest.mark.ci
 async def test_a_watch_from_a_revision_replays(api: Api) -> None:
     for i in range(300):
         await put(api, f"/{i}")
@@ -232,6 +233,7 @@ async def large_backlog(api: Api) -> None:
         await put(api, f"/{i:02}", "x" * 100_000)
 
 
+@pytest.mark.ci
 async def test_no_progress_between_the_messages_of_one_delivery(api: Api) -> None:
     client = Client(api)
     await client.create(watch_id=1, selector=prefix("/"))
@@ -251,6 +253,7 @@ async def test_no_progress_between_the_messages_of_one_delivery(api: Api) -> Non
     await client.done()
 
 
+@pytest.mark.ci
 async def test_nothing_is_sent_after_a_cancelled_watch(api: Api) -> None:
     client = Client(api)
     await client.create(watch_id=1, selector=prefix("/"))

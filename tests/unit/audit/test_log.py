@@ -166,6 +166,7 @@ def test_a_single_file(tmp_path: Path) -> None:
     assert numbers(search_all(files))[-1] == 49
 
 
+@pytest.mark.ci
 def test_a_search_continues_while_files_are_rotated(tmp_path: Path) -> None:
     limits = Limits(audit_file_size_bytes_max=2 * READ_SIZE_BYTES, audit_files_max=3)
     files = AuditFiles(tmp_path / "audit.log", limits)
@@ -264,6 +265,7 @@ async def test_repeated_entries_are_counted(tmp_path: Path) -> None:
     log.record(WRONG)  # has no effect after the end
 
 
+@pytest.mark.ci
 async def test_a_flood_of_different_entries(tmp_path: Path) -> None:
     """A client can neither fill the disk nor hide the entries of other clients and of operators."""
     log = AuditLog(tmp_path / "audit.log", SMALL)

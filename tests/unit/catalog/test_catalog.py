@@ -100,6 +100,7 @@ async def test_the_catalog_is_not_ready_without_a_quorum() -> None:
             assert catalog.ready and ids(catalog) == ["a"], "once it knew, it goes on"
 
 
+@pytest.mark.ci
 async def test_readers_see_whole_revisions() -> None:
     async with Bus() as bus, following(bus) as catalog:
         await catalog.wait_ready()

@@ -112,6 +112,7 @@ FIELDS = [
 URLS = st.text(alphabet="htps:/[]@?#a0.%9", max_size=20).map(lambda text: "http://" + text)
 
 
+@pytest.mark.ci
 @settings(max_examples=40)
 @given(
     st.sampled_from(["http", "tcp", "grpc", "ttl"]),
@@ -157,6 +158,7 @@ def client_checks() -> st.SearchStrategy[ClientCheck]:
     )
 
 
+@pytest.mark.ci
 @settings(max_examples=40)
 @given(client_checks())
 def test_checks_of_the_client_library_are_valid(check: ClientCheck) -> None:

@@ -367,6 +367,7 @@ def test_the_note_has_the_reason() -> None:
     assert "session expired" in reported["note"]
 
 
+@pytest.mark.ci
 def test_the_size_of_a_command_is_bounded() -> None:
     cluster = Cluster()
     cluster.apply(SessionOpen(1, 1000))

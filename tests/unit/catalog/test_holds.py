@@ -141,6 +141,7 @@ async def stage() -> AsyncIterator[Stage]:
             assert not (holds._by_key or holds._by_session or holds._planned or holds._tasks)
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize(("ttl_ms", "ping_s"), [(10_000, 2), (3_000, 0.6), (600_000, 2)])
 async def test_an_open_call_gets_pings_and_writes_nothing(stage, ttl_ms, ping_s) -> None:
     call = await stage.call(ttl_ms=ttl_ms)
@@ -386,6 +387,7 @@ async def test_a_call_fails_within_five_seconds_if_nothing_renews_its_session(st
     assert soon(0) - call.lines[-1] < 4.8
 
 
+@pytest.mark.ci
 async def test_many_calls_are_renewed_in_few_rounds(stage) -> None:
     calls = []
     for number in range(200):

@@ -5,6 +5,7 @@ from __future__ import annotations
 import gc
 import time
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -143,6 +144,7 @@ def test_proxies_replace_the_instances_as_endpoints() -> None:
     assert [i.address for i in index.endpoints("a")] == ["10.0.0.1"]
 
 
+@pytest.mark.ci
 def test_changes_of_a_large_service_are_cheap() -> None:
     def fill(count: int) -> float:
         index = Index()

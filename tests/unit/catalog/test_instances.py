@@ -135,6 +135,7 @@ FIELDS = [
 ]
 
 
+@pytest.mark.ci
 @given(st.dictionaries(st.sampled_from(FIELDS), JSON) | st.binary(max_size=30))
 def test_no_value_raises(written: dict[str, Any] | bytes) -> None:
     value = written if isinstance(written, bytes) else json.dumps(PLAIN | written).encode()

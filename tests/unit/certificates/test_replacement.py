@@ -41,6 +41,7 @@ class Killed(BaseException):
     pass
 
 
+@pytest.mark.ci
 def test_a_step_that_was_killed_is_repeated(setup: Path, tmp_path: Path) -> None:
     old, replace = (setup / "n1/ca.pem").read_bytes(), os.replace
     for survived in itertools.count():

@@ -61,6 +61,7 @@ def test_a_chain_ends_with_its_first_certificate_and_authorities_with_their_last
     assert validity_of_chain(file, "a.example") == validity_of_authorities(file) == Validity()
 
 
+@pytest.mark.ci
 async def test_a_node_reports_the_certificates_that_it_uses(folder, tmp_path, monkeypatch):
     pair, ca = certify(folder, ["other.example"]), str(folder.pair("ca").certificate)
     clients, peers, http = (f"127.0.0.1:{port}" for port in find_free_ports(3))

@@ -56,6 +56,7 @@ async def test_without_checks_nothing_is_written() -> None:
         await on.wait(lambda: on.bus.nodes[0].state.session_count == 1)
 
 
+@pytest.mark.ci
 async def test_checks_are_spread_and_move_when_a_node_stops() -> None:
     async with stage("abc") as on, target() as aim:
         for n in range(20):

@@ -13,6 +13,7 @@ from coordinator_client.cli.commands import root
 from tests.unit.cli.conftest import Coordctl
 
 
+@pytest.mark.ci
 def test_all_commands_exist_and_have_help(coordctl: Coordctl) -> None:
     promised = (
         "put get ls del watch txn session lock register services status members member move-leader"

@@ -68,6 +68,7 @@ def test_services_instances_members_and_contexts(live):
     assert offered(at, "get --context=st", "st") == ["staging"]
 
 
+@pytest.mark.ci
 def test_errors_are_silent(live, monkeypatch):
     live.client.put("/a/1")
     live.add_ann(a="read")

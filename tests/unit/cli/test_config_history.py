@@ -67,6 +67,7 @@ def documents(client):
     return {kv.name: kv.text for kv in client.range_all("/config/", prefix=True)}
 
 
+@pytest.mark.ci
 def test_history_diff_and_rollback_work_after_compaction(client, config) -> None:
     # More than fits into one reply.
     good = {f"/config/orders/{profile}.yaml": "a: 1".ljust(900) for profile in "abcd"}
@@ -93,6 +94,7 @@ def test_history_diff_and_rollback_work_after_compaction(client, config) -> None
     assert documents(client) == good
 
 
+@pytest.mark.ci
 def test_a_rollback_restores_more_documents_than_a_transaction_takes(client, config) -> None:
     puts = [Put(f"/config/orders/default/value{number}", "1") for number in range(200)]
     first = client.txn().then(*puts).commit(bulk=True).revision

@@ -138,6 +138,7 @@ def test_files_of_flagd(coordctl: Coordctl, tmp_path: Path) -> None:
     assert "no object 'flags'" in coordctl.run("import", "-", code=2, stdin="[]").output
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("size", [1, 10_000])
 def test_an_import_of_many_flags_is_exported_and_imported_again(coordctl, tmp_path, size):
     flags = {f"f{n:03}": {"state": "ENABLED", "variants": {"a": "é" * size}} for n in range(130)}

@@ -287,6 +287,7 @@ def test_a_clock_that_is_no_number_is_refused(patient: Patient) -> None:
         decode_message(encode_message(msgspec.structs.replace(reply, vitals=vitals)))
 
 
+@pytest.mark.ci
 def test_disk_space(patient: Patient) -> None:
     patient.bus.disk_free_bytes[2] = 500 << 20
     patient.do(patient.b._space.look)
@@ -325,6 +326,7 @@ def test_the_quota_of_the_state(patient: Patient) -> None:
     assert "has reached its quota" in patient.finds(2, "critical quotas")
 
 
+@pytest.mark.ci
 def test_quotas_and_paths_are_shown_to_those_who_may_know_them(patient: Patient) -> None:
     patient.b.measures.backups = BackupStatus(60, error="/mnt/secret is full")
     with patient.client(user="root", password="top") as client:
@@ -414,6 +416,7 @@ def test_backups(patient: Patient) -> None:
     assert "a has taken no backup for 3 hours" in patient.finds(1, "warning backups a")
 
 
+@pytest.mark.ci
 def test_settings_and_authorities_that_differ(patient: Patient) -> None:
     def trust(node: Any, signer: str, *trusted: str, revoked: bool = False) -> None:
         later = time.time() + 100 * DAY_S

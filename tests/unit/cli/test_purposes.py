@@ -99,6 +99,7 @@ USES: dict[str, Callable[[Client, str], object]] = {
 }
 
 
+@pytest.mark.ci
 def test_one_grant_gives_an_application_its_own_things_and_no_others(team: Team) -> None:
     assert team.role("grant", "--app shop") == "team has --app shop\n"
     for use in USES.values():
@@ -141,6 +142,7 @@ def test_the_grant_in_a_refusal(need: Need, grant: str | None) -> None:
     assert (found and found[1]) == grant
 
 
+@pytest.mark.ci
 def test_purposes_take_nothing_from_each_other(team: Team) -> None:
     team.role("grant", "--app shop --settings till")
     team.role("revoke", "--app shop")

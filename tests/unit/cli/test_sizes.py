@@ -34,6 +34,7 @@ def test_du_lists_the_largest_prefixes_first(live, monkeypatch):
     assert summary.startswith("the state takes")
 
 
+@pytest.mark.ci
 def test_du_shows_only_what_the_user_may_read(live):
     for key in ("/a/1", "/secret/1", "/secret/2", "/z/1"):
         live.client.put(key)

@@ -157,6 +157,7 @@ def test_services(blocking: Client) -> None:
     assert blocking.instances("pay") == ()
 
 
+@pytest.mark.ci
 def test_one_client_serves_many_threads(stage_thread: StageThread, blocking: Client) -> None:
     problems: list[Exception] = []
 

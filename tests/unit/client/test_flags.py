@@ -169,6 +169,7 @@ async def test_flags_follow_to_another_cluster(
         assert (flags.get("old", 0), flags.get("new", 0)) == (1 if restored else 0, 2)
 
 
+@pytest.mark.ci
 def test_flags_go_on_in_a_forked_process(blocking: Client) -> None:
     blocking.put_flag("a", {"variants": {"v": 1}, "defaultVariant": "v"})
     with blocking.flags() as flags:

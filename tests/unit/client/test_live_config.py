@@ -179,6 +179,7 @@ def test_the_blocking_client(blocking: Client) -> None:
         assert config.current == {"a": {"b": [1]}}
 
 
+@pytest.mark.ci
 def test_a_forked_child_follows_changes(blocking: Client) -> None:
     blocking.put("/config/orders/default.yaml", "port: 1")
     with blocking.config("orders", into=Settings) as config:

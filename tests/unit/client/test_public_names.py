@@ -79,6 +79,7 @@ def test_public_names_are_documented(variant: types.ModuleType) -> None:
     assert not bare
 
 
+@pytest.mark.ci
 def test_parts_can_be_used_without_a_client() -> None:
     program = """
 import sys
@@ -100,6 +101,7 @@ else:
     subprocess.run([sys.executable, "-c", program], check=True)
 
 
+@pytest.mark.ci
 def test_the_blocking_client_has_no_event_loop() -> None:
     """It works where no event loop can be created."""
     code = (

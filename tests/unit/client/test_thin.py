@@ -64,6 +64,7 @@ except SystemExit as ended:
 """
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize(
     ("program", "others"),
     [

@@ -235,6 +235,7 @@ async def test_a_removed_member_is_informed(authority):
             await two.listener.until(lambda: two.listener.removals > 0)
 
 
+@pytest.mark.ci
 async def test_members_that_require_tls_neither_accept_nor_make_plain_connections(
     authority, caplog, monkeypatch
 ):
@@ -288,6 +289,7 @@ async def test_changed_files_apply_to_new_connections(tmp_path, monkeypatch, cap
             await both_connected(one, two)
 
 
+@pytest.mark.ci
 async def test_a_revoked_certificate_is_refused(tmp_path, monkeypatch, caplog):
     """The existing connection of that member is closed, too."""
     monkeypatch.setattr(transport, "RENEW_S", 0.01)

@@ -102,6 +102,7 @@ async def test_the_interval_of_snapshots_grows_with_the_state(
         assert 6 <= counts[1] <= 10
 
 
+@pytest.mark.ci
 async def test_a_restarted_member_knows_the_size_of_its_state(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

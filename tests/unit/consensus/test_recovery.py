@@ -129,6 +129,7 @@ def test_the_loss_of_a_whole_file_is_noticed_after_a_power_failure() -> None:
     assert start(disk).recovery.lost is not None
 
 
+@pytest.mark.ci
 def test_no_crash_or_power_failure_looks_like_a_loss() -> None:
     for crash_at in range(1, 120):
         disk, _ = used(members=1, count=2)

@@ -202,6 +202,7 @@ def transfer(source: SnapshotStore, snapshot: Snapshot, target: SnapshotStore) -
         target.receive(offset, source.read(snapshot, offset, 1_000))
 
 
+@pytest.mark.ci
 def test_files_are_synced_while_they_grow() -> None:
     """Otherwise a sync of the journal would wait for a whole snapshot on the same disk."""
     disk = FaultDisk()

@@ -101,6 +101,7 @@ async def test_clients_may_connect_without_tls_if_it_is_optional(authority: Auth
         await until(lambda: statistics.connections_open == 0)
 
 
+@pytest.mark.ci
 async def test_handshakes_of_vanished_clients_are_removed(authority: Authority) -> None:
     encryption = Encryption(*authority.issue("localhost"))
     async with serving(encryption=encryption) as (front, _, port):

@@ -91,6 +91,7 @@ async def test_old_versions_are_refused(authority: Authority) -> None:
             )
 
 
+@pytest.mark.ci
 @on_both_hosts
 async def test_a_client_without_a_certificate_is_refused_if_one_is_required(
     authority: Authority, tmp_path: Path, host: str
@@ -106,6 +107,7 @@ async def test_a_client_without_a_certificate_is_refused_if_one_is_required(
             assert refused.value.code() is grpc.StatusCode.UNAVAILABLE
 
 
+@pytest.mark.ci
 async def test_client_certificates_are_accepted_if_tls_is_optional(authority: Authority) -> None:
     encryption = Encryption(*authority.issue("localhost"), authority.file, required=False)
     async with serving(encryption=encryption) as (_, _, port):
@@ -234,6 +236,7 @@ async def test_a_server_that_stops_closes_encrypted_connections(authority: Autho
         assert [code for code, _, _ in client.goaways] == [0, 0]
 
 
+@pytest.mark.ci
 def test_unusable_files_are_configuration_errors(authority: Authority, tmp_path: Path) -> None:
     certificate, key = authority.issue("localhost")
     _, strange_key = authority.issue("somebody")
@@ -256,6 +259,7 @@ def test_unusable_files_are_configuration_errors(authority: Authority, tmp_path:
             Encryption(*files)
 
 
+@pytest.mark.ci
 async def test_grpcio_refuses_and_ends_the_calls_of_a_revoked_certificate(
     tmp_path: Path, monkeypatch
 ) -> None:

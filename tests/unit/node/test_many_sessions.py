@@ -183,6 +183,7 @@ async def test_a_keep_alive_that_waits_for_its_turn_comes_before_an_expiry(bus: 
     assert renewals is not None and all(each.ttl_ms for each in renewals)
 
 
+@pytest.mark.ci
 async def test_keep_alives_that_wait_too_long_are_refused_and_their_wait_is_excused(
     bus: Bus,
 ) -> None:
@@ -208,6 +209,7 @@ async def test_a_report_that_waits_does_not_undo_a_later_keep_alive(bus: Bus) ->
     assert [session.id for session in bus.nodes[0].state.sessions()] == IDS[-1:]
 
 
+@pytest.mark.ci
 async def test_the_guard_judges_all_sessions_that_end_together(bus: Bus) -> None:
     bus.nodes[1]._expirer._endings._policy = Guard(Limits(), Timing())
     bus.elect(2)
@@ -258,6 +260,7 @@ async def test_a_session_is_renewed_while_another_of_its_batch_is_being_ended(bu
     assert renewals is not None and [each.ttl_ms for each in renewals] == [0, 1000 * TTL_S]
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("at_once", [True, False])
 async def test_an_expiry_stays_open_if_its_repetition_is_refused(bus: Bus, at_once: bool) -> None:
     expirer, loop = bus.nodes[0]._expirer, asyncio.get_running_loop()
@@ -297,6 +300,7 @@ def fail_once(patch: pytest.MonkeyPatch, owner: object, name: str, call: int = 1
     return errors
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("name", ["first_is_due", "_still_due", "_groups"])
 async def test_a_check_that_fails_loses_no_session(
     bus: Bus, monkeypatch: pytest.MonkeyPatch, name: str
@@ -309,6 +313,7 @@ async def test_a_check_that_fails_loses_no_session(
     assert len(errors) == 1
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("name", ["_is_guarded", "keep"])
 async def test_a_policy_that_fails_keeps_no_session_from_ending(
     bus: Bus, monkeypatch: pytest.MonkeyPatch, name: str
@@ -319,6 +324,7 @@ async def test_a_policy_that_fails_keeps_no_session_from_ending(
     assert not guard._expiring
 
 
+@pytest.mark.ci
 async def test_closed_sessions_leave_the_heap_before_their_ttl(bus: Bus) -> None:
     for _ in range(3 * len(IDS)):
         both = (SessionOpen(1_000, 3_600_000), SessionClose(1_000))

@@ -142,6 +142,7 @@ async def test_a_snapshot_reuses_the_keys_that_did_not_change(bus: Bus, compacte
     assert follower.state.digest() == leader.state.digest()
 
 
+@pytest.mark.ci
 async def test_the_memory_of_a_replaced_state_is_returned_while_it_is_freed(
     bus: Bus, monkeypatch: pytest.MonkeyPatch
 ) -> None:

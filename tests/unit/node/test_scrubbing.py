@@ -105,6 +105,7 @@ async def test_scrubbing_can_be_disabled() -> None:
     assert not scrubbing.rounds
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize(
     "limits", [Limits(history_revisions_max=50), Limits(history_size_bytes_max=10_000)]
 )

@@ -1,5 +1,6 @@
 from __future__ import annotations
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -70,6 +71,7 @@ class Counted(bytes):
         return bytes.__gt__(self, other)
 
 
+@pytest.mark.ci
 def test_the_cost_of_a_lookup_does_not_grow_with_the_number_of_selectors() -> None:
     index = SelectorIndex[int]()
     for number in range(3_000):

@@ -145,6 +145,7 @@ async def test_only_members_take_part() -> None:
         assert shares(a)
 
 
+@pytest.mark.ci
 async def test_irrelevant_keys_are_not_read(monkeypatch: pytest.MonkeyPatch) -> None:
     async with Bus() as bus, holding(bus, 0) as a:
         await until(lambda: shares(a))
@@ -217,6 +218,7 @@ async def test_no_slot_is_held_by_two_nodes() -> None:
 NAMES = st.sets(st.text(alphabet="abn0123.-", min_size=1, max_size=8), min_size=1, max_size=7)
 
 
+@pytest.mark.ci
 @settings(max_examples=25)
 @given(NAMES)
 def test_each_slot_belongs_to_one_node(names: set[str]) -> None:
@@ -225,6 +227,7 @@ def test_each_slot_belongs_to_one_node(names: set[str]) -> None:
     assert share_of("not among them", names) == frozenset()
 
 
+@pytest.mark.ci
 @settings(max_examples=25)
 @given(NAMES, st.text(alphabet="xyz", min_size=1, max_size=8))
 def test_a_new_node_moves_no_slots_between_others(names: set[str], new: str) -> None:

@@ -293,6 +293,7 @@ async def test_wait_returns_when_there_are_events() -> None:
     await waiter
 
 
+@pytest.mark.ci
 async def test_every_watch_gets_a_random_history_completely() -> None:
     for seed in range(30):
         rng = random.Random(seed)
@@ -363,6 +364,7 @@ async def test_a_watch_of_few_unchanged_keys_reads_no_history(monkeypatch) -> No
     assert drain(stream) == {1: [(world.state.revision, (b"a2",))]}
 
 
+@pytest.mark.ci
 async def test_a_resumed_watch_misses_no_change_after_compaction_or_a_snapshot() -> None:
     for seed in range(30):
         rng, world, changed = random.Random(seed), World(), {}

@@ -86,6 +86,7 @@ async def refused(bus: Bus, op: Op) -> str:
     return caught.value.message
 
 
+@pytest.mark.ci
 async def test_documents_must_fit(bus: Bus, prover: Counting) -> None:
     await write(bus, Put(KEY, b"port: 1"))
     assert prover.calls == 0
@@ -109,6 +110,7 @@ async def test_documents_must_fit(bus: Bus, prover: Counting) -> None:
     assert prover.calls == calls
 
 
+@pytest.mark.ci
 async def test_next_versions_must_fit_too(bus: Bus) -> None:
     await write(bus, Put(SCHEMA, port_below(10)))
     key = KEY + NEXT
@@ -118,6 +120,7 @@ async def test_next_versions_must_fit_too(bus: Bus) -> None:
     assert "port: " in await refused(bus, Put(SCHEMA, port_below(1)))
 
 
+@pytest.mark.ci
 async def test_schemas_must_fit_documents(bus: Bus) -> None:
     await write(bus, Put(KEY, b"port: 20"))
     assert "port: the value is greater" in await refused(bus, Put(SCHEMA, port_below(10)))
@@ -127,6 +130,7 @@ async def test_schemas_must_fit_documents(bus: Bus) -> None:
     await refused(bus, Txn((), (Put(SCHEMA, port_below(3)), Put(KEY, b"port: 5"))))
 
 
+@pytest.mark.ci
 async def test_a_schema_that_changes_during_the_check_counts(bus: Bus, prover: Counting) -> None:
     await write(bus, Put(SCHEMA, port_below(10)))
 
@@ -143,6 +147,7 @@ async def test_a_schema_that_changes_during_the_check_counts(bus: Bus, prover: C
     await write(bus, Put(KEY, b"port: 2"))
 
 
+@pytest.mark.ci
 async def test_numbered_writes_keep_their_numbers(bus: Bus) -> None:
     deadline = asyncio.get_running_loop().time() + 30
     await bus.nodes[0].propose(SessionOpen(7, 60_000), deadline)
@@ -153,6 +158,7 @@ async def test_numbered_writes_keep_their_numbers(bus: Bus) -> None:
     assert kv is not None and kv.version == 1
 
 
+@pytest.mark.ci
 async def test_a_check_that_takes_forever_is_ended(
     bus: Bus, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -27,6 +27,7 @@ def test_root_needs_a_way_to_prove_itself():
         load({"auth_from_start": True}, {}, sections=())
 
 
+@pytest.mark.ci
 async def test_nobody_is_served_before_authentication_is_on(tmp_path, monkeypatch):
     folder = CertificateFolder(tmp_path)
     ca = str(folder.store("ca", create_authority(1)).certificate)

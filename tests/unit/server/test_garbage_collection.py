@@ -52,6 +52,7 @@ def test_objects_are_frozen_when_many_watches_were_added_or_ended() -> None:
     assert [freezer.update(0, count) for count in counts] == worth
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("cycles", [False, True])
 def test_frozen_objects_are_only_collected_if_ended_watches_left_many(cycles: bool) -> None:
     class Circle:

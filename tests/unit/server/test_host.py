@@ -137,6 +137,7 @@ def tls_flags(authority: Authority) -> dict[str, str]:
     }
 
 
+@pytest.mark.ci
 async def test_it_has_its_ports_its_setting_and_its_metric(tmp_path: Path) -> None:
     async with running(tmp_path, {"COORDINATOR_TOY_MISSING": "nothing"}) as toy:
         line = await toy.connect()
@@ -148,6 +149,7 @@ async def test_it_has_its_ports_its_setting_and_its_metric(tmp_path: Path) -> No
         assert await line.read() == ""
 
 
+@pytest.mark.ci
 async def test_its_writes_have_the_limits_of_all_others(tmp_path: Path) -> None:
     async with running(tmp_path, {"COORDINATOR_LIMITS_REQUEST_SIZE_BYTES_MAX": "30000"}) as toy:
         line = await toy.connect()
@@ -156,6 +158,7 @@ async def test_its_writes_have_the_limits_of_all_others(tmp_path: Path) -> None:
         assert [await line.ask("put k v"), await line.ask("k")] == ["ok", "v"]
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("confirmed", [True, False])
 async def test_it_reads_only_what_a_majority_has_confirmed(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, confirmed: bool
@@ -240,6 +243,7 @@ async def test_revoked_certificates_are_cut_off_and_refused(
         assert await kept.ask("/a/1") == "one"
 
 
+@pytest.mark.ci
 async def test_clients_log_in_and_have_the_rights_of_their_user(tmp_path: Path) -> None:
     async with running(tmp_path) as toy:
         early = await toy.connect()
@@ -265,6 +269,7 @@ async def test_clients_log_in_and_have_the_rights_of_their_user(tmp_path: Path) 
         assert '"127.0.0.1"' in next(entry for entry in audit if word in entry)
 
 
+@pytest.mark.ci
 async def test_pages_of_other_sites_can_not_use_it(tmp_path: Path) -> None:
     async with running(tmp_path) as toy:
         page = {"Origin": "https://other.example"}
@@ -272,6 +277,7 @@ async def test_pages_of_other_sites_can_not_use_it(tmp_path: Path) -> None:
         assert (await toy.get("/a/1", headers=page | {"Host": "other.example"}))[0] == 403
 
 
+@pytest.mark.ci
 async def test_strangers_have_a_limited_time_to_log_in(tmp_path: Path) -> None:
     async with running(tmp_path, {"COORDINATOR_TIMING_CLIENT_GREETING_MS": "50"}) as toy:
         early = await toy.connect()
@@ -280,6 +286,7 @@ async def test_strangers_have_a_limited_time_to_log_in(tmp_path: Path) -> None:
         assert [await early.read(), await (await toy.connect()).read()] == ["", ""]
 
 
+@pytest.mark.ci
 async def test_an_optional_log_in_ends_with_its_password_too(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -294,6 +301,7 @@ async def test_an_optional_log_in_ends_with_its_password_too(
         assert await stranger.ask("/a/1") == "LOGIN_REQUIRED"
 
 
+@pytest.mark.ci
 async def test_connections_are_limited(tmp_path: Path) -> None:
     async with running(tmp_path, {"COORDINATOR_LIMITS_TOY_CONNECTIONS_MAX": "1"}) as toy:
         first = await toy.connect()
@@ -307,6 +315,7 @@ async def test_connections_are_limited(tmp_path: Path) -> None:
         assert (await toy.get("/a/1"))[0] == 503
 
 
+@pytest.mark.ci
 async def test_its_task_starts_again_after_an_error(tmp_path: Path) -> None:
     async with running(tmp_path) as toy:
         await toy.put(b"/a/number", b"no number")

@@ -26,6 +26,7 @@ except ZeroDivisionError:
 """
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("form", ["text", "json"])
 def test_each_format_respects_the_level(form: str) -> None:
     done = subprocess.run(

@@ -16,6 +16,7 @@ from coordinator.tools.recovery import regain_root as command
 from tests.unit.server.test_host import running
 
 
+@pytest.mark.ci
 async def test_only_a_request_that_has_not_expired_counts(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -79,6 +79,7 @@ async def test_a_revocation_ends_connections_and_outlasts_its_key(tmp_path: Path
     await server.stop()
 
 
+@pytest.mark.ci
 async def test_only_root_revokes(tmp_path: Path) -> None:
     async with running(tmp_path) as toy:
         await toy.use_accounts()
@@ -95,6 +96,7 @@ async def test_only_root_revokes(tmp_path: Path) -> None:
     assert any("revoke certificate" in each and "revoked/1F" in each for each in entries)
 
 
+@pytest.mark.ci
 async def test_revocations_beyond_the_limit_are_not_confirmed(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -65,6 +65,7 @@ async def put(address: str, key: bytes) -> int:
         return int(response.header.revision)
 
 
+@pytest.mark.ci
 async def test_a_node_alone_serves_and_recovers(tmp_path: Path) -> None:
     settings = config(tmp_path)
     revisions = []
@@ -77,6 +78,7 @@ async def test_a_node_alone_serves_and_recovers(tmp_path: Path) -> None:
     assert revisions == [2, 3, 4, 5]
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("failed", [False, True])
 async def test_a_sound_node_takes_a_snapshot_when_it_stops(tmp_path, monkeypatch, failed):
     monkeypatch.setattr(log_compaction, "QUIET_S", 3600)
@@ -97,6 +99,7 @@ async def test_a_sound_node_takes_a_snapshot_when_it_stops(tmp_path, monkeypatch
     await server.stop()
 
 
+@pytest.mark.ci
 @pytest.mark.skipif(HOST != "front", reason="grpcio's server only supports HTTP/2")
 @pytest.mark.parametrize("elsewhere_too", [True, False])
 async def test_http_is_answered_on_the_client_port(tmp_path: Path, elsewhere_too: bool) -> None:
@@ -121,6 +124,7 @@ async def test_http_is_answered_on_the_client_port(tmp_path: Path, elsewhere_too
         await server.stop()
 
 
+@pytest.mark.ci
 async def test_a_stopping_node_is_not_ready(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -142,6 +146,7 @@ async def test_a_stopping_node_is_not_ready(
     assert reported == ["ok\n", "not ready: it is stopping\n"]
 
 
+@pytest.mark.ci
 async def test_three_nodes_elect_replicate_and_agree(tmp_path: Path) -> None:
     names = ("n1", "n2", "n3")
     cluster = tuple(Member(name, f"127.0.0.1:{free_port()}") for name in names)
@@ -188,6 +193,7 @@ async def ask_with_leader(address: str) -> int:
         return int(response.header.revision)
 
 
+@pytest.mark.ci
 async def test_a_node_that_starts_serves_when_it_knows_a_leader(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -271,6 +277,7 @@ async def test_a_node_that_must_stop_does_not_begin_to_serve(tmp_path: Path) -> 
         await server.stop()
 
 
+@pytest.mark.ci
 async def test_a_node_runs_health_checks(tmp_path: Path) -> None:
     settings = replace(config(tmp_path), limits=Limits(check_interval_ms_min=100))
     server = await make(settings)
@@ -295,6 +302,7 @@ async def test_a_node_runs_health_checks(tmp_path: Path) -> None:
         await server.stop()
 
 
+@pytest.mark.ci
 async def test_a_node_answers_dns_if_configured(tmp_path: Path) -> None:
     settings = config(tmp_path).having(DnsSettings(dns_address=f"127.0.0.1:{free_port()}"))
     port = int(settings.of(DnsSettings).dns_address.rpartition(":")[2])
@@ -345,6 +353,7 @@ async def test_an_address_in_use_is_a_config_error(tmp_path: Path, field: str) -
         await server.stop()
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize(
     ("limits", "kind"),
     [
@@ -385,6 +394,7 @@ async def test_above_the_quota_only_writes_that_free_space_are_accepted(
         await server.stop()
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("leads", [True, False])
 async def test_a_diverged_node_stops_and_the_others_continue(tmp_path: Path, leads: bool) -> None:
     ports = [(free_port(), free_port()) for _ in range(3)]

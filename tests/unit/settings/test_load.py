@@ -265,6 +265,7 @@ def test_networks_are_text_or_a_list() -> None:
         assert config.of(CheckSettings).checks_allowed_networks == expected
 
 
+@pytest.mark.ci
 def test_each_variable_and_default_is_accepted():
     for setting in all_settings(SECTIONS).values():
         assert load({}, {setting.variable: setting.default_text}) == load({}, {}), setting.name

@@ -125,6 +125,7 @@ async def running(folder, **limits):
         yield Node(server, ports, cleanup)
 
 
+@pytest.mark.ci
 async def test_connections_of_a_gateway(tmp_path):
     async with running(tmp_path, toy_connections_max=10) as node:
         strangers = [await node.connect("toy") for _ in range(10)]
@@ -136,6 +137,7 @@ async def test_connections_of_a_gateway(tmp_path):
         assert await strangers[-1].ask("login root secret") == "ok"
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("port", ["client", "http"])
 async def test_connections_of_http(tmp_path, port):
     async with running(tmp_path, http_connections_max=10) as node:
@@ -145,6 +147,7 @@ async def test_connections_of_http(tmp_path, port):
         assert await node.get("bob", "/usage", port) == "200"
 
 
+@pytest.mark.ci
 async def test_long_polls(tmp_path):
     async with running(tmp_path, http_connections_max=25) as node:
         assert [await node.get("", "/cluster/live") for _ in range(2)] == ["200", "429"]
@@ -154,6 +157,7 @@ async def test_long_polls(tmp_path):
         assert await node.get("bob", watch % "b") == "200"
 
 
+@pytest.mark.ci
 async def test_connections_of_grpc(tmp_path):
     async with running(tmp_path, connections_max=10) as node:
         for _ in range(10):
@@ -182,6 +186,7 @@ async def test_streams_of_grpc(tmp_path):
         await until(lambda: not node.held("streams", "ann"))
 
 
+@pytest.mark.ci
 async def test_unfinished_calls_of_strangers_make_room(tmp_path):
     async with running(tmp_path, streams_max=5) as node:
         channel = node.channel()
@@ -191,6 +196,7 @@ async def test_unfinished_calls_of_strangers_make_room(tmp_path):
         assert await calls[0].code() is grpc.StatusCode.UNAVAILABLE
 
 
+@pytest.mark.ci
 async def test_flags_and_webhooks(tmp_path):
     async with running(tmp_path, flags_max=5, webhooks_max=5) as node:
         flag = {"variants": {"v": 1}}
@@ -203,6 +209,7 @@ async def test_flags_and_webhooks(tmp_path):
         assert (await node.http("ann", "PUT", "/flags/ann0", flag))[0] == 200
 
 
+@pytest.mark.ci
 async def test_quotas_through_every_interface(tmp_path):
     async with running(tmp_path) as node:
         root, ann = await node.client("root"), await node.client("ann")

@@ -381,6 +381,7 @@ def crowd() -> Accounts:
     return accounts
 
 
+@pytest.mark.ci
 def test_a_check_costs_the_same_among_thousands_of_users() -> None:
     """Counted instead of timed."""
     tracemalloc.start()

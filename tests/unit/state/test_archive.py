@@ -217,6 +217,7 @@ def random_command(chance, revision):
     return TrimArchive(((key, chance.randrange(revision + 1)),), groups)
 
 
+@pytest.mark.ci
 @examples(40)
 @given(seeds)
 def test_every_answer_is_that_of_complete_history(seed):

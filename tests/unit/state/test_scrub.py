@@ -248,6 +248,7 @@ def test_a_step_looks_at_few_records_when_the_state_has_grown(
     assert steps > 150
 
 
+@pytest.mark.ci
 @examples(80)
 @given(seeds, lengths, st.integers(1, 4), st.lists(st.integers(0, 4), min_size=1, max_size=9))
 def test_changes_during_a_scrub_are_not_reported_as_damage(

@@ -37,6 +37,7 @@ def stream(machine: StateMachine) -> bytes:
     return b"".join(machine.capture().encode())
 
 
+@pytest.mark.ci
 @examples(150)
 @given(seeds, lengths, st.integers(1, 5), st.lists(st.integers(0, 9), min_size=1, max_size=9))
 def test_changes_during_a_capture_are_not_in_it(
@@ -87,6 +88,7 @@ def test_parts_of_a_large_state_have_a_limited_size() -> None:
     assert other.digest() == machine.digest()
 
 
+@pytest.mark.ci
 def test_parts_of_a_large_revision_have_a_limited_size() -> None:
     machine = StateMachine()
     for number in range(0, 6000, 100):
@@ -118,6 +120,7 @@ def test_parts_of_large_results_have_a_limited_size() -> None:
     assert other.digest() == machine.digest()
 
 
+@pytest.mark.ci
 def test_parts_can_be_encoded_on_another_thread_after_a_release() -> None:
     machine = StateMachine()
     for number in range(0, 5000, 100):

@@ -79,6 +79,7 @@ async def test_diff(here, there):
     ]
 
 
+@pytest.mark.ci
 async def test_mistakes_change_nothing_and_are_no_success(here, tmp_path):
     await here.put("/a/1")
     backup = here.save(tmp_path / "backup")

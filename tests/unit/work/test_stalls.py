@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import time
 
+import pytest
 from structlog.testing import capture_logs
 
 from coordinator.metrics.measures import Measures
@@ -11,6 +12,7 @@ from coordinator.work import stalls
 from coordinator.work.lateness import Lateness
 
 
+@pytest.mark.ci
 def test_the_log_names_what_held_the_loop(monkeypatch):
     # No other delay is logged first.
     monkeypatch.setattr(stalls, "LOG_PAUSE_S", 0)

@@ -27,6 +27,7 @@ async def reason_of(running) -> str:
     return caught.value.reason
 
 
+@pytest.mark.ci
 async def test_a_job_beyond_its_time_or_memory_fails_alone(workers):
     first, text = await workers.run("a", repeat, b"ab", 2, limit_s=5)
     assert text == b"abab" and first != os.getpid()

@@ -21,6 +21,7 @@ def hold(api: Api, **fields):
     return registry_pb2_grpc.RegistryStub(api.channel).Hold(request)
 
 
+@pytest.mark.ci
 async def test_a_call_reports_changes_and_its_end_removes_the_instance(api: Api) -> None:
     old = hold(api, run="old")
     first = await old.read()

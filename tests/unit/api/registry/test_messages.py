@@ -232,6 +232,7 @@ VALUES = st.one_of(
 )
 
 
+@pytest.mark.ci
 @given(st.dictionaries(st.sampled_from([*sorted(CHECK_FIELDS), "other", "http"]), VALUES))
 def test_any_definition_can_be_converted(fields: dict[str, Any]) -> None:
     message = check_message(fields)

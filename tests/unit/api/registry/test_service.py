@@ -343,6 +343,7 @@ async def test_the_state_is_deleted_with_the_definition(api: Api) -> None:
     assert await keys_of_services(api) == []
 
 
+@pytest.mark.ci
 async def test_states_and_registrations_race(api: Api) -> None:
     async def come_and_go() -> None:
         for _ in range(10):

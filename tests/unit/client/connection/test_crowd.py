@@ -201,6 +201,7 @@ def test_a_crowded_node_has_longer_to_answer(spread_s, late_after_s) -> None:
     assert late == pytest.approx(late_after_s, abs=0.11)
 
 
+@pytest.mark.ci
 async def test_only_a_busy_client_has_a_connection_to_the_leader(stage: Stage, monkeypatch) -> None:
     monkeypatch.setattr(asyncio_connection, "DIRECT_S", 1e6)
     leader, own = stage.endpoints[:2]
@@ -239,6 +240,7 @@ def test_a_blocking_client_at_rest_closes_its_second_connection(
         assert client.get("/a") is None
 
 
+@pytest.mark.ci
 async def test_a_client_goes_back_to_its_node_and_misses_nothing(stage: Stage, monkeypatch) -> None:
     monkeypatch.setattr(asyncio_connection, "REST_S", 0.0)
     monkeypatch.setattr(crowd, "SETTLE_S", (0.0, 0.0))
@@ -261,6 +263,7 @@ async def test_a_client_goes_back_to_its_node_and_misses_nothing(stage: Stage, m
         assert mine.session is session and mine.registered
 
 
+@pytest.mark.ci
 async def test_a_client_passes_over_a_learner_that_is_down(stage: Stage, monkeypatch) -> None:
     monkeypatch.setattr(asyncio_connection, "REST_S", 0.0)
     monkeypatch.setattr(crowd, "SETTLE_S", (0.0, 0.0))

@@ -89,6 +89,7 @@ async def test_a_lost_session_does_not_affect_others(stage: Stage) -> None:
         assert [session.lost.is_set() for session in sessions] == [False, True, False, False]
 
 
+@pytest.mark.ci
 async def test_all_sessions_move_to_another_node(stage: Stage) -> None:
     async with aio.connect(stage.addresses, shuffle=False) as client:
         sessions = [await client.session(2).open() for _ in range(3)]

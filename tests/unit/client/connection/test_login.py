@@ -116,6 +116,7 @@ async def test_a_new_password_makes_clients_log_in_again(
     assert ann._connection.login.number == 2
 
 
+@pytest.mark.ci
 async def test_a_password_changed_elsewhere_ends_a_clients_work(
     guarded: Stage, root: aio.Client, ann: aio.Client
 ) -> None:
@@ -128,6 +129,7 @@ async def test_a_password_changed_elsewhere_ends_a_clients_work(
             await ann.get("/a/1")
 
 
+@pytest.mark.ci
 async def test_a_stream_that_the_cluster_ends_is_no_crash(
     guarded: Stage, root: aio.Client, ann: aio.Client
 ) -> None:
@@ -185,6 +187,7 @@ async def test_a_watch_ends_when_the_right_is_revoked(root: aio.Client, ann: aio
             await watch.next(WAIT_S)
 
 
+@pytest.mark.ci
 async def test_views_resume_when_the_right_is_back(root: aio.Client, ann: aio.Client) -> None:
     await root.grant_permission("shop", "read", "/", prefix=True)
     await root.put("/config/shop/default.yaml", "size: 1")
@@ -217,6 +220,7 @@ async def test_views_resume_when_the_right_is_back(root: aio.Client, ann: aio.Cl
             assert errors.empty()
 
 
+@pytest.mark.ci
 async def test_a_view_says_that_no_node_answers(stage: Stage) -> None:
     errors = asyncio.Queue()
     async with (
@@ -334,6 +338,7 @@ def guarded_thread() -> Iterator[StageThread]:
         yield stage
 
 
+@pytest.mark.ci
 def test_threads_and_forked_children(
     guarded_thread: StageThread, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -353,6 +358,7 @@ def test_threads_and_forked_children(
         assert client.history("/a/child")[0].author == "ann"
 
 
+@pytest.mark.ci
 def test_a_keep_alive_gets_a_user_when_authentication_is_turned_on() -> None:
     with (
         StageThread(users=True) as stage,

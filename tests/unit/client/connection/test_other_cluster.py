@@ -79,6 +79,7 @@ async def test_instances_that_the_new_cluster_lacks_are_removed(
         assert (removed.type, removed.instance.id) == (ChangeType.REMOVED, "a")
 
 
+@pytest.mark.ci
 @MADE
 async def test_a_lock_and_its_place_in_the_queue_are_lost(
     stage: Stage, client: aio.Client, restored: bool
@@ -95,6 +96,7 @@ async def test_a_lock_and_its_place_in_the_queue_are_lost(
     assert not await lock.release()
 
 
+@pytest.mark.ci
 @MADE
 async def test_a_waiting_consumer_gets_items_of_the_new_cluster(
     stage: Stage, client: aio.Client, restored: bool

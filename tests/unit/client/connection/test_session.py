@@ -57,6 +57,7 @@ async def test_a_session_is_kept_alive_for_many_ttls(client: aio.Client) -> None
         assert await client.get("/e") is not None
 
 
+@pytest.mark.ci
 async def test_a_session_moves_to_another_node(stage: Stage, client: aio.Client) -> None:
     async with client.session(1) as session:
         await session.put("/e")

@@ -171,6 +171,7 @@ async def test_a_write_with_a_lost_reply_is_not_applied_again(stage: Stage) -> N
     assert result.prev is not None and result.prev.text == "0"
 
 
+@pytest.mark.ci
 async def test_writes_wait_while_large_results_fill_the_window(stage: Stage) -> None:
     """Each result has 1 MiB, and the cluster keeps about 4 MiB for a session."""
     async with aio.connect(stage.addresses, timeout_s=20) as client:
@@ -183,6 +184,7 @@ async def test_writes_wait_while_large_results_fill_the_window(stage: Stage) -> 
     assert versions == sorted([1, 2, 3, 4] * 4)
 
 
+@pytest.mark.ci
 def test_many_threads_share_a_window_while_nodes_fail_and_return(stage_thread: StageThread) -> None:
     endpoints = stage_thread.endpoints
     problems: list[Exception] = []

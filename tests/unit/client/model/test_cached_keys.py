@@ -23,6 +23,7 @@ def delete(key: bytes, revision: int, cause: Cause = Cause.DELETED) -> Event:
     return Event(EventType.DELETE, kv(key, revision), cause=cause)
 
 
+@pytest.mark.ci
 @given(st.lists(st.tuples(st.booleans(), st.dictionaries(KEYS, st.booleans(), max_size=150))))
 def test_the_content_equals_the_result_of_all_batches(
     steps: list[tuple[bool, dict[bytes, bool]]],

@@ -38,6 +38,7 @@ def request_sessions(client: Client) -> set[int]:
     return {s.id for s in client.sessions() if s.metadata == {"purpose": "numbered writes"}}
 
 
+@pytest.mark.ci
 def test_every_acknowledged_write_of_every_process_is_stored(blocking: Client) -> None:
     blocking.put("/before")
     own = request_sessions(blocking)
@@ -55,12 +56,14 @@ def test_every_acknowledged_write_of_every_process_is_stored(blocking: Client) -
     assert own <= request_sessions(blocking)
 
 
+@pytest.mark.ci
 def test_a_child_of_a_child_can_use_the_client(blocking: Client) -> None:
     blocking.put("/a")
     assert in_child(lambda: (blocking.put("/b"), in_child(lambda: blocking.put("/c").revision))[1])
     assert blocking.put("/d").revision > blocking.range("/", prefix=True).kvs[2].mod_revision
 
 
+@pytest.mark.ci
 def test_a_fork_while_threads_write_affects_no_write(blocking: Client) -> None:
     written: list[int] = [0] * 4
     over = threading.Event()
@@ -144,6 +147,7 @@ def test_a_child_that_leaves_a_lock_block_gets_an_error(blocking: Client) -> Non
         assert lock.held
 
 
+@pytest.mark.ci
 def test_an_unused_lock_object_works_in_forked_processes(blocking: Client) -> None:
     lock = blocking.lock("free")
 
@@ -197,6 +201,7 @@ def test_a_registration_still_belongs_to_the_parent(blocking: Client) -> None:
         assert instance.state.status == "passing"
 
 
+@pytest.mark.ci
 def test_views_and_caches_continue_in_the_child(blocking: Client) -> None:
     blocking.put("/c/1")
     with blocking.cache("/c/") as cache, blocking.discover("web") as view:
@@ -297,6 +302,7 @@ async def test_an_asyncio_client_is_refused_in_the_child(stage: Stage, client: a
     assert kv is not None and kv.text == "parent"
 
 
+@pytest.mark.ci
 def test_any_first_use_notices_the_fork(blocking: Client) -> None:
     with (
         blocking.lock("l") as lock,

@@ -121,6 +121,7 @@ async def test_they_enter_together_and_leave_together(client: aio.Client) -> Non
         await ours[0].leave()
 
 
+@pytest.mark.ci
 async def test_rounds_follow_each_other_and_never_mix(client: aio.Client) -> None:
     inside: set[int] = set()
     rounds = dict.fromkeys(range(3), 0)

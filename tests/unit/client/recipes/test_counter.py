@@ -22,6 +22,7 @@ async def test_a_counter_can_be_changed_and_read(client: aio.Client) -> None:
     assert await counter.add(3) == 3
 
 
+@pytest.mark.ci
 async def test_concurrent_increments_are_exact_and_return_each_sum_once(stage: Stage) -> None:
     clients = [await aio.connect(stage.addresses) for _ in range(4)]
     sums: list[int] = []

@@ -129,6 +129,7 @@ def test_the_blocking_client_has_elections(blocking: coordinator_client.Client) 
         assert election.leader() is None
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("writes", [False, True])
 async def test_a_leader_and_its_standby_go_on_after_an_outage(stage: Stage, writes: bool) -> None:
     led: list[tuple[str, int]] = []

@@ -30,6 +30,7 @@ async def test_one_client_holds_the_lock_and_the_next_one_waits(client: aio.Clie
     assert await keys_of(client, "/locks/") == []
 
 
+@pytest.mark.ci
 async def test_clients_get_the_lock_one_at_a_time_in_order(client: aio.Client) -> None:
     inside = 0
     served: list[bytes] = []
@@ -182,6 +183,7 @@ def test_threads_get_a_lock_of_the_blocking_client_in_order(
     assert blocking.range("/locks/", prefix=True).count == 0
 
 
+@pytest.mark.ci
 def test_the_blocking_client_has_timeouts_and_reports_a_loss(
     stage_thread: StageThread, blocking: coordinator_client.Client
 ) -> None:

@@ -105,6 +105,7 @@ async def test_a_waiting_consumer_gets_new_items(client: aio.Client) -> None:
     assert sorted([(await task).text for task in taking]) == ["a", "b", "c"]
 
 
+@pytest.mark.ci
 async def test_each_item_goes_to_one_consumer(clients: list[aio.Client]) -> None:
     """At times there are more consumers than items, and at times fewer."""
     taken: list[str] = []
@@ -269,6 +270,7 @@ async def test_unknown_outcomes_of_claims_lose_no_item(stage: Stage) -> None:
         assert (await client.range("/queues/", prefix=True)).count == 0
 
 
+@pytest.mark.ci
 async def test_many_workers_process_each_item_once(clients: list[aio.Client]) -> None:
     done: list[str] = []
     for number in range(30):

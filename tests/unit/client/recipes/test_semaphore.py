@@ -10,6 +10,7 @@ from tests.unit.client.turnstile import WAIT_S, keys_of, wait_count
 from tests.waiting import idle
 
 
+@pytest.mark.ci
 async def test_the_number_of_holders_is_limited(client: aio.Client) -> None:
     inside = most = 0
     fences: list[int] = []

@@ -68,6 +68,7 @@ async def test_an_instance_is_removed_soon_after_its_program_ends(
         assert record.disconnect_grace_s == grace_s
 
 
+@pytest.mark.ci
 async def test_a_write_does_not_wait_behind_all_new_registrations(client: aio.Client, monkeypatch):
     monkeypatch.setattr(pacing, "AT_ONCE_MAX", 2)
     monkeypatch.setattr(pacing, "STALL_S", 60)
@@ -124,6 +125,7 @@ async def lose_during_an_outage(stage: Stage, mine: aio.Registration) -> None:
     await until(lambda: not mine.registered, WAIT_S)
 
 
+@pytest.mark.ci
 async def test_an_outage_longer_than_the_ttl_changes_nothing_for_subscribers(
     stage: Stage, client: aio.Client
 ) -> None:
@@ -139,6 +141,7 @@ async def test_an_outage_longer_than_the_ttl_changes_nothing_for_subscribers(
     assert (await client.range("/services/", prefix=True)).count == 0
 
 
+@pytest.mark.ci
 async def test_a_state_set_during_an_outage_is_written_after_it(
     stage: Stage, client: aio.Client
 ) -> None:
@@ -152,6 +155,7 @@ async def test_a_state_set_during_an_outage_is_written_after_it(
         assert found.state.status == "critical"
 
 
+@pytest.mark.ci
 async def test_other_keys_of_a_lost_session_end_with_it(stage: Stage, client: aio.Client) -> None:
     async with client.register("pay", "127.0.0.1", 80, id="i-1", ttl=1.0) as mine:
         await mine.session.put("/owned")
@@ -161,6 +165,7 @@ async def test_other_keys_of_a_lost_session_end_with_it(stage: Stage, client: ai
         await until(lambda: stage.bus.nodes[1].state.get(b"/owned") is None, WAIT_S)
 
 
+@pytest.mark.ci
 async def test_a_session_that_has_ended_meanwhile_is_replaced(
     stage: Stage, client: aio.Client
 ) -> None:
@@ -177,6 +182,7 @@ async def test_a_session_that_has_ended_meanwhile_is_replaced(
         assert found.session != first
 
 
+@pytest.mark.ci
 def test_a_blocking_registration_continues_its_session_after_an_outage() -> None:
     with (
         StageThread() as stage,
@@ -293,6 +299,7 @@ async def test_closing_the_client_logs_nothing(
     assert [each.message for each in caplog.records if each.name == "coordinator_client"] == []
 
 
+@pytest.mark.ci
 async def test_a_state_set_without_a_session_is_written_later(
     stage: Stage, client: aio.Client
 ) -> None:
@@ -387,6 +394,7 @@ async def test_a_replaced_instance_returns_however_its_successor_ended(
         assert (await client.instances("pay"))[0].port == 80
 
 
+@pytest.mark.ci
 async def test_a_replaced_instance_that_loses_its_session_does_not_take_the_id_back(
     client: aio.Client,
 ) -> None:

@@ -43,6 +43,7 @@ def test_valid_files(tmp_path: Path) -> None:
     assert dict(named.options)["grpc.ssl_target_name_override"] == "n1"
 
 
+@pytest.mark.ci
 @needs_openssl
 def test_unusable_files_are_refused(tmp_path: Path) -> None:
     authority = Authority(tmp_path)

@@ -55,6 +55,7 @@ def test_data_survives_restarts_of_nodes(tmp_path: Path) -> None:
         os.kill(pid, 0)
 
 
+@pytest.mark.ci
 def test_a_node_that_can_not_start_reports_the_reason(tmp_path: Path) -> None:
     nodes = Nodes(tmp_path, 1)
     nodes._plan(1)

@@ -174,6 +174,7 @@ def test_a_pause_closes_the_window_of_one_stream() -> None:
     assert not pair.server.unsent(1) and len(recorder.messages) == 100
 
 
+@pytest.mark.ci
 def test_many_slow_readers_hold_up_no_other_call() -> None:
     pair = Pair()
     slow = [pair.start()[0] for _ in range(50)]

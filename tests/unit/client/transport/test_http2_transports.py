@@ -276,6 +276,7 @@ def context(authority: Authority) -> ssl.SSLContext:
     return made
 
 
+@pytest.mark.ci
 @needs_openssl
 @every
 def test_trusted_certificates(kind: Kind, tmp_path: Path) -> None:
@@ -293,6 +294,7 @@ def test_trusted_certificates(kind: Kind, tmp_path: Path) -> None:
                     assert caller.call() == b"%d" % (node.accepted - 1)
 
 
+@pytest.mark.ci
 @needs_openssl
 @every
 def test_encryption_follows_the_files(kind: Kind, tmp_path: Path) -> None:

@@ -173,6 +173,7 @@ class Flood:
         assert before < 150
 
 
+@pytest.mark.ci
 async def test_a_slow_reader_makes_the_node_wait() -> None:
     flood = Flood()
     async with scripted() as server:

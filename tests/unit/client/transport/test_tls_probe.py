@@ -38,6 +38,7 @@ async def close(reader, writer):
     pass
 
 
+@pytest.mark.ci
 @needs_openssl
 async def test_the_requirements_of_a_server_are_detected(authority, tmp_path):
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)

@@ -90,6 +90,7 @@ def stage(tmp_path, monkeypatch):
     return stage
 
 
+@pytest.mark.ci
 async def test_backups_are_taken_when_due_and_old_ones_go(stage):
     async with stage.running():
         await stage.saved()
@@ -160,6 +161,7 @@ def has_room_only_for_the_node(stage, patch):
     patch.setattr(shutil, "disk_usage", lambda _: SimpleNamespace(total=10**12, free=150 * MIB))
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize(
     ("cause", "advice"),
     [
@@ -189,6 +191,7 @@ async def test_a_failure_says_what_to_do_and_loses_nothing(stage, monkeypatch, c
         await stage.saved()
 
 
+@pytest.mark.ci
 async def test_without_memory_to_load_a_backup_it_is_kept_and_reported(stage, monkeypatch):
     monkeypatch.setattr(trial.Trial, "run", IN_A_PROCESS)
     monkeypatch.setattr(trial, "free_memory_bytes", lambda: MIB)
@@ -200,6 +203,7 @@ async def test_without_memory_to_load_a_backup_it_is_kept_and_reported(stage, mo
         await stage.saved()
 
 
+@pytest.mark.ci
 def test_a_file_that_vanishes_before_it_is_loaded_is_an_error_of_the_disk(tmp_path, capfd):
     with pytest.raises(FileNotFoundError):
         trial.Trial().run(tmp_path / "gone", 0)
@@ -220,6 +224,7 @@ def test_free_memory_is_the_least_that_the_machine_and_the_control_groups_leave(
         assert trial.free_memory_bytes(tmp_path) == free_bytes
 
 
+@pytest.mark.ci
 async def test_a_missing_folder_is_not_created(stage):
     """It may be on a disk that is not mounted."""
     stage.folder.rmdir()
@@ -232,6 +237,7 @@ async def test_a_missing_folder_is_not_created(stage):
         assert stage.values() == [b"1"]
 
 
+@pytest.mark.ci
 async def test_a_member_that_is_cut_off_takes_none(stage, monkeypatch):
     refused = []
 
@@ -247,6 +253,7 @@ async def test_a_member_that_is_cut_off_takes_none(stage, monkeypatch):
         assert len(stage.files()) == 1 and not refused[0]["local"]
 
 
+@pytest.mark.ci
 async def test_the_event_loop_never_touches_the_folder(stage, monkeypatch):
     threads = set()
 

@@ -37,6 +37,7 @@ async def test_faults_name_their_line(rest: Rest, name: str, text: str, line: in
     assert (await rest.get("/config")).json == {"applications": []}
 
 
+@pytest.mark.ci
 async def test_warnings_and_schemas(rest: Rest) -> None:
     assert await check(rest, "default.yaml", "port: 1") == {"warnings": []}
     assert "ignore" in (await check(rest, "default.ymal", "["))["warnings"][0]

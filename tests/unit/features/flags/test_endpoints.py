@@ -104,6 +104,7 @@ async def test_a_faulty_key_is_reported(stage: Stage) -> None:
     assert "fault" not in found and found["definition"]["defaultVariant"] == "on"
 
 
+@pytest.mark.ci
 async def test_the_number_of_flags_is_limited(tmp_path: Path) -> None:
     async with open_stage(tmp_path, Limits(), flags_max=2) as stage:
         for name in ("a", "b", "a"):
@@ -157,6 +158,7 @@ async def test_stale_flags(stage: Stage) -> None:
     assert not (await stage.ask("GET", f"{FLAGS}?stale_days=1")).json["flags"]
 
 
+@pytest.mark.ci
 async def test_files_of_flagd(stage: Stage) -> None:
     await stage.write("a", rollout={"variant": "on", "percent": 25})
     file = (await stage.ask("GET", "/api/v1/flagd")).json

@@ -231,6 +231,7 @@ async def test_a_user_sees_the_flags_that_it_may_read(stage: Stage) -> None:
             assert answer.status == 401
 
 
+@pytest.mark.ci
 async def test_a_large_number_of_flags(tmp_path: Path) -> None:
     async with open_stage(tmp_path, Limits()) as stage:
         definition = json.dumps({"variants": {"a": 1}, "defaultVariant": "a"})

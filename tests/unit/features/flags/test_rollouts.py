@@ -63,6 +63,7 @@ async def test_steps_continue_under_another_leader(stage: Stage) -> None:
     assert history(stage, "a") == [(1, False), (10, True), (50, True)]
 
 
+@pytest.mark.ci
 async def test_others_act_if_the_leader_does_not(stage: Stage) -> None:
     await stage.runners[0].stop()
     await stage.write("a", rollout=rollout(1, 10))

@@ -127,6 +127,7 @@ async def test_the_end_of_a_session_delays_its_locks(consul, behavior):
     assert restored.digest() == state.digest()
 
 
+@pytest.mark.ci
 async def test_expiry_releases_and_the_delay_leaves_nothing_behind():
     async with serving(consul_session_ttl_ms_min=100) as consul:
         first, second = await session(consul, TTL="1s", LockDelay="50ms"), await session(consul)

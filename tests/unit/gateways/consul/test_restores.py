@@ -44,6 +44,7 @@ async def register(consul, node, service, status="passing", **headers):
     assert (await consul.put("catalog/register", wanted, **headers)).status == 200
 
 
+@pytest.mark.ci
 async def test_keys_and_queries_return_and_nothing_else(consul, save, tmp_path):
     for number in range(300):
         await consul.propose(Write(Put(b"/consul/k%03d" % number, b"old")))
@@ -70,6 +71,7 @@ async def test_keys_and_queries_return_and_nothing_else(consul, save, tmp_path):
     assert consul.node.state.get(b"/other").value == b"new"
 
 
+@pytest.mark.ci
 async def test_locks_stay_with_their_present_holders(consul, save):
     async def lock(name, behavior="release"):
         wanted = {"Behavior": behavior, "LockDelay": "0s"}
@@ -90,6 +92,7 @@ async def test_locks_stay_with_their_present_holders(consul, save):
     assert keys_of(consul)["released"][0] == released.encode()
 
 
+@pytest.mark.ci
 async def test_external_nodes_return_and_programs_keep_their_registrations(consul, save, tmp_path):
     for node in "changed", "removed", "db1":
         await register(consul, node, "db")
@@ -113,6 +116,7 @@ async def test_external_nodes_return_and_programs_keep_their_registrations(consu
     assert consul.node.state.revision == revision
 
 
+@pytest.mark.ci
 async def test_a_node_that_became_external_keeps_its_older_services(consul, save):
     await consul.put("agent/service/register", {"Name": "older"})
     archive = await save(consul)
@@ -121,6 +125,7 @@ async def test_a_node_that_became_external_keeps_its_older_services(consul, save
     assert [*(await consul.get("catalog/services")).json] == ["consul", "older"]
 
 
+@pytest.mark.ci
 async def test_entries_of_the_catalog_keep_their_authors(consul, save):
     root = await consul.user("root")
     for name in "ann", "bob":
@@ -154,6 +159,7 @@ async def test_a_failed_restore_says_so_and_can_be_repeated(consul, save, monkey
     assert not keys_of(consul)
 
 
+@pytest.mark.ci
 async def test_bad_archives_change_nothing(consul, save, monkeypatch):
     archive = await save(consul)
     consul.bus.members[0].snapshot_content = b"no snapshot"

@@ -118,6 +118,7 @@ async def test_an_invalid_or_idle_connection_is_closed(sent: bytes) -> None:
         writer.close()
 
 
+@pytest.mark.ci
 async def test_a_client_that_does_not_read_is_disconnected() -> None:
     async with listening(800, idle_s=0.3) as (listener, port):
         with socket.create_connection(("127.0.0.1", port)) as client:

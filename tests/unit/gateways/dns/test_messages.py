@@ -33,6 +33,7 @@ def services(count: int) -> list[Record]:
     ]
 
 
+@pytest.mark.ci
 @given(
     st.integers(0, 500),
     st.sampled_from([addresses, services]),
@@ -56,6 +57,7 @@ def test_an_answer_fits_and_has_the_flag_tc_if_incomplete(
     assert len(message.additional) == (reported if make is services else 0)
 
 
+@pytest.mark.ci
 def test_the_flag_tc_is_never_set_over_tcp() -> None:
     asked = query(NAME, "SRV")
     question = read_query(asked.to_wire())

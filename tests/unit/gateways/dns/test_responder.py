@@ -108,6 +108,7 @@ def test_a_datagram_is_as_large_as_the_client_announces() -> None:
     assert not answer.flags & dns.flags.TC
 
 
+@pytest.mark.ci
 def test_what_is_cut_is_a_stable_subset_with_its_addresses() -> None:
     def part(stock: Stock, client: bytes = CLIENT) -> set[str]:
         wire = query(PAY, "SRV").to_wire()
@@ -165,6 +166,7 @@ SEEDS = [
 ]
 
 
+@pytest.mark.ci
 @settings(max_examples=share(400))
 @given(mutated(SEEDS))
 def test_any_packet_gets_a_valid_answer_or_none(packet: bytes) -> None:

@@ -252,6 +252,7 @@ def test_ttls_come_from_the_settings(stock: Stock) -> None:
     assert {rrset.ttl for rrset in (*answer.answer, *answer.additional)} == {7}
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("count", [150, 500])
 def test_large_services(monkeypatch: pytest.MonkeyPatch, count: int) -> None:
     monkeypatch.setattr(module, "INSTANCES_MAX", 200)

@@ -37,6 +37,7 @@ def test_values_around_the_size_of_pages(size: int) -> None:
     assert read(written({b"bucket": records})) == {b"bucket": records}
 
 
+@pytest.mark.ci
 def test_random_sizes() -> None:
     chance = random.Random(5)
     keys = {chance.randbytes(chance.choice((3, 30, 1000, 5000))) for _ in range(500)}

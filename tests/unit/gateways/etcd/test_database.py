@@ -118,6 +118,7 @@ def test_the_content_after_a_compaction(compacted: int, by_etcd: int, expected: 
     assert meta[b"finishedCompactRev"] == meta[b"scheduledCompactRev"] == revision
 
 
+@pytest.mark.ci
 def test_changes_during_the_export_are_not_included() -> None:
     puts = [Write(Put(b"%05d" % number, bytes(300))) for number in range(4000)]
     running = machine(*puts, Compact(2000))

@@ -103,6 +103,7 @@ VALUES = st.recursive(
 )
 
 
+@pytest.mark.ci
 @given(
     st.lists(st.dictionaries(st.text(), VALUES), max_size=4),
     st.sampled_from(["", " ", "\n", "\r\n\t "]),

@@ -5,6 +5,8 @@ from __future__ import annotations
 import asyncio
 from typing import Any
 
+import pytest
+
 from coordinator.gateways.etcd.pb import kv_pb2 as pb
 from coordinator.net.protobuf import EncodedMessage, field
 from coordinator.settings.core import Limits
@@ -91,6 +93,7 @@ async def test_compaction_keeps_the_given_revision(etcd: Etcd) -> None:
     assert (await etcd.range(b"a", revision=4)).kvs[0].value == b"3"
 
 
+@pytest.mark.ci
 async def test_parallel_large_ranges_do_not_end_their_connection() -> None:
     """Together, they exceed what a client may leave unread."""
     async for etcd in serving(Limits(connection_unread_bytes_max=4_000_000)):
@@ -100,6 +103,7 @@ async def test_parallel_large_ranges_do_not_end_their_connection() -> None:
         assert [len(each.kvs) for each in found] == [10] * 12
 
 
+@pytest.mark.ci
 async def test_a_too_large_reply_is_an_error(small_etcd: Etcd) -> None:
     for number in range(50):
         await small_etcd.put(b"a%02d" % number, b"v" * 9_000)

@@ -182,6 +182,7 @@ async def fill_beyond_a_reply(etcd: Etcd) -> list[bytes]:
     return names
 
 
+@pytest.mark.ci
 async def test_a_page_that_is_too_large_ends_early(small_etcd: Etcd) -> None:
     names = await fill_beyond_a_reply(small_etcd)
     pages = [await small_etcd.range(b"a", b"b", limit=10_000)]
@@ -193,6 +194,7 @@ async def test_a_page_that_is_too_large_ends_early(small_etcd: Etcd) -> None:
     assert [key for page in pages for key in keys(page)] == names
 
 
+@pytest.mark.ci
 async def test_only_the_returned_keys_count_for_the_size_of_a_reply(small_etcd: Etcd) -> None:
     names = await fill_beyond_a_reply(small_etcd)
     newest = {"sort_target": "MOD", "sort_order": "DESCEND"}

@@ -36,6 +36,7 @@ async def test_a_range_is_complete(filled: Etcd) -> None:
     assert keys(page) == (NAMES[:4], True) and page.response_range.count == 5
 
 
+@pytest.mark.ci
 async def test_a_range_shows_only_the_writes_before_it(filled: Etcd) -> None:
     before, _ = (await filled.kv("Txn", txn((), (ALL, put(b"a5"))))).responses
     assert keys(before) == (NAMES, False)

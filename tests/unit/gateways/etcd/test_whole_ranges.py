@@ -16,6 +16,7 @@ async def grow(etcd: Etcd, count: int) -> None:
         await etcd.put(b"a%02d" % number, bytes(9_000))
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("in_txn", [False, True])
 async def test_a_range_is_reported_before_it_fails(small_etcd: Etcd, in_txn: bool) -> None:
     whole = get(b"a", b"b")
@@ -28,6 +29,7 @@ async def test_a_range_is_reported_before_it_fails(small_etcd: Etcd, in_txn: boo
     assert not small_etcd.gateway.whole_ranges.large()
 
 
+@pytest.mark.ci
 async def test_calls_that_keep_working_are_not_reported(small_etcd: Etcd) -> None:
     for option in ("limit", "count_only", "keys_only", "min_mod_revision"):
         await small_etcd.range(b"a", b"b", **{option: True if "only" in option else 100})
@@ -40,6 +42,7 @@ async def test_calls_that_keep_working_are_not_reported(small_etcd: Etcd) -> Non
     assert small_etcd.gateway.whole_ranges.large() == [LargeRange("a", False, 50 * 9_051, 400_000)]
 
 
+@pytest.mark.ci
 async def test_nothing_is_assumed_without_clients_of_etcd(small_etcd: Etcd) -> None:
     await grow(small_etcd, 50)
     assert not whole_ranges.WholeRanges(small_etcd.node, lambda: False).large()
@@ -54,6 +57,7 @@ async def test_a_delete_is_reported_by_its_number_of_keys(
     assert small_etcd.gateway.whole_ranges.large() == [LargeRange("a", True, 4, 5)]
 
 
+@pytest.mark.ci
 async def test_many_small_ranges_do_not_displace_a_large_one(
     small_etcd: Etcd, monkeypatch: pytest.MonkeyPatch
 ) -> None:

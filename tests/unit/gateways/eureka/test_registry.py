@@ -7,6 +7,7 @@ import gc
 import json
 from xml.etree import ElementTree
 
+import pytest
 from aiohttp.http_writer import StreamWriter
 
 from coordinator.gateways.eureka import recent_changes, registry
@@ -132,6 +133,7 @@ async def fill(eureka: Eureka, count: int) -> None:
         await eureka.propose(Write(Txn((), tuple(Put(key, value) for key in keys))))
 
 
+@pytest.mark.ci
 async def test_a_large_reply_is_encoded_once(eureka: Eureka, monkeypatch) -> None:
     await fill(eureka, 600)
     encoded, compressed = [], []

@@ -111,6 +111,7 @@ async def test_sessions_are_counted_and_their_ends_by_cause(bus: Bus) -> None:
     assert leader("event_loop_delay_seconds_count") > 0
 
 
+@pytest.mark.ci
 async def test_postponed_expiries_are_visible_with_their_cause(bus: Bus) -> None:
     leader = Figures(bus, 0)
     bus.nodes[1].load.backlog = lambda: 1_000

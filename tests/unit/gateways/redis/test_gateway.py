@@ -41,6 +41,7 @@ async def test_messages_between_members(members: Members) -> None:
         assert await publisher.ask("PUBSUB", "NUMPAT") == b":1"
 
 
+@pytest.mark.ci
 async def test_replies_keep_the_order_of_requests(members: Members) -> None:
     async with members.talk(0) as subscriber, members.talk(1) as client:
         await subscriber.ask("SUBSCRIBE", "a")

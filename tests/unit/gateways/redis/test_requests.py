@@ -31,6 +31,7 @@ def encoded(words: list[bytes]) -> bytes:
     return b"*%d\r\n" % len(words) + b"".join(b"$%d\r\n%s\r\n" % (len(w), w) for w in words)
 
 
+@pytest.mark.ci
 @given(
     st.lists(st.lists(st.binary(max_size=1_200), min_size=1, max_size=5), max_size=5),
     st.lists(st.integers(0, 5_000)),

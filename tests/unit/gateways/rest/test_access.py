@@ -143,6 +143,7 @@ async def test_a_request_that_waits_ends_with_the_rights_of_its_user(rest: Rest,
         await change(rest, *undone)
 
 
+@pytest.mark.ci
 async def test_an_export_ends_with_the_token_of_its_user(rest: Rest) -> None:
     await with_users(rest)
     token = f"Bearer {tokens.issue(rest.node.state.accounts, 'ann', 60_000)}"

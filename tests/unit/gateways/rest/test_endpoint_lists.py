@@ -66,6 +66,7 @@ async def test_a_prefix(rest: Rest) -> None:
         assert (await rest.get(f"/endpoints?prefix={prefix}")).status == 400
 
 
+@pytest.mark.ci
 async def test_changes_that_are_no_news_do_not_delay_the_ping(
     rest: Rest, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -89,6 +89,7 @@ async def test_a_ttl_check_is_reported_under_a_session_of_its_own(rest: Rest) ->
         assert (await service(rest))["instances"][0]["state"] == "critical"
 
 
+@pytest.mark.ci
 async def test_a_closed_request_removes_the_instance(rest: Rest) -> None:
     async with held(rest, ttl_s=2) as events:
         await events.next()

@@ -19,6 +19,7 @@ async def test_the_cluster(rest: Rest) -> None:
     assert found["members"][0]["lag"] == 0 and found["alarms"] == []
 
 
+@pytest.mark.ci
 async def test_samples_and_elections(rest: Rest) -> None:
     async with rest.events("/cluster/live") as events:
         name, past = await events.next()

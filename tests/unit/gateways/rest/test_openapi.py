@@ -6,9 +6,12 @@ import json
 import re
 from typing import Any
 
+import pytest
+
 from tests.unit.gateways.rest.conftest import Rest
 
 
+@pytest.mark.ci
 async def test_every_endpoint_is_described(rest: Rest) -> None:
     document = (await rest.get("/openapi.json", Authorization="Bearer invalid")).json
     assert document["openapi"].startswith("3.1.")

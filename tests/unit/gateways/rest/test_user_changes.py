@@ -72,6 +72,7 @@ async def test_each_purpose_grants_what_coordctl_does(team: Users):
         assert await grants(team) == []
 
 
+@pytest.mark.ci
 async def test_what_is_listed_can_be_revoked_and_shared_parts_stay(team: Users):
     await do(team, "POST", "/roles", {"name": "r"})
     wanted = [

@@ -99,6 +99,7 @@ async def test_head_does_not_wait(rest: Rest) -> None:
     assert (head.status, head.body) == (200, b"")
 
 
+@pytest.mark.ci
 async def test_a_client_that_reads_nothing_is_disconnected(tmp_path: Path) -> None:
     async with serving(tmp_path, Limits(), Timing(client_stall_ms=300)) as rest:
         with socket.create_connection(("127.0.0.1", rest.port)) as silent:

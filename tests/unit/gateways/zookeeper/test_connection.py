@@ -118,6 +118,7 @@ async def test_a_request_may_arrive_in_pieces(members):
     assert [(await talk.read()).data for _ in range(2)] == [b"/a", None]
 
 
+@pytest.mark.ci
 async def test_a_client_that_does_not_read_gets_no_more_replies_made(members):
     talk, other = await members.connect(), await members.connect()
     await talk.do(create(b"/a", LARGE))

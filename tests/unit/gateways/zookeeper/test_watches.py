@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import asyncio
 
+import pytest
+
 from coordinator.gateways.zookeeper import jute, replies, watches
 from coordinator.gateways.zookeeper.protocol import Error, Op
 from coordinator.settings.core import Limits
@@ -109,6 +111,7 @@ async def test_a_multi_of_reads_sets_no_watch(members):
     assert members.metric("watches") == 0
 
 
+@pytest.mark.ci
 async def test_persistent_watches_get_what_they_missed_exactly_once(members):
     old, other = await members.connect(), await members.connect()
     await old.do(create(b"/a"), create(b"/b"))

@@ -122,6 +122,7 @@ async def test_changes_reach_the_other_side_and_copies_end_with_the_bridge() -> 
     assert ours.services() == []
 
 
+@pytest.mark.ci
 async def test_nothing_returns_to_where_it_came_from() -> None:
     one, other, ours = Memory("one", "a"), Memory("other", "b"), Memory(OURS, "c")
     async with running(one, ours), running(one, ours), running(other, ours):
@@ -299,6 +300,7 @@ async def test_it_does_not_start_without_a_side() -> None:
         await bridge(theirs, Memory(OURS), TTL_S, print, asyncio.Event())
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("restart", [True, False])
 async def test_copies_wait_for_originals_that_their_registry_has_forgotten(restart: bool) -> None:
     names = [str(number) for number in range(2 if restart else MASS_MIN + 1)]

@@ -88,6 +88,7 @@ async def becomes(ask, expected) -> None:
     await until(holds)
 
 
+@pytest.mark.ci
 async def test_consul(members) -> None:
     theirs, ours = members
     fields = {"Tags": ["a=b c"], "Meta": {"k": "v"}, "Weights": {"Passing": 3, "Warning": 2}}
@@ -139,6 +140,7 @@ async def test_imported_instances_are_replaced_and_not_copied_back(members) -> N
         assert await ours.entries("gone")
 
 
+@pytest.mark.ci
 async def test_eureka(members) -> None:
     theirs, ours = members
     fields = {"securePort": {"$": 8443, "@enabled": "true"}, "secureVipAddress": "shop"}

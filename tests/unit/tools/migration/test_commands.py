@@ -97,6 +97,7 @@ async def trees(monkeypatch):
         yield found
 
 
+@pytest.mark.ci
 async def test_acls_are_followed_and_znodes_of_others_stay(trees) -> None:
     old, new = trees
     await old.do("create", "/kafka/a/b", makepath=True)
@@ -194,6 +195,7 @@ async def test_consuls_are_told_apart_and_an_empty_prefix_is_no_success(registri
     assert not complete and lines[-1].endswith("nothing was found to copy")
 
 
+@pytest.mark.ci
 async def test_one_bad_instance_neither_stops_others_nor_stays_healthy(registries, monkeypatch):
     old, new = registries
     ask = Api.ask
@@ -219,6 +221,7 @@ async def test_one_bad_instance_neither_stops_others_nor_stays_healthy(registrie
     assert (await new.get("catalog/node/n")).json is None
 
 
+@pytest.mark.ci
 async def test_the_instances_of_an_earlier_import_are_only_deleted_on_request(registries) -> None:
     old, new = registries
     for name in ("a", "b"):

@@ -86,6 +86,7 @@ async def test_a_key_whose_lease_ends_during_the_copy_does_not_stay_for_ever(sto
     assert await keys(other) == {b"leased": (b"x", 5)}
 
 
+@pytest.mark.ci
 async def test_keys_return_whose_lease_has_ended_only_in_the_target(stores, monkeypatch) -> None:
     monkeypatch.setattr(etcd_leases, "PERIOD_S", 0.01)
     monkeypatch.setattr(etcd_leases.Leases, "_note", note_as_due)

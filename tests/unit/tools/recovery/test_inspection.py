@@ -71,6 +71,7 @@ def test_leftovers_are_not_removed(folder: Path) -> None:
     assert content(LocalDisk(folder)) == before
 
 
+@pytest.mark.ci
 def test_damage_anywhere_in_a_snapshot_is_detected(folder: Path) -> None:
     snapshot = one(folder, "snapshot-")
     good = snapshot.read_bytes()

@@ -132,6 +132,7 @@ def test_a_folder_with_content_is_refused_and_not_changed(file: Path, tmp_path: 
     assert after.identity == before.identity and after.journal == before.journal
 
 
+@pytest.mark.ci
 def test_a_damaged_file_is_refused(file: Path, tmp_path: Path) -> None:
     good = file.read_bytes()
     for offset in range(len(good)):

@@ -54,6 +54,7 @@ class Machine:
         }
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("broken", [False, True])
 def test_a_power_cut_at_any_step_leaves_all_or_nothing(tmp_path, monkeypatch, broken):
     monkeypatch.setattr(module, "_watched", lambda *_: contextlib.nullcontext())

@@ -130,6 +130,7 @@ def machine(tmp_path, monkeypatch):
     return Machine(tmp_path, monkeypatch)
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize(
     ("old", "new", "message"),
     [
@@ -146,6 +147,7 @@ def test_wrong_settings_change_nothing(machine, old, new, message):
     machine.refuses(message, force=True, allow_outage=True)
 
 
+@pytest.mark.ci
 def test_a_wrong_folder_or_certificate_changes_nothing(machine):
     machine.refuses("belongs to member 'n1'", "setup/n2", force=True, allow_outage=True)
     machine.refuses("another node or cluster", "foreign/n1")
@@ -156,12 +158,14 @@ def test_a_wrong_folder_or_certificate_changes_nothing(machine):
     machine.refuses("other members would refuse")
 
 
+@pytest.mark.ci
 def test_a_certificate_that_the_running_node_refuses_is_not_installed(machine):
     machine.append("setup/n1/node-n1.pem", b"\n")
     machine.refused = (machine.top / "setup/n1/node-n1.pem").read_bytes()
     machine.refuses("refuses the new certificate")
 
 
+@pytest.mark.ci
 def test_a_certificate_that_the_cluster_has_revoked_is_not_installed(machine):
     machine.running = False
     revoked = identify_pem((machine.top / "setup/n1/node-n1.pem").read_bytes())
@@ -169,6 +173,7 @@ def test_a_certificate_that_the_cluster_has_revoked_is_not_installed(machine):
     machine.refuses("the cluster has revoked node-n1.pem")
 
 
+@pytest.mark.ci
 def test_doing_nothing_of_what_was_asked_is_an_error(machine):
     assert machine.install() == ["n1 runs"]
     machine.edit()
@@ -177,6 +182,7 @@ def test_doing_nothing_of_what_was_asked_is_an_error(machine):
     assert "which differs" in machine.install()[0] and "stop" not in machine.calls
 
 
+@pytest.mark.ci
 def test_what_is_revoked_in_files_stays_revoked(machine):
     older, newer = machine.revoke(1), machine.revoke(2)
 
@@ -200,6 +206,7 @@ def test_what_is_revoked_in_files_stays_revoked(machine):
     machine.refuses("lacks certificates that are revoked", force=True)
 
 
+@pytest.mark.ci
 def test_a_node_that_is_needed_for_the_majority_is_not_restarted(machine):
     machine.edit()
     machine.down = {3}
@@ -210,6 +217,7 @@ def test_a_node_that_is_needed_for_the_majority_is_not_restarted(machine):
     assert "stop" in machine.calls
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize(
     ("down", "learners", "leader"), [({2, 3}, set(), 0), ({3}, {1}, 2), (set(), {2, 3}, 1)]
 )
@@ -228,6 +236,7 @@ def test_the_earlier_files_return_if_the_node_does_not(machine, problem):
     assert machine.files() == before and machine.running
 
 
+@pytest.mark.ci
 def test_only_a_member_that_was_replaced_gives_up_its_data(machine):
     machine.running = False
     machine.refuses("member replace n1", rejoin=True)
@@ -244,6 +253,7 @@ def test_files_keep_their_owner(machine):
     assert (machine.top / "etc/coordinator.toml").stat().st_uid == 4242
 
 
+@pytest.mark.ci
 def test_another_version_gets_a_unit_that_fits_it_and_stays_when_settings_change(
     machine, monkeypatch
 ):
@@ -272,6 +282,7 @@ def test_another_version_gets_a_unit_that_fits_it_and_stays_when_settings_change
     assert bytes(python) not in unit() and b"Type=exec" not in unit()
 
 
+@pytest.mark.ci
 def test_an_installation_says_what_it_knows_and_which_settings_it_refuses(tmp_path, monkeypatch):
     monkeypatch.setattr(programs, "HIDDEN_FROM_SERVICE", ())
     (file := tmp_path / "coordinator.toml").write_text("hold_format = true")
@@ -287,6 +298,7 @@ def test_an_installation_says_what_it_knows_and_which_settings_it_refuses(tmp_pa
 FOUR = ",".join(f"n{n}=127.0.0.{n}:2380" for n in (1, 2, 3, 4))
 
 
+@pytest.mark.ci
 def test_the_present_members_are_installed_without_a_restart(machine):
     machine.numbers.append(4)
     assert "does not name the present members" in machine.install()[0]
@@ -300,6 +312,7 @@ def test_the_present_members_are_installed_without_a_restart(machine):
     machine.refuses("nothing was installed")
 
 
+@pytest.mark.ci
 def test_a_node_without_data_founds_no_cluster_beside_its_own(machine):
     shutil.rmtree(machine.top / "data")
     machine.running, machine.ids = False, {1: 1, 2: 2}
@@ -341,6 +354,7 @@ def test_only_a_removed_node_is_uninstalled(machine):
     assert list(machine.files()) == [Path(kept, "identity.json")] and not machine.running
 
 
+@pytest.mark.ci
 def test_the_last_member_no_longer_rejoins(machine):
     machine.running, machine.learners = False, {1}
     machine.install(rejoin=True)

@@ -61,6 +61,7 @@ def test_the_first_call_waits_for_the_connection(view: View, open_channel: Open)
     assert b"".join(open_channel(view).unary_stream(f"/{SERVICE}/Count")(b"1")) in (b"a0", b"b0")
 
 
+@pytest.mark.ci
 def test_a_stopped_server_fails_only_calls_in_flight(
     view: View, servers: list[Echo], open_channel: Open
 ) -> None:

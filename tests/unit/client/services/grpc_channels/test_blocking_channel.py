@@ -42,6 +42,7 @@ def test_instances_come_and_go(view: View, servers: list[Echo], open_channel: Op
     assert [say(b"") for _ in range(6)] == [b"b"] * 6
 
 
+@pytest.mark.ci
 def test_a_forked_process_makes_its_own_connections(
     view: View, servers: list[Echo], open_channel: Open
 ) -> None:

@@ -216,6 +216,7 @@ EXTRA: st.SearchStrategy[Fields] = st.lists(
 )
 
 
+@pytest.mark.ci
 @given(
     st.lists(st.tuples(EXTRA, st.none() | st.sampled_from([0, 100, 4096])), max_size=40), st.data()
 )

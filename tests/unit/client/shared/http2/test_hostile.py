@@ -142,6 +142,7 @@ def test_trailers_that_expand() -> None:
     dialogue.expect_reset(ErrorCode.ENHANCE_YOUR_CALM)
 
 
+@pytest.mark.ci
 def test_table_thrash() -> None:
     """Each block replaces the whole table: nothing is cached, and the memory of valid fields stays small."""
     dialogue = Dialogue()
@@ -157,6 +158,7 @@ def test_table_thrash() -> None:
     assert not dialogue.connection.ended
 
 
+@pytest.mark.ci
 def test_cached_fields_are_bounded() -> None:
     dialogue = Dialogue()
     for number in range(3_000):
@@ -207,6 +209,7 @@ def test_settings_that_change_many_windows() -> None:
     assert dialogue.connection.unsent_total == 50_000
 
 
+@pytest.mark.ci
 def test_slow_drip_is_linear() -> None:
     """A message of 4 MiB, one byte at a time."""
     dialogue = Dialogue(Http2Limits(stream_window_bytes=8 << 20, connection_window_bytes=8 << 20))
@@ -259,6 +262,7 @@ def test_garbage_instead_of_the_preface(junk: bytes) -> None:
 # Busy but correct clients.
 
 
+@pytest.mark.ci
 def test_many_streams_with_much_content() -> None:
     dialogue = Dialogue(Http2Limits(connection_window_bytes=64 << 20, unread_bytes_max=64 << 20))
     for number in range(10_000):

@@ -45,6 +45,7 @@ def test_the_size_of_an_unfinished_message_is_known() -> None:
     assert (assembly.unfinished, messages) == (0, [b"abc", b"hello"])
 
 
+@pytest.mark.ci
 def test_single_bytes_take_linear_time() -> None:
     stream = framed(b"x" * 1_000_000)
     began = time.process_time()

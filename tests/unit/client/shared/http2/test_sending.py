@@ -194,6 +194,7 @@ def test_a_large_message_through_tiny_windows_is_linear() -> None:
     assert received == payload
 
 
+@pytest.mark.ci
 def test_pending_output_is_bounded() -> None:
     """With windows of one byte, each byte would become a frame; while no output is taken, windows add up."""
     dialogue = opened(1, window=0)

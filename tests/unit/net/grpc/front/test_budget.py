@@ -8,6 +8,8 @@ import weakref
 from contextlib import AsyncExitStack
 from dataclasses import replace
 
+import pytest
+
 from coordinator.api import watch
 from coordinator.api.kv import KVService
 from coordinator.net.grpc.front import connection
@@ -26,6 +28,7 @@ WATCH, PUT = "/coordinator.v1.Watch/Watch", "/coordinator.v1.KV/Put"
 PIECE_S = 2**-10
 
 
+@pytest.mark.ci
 async def test_a_burst_of_calls_is_served_in_short_turns_and_in_full(
     work_clock: WorkClock, monkeypatch
 ) -> None:
@@ -45,6 +48,7 @@ async def test_a_burst_of_calls_is_served_in_short_turns_and_in_full(
     assert max(turns_s) <= 3 * (TURN_S + PIECE_S)
 
 
+@pytest.mark.ci
 async def test_many_connections_begin_their_streams_in_short_turns(
     work_clock: WorkClock, monkeypatch
 ) -> None:
@@ -76,6 +80,7 @@ async def test_messages_of_open_streams_are_parsed_at_once_in_any_turn(monkeypat
         assert (await client.ended(stream_id)).status == "0"
 
 
+@pytest.mark.ci
 async def test_calls_are_refused_while_input_waits_too_long(monkeypatch) -> None:
     monkeypatch.setattr(connection, "PARSED_BYTES", 1_500)
     async with serving() as (_, _, port), connected(port) as client:
@@ -145,6 +150,7 @@ async def test_an_overloaded_server_serves_only_urgent_calls(monkeypatch) -> Non
         busy.cancel()
 
 
+@pytest.mark.ci
 async def test_many_new_watches_hold_up_no_put_and_only_watches_are_refused(
     work_clock: WorkClock, monkeypatch
 ) -> None:

@@ -65,6 +65,7 @@ async def test_a_call_that_is_refused_early_ends_for_its_client() -> None:
         await until(lambda: reply.reset == 0)
 
 
+@pytest.mark.ci
 async def test_metadata_that_is_too_large_is_refused() -> None:
     async with serving() as (_, _, port), connected(port) as client:
         fields = call_fields(ECHO, [("x", "y" * 17_000)])
@@ -447,6 +448,7 @@ async def test_a_stream_with_a_closed_window_waits_while_others_continue() -> No
         assert reply.status == "0" and len(reply.messages) == 300
 
 
+@pytest.mark.ci
 async def test_the_windows_of_many_streams_open_together() -> None:
     count = 3 * connection.RESUMED_PER_TURN
     async with serving() as (_, echoing, port), connected(port, reads=False) as client:
@@ -466,6 +468,7 @@ async def test_the_windows_of_many_streams_open_together() -> None:
             assert reply.status == "0" and len(reply.messages) == 40
 
 
+@pytest.mark.ci
 async def test_small_windows_and_large_messages() -> None:
     tiny = {h2.settings.SettingCodes.INITIAL_WINDOW_SIZE: 10}
     async with serving() as (_, _, port), connected(port, settings=tiny) as client:
@@ -509,6 +512,7 @@ async def test_a_client_that_reads_nothing_stops_its_own_streams_only() -> None:
         await until(lambda: echoing.ended == 2)
 
 
+@pytest.mark.ci
 async def test_a_client_that_reads_late_gets_all_messages() -> None:
     async with serving() as (_, echoing, port):
         client = await connect_without_reading(port, *((FEED, put(b"300 10000")) for _ in range(3)))
@@ -559,6 +563,7 @@ async def test_a_client_that_never_reads_its_replies_is_disconnected(
         client.writer.transport.abort()
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("path", [LARGE, BIG])
 async def test_replies_wait_until_the_client_has_read_earlier_ones(path: str) -> None:
     """All of them together would end the connection."""
@@ -616,6 +621,7 @@ async def test_a_call_that_ends_before_its_large_reply_is_queued() -> None:
         assert call.task is task
 
 
+@pytest.mark.ci
 async def test_a_method_that_sends_endlessly_does_not_block_others() -> None:
     async with (
         serving() as (_, echoing, port),

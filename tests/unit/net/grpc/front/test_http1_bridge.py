@@ -227,6 +227,7 @@ async def test_expect_100_continue_is_answered() -> None:
         assert bytes((await client.ended(stream_id)).body) == b"3"
 
 
+@pytest.mark.ci
 async def test_a_response_waits_for_a_client_that_does_not_read() -> None:
     async with visiting(reads=False) as (client, site, _):
         stream_id = client.open(asking("/feed"))
@@ -242,6 +243,7 @@ async def test_a_response_waits_for_a_client_that_does_not_read() -> None:
         assert site.sent == 200
 
 
+@pytest.mark.ci
 async def test_the_window_of_a_request_stays_closed_until_its_content_is_read() -> None:
     async with visiting() as (client, site, _):
         stream_id = client.open(asking("/wait", "POST"))

@@ -163,6 +163,7 @@ async def test_calls_that_outlast_the_grace_period_end_with_an_unknown_outcome()
         assert echoing.cancelled == 1
 
 
+@pytest.mark.ci
 async def test_replies_that_wait_for_a_slow_client_are_not_lost() -> None:
     async with serving() as (front, _, port):
         reader, writer = await asyncio.open_connection("127.0.0.1", port, limit=1024)
