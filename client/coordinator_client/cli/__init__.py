@@ -5,12 +5,12 @@ from __future__ import annotations
 import importlib.util
 import io
 import logging
-import os
 import signal
 import sys
 
 from coordinator_client._shared.quick_imports import quick_imports
 from coordinator_client._shared.standard_streams import open_missing
+from coordinator_client.cli import environment
 
 EXIT_USAGE = 2
 
@@ -27,7 +27,7 @@ def main() -> None:
         )
         sys.exit(EXIT_USAGE)
     # grpc reads this when it is imported. Its own log messages would only repeat our errors.
-    os.environ.setdefault("GRPC_VERBOSITY", "NONE")
+    environment.set_default("GRPC_VERBOSITY", "NONE")
     # Ctrl-C during the imports ends the program without a traceback.
     interrupted = signal.getsignal(signal.SIGINT)
     if interrupted is signal.default_int_handler:

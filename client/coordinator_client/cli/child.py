@@ -1,4 +1,9 @@
-"""Runs a command until it and all that it has started have ended, and passes signals on to them."""
+"""Runs a command until it and all that it has started have ended, and passes signals on to them.
+
+The command stays in the caller's process group, so that the terminal and the shell treat it as they would without
+coordctl. It gets a group of its own, and `job_control`, if an interactive shell would have given it one, if SIGTERM
+must not reach it at once, or if the system has no other way to find its children.
+"""
 
 from __future__ import annotations
 
@@ -11,20 +16,23 @@ import time
 from collections.abc import Callable, Mapping, Sequence
 
 from coordinator_client import errors
-from coordinator_client.cli import job_control, process_group
+from coordinator_client._process import clock
+from coordinator_client.cli import group_signals, job_control
+from coordinator_client.cli.job import Job, started
 from coordinator_client.cli.job_control import JobControl
 from coordinator_client.cli.options import warn
-from coordinator_client.cli.process_group import ProcessGroup
-from coordinator_client.cli.signals import FROM_KEYBOARD, handling, named
+from coordinator_client.cli.signals import FROM_KEYBOARD, Ended, handling, named
 
-FOR_COMMAND = named("SIGHUP SIGUSR1 SIGUSR2")
-"""These make a server reload, and would kill its workers. So only the command itself gets them."""
-HANDLED = (signal.SIGTERM, *FROM_KEYBOARD, *FOR_COMMAND, *named("SIGTSTP SIGWINCH"))
+FOR_COMMAND = named("SIGHUP SIGUSR1 SIGUSR2 SIGWINCH SIGALRM SIGABRT SIGPWR")
+"""These make a server reload or report, and would kill its workers. So only the command itself gets them."""
+REQUESTS_TO_END = (signal.SIGTERM, *FROM_KEYBOARD)
 
 POLL_S = 0.1
 LINGER_S = 0.5
 """How long processes may outlive the command before they get SIGTERM: a `tee` still has to write its last lines."""
 KILL_AFTER_S = 5.0
+KILL_S = 0.05
+"""The time that is allowed for killing all processes."""
 LEFT_BEHIND = (
     "ending the processes that the command has left behind; run a server in the foreground, or start with setsid "
     "what should go on"
@@ -50,75 +58,111 @@ class Child:
         variables: Mapping[str, str] = {},
         may_run: Callable[[], bool] = lambda: True,
         kill_after_s: float = KILL_AFTER_S,
+        remaining_s: Callable[[], float] = lambda: math.inf,
+        notice_s: float = 0.0,
     ) -> None:
         """`before_end` is called before the first SIGTERM is passed on. A second SIGTERM is passed on at once.
 
         `variables`: added to the environment. All processes get SIGTERM when `may_run` returns False or the command has
         ended, and SIGKILL `kill_after_s` seconds later. After a SIGTERM from outside, its sender decides how long the
         processes may take.
+
+        `remaining_s` returns in how many seconds all must have ended, even if this process is stopped; with 0, its
+        last answer stands. They get SIGTERM `notice_s` seconds before that.
         """
         self._command = list(command)
         self._before_end = before_end
         self._variables = variables
         self._may_run = may_run
         self._kill_after_s = kill_after_s
+        self._remaining_s = remaining_s
+        self._notice_s = notice_s
         self._signals = queue.SimpleQueue[int]()
-        self._terminated = False
-        self._terminate_at_s = math.inf
-        self._kill_at_s = math.inf
+        self._group_signals = group_signals.GroupSignals()
+        self._received: set[int] = set()
+        self._fatal_signal = 0
+        self._terminated = self._terminated_other_groups = False
+        self._terminate_at_s = self._kill_at_s = self._deadline_s = math.inf
         self.cut_short = False
-        """Whether `may_run` has ever returned False."""
-        self._asked_to_end = False
+        """Whether `may_run` has ever returned False, or the time has run out."""
 
     def run(self) -> int:
         """Runs the command; returns its exit code, or 128 + n if signal n ended it."""
-        # Even if it was ignored, as the exit code would be lost then.
-        before = signal.signal(signal.SIGCHLD, lambda number, _: self._signals.put(number))
-        try:
-            with (
-                handling(HANDLED, self._signals.put),
-                process_group.started(self._command, self._variables) as group,
-                job_control.controlling(group) as job,
-            ):
-                while not group.has_ended():
-                    self._step(group, job)
-        finally:
-            signal.signal(signal.SIGCHLD, before)
-        assert group.code is not None
-        return group.code if group.code >= 0 else 128 - group.code
+        own_group = (
+            bool(self._before_end) or job_control.started_alone() or not group_signals.available()
+        )
+        handled = (*REQUESTS_TO_END, *FOR_COMMAND, *([signal.SIGTSTP] if own_group else []))
+        with (
+            handling(handled, self._signals.put),
+            contextlib.closing(self._group_signals),
+            started(
+                self._command,
+                self._variables,
+                self._signals.put,
+                shared_group=None if own_group else self._group_signals,
+                deadline=self._deadline(),
+            ) as job,
+            job_control.controlling(job) if own_group else contextlib.nullcontext() as control,
+        ):
+            while not job.has_ended():
+                self._step(job, control)
+        while not self._signals.empty():
+            self._received.add(self._signals.get())
+        code = -signal.SIGKILL if job.code is None else job.code
+        if -code in self._received or (control is not None and control.interrupted):
+            self._fatal_signal = -code
+        return code if code >= 0 else 128 - code
+
+    def raise_if_signalled(self) -> None:
+        """Raises Ended if the command died of a signal that was meant for this process, too."""
+        if self._fatal_signal:
+            raise Ended(self._fatal_signal)
+
+    @property
+    def _asked_to_end(self) -> bool:
+        return not self._received.isdisjoint(REQUESTS_TO_END)
 
     def has_failed(self, code: int) -> bool:
         """Returns whether the result of `run` is an error, and not the reaction to a request to end."""
         return not self._asked_to_end and code not in (0, 128 + signal.SIGINT, 128 + signal.SIGTERM)
 
-    def _step(self, group: ProcessGroup, job: JobControl) -> None:
-        with contextlib.suppress(queue.Empty):
-            self._forward(self._signals.get(timeout=POLL_S), group, job)
-        stopped_by = group.poll()
-        resume = stopped_by is not None and job.follow_stop(stopped_by)
+    def _deadline(self) -> tuple[float, float]:
+        # In this order, a pause between the two can only make it earlier.
+        now_s, remaining_s = clock.now_s(), self._remaining_s()
+        if remaining_s > 0:
+            self._deadline_s = now_s + remaining_s - KILL_S
+        return self._deadline_s - self._notice_s, self._deadline_s
+
+    def _step(self, job: Job, control: JobControl | None) -> None:
+        try:
+            self._forward(self._signals.get(timeout=POLL_S), job, control)
+        except queue.Empty:
+            self._group_signals.expire()
+        stopped_by = job.poll()
+        resume = control and stopped_by and control.follow_stop(stopped_by)
         # Before it continues, as a lock may have been lost while the job was stopped.
-        self._end_if_due(group)
-        if resume:
+        self._end_if_due(job)
+        if control and resume:
             if stopped_by in job_control.NEEDS_TERMINAL:
                 # Without a shell, this process is not stopped, and the command would stop again at once, without end.
                 time.sleep(POLL_S)
-            job.resume()
+            control.resume()
 
-    def _forward(self, number: int, group: ProcessGroup, job: JobControl) -> None:
-        self._asked_to_end |= number in (signal.SIGTERM, *FROM_KEYBOARD)
+    def _forward(self, number: int, job: Job, control: JobControl | None) -> None:
+        self._received.add(number)
+        reached_our_group = self._group_signals.take(number)
         if number == signal.SIGTERM and self._before_end is not None:
             before_end, self._before_end = self._before_end, None
             threading.Thread(target=self._end_after, args=[before_end], daemon=True).start()
-        elif number == signal.SIGTERM:
-            self._terminate(group)
-        elif number in FROM_KEYBOARD:
-            group.signal_all(number)
+        elif number in REQUESTS_TO_END:
+            self._terminated |= number == signal.SIGTERM
+            job.interrupt(number, reached_our_group=reached_our_group)
+        elif control and number == signal.SIGTSTP:
+            control.suspend()
+        elif control and number == signal.SIGWINCH:
+            control.resize()
         elif number in FOR_COMMAND:
-            group.signal_command(number)
-        elif number == signal.SIGTSTP:
-            job.suspend()
-        elif number == signal.SIGWINCH:
-            job.resize()
+            job.signal_command(number, reached_our_group=reached_our_group)
 
     def _end_after(self, before_end: Callable[[], object]) -> None:
         try:
@@ -126,22 +170,29 @@ class Child:
         finally:
             self._signals.put(signal.SIGTERM)
 
-    def _terminate(self, group: ProcessGroup) -> None:
-        self._terminated = True
-        group.signal_all(signal.SIGTERM, signal.SIGCONT)
-
-    def _end_if_due(self, group: ProcessGroup) -> None:
+    def _end_if_due(self, job: Job) -> None:
         now_s = time.monotonic()
-        if group.code is not None:
-            self._terminate_at_s = min(self._terminate_at_s, now_s + LINGER_S)
+        if job.expired:
+            self.cut_short = self._terminated = self._terminated_other_groups = True
         self.cut_short = self.cut_short or not self._may_run()
-        left_behind = now_s >= self._terminate_at_s and not self._terminated
+        if (deadline := self._deadline())[1] < math.inf:
+            job.set_deadline(*deadline)
+        if job.code is not None:
+            self._terminate_at_s = min(self._terminate_at_s, now_s + LINGER_S)
+            job.spares_daemons = job.code >= 0 and not (self.cut_short or self._asked_to_end)
+        lingered = now_s >= self._terminate_at_s
+        left_behind = lingered and not self._terminated
         if self.cut_short or left_behind:
             self._kill_at_s = min(self._kill_at_s, now_s + self._kill_after_s)
             if not self._terminated:
-                self._terminate(group)
+                self._terminated = self._terminated_other_groups = True
+                job.terminate()
+        # After a SIGTERM from outside, the command first gets the chance to end these in its own order.
+        if (self.cut_short or lingered) and not self._terminated_other_groups:
+            self._terminated_other_groups = True
+            job.terminate_other_groups()
         if left_behind:
             with contextlib.suppress(OSError):
                 warn(LEFT_BEHIND)
         if now_s >= self._kill_at_s:
-            group.signal_all(signal.SIGKILL)
+            job.kill()

@@ -24,7 +24,7 @@ def die_with_parent() -> None:
     ctypes.CDLL(None, use_errno=True).prctl(PR_SET_PDEATHSIG, int(signal.SIGKILL), 0, 0, 0)
 
 
-def main(command: list[str]) -> int:
+def main(command: list[str], environment: dict[bytes, bytes] | None = None) -> int:
     """Replaces this process with the command. If that fails, returns the exit code that a shell would return."""
     parent = os.getppid()
     die_with_parent()
@@ -33,14 +33,15 @@ def main(command: list[str]) -> int:
         return 128 + signal.SIGKILL
     for name in IGNORED_BY_PYTHON:
         signal.signal(getattr(signal, name), signal.SIG_DFL)
+    variables = os.environb if environment is None else environment
     try:
-        os.execvp(command[0], command)
+        os.execvpe(command[0], command, variables)
     except (FileNotFoundError, ValueError):  # The latter if the name is empty.
         print(f"coordctl: {command[0]}: command not found", file=sys.stderr)
         return EXIT_NOT_FOUND
     except OSError as error:
         if error.errno == errno.ENOEXEC:  # A script without "#!", which cron and flock run, too.
-            os.execv("/bin/sh", ["sh", "-c", 'exec "$0" "$@"', *command])
+            os.execve("/bin/sh", ["sh", "-c", 'exec "$0" "$@"', *command], variables)
         print(f"coordctl: {command[0]}: {error.strerror}", file=sys.stderr)
         return EXIT_NOT_EXECUTABLE
 

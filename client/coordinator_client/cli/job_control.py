@@ -12,21 +12,28 @@ import os
 import signal
 from collections.abc import Iterator
 
-from coordinator_client.cli.process_group import ProcessGroup
+from coordinator_client.cli.job import Job
 from coordinator_client.cli.signals import FROM_KEYBOARD, named
 
 NEEDS_TERMINAL = named("SIGTTIN SIGTTOU")
 
 
+def started_alone() -> bool:
+    """Returns whether this process is a whole job on a terminal, not part of a script or a pipeline."""
+    return os.getpgrp() == os.getpid() and all(map(os.isatty, (0, 1, 2)))
+
+
 class JobControl:
     """Makes this process and the command one job for the shell: they stop and continue together."""
 
-    def __init__(self, group: ProcessGroup, terminal: int | None) -> None:
-        self._group = group
+    def __init__(self, job: Job, terminal: int | None) -> None:
+        self._job = job
         self._terminal = terminal
-        self._wanted = os.getpgrp() == os.getpid() and all(map(os.isatty, (0, 1, 2)))
+        self._wanted = started_alone()
         """Whether the command gets the terminal whenever the job is in the foreground."""
         self._suspending = False
+        self.interrupted = False
+        """Whether a key has ended the command, after `finish`."""
 
     def _in_foreground(self, group: int) -> bool:
         try:
@@ -45,18 +52,20 @@ class JobControl:
     def resume(self) -> None:
         """Lets the command run, with the terminal if it should have it."""
         if self._wanted:
-            self._pass_terminal(os.getpgrp(), self._group.id)
-        self._group.signal_all(signal.SIGCONT)
+            self._pass_terminal(os.getpgrp(), self._job.id)
+        self._job.signal_own_group(signal.SIGCONT)
 
     def resize(self) -> None:
         """Handles SIGWINCH."""
         if self._terminal is not None:
-            self._group.signal_all(signal.SIGWINCH)
+            self._job.signal_own_group(signal.SIGWINCH)
+        else:
+            self._job.signal_command(signal.SIGWINCH, reached_our_group=False)
 
     def suspend(self) -> None:
         """Handles SIGTSTP. This process only stops once the command has, which must not run unattended."""
         self._suspending = True
-        self._group.signal_all(signal.SIGTSTP)
+        self._job.signal_own_group(signal.SIGTSTP)
 
     def follow_stop(self, number: int) -> bool:
         """Stops this process too if a signal of job control has stopped the command; returns whether to `resume`."""
@@ -64,9 +73,9 @@ class JobControl:
         needs_terminal = number in NEEDS_TERMINAL and self._terminal is not None
         if needs_terminal:
             self._wanted = True
-            if self._in_foreground(os.getpgrp()) or self._in_foreground(self._group.id):
+            if self._in_foreground(os.getpgrp()) or self._in_foreground(self._job.id):
                 return True
-        had_terminal = self._pass_terminal(self._group.id, os.getpgrp())
+        had_terminal = self._pass_terminal(self._job.id, os.getpgrp())
         if not (had_terminal or needs_terminal or suspending):
             return False
         # The terminal would have stopped the script or the pipeline as well.
@@ -75,9 +84,10 @@ class JobControl:
 
     def finish(self) -> None:
         """Takes the terminal back. If its Ctrl-C has ended the command, the script or the pipeline gets that too."""
-        if self._pass_terminal(self._group.id, os.getpgrp()):
+        if self._pass_terminal(self._job.id, os.getpgrp()):
             for number in FROM_KEYBOARD:
-                if self._group.code == -number:
+                if self._job.code == -number:
+                    self.interrupted = True
                     _signal_own(number, signal.SIG_IGN, whole_group=True)
 
 
@@ -88,7 +98,7 @@ def _signal_own(number: int, action: signal.Handlers, *, whole_group: bool) -> N
 
 
 @contextlib.contextmanager
-def controlling(group: ProcessGroup) -> Iterator[JobControl]:
+def controlling(job: Job) -> Iterator[JobControl]:
     """Shares the terminal, if there is one, until the end of the block."""
     with contextlib.ExitStack() as stack:
         try:
@@ -98,7 +108,7 @@ def controlling(group: ProcessGroup) -> Iterator[JobControl]:
             terminal = None
         # From the background, this process must still be able to print, and to take the terminal back.
         stack.callback(signal.signal, signal.SIGTTOU, signal.signal(signal.SIGTTOU, signal.SIG_IGN))
-        job = JobControl(group, terminal)
-        stack.callback(job.finish)
-        job.resume()
-        yield job
+        control = JobControl(job, terminal)
+        stack.callback(control.finish)
+        control.resume()
+        yield control

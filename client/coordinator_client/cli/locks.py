@@ -13,10 +13,12 @@ from coordinator_client._transport.failures import Backoff
 from coordinator_client.cli import arguments
 from coordinator_client.cli.child import KILL_AFTER_S, Child, require_unix
 from coordinator_client.cli.options import EXIT_FAILED, options, print_error, shared_options, warn
-from coordinator_client.cli.signals import Ended, raising_on_signal
+from coordinator_client.cli.signals import dying_of_signal, raising_on_signal
 
 FENCE_VARIABLE = "COORDINATOR_LOCK_FENCE"
 KEY_VARIABLE = "COORDINATOR_LOCK_KEY"
+NOTICE_SHARE = 0.2
+"""The part of the TTL that a command gets for ending. The time before it is left for renewing the lock."""
 
 
 @click.command()
@@ -40,7 +42,8 @@ KEY_VARIABLE = "COORDINATOR_LOCK_KEY"
     type=float,
     default=KILL_AFTER_S,
     show_default=True,
-    help="Seconds from SIGTERM to SIGKILL when the lock is lost, or COMMAND leaves processes behind.",
+    help="Seconds from SIGTERM to SIGKILL when the lock is lost, or COMMAND leaves processes behind. "
+    "At most a fifth of --ttl if the lock is about to expire.",
 )
 @click.argument("command", nargs=-1, required=True, metavar="-- COMMAND…")
 @shared_options
@@ -50,7 +53,8 @@ def lock(
     """Waits for lock NAME, and holds it while COMMAND runs. Exits with the exit code of COMMAND.
 
     COMMAND gets the fencing token in $COORDINATOR_LOCK_FENCE, and the holder's key in $COORDINATOR_LOCK_KEY. If the
-    lock is lost, COMMAND and its children are ended, and the exit code is 1. Signals are passed on as by `register`.
+    lock is lost or about to expire, COMMAND and its descendants are ended, and the exit code is 1. Signals are passed
+    on as by `register`.
 
     If the cluster can't be reached at the start, the exit code is 4. A later outage does not end the wait.
     """
@@ -58,31 +62,33 @@ def lock(
     validation.wait(kill_after, "--kill-after")
     if wait_s is not None:
         validation.wait(wait_s, "--timeout")
-    context = click.get_current_context()
-    with options().connect() as client:
+    with dying_of_signal(), options().connect() as client:
         wanted = client.lock(name, ttl=ttl)
         try:
             with raising_on_signal():
                 _acquire(wanted, name, wait_s)
-            variables = {FENCE_VARIABLE: str(wanted.fence), KEY_VARIABLE: wanted.key.decode()}
+            session = wanted.session
+            assert session is not None
             child = Child(
                 command,
-                variables=variables,
+                variables={FENCE_VARIABLE: str(wanted.fence), KEY_VARIABLE: wanted.key.decode()},
                 may_run=lambda: still_held(wanted),
                 kill_after_s=kill_after,
+                remaining_s=lambda: session.remaining_s,
+                notice_s=min(kill_after, session.ttl_s * NOTICE_SHARE),
             )
-            code = child.run()
+            held = still_held(wanted)
+            code = child.run() if held else EXIT_FAILED
             # A late answer to a keep-alive can make it held again, after the command was ended.
-            held = still_held(wanted) and not child.cut_short
-        except Ended as ended:
-            context.exit(128 + ended.number)
+            held = held and not child.cut_short and still_held(wanted)
         finally:
             released = wanted.release()
-    if not (held and released):
-        reason = wanted.lost_reason or "it was not renewed within --ttl"
-        print_error(f"lock {name} was lost while the command ran: {reason}")
-        code = EXIT_FAILED
-    context.exit(code)
+        if not (held and released):
+            reason = wanted.lost_reason or "it was not renewed within --ttl"
+            print_error(f"lock {name} was lost while the command ran: {reason}")
+            code = EXIT_FAILED
+        child.raise_if_signalled()
+    click.get_current_context().exit(code)
 
 
 def _acquire(wanted: Lock, name: str, wait_s: float | None) -> None:

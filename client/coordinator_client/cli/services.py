@@ -45,7 +45,7 @@ from coordinator_client.cli.options import (
     print_error,
     shared_options,
 )
-from coordinator_client.cli.signals import closing_on_interrupt, wait_for_signal
+from coordinator_client.cli.signals import closing_on_interrupt, dying_of_signal, wait_for_signal
 from coordinator_client.pb import dead_services_pb2 as pb
 
 LIST_DEAD = method_of(pb.ListDeadServicesRequest, pb.ListDeadServicesResponse)
@@ -166,8 +166,8 @@ def register(
     If the cluster can't be reached, or lacks space or quota, COMMAND starts anyway, and the instance is registered as
     soon as possible.
 
-    SIGTERM, SIGINT and SIGQUIT are passed on to COMMAND and its children (its process group), and coordctl waits for
-    all of them; with --drain, SIGTERM is passed on after draining. SIGHUP, SIGUSR1 and SIGUSR2 only go to COMMAND.
+    SIGTERM, SIGINT and SIGQUIT are passed on to COMMAND and its children, and coordctl waits for all its
+    descendants; with --drain, SIGTERM is passed on after draining. SIGHUP, SIGUSR1 and SIGUSR2 only go to COMMAND.
     Children that COMMAND leaves behind get SIGTERM, and SIGKILL 5 s later. If coordctl is killed, all are killed.
 
     Without COMMAND, the instance stays registered until coordctl is interrupted.
@@ -185,7 +185,7 @@ def register(
     if command:
         require_unix()
     validation.wait(drain, "drain")
-    with printing_client_logs(), options().connect() as client:
+    with dying_of_signal(), printing_client_logs(), options().connect() as client:
         registration = client.register(
             name,
             address,
@@ -215,6 +215,8 @@ def register(
             else:
                 wait_for_signal(ready=partial(show_registered, registration.instance))
                 code = 0
+        if command:
+            child.raise_if_signalled()
     click.get_current_context().exit(code)
 
 

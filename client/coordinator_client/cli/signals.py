@@ -1,4 +1,4 @@
-"""Waits that SIGINT, SIGTERM or SIGHUP end."""
+"""How commands wait for signals, and end because of them."""
 
 from __future__ import annotations
 
@@ -6,6 +6,7 @@ import contextlib
 import os
 import signal
 import socket
+import sys
 import threading
 import time
 from collections.abc import Callable, Iterable, Iterator
@@ -55,6 +56,36 @@ def raising_on_signal() -> contextlib.AbstractContextManager[None]:
         raise Ended(number)
 
     return handling(named("SIGINT SIGTERM SIGHUP SIGBREAK"), end)
+
+
+@contextlib.contextmanager
+def dying_of_signal() -> Iterator[None]:
+    """If Ended or Ctrl-C ends the block, this process dies of that signal.
+
+    An exit code would tell a shell that Ctrl-C was handled, and its script would go on.
+    """
+    try:
+        yield
+    except (Ended, KeyboardInterrupt) as ended:
+        number = ended.number if isinstance(ended, Ended) else signal.SIGINT
+        if sys.platform != "win32":
+            import resource
+
+            # A core file would replace that of the command.
+            resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
+            signal.signal(number, signal.SIG_DFL)
+            signal.raise_signal(number)
+        sys.exit(128 + number)  # The first process of a container survives the signal.
+
+
+@contextlib.contextmanager
+def all_blocked() -> Iterator[list[int]]:
+    """Blocks all signals in this thread, and so in the processes that it starts. Gives those that were blocked."""
+    before = signal.pthread_sigmask(signal.SIG_BLOCK, signal.valid_signals())
+    try:
+        yield list(before)
+    finally:
+        signal.pthread_sigmask(signal.SIG_SETMASK, before)
 
 
 def never(seconds: float) -> bool:

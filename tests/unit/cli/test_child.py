@@ -154,3 +154,89 @@ def test_a_command_stays_cut_short() -> None:
     answers = [False]
     child = Child(["sleep", "60"], may_run=lambda: answers.pop() if answers else True)
     assert child.run() == 143 and child.cut_short
+
+
+linux_only = pytest.mark.skipif(
+    sys.platform != "linux", reason="other systems have nothing like it"
+)
+DETACHED = "setsid sh -c 'echo ready; echo $$; exec sleep 60'"
+"""Work in a session of its own, as under `su -c`."""
+
+
+def exists(pid: int) -> bool:
+    return Path("/proc", str(pid)).exists()
+
+
+def slow(*values: object):
+    return pytest.param(*values, marks=pytest.mark.ci)
+
+
+@linux_only
+@pytest.mark.parametrize("number", [signal.SIGKILL, slow(signal.SIGTERM), slow(signal.SIGUSR1)])
+@pytest.mark.parametrize(
+    "script", [f"({DETACHED} &); sleep 60", slow(DETACHED.replace("setsid", "timeout 60") + "; :")]
+)
+def test_work_outside_of_the_process_group_is_ended(script: str, number: int) -> None:
+    with wrapping(script) as running:
+        work = int(running.stdout.readline())
+        running.send_signal(number)
+        running.wait(20)
+        assert number == signal.SIGKILL or not exists(work)
+        running.communicate(timeout=20)
+
+
+@linux_only
+def test_all_processes_die_with_the_keeper() -> None:
+    with wrapping(f"trap 'kill -9 $PPID' USR1; {DETACHED} & wait; wait") as running:
+        work = int(running.stdout.readline())
+        running.send_signal(signal.SIGUSR1)
+        assert running.wait(20) == 137 and not exists(work)
+
+
+@linux_only
+def test_a_daemon_outlives_a_command_that_ends_by_itself() -> None:
+    with wrapping(f"trap 'exit 0' USR1; {DETACHED} & wait") as running:
+        daemon = int(running.stdout.readline())
+        running.send_signal(signal.SIGUSR1)
+        assert running.wait(20) == 0 and exists(daemon)
+        os.kill(daemon, signal.SIGKILL)
+
+
+@pytest.mark.ci
+def test_without_proc_the_process_group_is_ended() -> None:
+    run = "from coordinator_client.cli import descendants; descendants.visible = bool; " + RUN
+    with wrapping("sleep 60 & echo ready; wait", run=run) as running:
+        running.terminate()
+        running.communicate(timeout=20)
+        assert running.returncode == 143
+
+
+def test_the_last_deadline_stands() -> None:
+    answers = [0.01]
+    child = Child(["sleep", "20"], remaining_s=lambda: answers.pop() if answers else 0)
+    assert child.run() in (137, 143) and child.cut_short
+
+
+@linux_only
+@pytest.mark.ci
+def test_a_signal_to_the_parent_counts_as_one_to_the_wrapper() -> None:
+    assert Child(["sh", "-c", "kill $PPID; exec sleep 20"]).run() == 143
+
+
+@pytest.mark.parametrize("number", [signal.SIGTERM, slow(signal.SIGUSR1)])
+def test_each_signal_arrives_once(number: int) -> None:
+    count = (
+        f"from signal import *; both = {number}, SIGWINCH; signal(SIGWINCH, print)\n"
+        "pthread_sigmask(SIG_BLOCK, both); print('ready')\n"
+        "while True: print(int(sigwait(both)))"
+    )
+    with wrapping('exec "$0" -uSc "$1"', sys.executable, count) as running:
+
+        def check(kill, number: int) -> None:
+            kill(running.pid, number)
+            assert int(running.stdout.readline()) == number
+
+        for kill in (os.killpg, os.kill, os.killpg):
+            check(os.kill, signal.SIGWINCH)
+            check(kill, number)
+        check(os.kill, signal.SIGWINCH)

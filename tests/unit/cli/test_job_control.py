@@ -26,7 +26,7 @@ LOGIN = (
 ECHO = 'echo "ready"; while read line; do echo "got $line"; done'
 IDLE = (
     "import os, signal, time; signal.signal(signal.SIGCONT, lambda *_: os.write(1, b'woken'))\n"
-    "print('ready', os.getppid()); time.sleep(60)"
+    "print('ready', os.environ['WRAPPER']); time.sleep(60)"
 )
 CTRL_C, CTRL_Z = "\x03", "\x1a"
 PLACES = {
@@ -74,12 +74,18 @@ def terminal() -> Iterator[Terminal]:
             shell.kill()
 
 
-def wrapped(*command: str) -> str:
-    return shlex.join([sys.executable, "-c", RUN, *command])
+@pytest.fixture(params=["", ", before_end=int"], ids=["plain", "draining"])
+def wrapped(request):
+    """With `before_end`, the command always has a process group of its own."""
+    options = "[1:], variables={'WRAPPER': str(os.getpid())}" + request.param
+    run = "import os; " + RUN.replace("[1:]", options)
+    return lambda *command: shlex.join([sys.executable, "-c", run, *command])
 
 
 @pytest.mark.parametrize("place", PLACES)
-def test_a_command_that_reads_is_suspended_and_interrupted(terminal: Terminal, place: str) -> None:
+def test_a_command_that_reads_is_suspended_and_interrupted(
+    wrapped, terminal: Terminal, place: str
+) -> None:
     terminal.type("stty -tostop; " + PLACES[place].format(wrapped("sh", "-c", ECHO)) + "\n")
     terminal.expect("ready")
     terminal.type("one\n")
@@ -94,7 +100,9 @@ def test_a_command_that_reads_is_suspended_and_interrupted(terminal: Terminal, p
     terminal.expect("code 130")
 
 
-def test_a_command_that_does_not_read_leaves_the_terminal_to_its_script(terminal: Terminal) -> None:
+def test_a_command_that_does_not_read_leaves_the_terminal_to_its_script(
+    wrapped, terminal: Terminal
+) -> None:
     command = wrapped(sys.executable, "-c", IDLE)
     terminal.type(
         f'stty -tostop; sh -c \'"$@" & read line; echo "script got $line"; kill $!; wait\' sh {command}\n'
@@ -112,14 +120,14 @@ def test_a_command_that_does_not_read_leaves_the_terminal_to_its_script(terminal
     terminal.expect("prompt>")
 
 
-def test_a_script_gets_the_terminal_back(terminal: Terminal) -> None:
+def test_a_script_gets_the_terminal_back(wrapped, terminal: Terminal) -> None:
     command = wrapped("sh", "-c", 'read line; echo "got $line"')
     terminal.type(f'sh -c \'"$@"; read line; echo "script got $line"\' sh {command}\none\ntwo\n')
     terminal.expect("got one")
     terminal.expect("script got two")
 
 
-def test_a_background_job_stops_until_it_may_use_the_terminal(terminal: Terminal) -> None:
+def test_a_background_job_stops_until_it_may_use_the_terminal(wrapped, terminal: Terminal) -> None:
     terminal.type(f"set -b; {wrapped('sh', '-c', ECHO)} &\n")
     terminal.expect("Stopped")
     terminal.type("fg\none\n")

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import contextlib
+import os
+import signal
 import subprocess
 import sys
 from collections.abc import Iterator
@@ -10,8 +12,11 @@ from collections.abc import Iterator
 import pytest
 from click.testing import CliRunner
 
-from coordinator_client import Client, Lock, connect
+from coordinator_client import Client, connect
+from coordinator_client._process import clock
+from coordinator_client.cli import locks
 from coordinator_client.cli.commands import root
+from tests.unit.cli.test_child import DETACHED, exists, linux_only
 from tests.unit.client.stage import StageThread
 from tests.waiting import wait_until
 
@@ -37,7 +42,12 @@ def locking(stage: StageThread, *arguments: str) -> Iterator[subprocess.Popen[st
     program = (sys.executable, "-m", "coordinator_client.cli", "--endpoints", stage.addresses)
     pipe = subprocess.PIPE
     with subprocess.Popen(
-        [*program, "lock", "job", *arguments], stdin=pipe, stdout=pipe, stderr=pipe, text=True
+        [*program, "lock", "job", *arguments],
+        stdin=pipe,
+        stdout=pipe,
+        stderr=pipe,
+        text=True,
+        start_new_session=True,
     ) as running:
         try:
             yield running
@@ -75,7 +85,7 @@ def test_a_signal_ends_the_wait_and_frees_its_place(stage: StageThread, client: 
         wait_until(lambda: len(contenders(client)) == 2, 30)
         running.terminate()
         assert running.communicate(timeout=30) == ("", "")
-        assert running.returncode == 143 and len(contenders(client)) == 1
+        assert running.returncode == -signal.SIGTERM and len(contenders(client)) == 1
 
 
 def test_an_outage_ends_the_holder_but_not_the_waiter(stage: StageThread, client: Client) -> None:
@@ -99,9 +109,33 @@ def test_a_command_that_was_ended_is_no_success(stage: StageThread, tmp_path, mo
     """Not even if the answer to a keep-alive still arrives, and the command exits with 0."""
     ready, late = tmp_path / "ready", [False]
     monkeypatch.setattr(
-        Lock, "held", property(lambda _: late.pop() if late and ready.exists() else True)
+        locks, "still_held", lambda _: late.pop() if late and ready.exists() else True
     )
     script = "trap 'exit 0' TERM; : > \"$0\"; sleep 60 & wait"
     arguments = "--endpoints", stage.addresses, "lock", "job", "--", "sh", "-c", script, str(ready)
     result = CliRunner().invoke(root, arguments)
     assert result.exit_code == 1 and "lock job was lost" in result.stderr
+
+
+@linux_only
+@pytest.mark.parametrize("kill", [os.kill, os.killpg])
+@pytest.mark.parametrize("number", [signal.SIGSTOP, signal.SIGKILL])
+def test_the_work_has_ended_when_the_next_holder_starts(stage, client, kill, number) -> None:
+    with locking(
+        stage, "--ttl", "2", "--", "sh", "-c", f"trap '' TERM; {DETACHED} & wait"
+    ) as holder:
+        assert holder.stdout.readline() == "ready\n"
+        work = int(holder.stdout.readline())
+        kill(holder.pid, number)
+        with client.lock("job"):
+            assert not exists(work)
+        holder.send_signal(signal.SIGCONT)
+        assert holder.wait(30) == (1 if number == signal.SIGSTOP else -number)
+
+
+def test_a_command_goes_on_after_a_step_of_the_clock(stage, tmp_path, monkeypatch) -> None:
+    ready, before = tmp_path / "ready", clock.jumps()
+    monkeypatch.setattr(clock, "jumps", lambda: before + ready.exists())
+    script = ': > "$0"; sleep 0.5; exit 7'
+    arguments = "--endpoints", stage.addresses, "lock", "job", "--", "sh", "-c", script, str(ready)
+    assert CliRunner().invoke(root, arguments).exit_code == 7

@@ -1,0 +1,78 @@
+"""Finds and signals all that a command has started: on Linux its descendants, elsewhere its process group."""
+
+from __future__ import annotations
+
+import contextlib
+import ctypes
+import os
+import signal
+import sys
+import time
+from collections.abc import Callable, Iterable
+from typing import NamedTuple
+
+PR_SET_CHILD_SUBREAPER = 36
+STOP_S_MAX = 0.2
+"""How long processes may take to stop. Those of other users never do."""
+
+
+class Process(NamedTuple):
+    """What /proc says about a process."""
+
+    id: int
+    parent: int
+    group: int
+    session: int
+    running: bool
+
+
+def adopt_orphans(enabled: bool) -> None:
+    """On Linux, makes this process the parent of each descendant whose parent ends, so that none gets lost."""
+    if sys.platform == "linux":
+        ctypes.CDLL(None).prctl(PR_SET_CHILD_SUBREAPER, int(enabled), 0, 0, 0)
+
+
+def visible() -> bool:
+    """Returns whether there is a /proc of Linux, with the process ids that this process uses."""
+    return os.path.realpath("/proc/self") == f"/proc/{os.getpid()}"
+
+
+def find(root: int, skip: Callable[[Process], bool] = lambda _: False) -> list[Process]:
+    """Returns the descendants of a process, parents first. `skip` leaves out a child of it with its descendants."""
+    children: dict[int, list[Process]] = {}
+    for name in filter(str.isdigit, os.listdir("/proc") if visible() else ()):
+        with contextlib.suppress(OSError, ValueError), open(f"/proc/{name}/stat", "rb") as file:
+            state, parent, group, session, *_ = file.read().rpartition(b")")[2].split()
+            process = Process(int(name), int(parent), int(group), int(session), state == b"R")
+            children.setdefault(process.parent, []).append(process)
+    found = [each for each in children.pop(root, ()) if not skip(each)]
+    for each in found:
+        found.extend(children.pop(each.id, ()))
+    return found
+
+
+def send(targets: Iterable[int], number: int) -> None:
+    """Signals processes, as far as they exist and that is allowed. A negative id means a process group."""
+    for target in targets:
+        with contextlib.suppress(OSError):
+            os.kill(target, number)
+
+
+def send_together(choose: Callable[[], list[Process]], group: int, number: int) -> None:
+    """Signals a process group and further processes, and continues those that were stopped.
+
+    The further ones are stopped first. Otherwise one could start a child that misses the signal.
+    """
+    targets: dict[int, None] = {}
+    until_s, at_rest = time.monotonic() + STOP_S_MAX, False
+    while True:
+        found = [each for each in choose() if each.group != group]
+        new = dict.fromkeys(each.id for each in found if each.id not in targets)
+        send(new, signal.SIGSTOP)
+        targets |= new
+        if not found or (at_rest and not new) or time.monotonic() > until_s:
+            break
+        at_rest = not new and not any(each.running for each in found)
+    send([-group, *targets], number)
+    # Children first, so that their parents don't see them stopped.
+    send([*reversed(targets), -group], signal.SIGCONT)
