@@ -55,6 +55,8 @@ SERVERS = {
     "uwsgi": uwsgi,
     "uwsgi-threads": lambda listener: uwsgi(listener, "--master", "--threads", "2"),
     "uwsgi-hooks": lambda listener: uwsgi(listener, "--master", "--py-call-uwsgi-fork-hooks"),
+    "uwsgi-mule": lambda listener: uwsgi(listener, "--master", "--mule"),
+    "uwsgi-busy": lambda listener: uwsgi(listener, "--master", "--env", "BUSY=1"),
     "gunicorn": gunicorn,
     "celery": celery,
 }
@@ -107,7 +109,7 @@ def test_workers_inherit_a_client(node, tmp_path, name, transport):
         stored = {kv.name for kv in client.range_all(f"/{tmp_path.name}/", prefix=True)}
     assert {key for job in jobs for key in job["written"]} <= stored
     assert all(job["follows"] for job in jobs)
-    assert ("workers may hang" in (tmp_path / "log").read_text()) == (name == "uwsgi-threads")
+    assert ("workers may hang" in (tmp_path / "log").read_text()) == (name == "uwsgi-mule")
     for (_, ended, fence), (began, _, next_fence) in itertools.pairwise(
         sorted(job["tenure"] for job in jobs)
     ):

@@ -58,6 +58,13 @@ MUTATIONS = [
         "tests/unit/client/process/test_fork_marks.py",
     ),
     of_client(
+        "mules-get-no-fork-hooks",
+        "_process/uwsgi",
+        "any(name in uwsgi.opt for name in AGAINST_HOOKS)",
+        "False",
+        "tests/unit/client/process/test_fork_marks.py",
+    ),
+    of_client(
         "orphans-of-a-command-are-adopted",
         "cli/keeper",
         "descendants.adopt_orphans(True)",

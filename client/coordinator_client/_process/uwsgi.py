@@ -1,11 +1,13 @@
 """What the client does about uWSGI, which forks in C, and by default without Python's preparations.
 
 If one of our threads holds the GIL at such a fork, or waits for it, the worker hangs before any code of ours can run.
-They are busy for a moment after their start, which is when uWSGI forks, and hardly ever later.
+So the first thread in a master turns these preparations on. Where that is not possible, calls let their threads come to
+rest: they are busiest just after their start, which is when uWSGI forks.
 """
 
 from __future__ import annotations
 
+import contextlib
 import functools
 import logging
 import os
@@ -21,6 +23,10 @@ _log = logging.getLogger("coordinator_client")
 
 OFF = (b"0", b"false", b"no", b"off")
 """The values that turn an option off."""
+HOOKS = "py-call-uwsgi-fork-hooks"
+"""The option for Python's preparations, since 2.0.21."""
+AGAINST_HOOKS = (HOOKS, "py-call-osafterfork", "mule", "mules", "mount")
+"""With these options, the user has decided, or the hooks do harm: they crash mules, and delete further interpreters."""
 REST_S = 0.05
 """Threads are at rest once they have not run for so long."""
 REST_S_MAX = 1.0
@@ -59,14 +65,30 @@ def _will_fork_unprepared() -> bool:
     uwsgi = _module()
     if not getattr(uwsgi, "has_threads", False) or uwsgi.worker_id():
         return False
-    hooks = uwsgi.opt.get("py-call-uwsgi-fork-hooks", False)
+    hooks = uwsgi.opt.get(HOOKS, False)
     return hooks is False or (isinstance(hooks, bytes) and hooks.lower() in OFF)
+
+
+def _turn_hooks_on() -> bool:
+    """Returns whether that was possible. uWSGI must still be loading the application, which its main thread does."""
+    uwsgi = _module()
+    loading = (
+        uwsgi.masterpid() == os.getpid() and threading.current_thread() is threading.main_thread()
+    )
+    if not loading or any(name in uwsgi.opt for name in AGAINST_HOOKS):
+        return False
+    with contextlib.suppress(ImportError, AttributeError):
+        import ctypes
+
+        if ctypes.PyDLL(None).uwsgi_manage_opt(HOOKS.encode(), None):
+            uwsgi.opt[HOOKS] = True
+    return HOOKS in uwsgi.opt
 
 
 def note_thread() -> None:
     """Must be called when a thread is started."""
     global _threads_started
-    if _will_fork_unprepared():
+    if _will_fork_unprepared() and not _turn_hooks_on():
         _threads_started = True
         _warn()
 
@@ -77,7 +99,7 @@ def _warn() -> None:
     if _module().masterpid() == os.getpid():
         _log.warning(
             "the client runs threads in the master of uWSGI, so workers may hang when they are forked: start uWSGI "
-            "with --py-call-uwsgi-fork-hooks or --lazy-apps"
+            "with --lazy-apps"
         )
 
 

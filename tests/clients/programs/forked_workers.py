@@ -5,6 +5,7 @@ Each job waits until three workers have one, and leaves what it saw in a file of
 
 import json
 import os
+import threading
 import time
 import uuid
 from pathlib import Path
@@ -17,6 +18,15 @@ client = connect(timeout_s=30)
 client.put(f"{PREFIX}started")
 cache = client.cache(PREFIX).open()
 lock_name = PREFIX.strip("/")
+
+
+def hold_the_gil():
+    while not any(RESULTS.glob("*.json")):
+        sum(range(1_000_000))
+
+
+if "BUSY" in os.environ:  # As the client's threads are when keys change all the time.
+    threading.Thread(target=hold_the_gil, daemon=True).start()
 
 
 def job():

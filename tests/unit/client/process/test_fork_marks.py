@@ -87,7 +87,22 @@ def test_a_master_of_uwsgi_that_forks_unsafely_is_warned(
     monkeypatch.setattr(uwsgi, "_threads_started", False)
     uwsgi._warn.cache_clear()
     with blocking.cache("/a/"), blocking.cache("/b/"):
-        assert caplog.text.count("--py-call-uwsgi-fork-hooks") == warnings
+        assert caplog.text.count("--lazy-apps") == warnings
+
+
+@pytest.mark.parametrize("option", ["master", "mule", "mules", "mount", uwsgi.HOOKS])
+def test_a_master_of_uwsgi_gets_fork_hooks_unless_they_do_harm(monkeypatch, caplog, option):
+    module = SimpleNamespace(has_threads=1, masterpid=os.getpid, opt={option: b"0"}, worker_id=int)
+    calls = []
+    program = SimpleNamespace(uwsgi_manage_opt=lambda *given: calls.append(given) or 1)
+    monkeypatch.setitem(sys.modules, "uwsgi", module)
+    monkeypatch.setattr("ctypes.PyDLL", lambda _: program)
+    monkeypatch.setattr(uwsgi, "_threads_started", False)
+    uwsgi._warn.cache_clear()
+    uwsgi.note_thread()
+    uwsgi.note_thread()
+    assert calls == ([(b"py-call-uwsgi-fork-hooks", None)] if option == "master" else [])
+    assert ("may hang" in caplog.text) == (not calls)
 
 
 def test_before_uwsgi_forks_a_call_waits_until_its_threads_rest(monkeypatch):
