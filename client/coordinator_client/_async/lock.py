@@ -55,6 +55,10 @@ class BaseLock(io.LoopBound):
         self._acquiring = False
         self._contender: Contender | None = None
         """The contender that holds it; None while it is not held."""
+        self._depth = 0
+        """How often the holder has acquired it."""
+        self._holder: object = None
+        """The task or thread that acquired it."""
         self.lost = Loss()
         """Set at once when it was held and is not any more: `is_set()`, `wait(timeout_s)`. Cleared when it is acquired
         again.
@@ -144,8 +148,8 @@ class BaseLock(io.LoopBound):
 
         async def give_up() -> None:
             if mine:
-                self._contender, self._acquiring = None, False
-                await contender.session._give_up()
+                self._acquiring = False
+                await self._let_go(contender)
 
         async with OnFailure(give_up):
             with self._mutex:
@@ -161,7 +165,7 @@ class BaseLock(io.LoopBound):
                 self.lost.clear()
                 self.lost_reason = ""
                 self._held_at_fork = False
-                self._contender = contender
+                self._contender, self._holder, self._depth = contender, io.current_task(), 1
             # From here on `_note_loss` sets `lost`; an earlier loss is found by this check.
             contender.check_alive()
             self._acquiring = False
@@ -169,25 +173,48 @@ class BaseLock(io.LoopBound):
 
     async def _release(self) -> bool:
         """Lets the next contender have it; returns whether it was held until then."""
-        with self._mutex:
-            contender, self._contender = self._contender, None
-            self._held_at_fork = False
-        if contender is None:
-            return False
-        held = await contender.leave()
+        contender = None
+        async with OnFailure(lambda: self._let_go(contender)):
+            with self._mutex:
+                contender, self._contender = self._contender, None
+                self._held_at_fork = False
+            if contender is None:
+                return False
+            held = await contender.leave()
         if not held:
             self._mark_lost(
                 contender.session.lost_reason or "its session had ended before it was released"
             )
         return held
 
-    @property
-    def _relied_on(self) -> bool:
-        """Whether a `with` block that ends now expects it to be held."""
-        return self._contender is not None or self._held_at_fork
+    async def _let_go(self, contender: Contender | None) -> None:
+        """Ends a contender after an exception, however far it had got with acquiring or releasing."""
+        if contender is not None:
+            with self._mutex:
+                if self._contender is contender:
+                    self._contender, self._holder, self._depth = None, None, 0
+            await contender.session._give_up()
 
-    def _check_block(self, relied_on: bool, released: bool, error: BaseException | None) -> None:
-        """At the end of a `with` block, raises SessionLost if it was lost and no `error` ends the block."""
+    async def _end_block(self) -> bool:
+        return await self._release()
+
+    async def __aexit__(
+        self,
+        kind: type[BaseException] | None,
+        error: BaseException | None,
+        traceback: TracebackType | None,
+    ) -> None:
+        # A signal handler can raise in any call, so there is none before `try`.
+        contender, depth = self._contender, self._depth
+        relied_on = contender is not None or self._held_at_fork
+        try:
+            released = await self._end_block()
+        except BaseException:
+            if depth > 1:
+                self._depth = depth - 1
+            else:
+                await self._let_go(contender)
+            raise
         if relied_on and not released and error is None:
             raise errors.SessionLost(self.lost_reason)
 
@@ -219,10 +246,6 @@ class Lock(BaseLock):
     ) -> None:
         super().__init__(queue, on_lost)
         self._reentrant = validation.flag(reentrant, "reentrant")
-        self._depth = 0
-        """How often the holder has acquired it."""
-        self._holder: object = None
-        """The task or thread that acquired it."""
 
     def restart_in_child(self) -> None:
         """See `forks`."""
@@ -246,10 +269,7 @@ class Lock(BaseLock):
                     raise errors.SessionLost(self.lost_reason)
                 self._depth += 1
                 return self.fence
-        fence = await self._acquire(self._queue.describe_owner(), timeout_s)
-        with self._mutex:
-            self._holder, self._depth = io.current_task(), 1
-        return fence
+        return await self._acquire(self._queue.describe_owner(), timeout_s)
 
     async def release(self) -> bool:
         """Releases the lock; returns whether it was held until then.
@@ -265,18 +285,12 @@ class Lock(BaseLock):
             self._holder, self._depth = None, 0
         return await self._release()
 
+    async def _end_block(self) -> bool:
+        return await self.release()
+
     async def __aenter__(self) -> Self:
         await self.acquire()
         return self
-
-    async def __aexit__(
-        self,
-        kind: type[BaseException] | None,
-        error: BaseException | None,
-        traceback: TracebackType | None,
-    ) -> None:
-        relied_on = self._relied_on
-        self._check_block(relied_on, await self.release(), error)
 
 
 class RWLock:
@@ -321,15 +335,6 @@ class Semaphore(BaseLock):
     async def __aenter__(self) -> Self:
         await self.acquire()
         return self
-
-    async def __aexit__(
-        self,
-        kind: type[BaseException] | None,
-        error: BaseException | None,
-        traceback: TracebackType | None,
-    ) -> None:
-        relied_on = self._relied_on
-        self._check_block(relied_on, await self.release(), error)
 
 
 async def still_held(lock: BaseLock) -> bool:

@@ -6,7 +6,6 @@ from __future__ import annotations
 import contextlib
 import logging
 from collections.abc import Callable
-from types import TracebackType
 from typing import Self, TypeVar
 
 from coordinator_client import errors
@@ -168,12 +167,3 @@ class Election(BaseLock):
 
     def __enter__(self) -> Self:
         return self
-
-    def __exit__(
-        self,
-        kind: type[BaseException] | None,
-        error: BaseException | None,
-        traceback: TracebackType | None,
-    ) -> None:
-        relied_on = self._relied_on
-        self._check_block(relied_on, self.resign(), error)

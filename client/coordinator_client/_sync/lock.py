@@ -56,6 +56,10 @@ class BaseLock(io.LoopBound):
         self._acquiring = False
         self._contender: Contender | None = None
         """The contender that holds it; None while it is not held."""
+        self._depth = 0
+        """How often the holder has acquired it."""
+        self._holder: object = None
+        """The task or thread that acquired it."""
         self.lost = Loss()
         """Set at once when it was held and is not any more: `is_set()`, `wait(timeout_s)`. Cleared when it is acquired
         again.
@@ -145,8 +149,8 @@ class BaseLock(io.LoopBound):
 
         def give_up() -> None:
             if mine:
-                self._contender, self._acquiring = None, False
-                contender.session._give_up()
+                self._acquiring = False
+                self._let_go(contender)
 
         with OnFailure(give_up):
             with self._mutex:
@@ -162,7 +166,7 @@ class BaseLock(io.LoopBound):
                 self.lost.clear()
                 self.lost_reason = ""
                 self._held_at_fork = False
-                self._contender = contender
+                self._contender, self._holder, self._depth = contender, io.current_task(), 1
             # From here on `_note_loss` sets `lost`; an earlier loss is found by this check.
             contender.check_alive()
             self._acquiring = False
@@ -170,25 +174,48 @@ class BaseLock(io.LoopBound):
 
     def _release(self) -> bool:
         """Lets the next contender have it; returns whether it was held until then."""
-        with self._mutex:
-            contender, self._contender = self._contender, None
-            self._held_at_fork = False
-        if contender is None:
-            return False
-        held = contender.leave()
+        contender = None
+        with OnFailure(lambda: self._let_go(contender)):
+            with self._mutex:
+                contender, self._contender = self._contender, None
+                self._held_at_fork = False
+            if contender is None:
+                return False
+            held = contender.leave()
         if not held:
             self._mark_lost(
                 contender.session.lost_reason or "its session had ended before it was released"
             )
         return held
 
-    @property
-    def _relied_on(self) -> bool:
-        """Whether a `with` block that ends now expects it to be held."""
-        return self._contender is not None or self._held_at_fork
+    def _let_go(self, contender: Contender | None) -> None:
+        """Ends a contender after an exception, however far it had got with acquiring or releasing."""
+        if contender is not None:
+            with self._mutex:
+                if self._contender is contender:
+                    self._contender, self._holder, self._depth = None, None, 0
+            contender.session._give_up()
 
-    def _check_block(self, relied_on: bool, released: bool, error: BaseException | None) -> None:
-        """At the end of a `with` block, raises SessionLost if it was lost and no `error` ends the block."""
+    def _end_block(self) -> bool:
+        return self._release()
+
+    def __exit__(
+        self,
+        kind: type[BaseException] | None,
+        error: BaseException | None,
+        traceback: TracebackType | None,
+    ) -> None:
+        # A signal handler can raise in any call, so there is none before `try`.
+        contender, depth = self._contender, self._depth
+        relied_on = contender is not None or self._held_at_fork
+        try:
+            released = self._end_block()
+        except BaseException:
+            if depth > 1:
+                self._depth = depth - 1
+            else:
+                self._let_go(contender)
+            raise
         if relied_on and not released and error is None:
             raise errors.SessionLost(self.lost_reason)
 
@@ -220,10 +247,6 @@ class Lock(BaseLock):
     ) -> None:
         super().__init__(queue, on_lost)
         self._reentrant = validation.flag(reentrant, "reentrant")
-        self._depth = 0
-        """How often the holder has acquired it."""
-        self._holder: object = None
-        """The task or thread that acquired it."""
 
     def restart_in_child(self) -> None:
         """See `forks`."""
@@ -247,10 +270,7 @@ class Lock(BaseLock):
                     raise errors.SessionLost(self.lost_reason)
                 self._depth += 1
                 return self.fence
-        fence = self._acquire(self._queue.describe_owner(), timeout_s)
-        with self._mutex:
-            self._holder, self._depth = io.current_task(), 1
-        return fence
+        return self._acquire(self._queue.describe_owner(), timeout_s)
 
     def release(self) -> bool:
         """Releases the lock; returns whether it was held until then.
@@ -266,18 +286,12 @@ class Lock(BaseLock):
             self._holder, self._depth = None, 0
         return self._release()
 
+    def _end_block(self) -> bool:
+        return self.release()
+
     def __enter__(self) -> Self:
         self.acquire()
         return self
-
-    def __exit__(
-        self,
-        kind: type[BaseException] | None,
-        error: BaseException | None,
-        traceback: TracebackType | None,
-    ) -> None:
-        relied_on = self._relied_on
-        self._check_block(relied_on, self.release(), error)
 
 
 class RWLock:
@@ -322,15 +336,6 @@ class Semaphore(BaseLock):
     def __enter__(self) -> Self:
         self.acquire()
         return self
-
-    def __exit__(
-        self,
-        kind: type[BaseException] | None,
-        error: BaseException | None,
-        traceback: TracebackType | None,
-    ) -> None:
-        relied_on = self._relied_on
-        self._check_block(relied_on, self.release(), error)
 
 
 def still_held(lock: BaseLock) -> bool:
