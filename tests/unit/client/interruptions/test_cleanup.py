@@ -11,7 +11,9 @@ from coordinator_client._async.cleanup import Cleanup
 from coordinator_client._async.reporter import Reporter
 from coordinator_client._async.session import Session
 from coordinator_client._model import calls
-from tests.waiting import forever, idle, until
+from tests.clocks import now
+from tests.unit.client.interruptions.faults import Stop
+from tests.waiting import forever, idle, until, wait_until
 
 
 @pytest.mark.virtual_clock
@@ -76,3 +78,27 @@ async def test_a_report_that_hangs_leaves_no_session(client: aio.Client, monkeyp
     await until(lambda: reporter._session)
     await reporter.close()
     assert await client.sessions() == ()
+
+
+@pytest.mark.parametrize("method", ["Lock.release", "BaseLock._release", "Contender.leave"])
+def test_a_signal_before_the_first_wait_of_a_release(blocking, monkeypatch, method):
+    def interrupt(self):
+        raise Stop
+
+    monkeypatch.setattr(f"coordinator_client._sync.lock.{method}", interrupt)
+    lock = blocking.lock("a", reentrant=True)
+    for _ in range(2):
+        with pytest.raises(Stop), lock, lock:
+            assert lock.held
+        wait_until(lambda: not blocking.range("/locks/", prefix=True).count, 5)
+
+
+@pytest.mark.virtual_clock
+@pytest.mark.parametrize(("work_s", "waited_s"), [(0.5, 0.5), (3, 1)])
+async def test_closing_waits_a_moment_for_interrupted_work(work_s, waited_s):
+    cleanup = Cleanup()
+    with pytest.raises(TimeoutError):
+        await asyncio.wait_for(cleanup.run(lambda: idle(work_s)), 0.1)
+    began_s = now()
+    await cleanup.close()
+    assert now() - began_s == pytest.approx(waited_s, abs=0.01)

@@ -1,0 +1,51 @@
+"""Mutations of how the client gives back what it holds, and calls the program."""
+
+from __future__ import annotations
+
+from tests.mutations.client_calls import of_client
+
+SWEEP = "tests/unit/client/interruptions/test_sweep.py::test_a_few_programs"
+CLEANUP = "tests/unit/client/interruptions/test_cleanup.py"
+CALLBACKS = "tests/unit/client/test_callbacks.py"
+
+MUTATIONS = [
+    of_client(
+        "interrupted-work-goes-on", "_async/cleanup", "self._continue(rest or work)", "pass", SWEEP
+    ),
+    of_client(
+        "failed-work-is-repeated", "_async/cleanup", "self._repeat(rest or work)", "pass", SWEEP
+    ),
+    of_client("a-failed-open-is-undone", "_async/cleanup", "await self._undo()", "pass", SWEEP),
+    of_client(
+        "a-client-waits-for-interrupted-work",
+        "_async/cleanup",
+        "await ended.wait(deadline.left_s())",
+        "pass",
+        CLEANUP,
+    ),
+    of_client(
+        "a-refused-cleanup-is-not-repeated",
+        "_async/cleanup",
+        "if _may_pass(error):",
+        "if True:",
+        CLEANUP,
+    ),
+    of_client(
+        "a-chosen-id-is-closed-once", "_async/session", " and not self._request.id", "", CLEANUP
+    ),
+    of_client("a-late-claim-is-awaited", "_async/queues", "return AGAIN", "pass", CLEANUP),
+    of_client(
+        "a-returned-coroutine-runs",
+        "_async/callbacks",
+        "io.run_awaitable(result, log)",
+        "result.close()",
+        CALLBACKS,
+    ),
+    of_client(
+        "a-blocking-client-refuses-coroutines",
+        "_sync/callbacks",
+        "_BLOCKING and inspect",
+        "False and inspect",
+        CALLBACKS,
+    ),
+]

@@ -1,0 +1,173 @@
+"""Runs a program with either client, and disturbs it at one of its steps."""
+
+from __future__ import annotations
+
+import asyncio
+import contextvars
+import inspect
+import threading
+import types
+from dataclasses import dataclass
+
+from coordinator_client import aio
+from coordinator_client._transport import io_async, io_sync
+from coordinator_client._transport.failures import CallFailed, Code, Failure
+
+CURRENT = contextvars.ContextVar("fault", default=None)
+BLOCKING_NAMES = {"__aenter__": "__enter__", "__aexit__": "__exit__", "__anext__": "__next__"}
+
+
+class Stop(BaseException):
+    """Like KeyboardInterrupt."""
+
+
+class TimeLimit(Exception):
+    """Like Celery's soft time limit."""
+
+
+@dataclass
+class Fault:
+    error: type[BaseException]
+    """CallFailed: the steps are calls to a node. Otherwise they are everything that waits."""
+    after: bool
+    """Whether the step is carried out first."""
+    repeated: bool
+    """Whether it also hits all later steps."""
+    step: int
+    steps: int = 0
+    ended: bool = False
+
+    def hits(self) -> bool:
+        """Counts a step."""
+        self.steps += 1
+        # `Election.run` only returns when an outage is over.
+        last = self.step + (20 if self.repeated else 0)
+        return self.step <= self.steps <= last and not self.ended
+
+    def exception(self) -> BaseException:
+        if self.error is CallFailed:
+            # The client repeats such a call only a few times, not until its timeout.
+            return CallFailed(Failure(Code.INTERNAL, "injected"))
+        return self.error()
+
+
+def operations(kind: str) -> set[str]:
+    """Returns the public methods of a class of the client that can wait."""
+    methods = inspect.getmembers(getattr(aio, kind), inspect.iscoroutinefunction)
+    return {name for name, _ in methods if not name.startswith("_") or name in BLOCKING_NAMES}
+
+
+class Recorded:
+    """An object of either client with the interface of the asyncio client. It notes which methods are called."""
+
+    def __init__(self, target, called: set[str]) -> None:
+        self.target = target
+        self._called = called
+
+    def _wrap(self, result):
+        ours = type(result).__module__.split(".")[1:2] in (["_async"], ["_sync"])
+        return Recorded(result, self._called) if ours else result
+
+    def __getattr__(self, name):
+        kind = type(self.target).__name__
+        self._called.add(f"{kind}.{name}")
+        method = getattr(self.target, name, None) or getattr(self.target, BLOCKING_NAMES[name])
+        if not inspect.iscoroutinefunction(getattr(getattr(aio, kind), name)):
+            return lambda *arguments, **named: self._wrap(method(*arguments, **named))
+
+        async def call(*arguments, **named):
+            result = method(*arguments, **named)
+            return self._wrap(await result if inspect.iscoroutine(result) else result)
+
+        return call
+
+    def __aenter__(self):
+        return self.__getattr__("__aenter__")()
+
+    def __aexit__(self, *exception):
+        return self.__getattr__("__aexit__")(*exception)
+
+    def __anext__(self):
+        return self.__getattr__("__anext__")()
+
+
+@types.coroutine
+def cancelling(program, fault: Fault):
+    """Awaits a coroutine, and cancels it when a wait begins, or when the wait has just ended."""
+    error = None
+    while True:
+        try:
+            awaited = program.send(None) if error is None else program.throw(error)
+        except StopIteration as end:
+            return end.value
+        error = None
+        if fault.hits():
+            task = asyncio.current_task()
+            if fault.after and fault.steps == fault.step and awaited is not None:
+                awaited.add_done_callback(lambda _, task=task: task.cancel())
+            else:
+                task.cancel()
+        try:
+            yield awaited
+        except BaseException as thrown:
+            error = thrown
+
+
+async def run(program, blocking: bool, fault: Fault | None = None):
+    """Runs a coroutine that uses `Recorded` objects. With those of the blocking client, it needs a thread."""
+
+    def in_thread():
+        CURRENT.set((fault, threading.get_ident()))
+        try:
+            program.send(None)
+        except StopIteration as end:
+            return end.value
+
+    async def in_task():
+        CURRENT.set((fault, threading.get_ident()))
+        cancels = fault is not None and fault.error is asyncio.CancelledError
+        return await (cancelling(program, fault) if cancels else program)
+
+    return await (asyncio.to_thread(in_thread) if blocking else asyncio.create_task(in_task()))
+
+
+def hit(*errors) -> Fault | None:
+    fault, thread = CURRENT.get() or (None, None)
+    applies = fault is not None and thread == threading.get_ident() and fault.error in errors
+    return fault if applies and fault.hits() else None
+
+
+def install(patch) -> None:
+    """Lets faults hit the calls of both clients, and the waits of the blocking one."""
+    call = io_async.Link.call
+
+    async def failing_call(*arguments, **named):
+        if (fault := hit(CallFailed)) is None:
+            return await call(*arguments, **named)
+        if fault.after:
+            await call(*arguments, **named)
+        raise fault.exception()
+
+    def disturb(owner, name, *errors):
+        original = getattr(owner, name)
+
+        def disturbed(*arguments, **named):
+            if (fault := hit(Stop, TimeLimit, *errors)) is None:
+                return original(*arguments, **named)
+            try:
+                # Starting a thread only waits when the thread exists.
+                if fault.after or name == "__init__":
+                    original(*arguments, **named)
+            finally:
+                raise fault.exception()
+
+        patch.setattr(owner, name, disturbed)
+
+    patch.setattr(io_async.Link, "call", failing_call)
+    disturb(io_sync.Link, "call", CallFailed)
+    disturb(io_sync.Link, "close")
+    disturb(io_sync.Stream, "next")
+    disturb(io_sync.Mailbox, "next")
+    disturb(io_sync.Flag, "wait")
+    disturb(io_sync.Worker, "join")
+    disturb(io_sync, "run_blocking")
