@@ -274,9 +274,9 @@ class LocalCluster:
         self._refresh()
         return self.folder.node(number)
 
-    def _running(self, nodes: Sequence[Node]) -> list[tuple[int, str]]:
-        started = self.folder.launch.started
-        return [(n.pid, started.get(n.name, "")) for n in nodes if n.pid is not None]
+    def _running(self, nodes: Sequence[Node]) -> list[launch.Process]:
+        started, token = self.folder.launch.started, self.folder.launch.token
+        return [(n.pid, started.get(n.name, ""), token) for n in nodes if n.pid is not None]
 
     def _ended(self, node: Node) -> bool:
         return not any(launch.is_running(*one) for one in self._running([node]))

@@ -2,6 +2,9 @@
 
 The system reuses pids. So each pid is stored together with the start time of its process, and only counts as the same
 process if both match.
+
+Without /proc, as on macOS, `ps` tells the start time. Its text changes with the time zone and the language, so there a
+process also counts as the same if its command line has the cluster's token.
 """
 
 from __future__ import annotations
@@ -19,6 +22,11 @@ from coordinator.tools.localcluster.layout import ClusterError, Launch, Node
 
 END_TIMEOUT_S = 10.0
 POLL_S = 0.02
+PS_ATTEMPTS = 3
+PROC = Path("/proc")
+
+Process = tuple[int, str] | tuple[int, str, str]
+"""The arguments of `is_running`."""
 
 _children: dict[int, subprocess.Popen[bytes]] = {}
 """Child processes of this process, which has to collect their exit codes; otherwise they stay as zombies."""
@@ -74,8 +82,15 @@ def spawn(node: Node, nodes: Sequence[Node], launch: Launch) -> tuple[int, str]:
             )
         except OSError as error:
             raise ClusterError(f"can't run {server_command()[0]}: {error}") from error
+    try:
+        started = identity(child.pid)
+    except BaseException:
+        # No later command could find this node.
+        child.kill()
+        child.wait()
+        raise
     _children[child.pid] = child
-    return child.pid, identity(child.pid)
+    return child.pid, started
 
 
 def identity(pid: int) -> str:
@@ -87,12 +102,15 @@ def identity(pid: int) -> str:
     return "" if _ps(pid, "stat").startswith("Z") else shown
 
 
-def is_running(pid: int, started: str) -> bool:
+def is_running(pid: int, started: str, token: str = "") -> bool:
+    """Returns whether a node runs. `started`: its identity; `token`: that of its cluster. Raises ClusterError."""
     child = _children.get(pid)
     if child is not None and child.poll() is not None:
         del _children[pid]
         return False
-    return identity(pid) == started != ""
+    if not (found := identity(pid)):
+        return False
+    return found == started or f"--cluster-token={token}" in _ps(pid, "command").split()
 
 
 def is_paused(pid: int) -> bool:
@@ -104,7 +122,7 @@ def _stat(pid: int) -> list[str] | None:
     """Returns the fields of Linux' /proc/PID/stat from `state` on (man 5 proc); None if there is no such file."""
     try:
         # The name of the command stands before them, in parentheses. It may contain any character.
-        return Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
+        return (PROC / f"{pid}/stat").read_text().rpartition(")")[2].split()
     except OSError:
         return None
 
@@ -112,16 +130,41 @@ def _stat(pid: int) -> list[str] | None:
 def _has_threads(pid: int) -> bool:
     """Returns whether threads besides the first are left. Until they end, ports and files stay in use."""
     try:
-        return len(os.listdir(f"/proc/{pid}/task")) > 1
+        return len(os.listdir(PROC / f"{pid}/task")) > 1
     except OSError:
         return False
 
 
 def _ps(pid: int, column: str) -> str:
-    if Path("/proc/self/stat").exists():
+    """Returns a column of `ps`; empty if the process is gone, or if there is /proc. Raises ClusterError."""
+    if (PROC / "self/stat").exists():
         return ""
-    command = ["ps", "-o", f"{column}=", "-p", str(pid)]
-    return subprocess.run(command, capture_output=True, text=True, check=False).stdout.strip()
+    command = ["ps", "-ww", "-o", f"{column}=", "-p", str(pid)]
+    for _ in range(PS_ATTEMPTS):
+        try:
+            # Ctrl-C reaches it only until it has a session of its own.
+            done = subprocess.run(
+                command, capture_output=True, errors="replace", check=False, start_new_session=True
+            )
+            if done.returncode == 0 and (shown := done.stdout.strip()):
+                return shown
+            failure = done.stderr.strip() or f"exit code {done.returncode}"
+        except OSError as error:
+            failure = str(error)
+        if not _exists(pid):
+            return ""
+        time.sleep(POLL_S)
+    raise ClusterError(
+        f"can't tell whether process {pid} runs: make sure that `ps` works, and try again ({failure})"
+    )
+
+
+def _exists(pid: int) -> bool:
+    try:
+        os.kill(pid, 0)
+    except OSError as error:
+        return not isinstance(error, ProcessLookupError)
+    return True
 
 
 def send(pid: int, number: signal.Signals) -> None:
@@ -132,9 +175,9 @@ def send(pid: int, number: signal.Signals) -> None:
         return
 
 
-def end(running: Sequence[tuple[int, str]], timeout_s: float = END_TIMEOUT_S) -> None:
-    """Sends SIGTERM to processes, each given as pid and identity, and SIGKILL to those left after the timeout."""
-    for pid, _ in running:
+def end(running: Sequence[Process], timeout_s: float = END_TIMEOUT_S) -> None:
+    """Sends SIGTERM to processes, and SIGKILL to those left after the timeout."""
+    for pid, *_ in running:
         send(pid, signal.SIGTERM)
         # A paused process handles SIGTERM only after it continues.
         send(pid, signal.SIGCONT)
@@ -142,16 +185,16 @@ def end(running: Sequence[tuple[int, str]], timeout_s: float = END_TIMEOUT_S) ->
     kill(left)
 
 
-def kill(running: Sequence[tuple[int, str]]) -> None:
+def kill(running: Sequence[Process]) -> None:
     """Kills processes, and returns when they have ended."""
-    for pid, _ in running:
+    for pid, *_ in running:
         send(pid, signal.SIGKILL)
     left = _wait_for_end(running, END_TIMEOUT_S)
     if left:
         raise ClusterError(f"process {left[0][0]} did not end after SIGKILL")
 
 
-def _wait_for_end(running: Sequence[tuple[int, str]], timeout_s: float) -> list[tuple[int, str]]:
+def _wait_for_end(running: Sequence[Process], timeout_s: float) -> list[Process]:
     """Waits until processes have ended; returns those that have not ended in time."""
     deadline = time.monotonic() + timeout_s
     left = [one for one in running if is_running(*one)]
