@@ -247,6 +247,7 @@ PACKAGES = {
     ),
     "net.naming": allow("", ""),
     "net.dead_peers": allow("", ""),
+    "net.outbound.once": allow("", "aiohttp"),
     "server.garbage_collection": allow("", ""),
     "net.listening": allow("", ""),
     "server.open_files": allow("settings.core settings.fields", "structlog"),

@@ -23,6 +23,7 @@ from coordinator.gateways.consul.errors import (
     ConsulError,
 )
 from coordinator.gateways.consul.services.host_protocol import CLUSTER
+from coordinator.net.outbound.once import send_once
 from coordinator_client._shared.tls import CurrentContext, Tls
 
 ANONYMOUS = "anonymous"
@@ -84,18 +85,6 @@ class _Failed(Exception):
         """Whether the node itself has said that it can't serve it."""
 
 
-async def _once(
-    request: aiohttp.ClientRequest, send: aiohttp.ClientHandlerType
-) -> aiohttp.ClientResponse:
-    """Hides errors from aiohttp, which would repeat a PUT or DELETE whose connection breaks."""
-    try:
-        return await send(request)
-    except (aiohttp.ClientConnectorError, aiohttp.ConnectionTimeoutError) as error:
-        raise _Failed(str(error), sent=False) from None
-    except (aiohttp.ClientError, OSError) as error:
-        raise _Failed(str(error), sent=True) from None
-
-
 class Nodes:
     """The nodes of the cluster."""
 
@@ -121,7 +110,7 @@ class Nodes:
             timeout=aiohttp.ClientTimeout(total=None, connect=CONNECT_S),
             headers={NO_HOLD: "yes"},
             skip_auto_headers=("Accept-Encoding", "Content-Type"),
-            middlewares=(_once,),
+            middlewares=(send_once,),
         )
         self.down = False
         """Whether the last heartbeat has failed at all nodes."""
@@ -225,6 +214,8 @@ class Nodes:
                         await sink(response)
                         return Reply(response.status, response.headers, b"")
                     reply = Reply(response.status, response.headers, await response.read())
+        except (aiohttp.ClientConnectorError, aiohttp.ConnectionTimeoutError) as error:
+            raise _Failed(str(error), sent=False) from None
         except (aiohttp.ClientError, OSError) as error:
             raise _Failed(str(error) or "the node does not answer", sent=True) from None
         finally:

@@ -19,6 +19,7 @@ from coordinator.gateways.consul.calls import WAIT_S_DEFAULT
 from coordinator.gateways.consul.documents import Document
 from coordinator.gateways.consul.durations import SECOND, Duration
 from coordinator.gateways.consul.errors import ConsulError
+from coordinator.net.outbound.once import send_once
 from coordinator.net.outbound.tls import client_context
 
 RETRY_S = 5.0
@@ -164,7 +165,9 @@ async def _post(handler: HttpHandler, content: bytes, index: str) -> str:
     context = await client_context(verify=not handler.tls_skip_verify)
     try:
         async with (
-            aiohttp.ClientSession(timeout=timeout, headers=headers) as session,
+            aiohttp.ClientSession(
+                timeout=timeout, headers=headers, middlewares=(send_once,)
+            ) as session,
             session.request(handler.method, handler.path, data=content, ssl=context) as response,
         ):
             return "" if response.status < 300 else f"status {response.status}"

@@ -56,7 +56,7 @@ def _redirected(target: HttpTarget, response: aiohttp.ClientResponse) -> HttpTar
 
 
 class HttpProbe:
-    """Sends one request for each run, over a new connection."""
+    """Sends one request for each run, over a new connection. aiohttp repeats an idempotent one once if that breaks."""
 
     def __init__(self, body_bytes_max: int) -> None:
         self._body_bytes_max = body_bytes_max

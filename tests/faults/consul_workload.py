@@ -13,7 +13,7 @@ from typing import Any
 
 import aiohttp
 
-from tests.faults.workload import KEYS, PAUSE_S_MAX, PINNED_TIMEOUT_S, Effect, Trace
+from tests.faults.workload import KEYS, PAUSE_S_MAX, Effect, Trace, http_session
 from tests.faults.znode_workload import PREFIX
 from tests.linearizability.history import Operation
 from tests.linearizability.models import Answer, Get, Put, Swap
@@ -51,10 +51,7 @@ class ConsulWorker:
         self._http: aiohttp.ClientSession
 
     async def run(self, stop: asyncio.Event) -> None:
-        timeout = aiohttp.ClientTimeout(PINNED_TIMEOUT_S)
-        # aiohttp would send a PUT again if a connection that it has kept breaks.
-        connector = aiohttp.TCPConnector(force_close=True)
-        async with aiohttp.ClientSession(timeout=timeout, connector=connector) as self._http:
+        async with http_session() as self._http:
             while not stop.is_set():
                 key = f"{self._prefix}k{self._rng.randrange(KEYS)}"
                 step = self._rng.choice((self._get, self._set, self._swap, self._swap, self._hold))

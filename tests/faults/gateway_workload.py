@@ -21,7 +21,7 @@ from redis.backoff import NoBackoff
 
 from coordinator.tools.localcluster.layout import Node
 from tests.eureka.api import JSON, registration
-from tests.faults.workload import KEYS, PINNED_TIMEOUT_S, Effect, Trace
+from tests.faults.workload import KEYS, PINNED_TIMEOUT_S, Effect, Trace, http_session
 from tests.linearizability.history import Operation
 from tests.linearizability.models import Answer, Get, Put
 
@@ -40,10 +40,7 @@ class GatewayWorker(ABC):
         self._numbers = itertools.count(1)
 
     async def run(self, stop: asyncio.Event) -> None:
-        async with aiohttp.ClientSession(
-            connector=aiohttp.TCPConnector(force_close=True),
-            timeout=aiohttp.ClientTimeout(PINNED_TIMEOUT_S),
-        ) as self._http:
+        async with http_session() as self._http:
             while not stop.is_set():
                 await self._attempt(self._rng.choice(self._nodes))
             end_s = time.monotonic() + RECOVERY_TIMEOUT_S

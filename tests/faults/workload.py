@@ -9,6 +9,9 @@ import time
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 
+import aiohttp
+
+from coordinator.net.outbound.once import send_once
 from coordinator_client import aio
 from coordinator_client._model.compares import Key
 from coordinator_client._model.operations import Get as GetOperation
@@ -228,3 +231,12 @@ async def call(client: aio.Client, key: str, input: Put | Swap | Delete) -> tupl
             found = done.responses[0]
             assert found is None or isinstance(found, aio.KeyValue)
             return done.revision, Answer(None if found is None else found.text, done=False)
+
+
+def http_session() -> aiohttp.ClientSession:
+    """Returns a session for workers, in which a `ClientConnectorError` means that no node has seen the request."""
+    return aiohttp.ClientSession(
+        connector=aiohttp.TCPConnector(force_close=True),
+        timeout=aiohttp.ClientTimeout(PINNED_TIMEOUT_S),
+        middlewares=(send_once,),
+    )

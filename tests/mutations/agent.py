@@ -28,7 +28,14 @@ MUTATIONS = [
         "if False:",
         ONCE,
     ),
-    of("aiohttp-repeats-nothing", "agent/nodes", "middlewares=(_once,),", "", ONCE),
+    of("aiohttp-repeats-nothing", "agent/nodes", "middlewares=(send_once,),", "", ONCE),
+    Mutation(
+        "agent-handlers-are-called-once",
+        "coordinator/agent/watches.py",
+        "middlewares=(send_once,)",
+        "middlewares=()",
+        "tests/unit/net/outbound/test_once.py",
+    ),
     of(
         "queries-leave-a-node-that-hangs",
         "agent/nodes",

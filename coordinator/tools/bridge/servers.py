@@ -48,6 +48,7 @@ class Servers:
     """Asks the same server for as long as it answers: copies in Consul belong to one agent."""
 
     def __init__(self, servers: Sequence[Server], tls: CurrentContext | None) -> None:
+        # aiohttp may send a request twice. All requests of a bridge are idempotent, and none counts as never sent.
         self._session = aiohttp.ClientSession()
         self._servers = servers
         self._tls = tls
