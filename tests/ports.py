@@ -24,6 +24,10 @@ BLOCK = 250
 
 _refusing = socket.socket()
 _refusing.bind(("127.0.0.1", 0))
+# At a port that is only bound, macOS lets connections time out. So the port is one end of a connection.
+with socket.create_server(("127.0.0.1", 0)) as _listener:
+    _refusing.connect(_listener.getsockname())
+    atexit.register(_listener.accept()[0].close)
 atexit.register(_refusing.close)
 NOWHERE = f"127.0.0.1:{_refusing.getsockname()[1]}"
 """An address that refuses connections. This process holds the port, so no other program can listen there."""

@@ -31,6 +31,7 @@ from tests.doc_blocks import (
     read_blocks,
     script_of,
 )
+from tests.loopback import need_addresses
 from tests.ports import find_base_port
 from tests.preloaded import Python
 
@@ -174,6 +175,8 @@ def run_example(
         return on_loopback(text) if "machines" in first.words else text
 
     first = example[0]
+    if "machines" in first.words:
+        need_addresses(on_loopback("10.0.0.1"))
     variables = environment(cluster, folder, commands)
     folder = ROOT if "checkout" in first.words else folder
     command = [*BASH, localized(script_of(example))]

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import socket
 import subprocess
 import sys
 from collections.abc import Callable
@@ -21,7 +20,7 @@ from coordinator_client.cli.commands import root
 from tests.certificates import Authority, needs_openssl
 from tests.cluster import nursery
 from tests.cluster.harness import Cluster
-from tests.ports import find_free_ports
+from tests.ports import NOWHERE, find_free_ports
 from tests.waiting import wait_until
 
 WAIT_S = 60
@@ -85,11 +84,10 @@ def test_a_member_hangs_and_then_the_majority_is_lost_with_authentication_on(
 def test_a_node_on_a_bad_machine(cluster: Cluster, tmp_path: Path) -> None:
     cluster.end(3)
     node = cluster.nodes[2]
-    with socket.socket() as closed, node.log.open("ab") as log:
-        closed.bind(("127.0.0.1", 0))
+    with node.log.open("ab") as log:
         arguments = [
             *launch.serve_arguments(node, cluster.nodes, cluster._cluster.folder.launch),
-            f"--advertised-client-address=127.0.0.1:{closed.getsockname()[1]}",
+            f"--advertised-client-address={NOWHERE}",
             f"--backup-dir={tmp_path / 'not-mounted'}",
         ]
         process = subprocess.Popen(

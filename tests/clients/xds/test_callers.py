@@ -16,6 +16,7 @@ from coordinator_client.cli.commands import root
 from tests.certificates import Authority
 from tests.clients.xds.programs import UNAVAILABLE, WAIT_S, Programs, bootstrap
 from tests.cluster.harness import Cluster
+from tests.loopback import need_addresses
 from tests.ports import NOWHERE
 from tests.waiting import wait_until
 
@@ -161,6 +162,7 @@ def test_the_file_for_several_endpoints_works_in_every_language(programs, node):
 
 def test_changes_arrive_while_each_node_is_killed(language, tmp_path):
     hosts = ("127.0.0.2", "127.0.0.3", "127.0.0.4")
+    need_addresses(*hosts)
     with closing(Cluster(tmp_path / "cluster")) as cluster:
         cluster.start(3)
         port = cluster.use_one_port(hosts)

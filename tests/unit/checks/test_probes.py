@@ -18,6 +18,7 @@ from coordinator.net.outbound.resolver import Address, AllowedNetworks, Resolver
 from coordinator.settings.core import Limits
 from coordinator_client._shared.check_definitions import parse_check
 from tests.clocks import freeze
+from tests.loopback import need_addresses
 from tests.unit.checks.stage import target
 
 
@@ -54,6 +55,7 @@ async def test_a_silent_target_times_out(kind: str) -> None:
 
 
 async def test_all_addresses_of_a_host_are_tried(monkeypatch: pytest.MonkeyPatch) -> None:
+    need_addresses("127.0.0.2")
     real = resolver.look_up
 
     def look_up(host: str, port: int, flags: int = 0) -> list[Address]:

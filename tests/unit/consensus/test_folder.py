@@ -2,6 +2,7 @@ from __future__ import annotations
 
 import errno
 import os
+import sys
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -30,6 +31,7 @@ from tests.unit.consensus.faults import FaultDisk
 from tests.unit.consensus.stage import make_peers
 
 MEMBERS = member_set_of((Peer(7, "n7", "127.0.0.1:7"), Peer(8, "n8", "127.0.0.1:8")))
+SYNC = "coordinator.consensus.disk._sync_all" if sys.platform == "darwin" else "os.fsync"
 OWNER = Identity(
     format=FORMAT_VERSION,
     cluster_key=(1 << 64) - 1,
@@ -59,10 +61,11 @@ def test_new_folders_are_synced_from_the_top_down(
     synced: list[tuple[Path, list[Path]]] = []
 
     def note(descriptor: int) -> None:
-        where = Path(f"/proc/self/fd/{descriptor}").readlink()
+        opened, folders = os.fstat(descriptor), (tmp_path, *tmp_path.rglob("*"))
+        (where,) = (each for each in folders if os.path.samestat(each.stat(), opened))
         synced.append((where.relative_to(tmp_path), sorted(tmp_path.rglob("*"))))
 
-    monkeypatch.setattr(os, "fsync", note)
+    monkeypatch.setattr(SYNC, note)
     one, two, three = tmp_path / "one", tmp_path / "one/two", tmp_path / "one/two/three"
     MemberFolder(three).release()
     assert synced == [
@@ -162,7 +165,7 @@ def test_a_new_folder_that_may_not_be_on_disk_is_created_again(
         raise OSError(errno.EIO, "Input/output error")
 
     with monkeypatch.context() as patch, pytest.raises(ConfigError, match="Input/output error"):
-        patch.setattr(os, "fsync", fail)
+        patch.setattr(SYNC, fail)
         MemberFolder(path)
     assert not path.exists()
     MemberFolder(path).release()

@@ -9,6 +9,7 @@ from typing import Any
 import pytest
 
 from coordinator.net.listening import listen
+from tests.loopback import need_addresses
 
 
 def resolve_to(monkeypatch: pytest.MonkeyPatch, *addresses: str) -> None:
@@ -31,6 +32,7 @@ def places(sockets: list[socket.socket]) -> list[tuple[str, int]]:
 
 
 def test_all_addresses_have_one_port(monkeypatch: pytest.MonkeyPatch) -> None:
+    need_addresses("127.0.0.2")
     resolve_to(monkeypatch, "127.0.0.1", "127.0.0.2")
     sockets, port = listen("name", 0, socket.SOCK_STREAM, socket.SOCK_DGRAM)
     assert [one.type for one in sockets] == [socket.SOCK_STREAM, socket.SOCK_DGRAM] * 2
@@ -51,6 +53,7 @@ def test_an_address_that_this_machine_lacks_is_skipped(
 
 
 def test_a_port_in_use_is_refused(monkeypatch: pytest.MonkeyPatch) -> None:
+    need_addresses("127.0.0.2")
     sockets, port = listen("127.0.0.2", 0, socket.SOCK_STREAM)
     resolve_to(monkeypatch, "127.0.0.1", "127.0.0.2")
     with pytest.raises(OSError) as caught:

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import asyncio
+import errno
+import os
 from collections.abc import Callable, Iterator
 from functools import partial
 from typing import IO
@@ -59,12 +61,10 @@ async def test_an_export_is_consistent() -> None:
 @pytest.mark.parametrize("free", [0, 1 << 50])
 async def test_a_full_disk_refuses_exports(free: int) -> None:
     def full(state: FrozenState, file: IO[bytes]) -> Iterator[Callable[[], object]]:
-        disk = open("/dev/full", "wb", buffering=0)  # noqa: SIM115  # closed by the step
-        yield partial(write_and_close, disk)
+        yield write
 
-    def write_and_close(disk: IO[bytes]) -> None:
-        with disk:
-            disk.write(b"x")
+    def write() -> None:
+        raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
 
     bus = Bus("a")
     bus.disk_free_bytes[1] = free

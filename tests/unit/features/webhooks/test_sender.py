@@ -20,6 +20,8 @@ from coordinator.net.outbound.networks import WebhookNetworks
 from coordinator.net.outbound.resolver import Address, Resolver
 from coordinator.settings.core import Limits
 from tests.certificates import Authority
+from tests.loopback import need_addresses
+from tests.ports import NOWHERE
 from tests.unit.features.webhooks.conftest import Target, open_target
 
 KEY = b"k" * 32
@@ -101,6 +103,7 @@ async def test_the_address_that_was_checked_is_the_one_connected_to(
     target: Target, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     answers = ["127.0.0.2", "127.0.0.1"]
+    need_addresses(*answers)
     lookups = []
 
     def look_up(host: str, port: int, flags: int = 0) -> list[Address]:
@@ -166,12 +169,9 @@ async def test_only_the_beginning_of_an_answer_is_read(target: Target) -> None:
 
 
 async def test_a_closed_port_is_named(target: Target) -> None:
-    # Bound, so that no other program has it, but not listening.
-    with socket.socket() as bound:
-        bound.bind(("127.0.0.1", 0))
-        async with open_sender(f"http://127.0.0.1:{bound.getsockname()[1]}") as sender:
-            with pytest.raises(NotDelivered, match=r"^127\.0\.0\.1:\d+: Connection refused$"):
-                await sender.send("id", b"{}")
+    async with open_sender(f"http://{NOWHERE}") as sender:
+        with pytest.raises(NotDelivered, match=r"^127\.0\.0\.1:\d+: Connection refused$"):
+            await sender.send("id", b"{}")
 
 
 async def test_a_target_needs_a_certificate_of_a_trusted_authority(tmp_path, monkeypatch) -> None:
