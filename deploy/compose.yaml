@@ -20,32 +20,54 @@ x-node: &node
       - CMD
       - python3
       - -c
-      - |
-        from http.client import HTTPConnection
-        node = HTTPConnection("127.0.0.1", 2381)
-        node.request("GET", "/readyz")
-        raise SystemExit(node.getresponse().status != 200)
+      # It has no spaces, at which some versions of Podman split an argument.
+      - "node=__import__('http.client').client.HTTPConnection('127.0.0.1',2381);\
+        node.request('GET','/readyz');\
+        exit(node.getresponse().status!=200)"
     interval: 10s
     # A node with much data takes a while to recover.
     start_period: 10m
 
 services:
-  # Writes certificates and settings, once. Each other service sees only its own folder of them.
+  # Writes certificates and settings, once. After each command, it copies the folder of every other service to a volume
+  # of that service. Mounts with `subpath` would need no copies, but Podman ignores it and shows all keys to all nodes.
   init:
     <<: *container
     build: {context: .., dockerfile: deploy/Containerfile}
     pull_policy: build
     network_mode: none
     working_dir: /var/lib/coordinator
-    entrypoint: [sh, -c]
+    entrypoint:
+      - bash
+      - -ec
+      - |
+        sh -c "$$@"
+        shopt -s globstar nullglob
+        cd setup
+        for file in {n1,n2,n3,admin}/**; do
+          if test -f "$$file" && ! cmp -s "$$file" "/copies/$$file"; then
+            # A running node must never read half a file.
+            install -D -m 0600 "$$file" "/copies/$$file.part"
+            mv "/copies/$$file.part" "/copies/$$file"
+          fi
+        done
+        for copy in /copies/*/**/*; do
+          test -e "$${copy#/copies/}" || rm -rf "$$copy"
+        done
+      - init
     command: ["test -d setup || coordinator init n1 n2 n3 --alias localhost --alias 127.0.0.1 >/dev/null"]
-    volumes: ["setup:/var/lib/coordinator"]
+    volumes:
+      - setup:/var/lib/coordinator
+      - setup-n1:/copies/n1
+      - setup-n2:/copies/n2
+      - setup-n3:/copies/n3
+      - setup-admin:/copies/admin
 
   n1:
     <<: *node
     ports: ["127.0.0.1:2379:2379"]
     volumes:
-      - {type: volume, source: setup, target: /etc/coordinator, read_only: true, volume: {subpath: setup/n1}}
+      - setup-n1:/etc/coordinator:ro
       - n1:/var/lib/coordinator
       - backups:/var/backups/coordinator
 
@@ -53,7 +75,7 @@ services:
     <<: *node
     ports: ["127.0.0.1:2389:2379"]
     volumes:
-      - {type: volume, source: setup, target: /etc/coordinator, read_only: true, volume: {subpath: setup/n2}}
+      - setup-n2:/etc/coordinator:ro
       - n2:/var/lib/coordinator
       - backups:/var/backups/coordinator
 
@@ -61,7 +83,7 @@ services:
     <<: *node
     ports: ["127.0.0.1:2399:2379"]
     volumes:
-      - {type: volume, source: setup, target: /etc/coordinator, read_only: true, volume: {subpath: setup/n3}}
+      - setup-n3:/etc/coordinator:ro
       - n3:/var/lib/coordinator
       - backups:/var/backups/coordinator
 
@@ -72,10 +94,14 @@ services:
     entrypoint: [coordctl, --context, /admin/]
     command: [status]
     volumes:
-      - {type: volume, source: setup, target: /admin, read_only: true, volume: {subpath: setup/admin}}
+      - setup-admin:/admin:ro
 
 volumes:
   setup:
+  setup-n1:
+  setup-n2:
+  setup-n3:
+  setup-admin:
   n1:
   n2:
   n3:

@@ -27,7 +27,7 @@ from scripts.environment import ROOT
 from tests.clients import packages
 from tests.cluster.machines import Machine
 
-WAIT_S = 600
+WAIT_S = 300
 SEPARATE = ("unshare", "--mount", "--propagation=private", "--pid", "--fork", "--kill-child")
 BASE_VARIABLES = {
     "PATH": "/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin",

@@ -32,6 +32,11 @@ from tests.containers.engine import WAIT_S, output, pinned_wheels, run
 HELPERS = Path("/usr/lib/podman")
 
 
+def compose_program() -> Path:
+    """Returns the path of Docker Compose."""
+    return packages.conda("docker-compose", name="compose") / "docker-compose"
+
+
 class Podman:
     """Runs commands on the machine, where `podman` knows only this engine."""
 
@@ -46,6 +51,8 @@ class Podman:
             "PODMAN_IGNORE_CGROUPSV1_WARNING": "1",
             "CONTAINERS_CONF": str(folder / "containers.conf"),
             "CONTAINERS_STORAGE_CONF": str(folder / "storage.conf"),
+            "DOCKER_HOST": f"unix://{folder}/socket",
+            "PODMAN_COMPOSE_PROVIDER": str(compose_program()),
         }
         # Podman's defaults are above the hard limits of some machines.
         kinds = {"nofile": resource.RLIMIT_NOFILE, "nproc": resource.RLIMIT_NPROC}
@@ -88,6 +95,18 @@ class Podman:
 
     def wait(self, script: str) -> None:
         wait_until(lambda: self.attempt(script).returncode == 0, WAIT_S, self.logs)
+
+    @contextmanager
+    def serving(self) -> Iterator[None]:
+        """Serves the API of this engine, which `podman compose` needs."""
+        address = self.variables["DOCKER_HOST"]
+        command = [*self.enter, "podman", "system", "service", "--time=0", address]
+        with subprocess.Popen(command, env=self.variables, stdin=subprocess.DEVNULL) as service:
+            try:
+                self.wait(f"podman --url {address} version")
+                yield
+            finally:
+                service.kill()
 
     def clear(self) -> None:
         self.attempt("podman rm --all --force --time 0; podman network prune --force")

@@ -10,10 +10,10 @@ from functools import partial
 import pytest
 
 from scripts.environment import ROOT
-from tests.clients.packages import conda
 from tests.cluster.harness import wait_until
 from tests.cluster.machines import network
 from tests.containers.engine import WAIT_S, Container, Mount, output, run, write_hosts
+from tests.containers.podman import compose_program
 
 pytestmark = [pytest.mark.full, pytest.mark.timeout(1200)]
 
@@ -21,11 +21,15 @@ NODES = ("n1", "n2", "n3")
 KEY = "/config/web/default.yaml"
 
 
+def services_of(file):
+    command = [compose_program(), "-f", file, "--profile", "tools", "config", "--format", "json"]
+    # The output is a Compose file again, in which each dollar sign is doubled.
+    return json.loads(output(command, cwd=ROOT).replace("$$", "$"))["services"]
+
+
 @pytest.fixture(scope="module")
 def services():
-    compose = conda("docker-compose", name="compose") / "docker-compose"
-    command = [compose, "--profile", "tools", "config", "--format", "json"]
-    return json.loads(output(command, cwd=ROOT / "deploy"))["services"]
+    return services_of("deploy/compose.yaml")
 
 
 class Project:
@@ -119,3 +123,34 @@ def test_a_cluster_starts_secure_and_keeps_its_data(services, image, tmp_path):
         project.up(stack)
         assert project.run("coordctl", "--timeout", "60", "get", KEY) == "color: blue\n"
     assert "Traceback" not in (tmp_path / "log").read_text()
+
+
+def test_the_volumes_of_an_earlier_file_keep_working_and_back(services, image, tmp_path):
+    earlier = services_of("tests/containers/compose-0.3.0.yaml")
+    with network(len(services)) as machines, ExitStack() as stack:
+        authorities = set()
+        for number, each in enumerate((earlier, services, earlier)):
+            project = Project(each, image, machines, tmp_path)
+            nodes = project.up(stack)
+            if number:
+                assert project.run("coordctl", "--timeout", "60", "get", "/a") == f"{number - 1}\n"
+            project.run("coordctl", "--timeout", "60", "put", "/a", str(number))
+            authorities.add(project.execute("n1", "cat", "/etc/coordinator/ca.pem").stdout)
+            assert [node.stop() for node in nodes] == [0, 0, 0]
+    (authority,) = authorities
+    assert "CERTIFICATE" in authority
+
+
+def test_the_copies_follow_the_originals(services, image, tmp_path):
+    with network(len(services)) as machines:
+        project, volumes = Project(services, image, machines, tmp_path), tmp_path / "volumes"
+        project.run("init")
+        for change in (
+            "cd setup/n1; mkdir 'a b'; echo 1 >'a b/c d'; echo '#' >>coordinator.toml",
+            "rm -r 'setup/n1/a b' setup/admin/ca.key",
+            "rm -r setup/admin; mkdir setup/admin",
+        ):
+            project.run("init", change)
+            for name in (*NODES, "admin"):
+                output(["diff", "-r", volumes / "setup/setup" / name, volumes / f"setup-{name}"])
+        assert project.execute("init", *services["init"]["entrypoint"], "exit 3").returncode == 3

@@ -141,3 +141,50 @@ def test_the_pods_of_the_manifest(podman, tmp_path):
         pod.start()
         podman.wait(pod.probe("readinessProbe"))
     assert podman.run(f"{coordctl} get {KEY}") == "color: blue\n"
+
+
+def test_the_compose_file_with_the_commands_of_the_manual(podman, tmp_path):
+    up, status, copy, renew = re.findall(r"^\| `docker compose (.+?)`", PAGE.read_text(), re.M)
+    containers = {name: f"coordinator-{name}-1" for name in ("n1", "n2", "n3")}
+
+    def compose(arguments):
+        file = shlex.quote(str(ROOT / "deploy/compose.yaml"))
+        return podman.run(f"podman compose -f {file} {arguments}", tmp_path)
+
+    def start():
+        compose(up)
+        for container in containers.values():
+            # Without systemd, Podman does not run the checks by itself.
+            podman.wait(f"podman healthcheck run {container}")
+
+    with podman.serving():
+        start()
+        for name, container in containers.items():
+            assert_confined(podman, container)
+            mounts = " ".join(each["Destination"] for each in podman.inspect(container)["Mounts"])
+            keys = podman.run(f"podman exec {container} grep -rl 'PRIVATE KEY' {mounts}")
+            assert keys == f"/etc/coordinator/node-{name}.key\n"
+        compose(f"run --rm coordctl --timeout 60 put {KEY} 'color: blue'")
+        assert "leader" in compose(status)
+
+        compose(copy)
+        assert (tmp_path / "admin/ca.key").exists()
+        for port in (2379, 2389, 2399):
+            get = f"coordctl --context admin/ --endpoints 127.0.0.1:{port} --timeout 60 get {KEY}"
+            assert podman.run(get, tmp_path) == "color: blue\n"
+
+        assert compose(renew).count("valid until") == 4
+        for container in containers.values():
+            podman.wait(
+                f"podman logs {container} 2>&1 | grep 'changed certificate files are in use'"
+            )
+
+        compose("stop")
+        assert {podman.inspect(each)["State"]["ExitCode"] for each in containers.values()} == {0}
+        assert "Traceback" not in podman.logs()
+        compose("down")
+        start()
+        assert compose(f"run --rm coordctl --timeout 60 get {KEY}") == "color: blue\n"
+
+        compose("stop n2 n3")
+        podman.wait(f"podman healthcheck run {containers['n1']} | grep unhealthy")
