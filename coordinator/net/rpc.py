@@ -183,7 +183,10 @@ class NestedRequestType:
 
 
 MAX_DEPTH_ERROR = "MaxDepth"
-"""Part of the protobuf library's error for a message that is nested too deeply."""
+"""Part of the protobuf library's error for a message that is nested too deeply.
+
+Version 6 gives no reason, so there such a message is refused as malformed.
+"""
 
 
 @dataclass(frozen=True)

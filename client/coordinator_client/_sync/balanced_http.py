@@ -49,7 +49,7 @@ class Connections:
         limits: httpx.Limits | None = None,
     ) -> None:
         # Created once, because it reads the certificates of all authorities.
-        self._verify = httpx.create_ssl_context(verify)
+        self._verify = httpx.create_ssl_context(verify=verify)
         self._http1 = http1
         self._http2 = http2
         self._limits = LIMITS if limits is None else limits

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import grpc
 import pytest
+from google import protobuf
 
 from coordinator.api.kv import COLUMNS_KEYS_MIN
 from coordinator.net.protobuf import EncodedMessage, field
@@ -284,7 +285,8 @@ async def test_requests_beyond_a_limit_are_refused(small_api: Api) -> None:
     for _ in range(200):  # more than the protobuf library reads, or writes
         deeper = field(success, field(kv_pb2.RequestOp.TXN_FIELD_NUMBER, deeper))
     code, reason, details = await refused(txn(api, EncodedMessage(deeper)))
-    assert (code, reason, details["limit"]) == (exhausted, "LIMIT_EXCEEDED", "2")
+    if not protobuf.__version__.startswith("6."):  # It does not say why it can't parse a message.
+        assert (code, reason, details["limit"]) == (exhausted, "LIMIT_EXCEEDED", "2")
     await put(api, "/q/", sequence=True)
     await put(api, "/r/", sequence=True)
     assert (await refused(put(api, "/s/", sequence=True)))[0] == exhausted

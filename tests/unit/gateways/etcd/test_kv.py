@@ -6,6 +6,7 @@ import asyncio
 from typing import Any
 
 import pytest
+from google import protobuf
 
 from coordinator.gateways.etcd.pb import kv_pb2 as pb
 from coordinator.net.protobuf import EncodedMessage, field
@@ -185,4 +186,6 @@ async def test_a_transaction_that_is_too_deeply_nested_to_be_parsed(etcd: Etcd) 
         deep = field(pb.TxnRequest.SUCCESS_FIELD_NUMBER, inner)
     call = etcd.call("etcdserverpb.KV/Txn", EncodedMessage(deep), pb.TxnResponse)
     message = "etcdserver: too many operations in txn request"
-    assert await etcd.refused(call) == ("INVALID_ARGUMENT", message)
+    refusal = await etcd.refused(call)
+    if not protobuf.__version__.startswith("6."):  # It does not say why it can't parse a message.
+        assert refusal == ("INVALID_ARGUMENT", message)

@@ -130,7 +130,7 @@ async def serving(
         rest = Rest(bus, folder, **options)
         deadline = asyncio.get_running_loop().time() + 5
         await rest.node.propose(UseVersion(2), deadline)
-        async with rest.hosted, aiohttp.ClientSession() as rest.client:
+        async with rest.hosted, aiohttp.ClientSession(read_bufsize=1 << 18) as rest.client:
             yield rest
         await rest.audit.close()
 

@@ -12,6 +12,7 @@ import pytest
 from google.rpc import error_details_pb2, status_pb2
 from grpc_health.v1 import health_pb2
 from grpc_reflection.v1alpha import reflection_pb2
+from packaging.version import Version
 
 from coordinator.settings.core import Limits
 from coordinator_client.pb import kv_pb2 as pb
@@ -27,6 +28,11 @@ LIMITS = Limits(
 )
 HEALTH = "/grpc.health.v1.Health/"
 REFLECT = "/grpc.reflection.v1alpha.ServerReflection/ServerReflectionInfo"
+
+needs_recent_grpcio = pytest.mark.skipif(
+    Version(grpc.__version__) < Version("1.86"),
+    reason="grpcio's server answers malformed requests differently in older versions",
+)
 
 
 def raw(message: bytes) -> bytes:
@@ -152,6 +158,7 @@ async def test_compressed_messages(both: Both, compression: grpc.Compression) ->
         assert pb.PutResponse.FromString(reply).key == b"x" * size
 
 
+@needs_recent_grpcio
 async def test_messages_that_are_too_large_when_decompressed_are_refused(both: Both) -> None:
     code, words, _, _ = await both.unary(
         "/test.Service/Echo", put(b"x" * 3_000_000), compression=grpc.Compression.Gzip
@@ -319,6 +326,7 @@ PACKED = framed(gzip.compress(put(b"hello"), mtime=0), 1)
         (LINGER, (HELLO,), {"grpc_timeout": "50m"}),
     ],
 )
+@needs_recent_grpcio
 async def test_frames(
     both: Both, path: str, pieces: tuple[bytes, ...], extra: dict[str, Any]
 ) -> None:
