@@ -11,6 +11,7 @@ and `io_sync` has blocking versions with the same names. It needs ruff, which fo
 from __future__ import annotations
 
 import argparse
+import ast
 import re
 import subprocess
 import sys
@@ -63,6 +64,26 @@ def translate(text: str) -> str:
     return text
 
 
+def pass_on_signals(text: str) -> str:
+    """Returns blocking source that swallows and converts no exception of a signal handler; see `_process/signals.py`."""
+    lines = text.replace("contextlib.suppress(", "signals.suppress(").splitlines(keepends=True)
+    for clause in ast.walk(ast.parse(text)):
+        if not isinstance(clause, ast.ExceptHandler) or ast.unparse(clause.body[-1]) == "raise":
+            continue
+        if clause.type is not None and ast.unparse(clause.type) == "CallFailed":
+            continue  # Programs never get this one.
+        first = clause.body[0]
+        rest = "" if isinstance(first, ast.Pass) else lines[first.lineno - 1]
+        lines[first.lineno - 1] = f"{' ' * first.col_offset}signals.pass_on()\n{rest}"
+    changed = "".join(lines)
+    if changed == text:
+        return text
+    if "contextlib." not in changed:
+        changed = changed.replace("import contextlib\n", "")
+    own = "\nfrom coordinator_client"
+    return changed.replace(own, f"{own}._process import signals{own}", 1)
+
+
 def run_ruff(text: str, name: Path, *arguments: str) -> str:
     command = [
         sys.executable,
@@ -92,7 +113,7 @@ def generate_file(target: Path, source: Path) -> str:
     if source == SOURCE_NAMES:
         text = NAMES_DOCSTRING + text.split('"""', 2)[2]
     try:
-        text = HEADER.format(source=source.as_posix()) + translate(text)
+        text = HEADER.format(source=source.as_posix()) + pass_on_signals(translate(text))
     except ValueError as error:
         raise ValueError(f"{source.name}, {error}") from None
     name = CLIENT / target

@@ -8,6 +8,7 @@ CALLS = "tests/unit/client/transport/test_grpc_connection.py"
 SOCKETS = "tests/unit/client/transport/test_http2_transports.py"
 REGISTRATIONS = "tests/unit/client/services/test_registration.py"
 COPIES = "tests/unit/client/process/test_copies.py"
+SIGNALS = "tests/unit/client/process/test_signals.py"
 PAUSES = "tests/simulation/test_paused_clients.py"
 
 
@@ -143,6 +144,20 @@ MUTATIONS = [
     ),
     of_client(
         "no-guarded-write-while-in-doubt", "_async/writes", "elif needed:", "elif False:", COPIES
+    ),
+    Mutation(
+        "a-handlers-exception-is-passed-on",
+        "client/coordinator_client/_process/signals.py",
+        "    if raised_by_handler():",
+        "    if False:",
+        SIGNALS,
+    ),
+    Mutation(
+        "a-handler-avoids-the-interrupted-connection",
+        "client/coordinator_client/_transport/link_sync.py",
+        " and self._in_call is None:",
+        ":",
+        SIGNALS,
     ),
     of_client(
         "a-view-is-stale-after-a-long-pause",

@@ -53,6 +53,7 @@ class CheckReporter:
         self._session = 0
         self._written = None
 
+    @io.shielded
     async def report(self, result: CheckResult) -> None:
         """Reports a result; returns when the cluster has it. Raises InvalidArgument, Unavailable, …"""
         value = result_json(result)
@@ -67,6 +68,7 @@ class CheckReporter:
         finally:
             self._report.finish()
 
+    @io.shielded
     async def close(self, timeout_s: float) -> None:
         """Deletes the result; if that fails, it is deleted after the TTL."""
         await self._begin()

@@ -89,6 +89,7 @@ class Client(Coordination, Configuration, Administration, Accounts, Quotas, Webh
     async def __aexit__(self, *exception: object) -> None:
         await self.close()
 
+    @io.shielded
     async def close(self) -> None:
         """Closes all connections. Sessions and registrations that were not closed end after their TTL.
 

@@ -52,6 +52,7 @@ class ClusterIdentity:
         """Whether the endpoints were compared, or are being compared."""
         self._check = SingleFlight()
 
+    @io.shielded
     async def accept(self, endpoint: str, cluster_id: int) -> bool:
         """Returns whether the client belongs to the cluster that an endpoint serves, or does from now on.
 

@@ -158,6 +158,7 @@ class Connection:
         self._held_back = set()
         self._choose_first()
 
+    @io.shielded
     def give_up_sessions(self, reason: str) -> None:
         """Reports all sessions as lost, and goes on with new connections: another process uses them, too."""
         with self._mutex:
@@ -173,6 +174,7 @@ class Connection:
         resolved = [await each.resolve_doubt(deadline) for each in keep_alives]
         return all(resolved)
 
+    @io.shielded
     def reconnect(self) -> None:
         """Makes new calls and watches use new connections."""
         with self._mutex:
@@ -192,6 +194,7 @@ class Connection:
                 self._probe_leader(leader)
         return self._current
 
+    @io.shielded
     def _probe_leader(self, leader: str) -> None:
         """Lets calls go to the leader again once it answers. No call waits for that, as it may be out of reach."""
         if self._closed.is_set() or not self._leader_probe.begin():
@@ -221,6 +224,7 @@ class Connection:
         """Called with the leader's address when a node reports it; calls can go there if it is one of the endpoints."""
         self._leader = address if address in self.endpoints else None
 
+    @io.shielded
     def _note_silence(self, endpoint: str) -> None:
         """Called when a node does not answer: it may hang, and another one may lead by now."""
         if endpoint != self._leader and self.crowd.tolerates_silence(io.now_s()):
@@ -257,6 +261,7 @@ class Connection:
         """Whether `close` was called."""
         return self._closed.is_set()
 
+    @io.shielded
     def leave(self, endpoint: str, began_s: float | None = None, timeout_s: float = 0.0) -> None:
         """Called when an endpoint has failed: if it is still the one in use, the next one is used from now on.
 
@@ -421,9 +426,10 @@ class Connection:
     def _link(self, endpoint: str) -> io.Link:
         self.check_open()
         self._used.add(endpoint)
-        link = self._links.get(endpoint)
-        if link is not None:
-            return link
+        return self._links.get(endpoint) or self._make_link(endpoint)
+
+    @io.shielded
+    def _make_link(self, endpoint: str) -> io.Link:
         with self._mutex:
             # Check again: `close` closes only the links that exist when it has the mutex.
             self.check_open()
@@ -636,6 +642,7 @@ class Connection:
             link.allow(CONNECT_TIMEOUT_S + CONNECT_SPREADS * self.crowd.spread_s)
         return link
 
+    @io.shielded
     def open_watch(self) -> Subscription:
         """Returns a subscription for a watch on the endpoint in use, if possible on the stream of earlier ones."""
         link = self._stream_link()
@@ -656,6 +663,7 @@ class Connection:
                 assert subscription is not None  # a new stream has room
             return subscription
 
+    @io.shielded
     def keep_alive(
         self,
         session_id: int,

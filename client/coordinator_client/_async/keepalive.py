@@ -180,6 +180,7 @@ class KeepAlive:
             self.wake()
         return True
 
+    @io.shielded
     def remove(self, session_id: int) -> None:
         """Stops to keep a session alive. Idempotent."""
         with self._mutex:
@@ -194,6 +195,7 @@ class KeepAlive:
         """Continues on the endpoint in use, after the next answer."""
         self._moving = True
 
+    @io.shielded
     def wake(self) -> None:
         """Makes the background work look at the schedule again."""
         # One message is enough for all sessions that are opened at the same time.

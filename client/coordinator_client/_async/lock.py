@@ -171,6 +171,7 @@ class BaseLock(io.LoopBound):
             self._acquiring = False
         return contender.fence
 
+    @io.shielded
     async def _release(self) -> bool:
         """Lets the next contender have it; returns whether it was held until then."""
         contender = None

@@ -85,6 +85,7 @@ class Login:
             self.number += self.token != before
             return self.token != before
 
+    @io.shielded
     def _read_stored_token(self) -> str:
         """Returns the token that `coordctl login` has stored by now; empty if there is none to try.
 
@@ -98,6 +99,7 @@ class Login:
         self._credentials = replace(self._credentials, user=stored.user)
         return stored.token
 
+    @io.shielded
     def may_be_off(self) -> bool:
         """Called after a refusal. If authentication was off at the last log-in, `ensure` makes another one.
 
@@ -111,6 +113,7 @@ class Login:
                 self.number += bool(self.token)
         return bool(self._credentials.user)
 
+    @io.shielded
     async def ensure(self, link: io.Link, timeout_s: float) -> float:
         """Logs in on a link if necessary, or waits until another call has done so. Raises CallFailed.
 

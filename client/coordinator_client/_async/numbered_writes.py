@@ -48,13 +48,17 @@ class Numbers:
     is the last number that can be taken until 7 is finished. A number may be finished without a result, when the
     program no longer waits for it. If that write is still on its way, the cluster refuses it after a later write has
     reported which results it may forget.
+
+    Nothing is called while the mutex is held, so no signal handler runs then.
     """
 
     def __init__(self, window: int) -> None:
         self._window = window
         self._next = 1
         self._lowest = 1
-        self._open: set[int] = set()
+        self._open: dict[int, object] = {}
+        """With their owners."""
+        self._mutex = io.Mutex()
 
     @property
     def acknowledged_below(self) -> int:
@@ -66,20 +70,27 @@ class Numbers:
         """How many numbers can be taken now."""
         return self._window - (self._next - self._lowest)
 
-    def take(self) -> int | None:
+    def take(self, owner: object = None) -> int | None:
         """Returns the next number, which is then open; None if the window is full."""
-        if self.room <= 0:
-            return None
-        number = self._next
-        self._next += 1
-        self._open.add(number)
+        with self._mutex:
+            number = self._next
+            if number - self._lowest >= self._window:
+                return None
+            self._next += 1
+            self._open[number] = owner
         return number
 
     def finish(self, number: int) -> None:
         """Closes a number, which must not be sent again. Idempotent."""
-        self._open.discard(number)
+        self._open.pop(number, None)
         while self._lowest < self._next and self._lowest not in self._open:
-            self._lowest += 1
+            with self._mutex:
+                if self._lowest < self._next and self._lowest not in self._open:
+                    self._lowest += 1
+
+    def of(self, owner: object) -> int:
+        """Returns the open number of an owner; 0 if it has none."""
+        return {each: number for number, each in self._open.copy().items()}.get(owner, 0)
 
 
 class _Cluster(enum.Enum):
@@ -151,9 +162,10 @@ class _Write:
 class _Waiter:
     """A write that waits for a number, or until another write has finished."""
 
-    __slots__ = ("needs_number", "number", "numbering", "woken")
+    __slots__ = ("needs_number", "number", "numbering", "woken", "write")
 
-    def __init__(self, *, needs_number: bool) -> None:
+    def __init__(self, write: _Write, *, needs_number: bool) -> None:
+        self.write = write
         self.needs_number = needs_number
         self.woken = io.Flag()
         self.numbering: _Numbering | None = None
@@ -204,13 +216,22 @@ class NumberedWrites(Writes):
         if self._jumps != clock.jumps():
             await self._resolve_doubt(request, timeout_s)
         while True:
-            numbering, number = self._take_free_number() or await self._wait_for_number(
-                write.deadline_s
-            )
             try:
-                answer = await self._send(method, request, write, numbering, number)
-            finally:
-                self._finish(numbering, number)
+                taken = self._take_free_number(write)
+                if taken is None and self in io.interrupted_objects():
+                    # The write that this signal handler has interrupted may be the one to wait for.
+                    request.ClearField("request")
+                    return await super().call(method, request, timeout_s)
+                numbering, number = taken or await self._wait_for_number(write)
+                try:
+                    answer = await self._send(method, request, write, numbering, number)
+                finally:
+                    numbering.numbers.finish(number)
+                if self._waiting:
+                    self._wake_waiting()
+            except BaseException:
+                self._withdraw(write)
+                raise
             if not isinstance(answer, Failure):
                 return answer
             if numbering.shared and needs_session(request):
@@ -318,6 +339,7 @@ class NumberedWrites(Writes):
         self._connection.reconnect()
         return Failure(failures.Code.UNAVAILABLE, "another process uses the same connection")
 
+    @io.shielded
     def _note_copy(self, numbering: _Numbering) -> None:
         """Gives up what this process shares with another one, unless an earlier write has done that."""
         with self._mutex:
@@ -359,48 +381,45 @@ class NumberedWrites(Writes):
 
     async def _wait_for_others(self, write: _Write) -> bool:
         """Waits for a short time or until another write has finished; returns whether there is time to continue."""
-        waiter = _Waiter(needs_number=False)
-        with self._mutex:
-            self._waiting.append(waiter)
+        waiter = _Waiter(write, needs_number=False)
         try:
+            with self._mutex:
+                self._waiting.append(waiter)
             await waiter.woken.wait(write.window_pause_s())
         finally:
-            self._stop_waiting(waiter)
+            self._withdraw(write)
         return await self._pause(write, 0.0)
 
     # --- numbers --------------------------------------------------------------------------------
 
-    def _take_free_number(self) -> tuple[_Numbering, int] | None:
+    def _take_free_number(self, write: _Write) -> tuple[_Numbering, int] | None:
         """Returns a number that can be used at once; None if the write has to wait for one."""
-        with self._mutex:
-            numbering = self._numbering
-            if numbering is None or self._waiting or self._closed or not numbering.alive:
-                return None
-            number = numbering.numbers.take()
-            return None if number is None else (numbering, number)
+        numbering = self._numbering
+        if numbering is None or self._waiting or self._closed or not numbering.alive:
+            return None
+        number = numbering.numbers.take(write)
+        return None if number is None else (numbering, number)
 
-    async def _wait_for_number(self, deadline_s: float) -> tuple[_Numbering, int]:
+    async def _wait_for_number(self, write: _Write) -> tuple[_Numbering, int]:
         """Waits for a number, and for a session if there is none; raises what opening a session raises."""
-        first = False
+        first, deadline_s = False, write.deadline_s
         while True:
             numbering = await self._open_session(deadline_s)
-            waiter = _Waiter(needs_number=True)
+            waiter = _Waiter(write, needs_number=True)
             with self._mutex:
                 # A new write takes a free number only if no other write waits for one.
-                number = numbering.numbers.take() if first or not self._waiting else None
+                number = numbering.numbers.take(write) if first or not self._waiting else None
                 if number is not None:
                     return numbering, number
                 if first:
                     self._waiting.appendleft(waiter)
                 else:
                     self._waiting.append(waiter)
-            try:
-                first = await waiter.woken.wait(max(0.0, deadline_s - io.now_s()))
-            except BaseException:
-                self._stop_waiting(waiter)
-                raise
+                room = numbering.numbers.room
+            if room > 0:  # A write has just finished, and saw none that waits.
+                self._wake_waiting()
+            first = await waiter.woken.wait(max(0.0, deadline_s - io.now_s()))
             if not first:
-                self._stop_waiting(waiter)
                 raise errors.Unavailable(
                     f"the write was not sent in time: {self._window} writes of this client, the most that are "
                     "sent at once, were under way before it"
@@ -408,20 +427,22 @@ class NumberedWrites(Writes):
             if waiter.numbering is not None:
                 return waiter.numbering, waiter.number
 
-    def _stop_waiting(self, waiter: _Waiter) -> None:
-        """Removes a waiter. If it had been woken already, the next one is woken instead."""
+    @io.shielded
+    def _withdraw(self, write: _Write) -> None:
+        """Takes a write's place in the queue or its number from it, wherever it was interrupted."""
         with self._mutex:
-            if waiter in self._waiting:
-                self._waiting.remove(waiter)
-            elif waiter.numbering is not None:
-                waiter.numbering.numbers.finish(waiter.number)
+            for waiter in self._waiting:
+                if waiter.write is write:
+                    self._waiting.remove(waiter)
+                    break
+            if (numbering := self._numbering) is not None:
+                numbering.numbers.finish(numbering.numbers.of(write))
             self._wake()
 
-    def _finish(self, numbering: _Numbering, number: int) -> None:
+    @io.shielded
+    def _wake_waiting(self) -> None:
         with self._mutex:
-            numbering.numbers.finish(number)
-            if self._waiting:
-                self._wake()
+            self._wake()
 
     def _wake(self) -> None:
         """Gives free numbers to the writes that wait for one; the caller holds the mutex.
@@ -436,7 +457,7 @@ class NumberedWrites(Writes):
         while self._waiting:
             waiter = self._waiting[0]
             if waiter.needs_number:
-                number = numbering.numbers.take()
+                number = numbering.numbers.take(waiter.write)
                 if number is None:
                     return
                 waiter.numbering, waiter.number = numbering, number
@@ -445,6 +466,7 @@ class NumberedWrites(Writes):
 
     # --- the session ----------------------------------------------------------------------------
 
+    @io.shielded
     async def _open_session(self, deadline_s: float) -> _Numbering:
         """Returns a session that is alive, which this write or another one opened."""
         while True:
@@ -492,5 +514,4 @@ class NumberedWrites(Writes):
 
     def _note_loss(self, session: Session) -> None:
         """Wakes a write that waits for a number of this session, and will open another session."""
-        with self._mutex:
-            self._wake()
+        self._wake_waiting()

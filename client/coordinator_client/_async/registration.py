@@ -272,6 +272,7 @@ class Registration(Opening):
                 await self._drain(drain_s, last_state)
             await self._deregister(None)
 
+    @io.shielded
     async def _deregister(self, timeout_s: float | None) -> None:
         if not self._stop.is_set():
             await self._connection.cleanup.run(lambda: self._shut_down(timeout_s))

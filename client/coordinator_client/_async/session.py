@@ -194,6 +194,7 @@ class Session(Opening):
             raise errors.Unavailable(f"no node answered within {lost.ttl_s} s")
         return not self.lost.is_set()
 
+    @io.shielded
     async def close(self, *, timeout_s: float | None = None) -> bool:
         """Closes the session, which deletes its keys; returns whether it lived until then, as far as is known.
 
@@ -279,6 +280,7 @@ class Session(Opening):
         if self._mark_lost(reason):
             self._call_on_lost()
 
+    @io.shielded
     def _mark_lost(self, reason: str) -> bool:
         with self._mutex:
             if self.lost.is_set() or self._stop.is_set():
@@ -299,6 +301,7 @@ class Session(Opening):
     def _call_on_lost(self) -> None:
         callbacks.notify(f"on_lost of session {self._id}", self._on_lost, self)
 
+    @io.shielded
     def _start_keep_alive(self, on_lost: Callable[[str], None], tied: bool) -> None:
         self._keep_alive = self._connection.keep_alive(
             self._id, self._cluster_id, self._life, on_lost, tied

@@ -226,7 +226,15 @@ class Watch(Opening):
     async def _next(self, timeout_s: float | None) -> EventBatch:
         deadline = Deadline(timeout_s)
         while (batch := self._take()) is None:
-            if not await self._advance(deadline):
+            try:
+                in_time = await self._advance(deadline)
+            except BaseException:
+                if (
+                    io.raised_by_handler()
+                ):  # An update may be lost, so the node has to send it again.
+                    self._drop_subscription()
+                raise
+            if not in_time:
                 raise errors.DeadlineExceeded(f"nothing happened for {timeout_s} s")
         return batch
 
@@ -444,6 +452,7 @@ class Watch(Opening):
         """Like `close`, for code that can't wait, such as a callback."""
         self._end()
 
+    @io.shielded
     def _end(self) -> None:
         self._closed.set()
         if (released := self._released) is not None:

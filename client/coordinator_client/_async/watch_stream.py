@@ -116,6 +116,7 @@ class Subscription:
             raise CallFailed(self._end)
         raise Lagged
 
+    @io.shielded
     def cancel(self) -> None:
         """Ends the watch; a waiting `next` raises CallFailed."""
         if self._end is None:
@@ -224,6 +225,7 @@ class WatchStream:
             self.interrupted(now_s)
             self._alive_s = now_s
 
+    @io.shielded
     async def find_cluster(self, nodes: Nodes) -> int:
         """See `Subscription.find_cluster`. A question for each watch would make a busy node much busier."""
         with self._mutex:

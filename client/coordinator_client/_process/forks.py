@@ -119,9 +119,7 @@ class Forkable(Protocol):
         ...
 
 
-class _Reference(weakref.ref[Forkable]):
-    __slots__ = ("number",)
-    number: int
+_Reference = weakref.ref[Forkable]
 
 
 class _Restart:
@@ -154,15 +152,9 @@ def register_lock(lock: Forkable) -> None:
 def _add(registered: dict[int, _Reference], owner: Forkable) -> None:
     check()  # What a child creates is its own.
     # Unlike a WeakSet, a dict can be changed in one step, which a fork can't interrupt.
-    reference = _Reference(owner, _forget)
-    reference.number = next(_numbers)
-    registered[reference.number] = reference
-
-
-def _forget(reference: weakref.ref[Forkable]) -> None:
-    assert isinstance(reference, _Reference)
-    _locks.pop(reference.number, None)
-    _owners.pop(reference.number, None)
+    number = next(_numbers)
+    # In a callback that is written in Python, the exception of a signal handler would be dropped.
+    registered[number] = weakref.ref(owner, functools.partial(registered.pop, number))
 
 
 def generation() -> int:

@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING
 from coordinator_client import errors
 from coordinator_client._model import calls
 from coordinator_client._model import values as model
+from coordinator_client._process import signals
 from coordinator_client._shared import lazy, validation
 from coordinator_client._sync import callbacks
 from coordinator_client._sync.connection import Connection
@@ -83,6 +84,7 @@ class Administration(io.LoopBound):
                 )
                 return calls.member(reply.member)
             except errors.RequestRefused as error:
+                signals.pass_on()
                 pause_s = PROMOTE_PAUSE_S
                 if not wait or not is_behind(error) or io.now_s() + pause_s >= deadline_s:
                     raise
@@ -177,6 +179,7 @@ class Administration(io.LoopBound):
                 if last or decide(failed.failure, safe=True) is Decision.RAISE:
                     raise error_of(failed.failure, safe=True) from failed
             except TimeoutError as error:
+                signals.pass_on()
                 self._connection.leave(stream.endpoint, stream.opened_s)
                 raise errors.DeadlineExceeded(
                     f"{endpoint} sent no part of the snapshot within {timeout_s:g} s"

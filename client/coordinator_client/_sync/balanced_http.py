@@ -6,7 +6,6 @@ Each instance has its own httpx transport, so that its connections can be closed
 
 from __future__ import annotations
 
-import contextlib
 import ssl
 from collections.abc import Callable, Iterator, Sequence
 from typing import NamedTuple
@@ -14,7 +13,7 @@ from typing import NamedTuple
 import httpx
 
 from coordinator_client import errors
-from coordinator_client._process import forks
+from coordinator_client._process import forks, signals
 from coordinator_client._services.balancing import Balancer, Call, Ejection, Policy
 from coordinator_client._services.grpc_channels.subchannels import target_of
 from coordinator_client._services.grpc_channels.view import View
@@ -138,6 +137,7 @@ class BalancedTransport(httpx.BaseTransport, forks.Checked):
             try:
                 response, pause_s = self._attempt(request, attempts, tried)
             except httpx.TransportError as error:
+                signals.pass_on()
                 others = self._has_others(tried)
                 wait_s = None if self._closed.is_set() else attempts.after_error(error, others)
                 if wait_s is None:
@@ -209,6 +209,7 @@ class BalancedTransport(httpx.BaseTransport, forks.Checked):
         try:
             call = self._balancer.pick(key, avoid=self._avoided(tried))
         except errors.NoInstance:
+            signals.pass_on()
             which = "" if self._port is None else f" with a TCP port {self._port}"
             raise httpx.ConnectError(
                 f"no instance of {self._view.service}{which} may get requests"
@@ -269,7 +270,7 @@ class BalancedTransport(httpx.BaseTransport, forks.Checked):
         return self._targets
 
     def _follow(self) -> None:
-        with contextlib.suppress(errors.CoordinatorError):
+        with signals.suppress(errors.CoordinatorError):
             for _ in self._changes:
                 self._close_gone()
 

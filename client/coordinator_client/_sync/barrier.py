@@ -11,6 +11,7 @@ from coordinator_client import errors
 from coordinator_client._model.compares import Key, Prefix
 from coordinator_client._model.operations import Delete, Get, Nested, Put, Range, owner_id
 from coordinator_client._model.values import EventBatch, KeyValue, RangeResult, TxnResult
+from coordinator_client._process import signals
 from coordinator_client._shared import validation
 from coordinator_client._sync.cleanup import OnFailure
 from coordinator_client._sync.deadline import Deadline
@@ -205,6 +206,7 @@ class DoubleBarrier(io.LoopBound):
             try:
                 result = fresh.commit()
             except errors.SessionNotFound as error:
+                signals.pass_on()
                 raise errors.SessionLost(
                     "the session of this participant ended", session.id
                 ) from error

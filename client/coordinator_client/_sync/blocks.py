@@ -6,7 +6,7 @@ from __future__ import annotations
 from typing import Generic, Self, TypeVar
 
 from coordinator_client import errors
-from coordinator_client._process import forks
+from coordinator_client._process import forks, signals
 from coordinator_client._transport import io_sync as io
 
 Item = TypeVar("Item")
@@ -48,6 +48,7 @@ class Iterating(Generic[Item]):
         try:
             return self.next()
         except errors.Closed:
+            signals.pass_on()
             raise StopIteration from None
 
 

@@ -195,6 +195,7 @@ class Cache(LiveView[CacheChange]):
             with self._mutex:
                 self._waiting.pop(reached, None)
 
+    @io.shielded
     def request_progress(self) -> None:
         """Asks the node which revision it has reached; `revision` follows when the answer arrives."""
         if self._progress_request.begin():

@@ -9,6 +9,7 @@ from collections.abc import Callable
 from typing import Any
 
 from coordinator_client import errors
+from coordinator_client._process import signals
 from coordinator_client._shared import validation
 from coordinator_client._transport import io_sync as io
 
@@ -41,6 +42,7 @@ def notify(title: str, callback: Callable[[Any], object] | None, news: object) -
         if _needs_running(result):
             io.run_awaitable(result, log)
     except Exception as error:
+        signals.pass_on()
         log(error)
 
 

@@ -11,7 +11,7 @@ from typing import Self
 from coordinator_client import errors
 from coordinator_client._model import calls
 from coordinator_client._model.channel_messages import ChannelMessage, read_messages
-from coordinator_client._process import forks
+from coordinator_client._process import forks, signals
 from coordinator_client._process.clock import Patience
 from coordinator_client._sync.blocks import Iterating, Opening
 from coordinator_client._sync.cleanup import OnFailure
@@ -149,6 +149,7 @@ class Subscription(Opening, Iterating[ChannelMessage]):
             stream = self._stream or self._subscribe()
             response = stream.next(deadline.limit_s(self._wait_s(stream)))
         except TimeoutError:
+            signals.pass_on()
             if self._stream is not None and not self._wait_s(self._stream):
                 self._leave(endpoint, deadline)
             return not deadline.passed

@@ -3,7 +3,6 @@
 
 from __future__ import annotations
 
-import contextlib
 from collections.abc import Mapping
 
 from coordinator_client import errors
@@ -11,7 +10,7 @@ from coordinator_client._model import calls
 from coordinator_client._model.calls import Reply, Request
 from coordinator_client._model.compares import selector
 from coordinator_client._model.operations import Put
-from coordinator_client._process import forks
+from coordinator_client._process import forks, signals
 from coordinator_client._process.clock import Patience
 from coordinator_client._services.instances import CheckResult, result_json
 from coordinator_client._sync.connection import Connection
@@ -54,6 +53,7 @@ class CheckReporter:
         self._session = 0
         self._written = None
 
+    @io.shielded
     def report(self, result: CheckResult) -> None:
         """Reports a result; returns when the cluster has it. Raises InvalidArgument, Unavailable, …"""
         value = result_json(result)
@@ -68,6 +68,7 @@ class CheckReporter:
         finally:
             self._report.finish()
 
+    @io.shielded
     def close(self, timeout_s: float) -> None:
         """Deletes the result; if that fails, it is deleted after the TTL."""
         self._begin()
@@ -83,7 +84,7 @@ class CheckReporter:
                             calls.SESSION_CLOSE, request, safe=True, timeout_s=timeout_s
                         )
 
-                with contextlib.suppress(errors.CoordinatorError):
+                with signals.suppress(errors.CoordinatorError):
                     connection.cleanup.run(end)
         finally:
             self._report.finish()
@@ -109,10 +110,12 @@ class CheckReporter:
         try:
             writes.call(calls.PUT, Put(self._key, value, self._session).message())
         except errors.SessionNotFound:
+            signals.pass_on()
             self._session = 0
             return False
         except errors.OutcomeUnknown:
             # Writing the same value twice does no harm.
+            signals.pass_on()
             return False
         self._written = value
         return True
@@ -145,6 +148,7 @@ class CheckReporter:
                 stream.send(session_pb2.SessionKeepAliveRequest(ids=[self._session]))
                 reply = _answer_of(stream, min(left_s, ANSWER_TIMEOUT_S))
             except (CallFailed, TimeoutError):
+                signals.pass_on()
                 connection.leave(stream.endpoint, stream.opened_s)
                 connection.pause(min(backoff.next_s(), max(0.0, deadline_s - io.now_s())))
                 continue
@@ -163,6 +167,6 @@ def _answer_of(stream: io.Stream[Request, Reply], timeout_s: float) -> Reply:
     """Like `Stream.next`, but pauses of the program don't count."""
     patience = Patience(timeout_s, io.now_s())
     while wait_s := patience.wait_s(io.now_s()):
-        with contextlib.suppress(TimeoutError):
+        with signals.suppress(TimeoutError):
             return stream.next(wait_s)
     return stream.next(0)

@@ -15,7 +15,7 @@ from contextvars import ContextVar
 from typing import TypeVar
 
 from coordinator_client import errors
-from coordinator_client._process import forks
+from coordinator_client._process import forks, signals
 from coordinator_client._sync.deadline import Deadline
 from coordinator_client._transport import io_sync as io
 from coordinator_client._transport.failures import Backoff
@@ -128,6 +128,7 @@ def _start(work: Callable[[], None]) -> bool:
     try:
         io.Worker(work, "coordinator-cleanup")
     except RuntimeError as error:  # The event loop or the interpreter has ended.
+        signals.pass_on()
         _log.debug("the client can't clean up in the background: %s", error)
         return False
     return True
@@ -138,6 +139,7 @@ def _finishes(step: Step) -> bool:
     try:
         return step() is not AGAIN
     except errors.CoordinatorError as error:
+        signals.pass_on()
         _log.debug("the client could not clean up: %s", error)
         return not _may_pass(error)
 

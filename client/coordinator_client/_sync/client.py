@@ -14,6 +14,7 @@ from coordinator_client import errors
 from coordinator_client._model import calls
 from coordinator_client._model import values as model
 from coordinator_client._model.operations import LEASE_ID_MIN, owner_id
+from coordinator_client._process import signals
 from coordinator_client._shared import lazy, validation
 from coordinator_client._shared.tls import Tls
 from coordinator_client._sync import callbacks
@@ -90,6 +91,7 @@ class Client(Coordination, Configuration, Administration, Accounts, Quotas, Webh
     def __exit__(self, *exception: object) -> None:
         self.close()
 
+    @io.shielded
     def close(self) -> None:
         """Closes all connections. Sessions and registrations that were not closed end after their TTL.
 
@@ -352,6 +354,7 @@ class Client(Coordination, Configuration, Administration, Accounts, Quotas, Webh
             found = self.children(layout.ROOT, local=local)
             return tuple(filter(service_rules.SERVICE_PATTERN.fullmatch, found))
         except errors.PermissionDenied:
+            signals.pass_on()
             names: list[str] = []
         request = registry_pb2.RegistryListRequest(local=local)
         while True:
@@ -403,6 +406,7 @@ class Client(Coordination, Configuration, Administration, Accounts, Quotas, Webh
         try:
             value = new_definition(name, definition)
         except Fault as fault:
+            signals.pass_on()
             raise errors.InvalidArgument(
                 f"the definition of flag {name} is wrong: {fault}"
             ) from None

@@ -3,12 +3,12 @@
 
 from __future__ import annotations
 
-import contextlib
 import logging
 from collections.abc import Sequence
 from typing import Protocol
 
 from coordinator_client import errors
+from coordinator_client._process import signals
 from coordinator_client._shared.mixed_clusters import mixed_clusters
 from coordinator_client._sync.single_flight import SingleFlight
 from coordinator_client._transport import io_sync as io
@@ -53,6 +53,7 @@ class ClusterIdentity:
         """Whether the endpoints were compared, or are being compared."""
         self._check = SingleFlight()
 
+    @io.shielded
     def accept(self, endpoint: str, cluster_id: int) -> bool:
         """Returns whether the client belongs to the cluster that an endpoint serves, or does from now on.
 
@@ -94,7 +95,7 @@ class ClusterIdentity:
         connection = self._connection
 
         def compare() -> None:
-            with contextlib.suppress(errors.Closed):
+            with signals.suppress(errors.Closed):
                 known = {first, *connection.find_connected(first)}
                 for endpoint in (each for each in connection.endpoints if each not in known):
                     cluster_id = connection.find_cluster(endpoint)
@@ -132,7 +133,7 @@ class ClusterIdentity:
             try:
                 cluster_id = self._connection.find_cluster(endpoint)
             except errors.Closed:
-                pass
+                signals.pass_on()
             finally:
                 answers.put((endpoint, cluster_id))
 

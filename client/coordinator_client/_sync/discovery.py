@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Self
 import coordinator_client as api
 from coordinator_client import errors
 from coordinator_client._model.values import EventBatch
+from coordinator_client._process import signals
 from coordinator_client._services.ejection import Ejection
 from coordinator_client._services.instances import Instance, validate_service
 from coordinator_client._services.service_table import (
@@ -130,6 +131,7 @@ class ServiceView(LiveView[Change]):
         try:
             self._apply(self._watch.next(self._keep_wait_s))
         except errors.DeadlineExceeded:
+            signals.pass_on()
             _log.warning(
                 "no node returned the instances of %s within %s s: using those that were stored at revision %d",
                 self.service, self._keep_wait_s, stored.revision,
@@ -162,6 +164,7 @@ class ServiceView(LiveView[Change]):
             while len(self.instances()) < n:
                 changes.next(deadline.left_s())
         except errors.DeadlineExceeded:
+            signals.pass_on()
             count = len(self.instances())
             if count < n:
                 raise errors.DeadlineExceeded(

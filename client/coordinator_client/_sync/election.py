@@ -3,7 +3,6 @@
 
 from __future__ import annotations
 
-import contextlib
 import logging
 from collections.abc import Callable
 from typing import Self, TypeVar
@@ -12,6 +11,7 @@ from coordinator_client import errors
 from coordinator_client._model import values as model
 from coordinator_client._model.compares import Key
 from coordinator_client._model.operations import Put
+from coordinator_client._process import signals
 from coordinator_client._recipes.leaders import Leader, LeaderTable, leader_of
 from coordinator_client._shared import validation
 from coordinator_client._sync import callbacks
@@ -98,6 +98,7 @@ class Election(BaseLock):
                     return result
                 reason = self.lost_reason or "it does not lead any more"
             except OUTAGE as error:
+                signals.pass_on()
                 reason = str(error)
             finally:
                 self.resign()
@@ -113,6 +114,7 @@ class Election(BaseLock):
             except errors.TlsMismatch:
                 raise
             except (*OUTAGE, errors.LimitExceeded) as error:
+                signals.pass_on()
                 if isinstance(error, errors.LimitExceeded):
                     self._check_size(value)
                 self._pause(pauses)
@@ -126,7 +128,7 @@ class Election(BaseLock):
 
     def _check_size(self, value: str | bytes) -> None:
         """Raises LimitExceeded if not even a read may contain the value: waiting does not help against that limit."""
-        with contextlib.suppress(*OUTAGE):
+        with signals.suppress(*OUTAGE):
             self._queue.keys.txn().when(Key(self._queue.prefix).value == value).commit()
 
     def _pause(self, pauses: Backoff) -> None:

@@ -9,7 +9,7 @@ import time
 from coordinator_client import errors
 from coordinator_client._model.operations import Put
 from coordinator_client._model.values import KeyValue
-from coordinator_client._process import forks
+from coordinator_client._process import forks, signals
 from coordinator_client._shared.flags import use
 from coordinator_client._shared.flags.table import FlagTable, encode_name
 from coordinator_client._sync.keys import KeySpace
@@ -78,6 +78,7 @@ class UseReporter:
                     if not self._renew({name}, use.PREFIX + encode_name(name), prefix=False):
                         self._refused.add(name)
         except errors.CoordinatorError as error:
+            signals.pass_on()
             _log.debug("the use of feature flags could not be reported: %s", error)
 
     def _renew(self, flags: set[str], key: str | bytes, *, prefix: bool) -> bool:
@@ -92,5 +93,6 @@ class UseReporter:
                 puts = [Put(use.PREFIX + encode_name(name), value) for name in part]
                 self._keys.txn().then(*puts).commit(timeout_s=TIMEOUT_S)
         except errors.PermissionDenied:
+            signals.pass_on()
             return False
         return True

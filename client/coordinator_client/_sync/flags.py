@@ -11,6 +11,7 @@ from uuid import UUID
 
 from coordinator_client import errors
 from coordinator_client._model.values import EventBatch, KeyValue
+from coordinator_client._process import signals
 from coordinator_client._services.stored_views import StoredView
 from coordinator_client._shared.flags.evaluation import SCALARS, Evaluation, fit
 from coordinator_client._shared.flags.table import PREFIX, FlagTable, encode_name, name_of
@@ -177,6 +178,7 @@ class Flags(LiveView[str]):
         try:
             self._apply(self._watch.next(self._keep_wait_s))
         except errors.DeadlineExceeded:
+            signals.pass_on()
             _log.warning(
                 "no node returned the feature flags within %s s: using those that were stored at revision %d",
                 self._keep_wait_s, stored.revision,

@@ -8,13 +8,13 @@ part of the transaction, makes 9 the revision that all have reached.
 
 from __future__ import annotations
 
-import contextlib
 from collections import deque
 from collections.abc import Callable, Mapping
 
 from coordinator_client import errors
 from coordinator_client._model.cached_keys import CacheChange
 from coordinator_client._model.values import EventBatch, KeyValue
+from coordinator_client._process import signals
 from coordinator_client._sync.cache import Cache
 from coordinator_client._sync.deadline import Deadline
 from coordinator_client._sync.live_view import OnError
@@ -65,7 +65,7 @@ class _Part(Cache):
         if wait_s is None:
             self.open()
             return
-        with contextlib.suppress(errors.DeadlineExceeded):
+        with signals.suppress(errors.DeadlineExceeded):
             self._apply(self._watch.next(wait_s))
         self._start()
 

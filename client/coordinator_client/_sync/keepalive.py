@@ -20,7 +20,7 @@ from coordinator_client import errors
 from coordinator_client._model import calls
 from coordinator_client._model.calls import Method, Reply, Request
 from coordinator_client._model.keepalive_schedule import KeepAliveSchedule, Lifetime
-from coordinator_client._process import clock
+from coordinator_client._process import clock, signals
 from coordinator_client._sync.cluster_identity import ClusterIdentity
 from coordinator_client._sync.deadline import Deadline
 from coordinator_client._sync.login import Login
@@ -181,6 +181,7 @@ class KeepAlive:
             self.wake()
         return True
 
+    @io.shielded
     def remove(self, session_id: int) -> None:
         """Stops to keep a session alive. Idempotent."""
         with self._mutex:
@@ -195,6 +196,7 @@ class KeepAlive:
         """Continues on the endpoint in use, after the next answer."""
         self._moving = True
 
+    @io.shielded
     def wake(self) -> None:
         """Makes the background work look at the schedule again."""
         # One message is enough for all sessions that are opened at the same time.
@@ -221,6 +223,7 @@ class KeepAlive:
             try:
                 stream, message = self._mailbox.next(wait_s)
             except TimeoutError:
+                signals.pass_on()
                 continue
             if stream is None or message is None:
                 continue
@@ -300,6 +303,7 @@ class KeepAlive:
         try:
             return self._nodes.open_stream(calls.SESSION_KEEP_ALIVE), login_number
         except errors.Closed:
+            signals.pass_on()
             return None  # `_do_due_work` will notice that the client is closed
 
     def _drop_unused(self) -> None:
@@ -375,6 +379,7 @@ class KeepAlive:
         try:
             accepted = self._nodes.cluster.accept(endpoint, cluster_id)
         except errors.Closed:
+            signals.pass_on()
             return  # `_do_due_work` will notice that the client is closed
         if accepted:
             self._lose(self._schedule.ids(), CLUSTER_REPLACED)

@@ -7,6 +7,7 @@ from collections.abc import Callable
 
 from coordinator_client import errors
 from coordinator_client._model.values import EventBatch
+from coordinator_client._process import signals
 from coordinator_client._sync.deadline import Deadline
 from coordinator_client._sync.keys import KeySpace
 
@@ -34,8 +35,10 @@ def await_change(
                 return True
         return False
     except errors.DeadlineExceeded:
+        signals.pass_on()
         return False
     except (errors.Compacted, errors.ClusterMismatch):
+        signals.pass_on()
         return True
     finally:
         watch.close()

@@ -12,6 +12,7 @@ from coordinator_client._model import values as model
 from coordinator_client._model.compares import selector
 from coordinator_client._model.operations import Delete, Owner, put_fields
 from coordinator_client._model.watch_cursor import WatchSpec
+from coordinator_client._process import signals
 from coordinator_client._shared import validation
 from coordinator_client._sync import callbacks
 from coordinator_client._sync.connection import Connection
@@ -107,6 +108,7 @@ class KeySpace(io.LoopBound):
                 return self._read_pages(request, timeout_s)
             except (errors.Compacted, errors.ClusterMismatch):
                 # Unless the program chose the revision, all pages can be read again at a newer one.
+                signals.pass_on()
                 if revision:
                     raise
         return self._read_pages(request, timeout_s)
@@ -302,6 +304,7 @@ class KeySpace(io.LoopBound):
         try:
             return self._delete(request, timeout_s)
         except errors.LimitExceeded as error:
+            signals.pass_on()
             if error.reason != TOO_MUCH_WORK:
                 raise
             raise errors.LimitExceeded(
@@ -348,6 +351,7 @@ class KeySpace(io.LoopBound):
                 callbacks.call("on_part", on_part, done)
                 callbacks.call("progress", progress, deleted)
         except errors.CoordinatorError as error:
+            signals.pass_on()
             if not deleted:
                 raise
             raise errors.PartlyDeleted(

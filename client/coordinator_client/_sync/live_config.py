@@ -13,7 +13,7 @@ from typing import Generic, Self
 
 from coordinator_client import errors
 from coordinator_client._model.values import EventBatch, KeyValue
-from coordinator_client._process import forks
+from coordinator_client._process import forks, signals
 from coordinator_client._shared.configuration.keys import prefix_of
 from coordinator_client._shared.configuration.merged import Merged
 from coordinator_client._shared.configuration.reports import report_of
@@ -168,6 +168,7 @@ class LiveConfig(Opening, Generic[SettingsT]):
             try:
                 kvs: Sequence[KeyValue] = self._keys.next(deadline.left_s())
             except errors.DeadlineExceeded:
+                signals.pass_on()
                 if stored is None:
                     raise
                 kvs, self._stored_at_s = stored.kvs, stored.time_s
@@ -178,6 +179,7 @@ class LiveConfig(Opening, Generic[SettingsT]):
             try:
                 self._load(kvs)
             except errors.InvalidConfig as error:
+                signals.pass_on()
                 if stored is None:
                     raise
                 self._load(stored.kvs)
@@ -209,11 +211,13 @@ class LiveConfig(Opening, Generic[SettingsT]):
             try:
                 kvs = self._keys.next()
             except errors.Closed:
+                signals.pass_on()
                 return
             try:
                 self._refresh(kvs)
             except Exception as error:
                 # Whatever is wrong with these documents, later ones may be right.
+                signals.pass_on()
                 self._refuse(errors.InvalidConfig(f"the configuration can't be read: {error!r}"))
 
     def _refresh(self, kvs: Sequence[KeyValue]) -> None:
@@ -221,6 +225,7 @@ class LiveConfig(Opening, Generic[SettingsT]):
         try:
             self._load(kvs)
         except errors.InvalidConfig as error:
+            signals.pass_on()
             self._refuse(error)
             return
         self._error = None
@@ -238,6 +243,7 @@ class LiveConfig(Opening, Generic[SettingsT]):
                 properties = {str(name): value for name, value in merged.properties.items()}
                 binding = bind(merged, self._into, strict=self._strict)
         except InvalidDocument as error:
+            signals.pass_on()
             raise errors.InvalidConfig(str(error)) from None
         revision = max((kv.mod_revision for kv in kvs), default=0)
         return _Loaded(

@@ -18,7 +18,7 @@ from coordinator_client._model import values as model
 from coordinator_client._model.compares import Compare, Key
 from coordinator_client._model.operations import Get, Owner, Put, Range
 from coordinator_client._model.values import KeyValue, RangeResult
-from coordinator_client._process import forks
+from coordinator_client._process import forks, signals
 from coordinator_client._recipes.lock_rules import Rule, Wait, describe_program, make_key
 from coordinator_client._shared import validation
 from coordinator_client._sync import callbacks
@@ -172,6 +172,7 @@ class BaseLock(io.LoopBound):
             self._acquiring = False
         return contender.fence
 
+    @io.shielded
     def _release(self) -> bool:
         """Lets the next contender have it; returns whether it was held until then."""
         contender = None
@@ -473,9 +474,11 @@ class Contender:
                 done = create.commit(timeout_s=timeout.call_s())
                 break
             except errors.SessionNotFound:
+                signals.pass_on()
                 self.session.declare_lost(SESSION_UNKNOWN)
             except errors.OutcomeUnknown:
                 # No other program uses this key, and it is only written if it is missing, so repeating that is safe.
+                signals.pass_on()
                 self._pause(pauses, timeout)
         found, counted = done.responses
         assert isinstance(counted, RangeResult)
@@ -516,6 +519,7 @@ class Contender:
                 return self._read(timeout)
             except (errors.Unavailable, errors.DeadlineExceeded, errors.Compacted):
                 # It keeps its place as long as its session lives, so it tries again.
+                signals.pass_on()
                 self._pause(pauses, timeout)
 
     def _holds(self, timeout: _AcquireTimeout) -> bool:
@@ -561,11 +565,13 @@ class Contender:
                 batch = watch.next(timeout.wait_s())
                 left -= {event.key for event in batch.events}
         except errors.Compacted:
-            pass
+            signals.pass_on()
         except errors.ClusterMismatch:
+            signals.pass_on()
             self.session.declare_lost(CLUSTER_REPLACED)
             self.check_alive()
         except errors.DeadlineExceeded:
+            signals.pass_on()
             raise timeout.error() from None
         except errors.Closed:
             self.check_alive()

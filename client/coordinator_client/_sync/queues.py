@@ -13,6 +13,7 @@ from coordinator_client import errors
 from coordinator_client._model.compares import Key
 from coordinator_client._model.operations import Delete, Get, Operation, Put, Range, owner_id
 from coordinator_client._model.values import DeleteResult, KeyValue, RangeResult, TxnResult
+from coordinator_client._process import signals
 from coordinator_client._recipes.queue_items import Layout, QueueItem, Spread, item, priority_prefix
 from coordinator_client._shared import validation
 from coordinator_client._sync.cleanup import AGAIN
@@ -175,6 +176,7 @@ class ItemQueue(io.LoopBound):
         try:
             return connection.cleanup.run(txn.commit, release)
         except errors.SessionNotFound as error:
+            signals.pass_on()
             session.declare_lost(SESSION_UNKNOWN)
             raise errors.SessionLost(session.lost_reason, session.id) from error
         except errors.RequestRefused:
@@ -334,6 +336,7 @@ class Claim(io.LoopBound):
         try:
             self.release()
         except errors.CoordinatorError as failure:
+            signals.pass_on()
             _log.warning(
                 "%s could not be released now, and is released when its session ends at the latest: %s",
                 self._claim_key,

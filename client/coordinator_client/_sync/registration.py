@@ -3,7 +3,6 @@
 
 from __future__ import annotations
 
-import contextlib
 import enum
 import logging
 import math
@@ -18,7 +17,7 @@ from coordinator_client._model.compares import Compare, Key, selector
 from coordinator_client._model.operations import Get, Put
 from coordinator_client._model.values import Cause, Event, KeyValue
 from coordinator_client._model.watch_cursor import WatchSpec
-from coordinator_client._process import forks, uwsgi
+from coordinator_client._process import forks, signals, uwsgi
 from coordinator_client._services.instances import (
     CheckResult,
     Instance,
@@ -273,6 +272,7 @@ class Registration(Opening):
                 self._drain(drain_s, last_state)
             self._deregister(None)
 
+    @io.shielded
     def _deregister(self, timeout_s: float | None) -> None:
         if not self._stop.is_set():
             self._connection.cleanup.run(lambda: self._shut_down(timeout_s))
@@ -299,6 +299,7 @@ class Registration(Opening):
         try:
             self.set_state(state.status, state.note)
         except errors.CoordinatorError as error:
+            signals.pass_on()
             _log.warning("%s is deregistered without draining: %s", self._instance.id, error)
             return
         session = self._session
@@ -376,12 +377,15 @@ class Registration(Opening):
                 self._follow()
                 pauses, self._logged_error = Backoff(1), None
             except errors.Closed as error:
+                signals.pass_on()
                 self._refuse(error)
                 return
             except errors.SessionNotFound:
                 # The next attempt opens another session.
+                signals.pass_on()
                 self._stop.wait(pauses.next_s())
             except errors.CoordinatorError as error:
+                signals.pass_on()
                 if _is_refusal(error) and self._refuse(error):
                     return
                 self._log_error(error)
@@ -413,7 +417,7 @@ class Registration(Opening):
     def _register_first(self) -> None:
         """Like `_register`; a session that ends before the instance is written is replaced a few times."""
         for _ in range(REGISTER_ATTEMPTS_MAX - 1):
-            with contextlib.suppress(errors.SessionNotFound):
+            with signals.suppress(errors.SessionNotFound):
                 return self._register()
         return self._register()
 
@@ -523,6 +527,7 @@ class Registration(Opening):
         try:
             result = txn.commit()
         except errors.OutcomeUnknown:
+            signals.pass_on()
             return False
         if not result.succeeded:
             return False
@@ -595,11 +600,14 @@ class Registration(Opening):
                     return
         except errors.Compacted:
             # The changes are not known any more: read the definition again.
+            signals.pass_on()
             if self._status is not _Status.REMOVED:
                 self._status = _Status.MISSING
         except errors.ClusterMismatch:
+            signals.pass_on()
             session.declare_lost(CLUSTER_REPLACED)
         except errors.Closed:
+            signals.pass_on()
             if self._connection.closed:
                 raise
         finally:

@@ -9,7 +9,7 @@ import secrets
 from collections.abc import Callable
 
 from coordinator_client import errors
-from coordinator_client._process import forks
+from coordinator_client._process import forks, signals
 from coordinator_client._sync.session import Session
 from coordinator_client._transport import io_sync as io
 
@@ -86,6 +86,7 @@ class Reporter:
                 self._write(self._report)
                 pause_s = None
             except errors.CoordinatorError as error:
+                signals.pass_on()
                 if isinstance(error, errors.Closed):
                     break
                 if self._routine:

@@ -3,7 +3,6 @@
 
 from __future__ import annotations
 
-import contextlib
 import logging
 from collections.abc import Callable, Mapping
 from typing import Self
@@ -13,7 +12,7 @@ from coordinator_client._model import calls
 from coordinator_client._model.keepalive_schedule import Lifetime, PresumedLifetime
 from coordinator_client._model.operations import Put
 from coordinator_client._model.values import PutResult
-from coordinator_client._process import forks
+from coordinator_client._process import forks, signals
 from coordinator_client._shared import validation
 from coordinator_client._sync import callbacks
 from coordinator_client._sync.blocks import Loss, Opening
@@ -195,6 +194,7 @@ class Session(Opening):
             raise errors.Unavailable(f"no node answered within {lost.ttl_s} s")
         return not self.lost.is_set()
 
+    @io.shielded
     def close(self, *, timeout_s: float | None = None) -> bool:
         """Closes the session, which deletes its keys; returns whether it lived until then, as far as is known.
 
@@ -210,8 +210,10 @@ class Session(Opening):
                 return False
             self._connection.cleanup.run(lambda: self._end(end_s), self._end_later)
         except errors.SessionNotFound:
+            signals.pass_on()
             return False
         except errors.CoordinatorError as error:
+            signals.pass_on()
             _log.warning(
                 "session %d could not be closed, and ends after its TTL at the latest: %s",
                 self._id, error,
@@ -237,11 +239,12 @@ class Session(Opening):
         try:
             self._connection.call(calls.SESSION_CLOSE, request, safe=False, timeout_s=timeout_s)
         except errors.OutcomeUnknown:
+            signals.pass_on()
             left_s = timeout_s - (io.now_s() - began_s)
             if left_s <= 0:
                 raise
             # If the session is gone now, the request whose answer was lost may have closed it.
-            with contextlib.suppress(errors.SessionNotFound):
+            with signals.suppress(errors.SessionNotFound):
                 self._connection.call(calls.SESSION_CLOSE, request, safe=True, timeout_s=left_s)
 
     def check_alive(self) -> bool:
@@ -267,6 +270,7 @@ class Session(Opening):
         try:
             reply = self._writes.call(calls.PUT, request, timeout_s)
         except errors.SessionNotFound as error:
+            signals.pass_on()
             self.declare_lost(SESSION_UNKNOWN)
             raise errors.SessionLost(self.lost_reason, self._id) from error
         return calls.put_result(reply, reply.header.revision)
@@ -276,6 +280,7 @@ class Session(Opening):
         if self._mark_lost(reason):
             self._call_on_lost()
 
+    @io.shielded
     def _mark_lost(self, reason: str) -> bool:
         with self._mutex:
             if self.lost.is_set() or self._stop.is_set():
@@ -296,6 +301,7 @@ class Session(Opening):
     def _call_on_lost(self) -> None:
         callbacks.notify(f"on_lost of session {self._id}", self._on_lost, self)
 
+    @io.shielded
     def _start_keep_alive(self, on_lost: Callable[[str], None], tied: bool) -> None:
         self._keep_alive = self._connection.keep_alive(
             self._id, self._cluster_id, self._life, on_lost, tied

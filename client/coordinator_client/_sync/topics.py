@@ -3,13 +3,13 @@
 
 from __future__ import annotations
 
-import contextlib
 from collections import deque
 from typing import Self
 
 from coordinator_client import errors
 from coordinator_client._model import calls
 from coordinator_client._model.values import PutResult
+from coordinator_client._process import signals
 from coordinator_client._recipes.topic_messages import SLACK, TopicMessage, first_kept, new_messages
 from coordinator_client._shared import validation
 from coordinator_client._sync.blocks import Closing, Iterating
@@ -65,12 +65,13 @@ class Topic(io.LoopBound):
             result = self._add(encoded, timeout_s)
         except errors.SessionNotFound:
             # This program was suspended for so long that the session has ended.
+            signals.pass_on()
             self._session = 0
             result = self._add(encoded, timeout_s)
         id = result.key.rpartition(b"/")[2].decode()
         if self._keep is not None and (oldest := first_kept(id, self._keep)) is not None:
             # If it fails, the next message that deletes others includes these.
-            with contextlib.suppress(errors.CoordinatorError):
+            with signals.suppress(errors.CoordinatorError):
                 self._keys.delete(self.prefix, range_end=f"{self.prefix}{oldest:010}")
         return TopicMessage(id, encoded, result.revision)
 
@@ -134,6 +135,7 @@ class TopicReader(Closing, Iterating[TopicMessage]):
         try:
             self._watch.open()
         except errors.Compacted:
+            signals.pass_on()
             self._read_all()
         return self
 
@@ -153,6 +155,7 @@ class TopicReader(Closing, Iterating[TopicMessage]):
             try:
                 batch = self._watch.next(deadline.left_s())
             except errors.Compacted:
+                signals.pass_on()
                 self._read_all()
                 continue
             self._messages.extend(new_messages(batch, self._after))

@@ -9,7 +9,7 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from coordinator_client._model.values import EventBatch
-from coordinator_client._process import forks
+from coordinator_client._process import forks, signals
 from coordinator_client._services import stored_views
 from coordinator_client._services.stored_views import KeyCopy, StoredView
 from coordinator_client._transport import io_sync as io
@@ -92,6 +92,7 @@ class ViewSaver:
         try:
             io.run_blocking(functools.partial(stored_views.save, self._path, view))
         except (OSError, stored_views.Unstorable) as error:
+            signals.pass_on()
             if not self._failing:
                 _log.warning(
                     "the view of %s can't be kept in %s: %s", self._service, self._path, error

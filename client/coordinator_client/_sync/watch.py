@@ -19,7 +19,7 @@ from coordinator_client._model.watch_cursor import (
     WatchCursor,
     WatchSpec,
 )
-from coordinator_client._process import forks
+from coordinator_client._process import forks, signals
 from coordinator_client._process.clock import Patience
 from coordinator_client._shared.tls import explain
 from coordinator_client._sync.blocks import Opening
@@ -214,6 +214,7 @@ class Watch(Opening):
             batch = self._take()
             return self._next(None) if batch is None else batch
         except errors.Closed:
+            signals.pass_on()
             raise StopIteration from None
 
     def next(self, timeout_s: float | None = None) -> EventBatch:
@@ -227,7 +228,15 @@ class Watch(Opening):
     def _next(self, timeout_s: float | None) -> EventBatch:
         deadline = Deadline(timeout_s)
         while (batch := self._take()) is None:
-            if not self._advance(deadline):
+            try:
+                in_time = self._advance(deadline)
+            except BaseException:
+                if (
+                    io.raised_by_handler()
+                ):  # An update may be lost, so the node has to send it again.
+                    self._drop_subscription()
+                raise
+            if not in_time:
                 raise errors.DeadlineExceeded(f"nothing happened for {timeout_s} s")
         return batch
 
@@ -259,6 +268,7 @@ class Watch(Opening):
                 self._search = None
                 self._note_served()
         except TimeoutError:
+            signals.pass_on()
             if not self._cursor.created and not self._patience.wait_s(io.now_s()):
                 subscription.abandon()
                 self._leave_node(subscription.endpoint)
@@ -273,19 +283,24 @@ class Watch(Opening):
             return not deadline.passed
         except Lagged:
             # The node did nothing wrong, and nothing is lost: it still has what this program was too slow to receive.
+            signals.pass_on()
             self._subscription = None
             self._cursor.created = False
             return not deadline.passed
         except OtherCluster as other:
+            signals.pass_on()
             return self._change_cluster(subscription, other, deadline)
         except NodeBusy as busy:
+            signals.pass_on()
             return self._try_again(busy.retry_after_s, deadline)
         except NodeUnsuited:
+            signals.pass_on()
             return self._try_next_node(subscription.endpoint, deadline)
         except CallFailed as failed:
             return self._handle_failure(subscription.endpoint, failed, deadline)
         except errors.PermissionDenied as error:
             # The stream has no user if it was opened while authentication was off: try another one.
+            signals.pass_on()
             if self._refusals >= REFUSALS_MAX or not self._connection.login.may_be_off():
                 if self.on_error is not None and not self._connection.login.token:
                     subscription.abandon()
@@ -295,6 +310,7 @@ class Watch(Opening):
             self._drop_subscription()
             return not deadline.passed
         except errors.CoordinatorError as error:
+            signals.pass_on()
             return self._handle_refusal(error, deadline)
         return True
 
@@ -443,6 +459,7 @@ class Watch(Opening):
         """Like `close`, for code that can't wait, such as a callback."""
         self._end()
 
+    @io.shielded
     def _end(self) -> None:
         self._closed.set()
         if (released := self._released) is not None:

@@ -3,14 +3,13 @@
 
 from __future__ import annotations
 
-import contextlib
 import itertools
 import math
 from collections.abc import Callable
 from typing import Protocol
 
 from coordinator_client._model.watch_cursor import Update, read_updates
-from coordinator_client._process import clock
+from coordinator_client._process import clock, signals
 from coordinator_client._process.clock import Liveness
 from coordinator_client._transport import io_sync as io
 from coordinator_client._transport.crowd import Crowd
@@ -117,6 +116,7 @@ class Subscription:
             raise CallFailed(self._end)
         raise Lagged
 
+    @io.shielded
     def cancel(self) -> None:
         """Ends the watch; a waiting `next` raises CallFailed."""
         if self._end is None:
@@ -225,6 +225,7 @@ class WatchStream:
             self.interrupted(now_s)
             self._alive_s = now_s
 
+    @io.shielded
     def find_cluster(self, nodes: Nodes) -> int:
         """See `Subscription.find_cluster`. A question for each watch would make a busy node much busier."""
         with self._mutex:
@@ -284,7 +285,7 @@ class WatchStream:
         """Notices the end of the stream and a silent node. Updates don't pass through here."""
         try:
             while wait_s := self._wait_s():
-                with contextlib.suppress(TimeoutError):
+                with signals.suppress(TimeoutError):
                     self._stream.next(wait_s)
                     self._tidy()
                 if self.interrupted(io.now_s()):

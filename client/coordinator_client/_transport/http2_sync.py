@@ -11,7 +11,7 @@ import time
 import weakref
 from collections.abc import Callable
 
-from coordinator_client._process import forks
+from coordinator_client._process import forks, signals
 from coordinator_client._process.clock import LAST_LOOK_S, Patience, overslept
 from coordinator_client._shared.http2.messages import message_prefix
 from coordinator_client._shared.tls import Secured
@@ -122,6 +122,7 @@ class Wire:
             self._write()
             return True
 
+    @signals.shielded
     def _start_thread(self) -> None:
         self._thread = threading.Thread(
             target=self._run, name="coordinator-connection", daemon=True
@@ -198,8 +199,10 @@ class Wire:
                     data = self._tls.take()
                 size = poller.socket.send(data)
             except BlockingIOError:
+                signals.pass_on()
                 size = 0
             except OSError:
+                signals.pass_on()
                 self._unsent = b""
                 return  # The thread will learn the reason.
             except BaseException:  # Ctrl-C: it is not known what was sent.
@@ -266,7 +269,9 @@ class Wire:
         except Exception as error:
             self._fail(error)
         finally:
-            with self._receiving, self._lock:  # Other threads may still use them.
+            # Other threads may still use them. But one that was interrupted may never give back.
+            self._receiving.acquire(timeout=CLOSE_TIMEOUT_S)
+            with self._lock:
                 poller.close()
                 connected.close()
 
@@ -306,8 +311,9 @@ class Wire:
             else:
                 self._end(self._lost(CLOSED))
         except BlockingIOError:
-            pass  # Another thread was faster.
+            signals.pass_on()  # Another thread was faster.
         except Exception as error:
+            signals.pass_on()
             self._fail(error)
         except BaseException:  # Ctrl-C: a message may be lost, so all streams have to start again.
             hang_up(poller)
@@ -415,7 +421,7 @@ class Wire:
 
 def hang_up(poller: Poller) -> None:
     """Ends a connection, which wakes all threads that wait for it."""
-    with contextlib.suppress(OSError):
+    with signals.suppress(OSError):
         poller.socket.shutdown(socket.SHUT_RDWR)
 
 

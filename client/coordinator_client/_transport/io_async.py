@@ -17,6 +17,7 @@ from coordinator_client import errors
 from coordinator_client._model.values import LISTING_TRUTH
 from coordinator_client._process import forks
 from coordinator_client._process.clock import now_s
+from coordinator_client._process.signals import raised_by_handler
 from coordinator_client._shared import validation
 from coordinator_client._transport.failures import CANCELED
 from coordinator_client._transport.link_async import Link, Stream
@@ -35,12 +36,15 @@ __all__ = [
     "Stream",
     "Worker",
     "current_task",
+    "interrupted_objects",
     "now_s",
     "own_turn",
+    "raised_by_handler",
     "resume_in_child",
     "run_aside",
     "run_awaitable",
     "run_blocking",
+    "shielded",
 ]
 
 Result = TypeVar("Result")
@@ -54,6 +58,16 @@ async def run_blocking(call: Callable[[], Result]) -> Result:
 def run_aside(call: Callable[[], None]) -> None:
     """Calls a function of the program without making the caller wait for it. With asyncio it can't block anyway."""
     call()
+
+
+def shielded(work: Result) -> Result:
+    """Only has a meaning for the blocking client; see `signals`. It does not protect against cancellation."""
+    return work
+
+
+def interrupted_objects() -> tuple[object, ...]:
+    """Returns none, as a signal handler can't await a call; see `signals`."""
+    return ()
 
 
 _turns = weakref.WeakValueDictionary[asyncio.AbstractEventLoop, asyncio.Lock]()

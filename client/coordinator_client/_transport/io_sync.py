@@ -5,8 +5,6 @@
 
 from __future__ import annotations
 
-import logging
-import queue
 import threading
 import time
 from collections.abc import Awaitable, Callable, Generator
@@ -16,9 +14,15 @@ from coordinator_client import errors
 from coordinator_client._model.values import LISTING_TRUTH
 from coordinator_client._process import forks, greenlets, uwsgi
 from coordinator_client._process.clock import now_s
-from coordinator_client._shared import validation
+from coordinator_client._process.signals import (
+    Mutex,
+    interrupted_objects,
+    raised_by_handler,
+    shielded,
+)
 from coordinator_client._transport.failures import CANCELED
 from coordinator_client._transport.link_sync import Link, Stream
+from coordinator_client._transport.mailbox_sync import Flag, Mailbox
 
 __all__ = [
     "CANCELED",
@@ -33,15 +37,17 @@ __all__ = [
     "Stream",
     "Worker",
     "current_task",
+    "interrupted_objects",
     "now_s",
     "own_turn",
+    "raised_by_handler",
     "resume_in_child",
     "run_aside",
     "run_awaitable",
     "run_blocking",
+    "shielded",
 ]
 
-_log = logging.getLogger("coordinator_client")
 
 RESUME_PAUSE_S = 0.05
 """How long after a fork background work restarts. A child that only executes another program has done so by then."""
@@ -50,6 +56,7 @@ RESUME_PAUSE_S = 0.05
 Result = TypeVar("Result")
 
 
+@shielded
 def run_blocking(call: Callable[[], Result]) -> Result:
     """Makes a blocking call, such as one that writes to disk."""
     return call()
@@ -64,6 +71,7 @@ def own_turn() -> None:
     """Does nothing, as threads take turns anyway; see `io_async.own_turn`."""
 
 
+@shielded
 def run_aside(call: Callable[[], None]) -> None:
     """Calls a function of the program in another thread, so that the caller does not wait for it."""
     threading.Thread(target=call, name="coordinator-aside", daemon=True).start()
@@ -83,61 +91,6 @@ class Affinity:
                 "the client was made before gevent patched the program: call gevent.monkey.patch_all() first; with "
                 "gunicorn --preload, at the top of its configuration file"
             )
-
-
-class Mutex:
-    """A mutual exclusion lock between threads."""
-
-    def __init__(self) -> None:
-        self._lock = threading.RLock()
-        forks.register_lock(self)
-
-    def __enter__(self) -> None:
-        self._lock.acquire()
-
-    def __exit__(self, *exc: object) -> None:
-        try:
-            self._lock.release()
-        except RuntimeError:
-            # A signal handler forked while this lock was held, and the lock was replaced in the child.
-            _log.debug("a lock was replaced in a forked process while it was held")
-
-    def restart_in_child(self) -> None:
-        """See `forks`."""
-        self._lock = threading.RLock()
-
-
-class Flag:
-    """An event that is set or not, and can be waited for."""
-
-    def __init__(self) -> None:
-        self._event = threading.Event()
-        forks.register_lock(self)
-
-    def is_set(self) -> bool:
-        """Whether it is set."""
-        return self._event.is_set()
-
-    def __bool__(self) -> bool:
-        return self._event.is_set()
-
-    def set(self) -> None:
-        """Sets it, which wakes all that wait for it."""
-        self._event.set()
-
-    def clear(self) -> None:
-        """Unsets it."""
-        self._event.clear()
-
-    def wait(self, timeout_s: float | None = None) -> bool:
-        """Waits until it is set, at most `timeout_s` seconds; returns whether it is."""
-        return self._event.wait(None if timeout_s is None else validation.wait(timeout_s))
-
-    def restart_in_child(self) -> None:
-        """See `forks`."""
-        happened, self._event = self._event.is_set(), threading.Event()
-        if happened:
-            self._event.set()
 
 
 class LoopBound(forks.Checked):
@@ -168,38 +121,17 @@ class Listing(Generic[Result]):
         raise TypeError(LISTING_TRUTH)
 
 
-class Mailbox(Generic[Result]):
-    """An unbounded queue with one reader."""
-
-    def __init__(self) -> None:
-        self._queue: queue.SimpleQueue[Result] = queue.SimpleQueue()
-
-    def __len__(self) -> int:
-        return self._queue.qsize()
-
-    def put(self, item: Result) -> None:
-        """Adds an item; never waits."""
-        self._queue.put(item)
-
-    def next(self, timeout_s: float | None = None) -> Result:
-        """Removes and returns the next item; raises TimeoutError."""
-        if timeout_s is not None:
-            timeout_s = min(max(0.0, timeout_s), threading.TIMEOUT_MAX)
-        try:
-            return self._queue.get(timeout=timeout_s)
-        except queue.Empty:
-            raise TimeoutError from None
-
-
 class Worker:
     """A background thread, which does not keep the program from ending."""
 
+    @shielded
     def __init__(self, run: Callable[[], None], name: str) -> None:
         uwsgi.note_thread()
         self._thread = threading.Thread(target=run, name=name, daemon=True)
         self._generation = forks.generation()
         self._thread.start()
 
+    @shielded
     def join(self, timeout_s: float) -> None:
         """Waits until it has ended, at most `timeout_s` seconds."""
         # After a fork in C, Python takes the parent's threads for running.

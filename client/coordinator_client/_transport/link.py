@@ -194,10 +194,10 @@ class BaseStream(Generic[Request, Reply]):
         with self._lock:
             if self._ended is None:
                 self._messages.append(reply)
-                self._wake()
                 if len(self._messages) >= STREAM_MESSAGES_MAX and not self._paused:
                     self._paused = True
                     self._stream.pause()
+                self._wake()
 
     def end(self, failure: Failure | None) -> None:
         """Called when the stream has ended; messages that have arrived can still be taken."""

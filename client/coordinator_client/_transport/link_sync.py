@@ -3,27 +3,35 @@
 from __future__ import annotations
 
 import contextlib
+import functools
 import threading
 from collections.abc import Callable
-from typing import TYPE_CHECKING, cast
+from typing import TYPE_CHECKING, Any, cast
 
 from coordinator_client._model import calls
 from coordinator_client._model.calls import Method, Reply, Request
+from coordinator_client._process import signals
+from coordinator_client._process.clock import now_s
 from coordinator_client._shared import lazy
 from coordinator_client._shared.tls import Secured
 from coordinator_client._transport import pipelining
-from coordinator_client._transport.failures import CallFailed
+from coordinator_client._transport.failures import CallFailed, Code, changed_nothing
 from coordinator_client._transport.http2_sync import Http2Transport
 from coordinator_client._transport.interface import ByteStream, Receiver
-from coordinator_client._transport.link import BaseLink, BaseStream, not_coded
+from coordinator_client._transport.link import STREAM_MESSAGES_MAX, BaseLink, BaseStream, not_coded
+from coordinator_client._transport.mailbox_sync import Flag
 from coordinator_client._transport.pipeline_sync import Pipeline, Retired
 
 if TYPE_CHECKING:
     from coordinator_client._transport.grpcio_sync import GrpcioTransport
 
 
-class Link(BaseLink["Http2Transport | GrpcioTransport", Pipeline]):
-    """The connection to one endpoint."""
+OWN_CALLS, OWN_S = 64, 4.0
+"""While the main thread makes so many calls within this time, it has a connection of its own."""
+
+
+class _PlainLink(BaseLink["Http2Transport | GrpcioTransport", Pipeline]):
+    """A connection to one endpoint, on which the calling threads work themselves."""
 
     _make_lock = threading.Lock
     _make_pipeline = Pipeline
@@ -85,8 +93,10 @@ class Link(BaseLink["Http2Transport | GrpcioTransport", Pipeline]):
         except CallFailed:
             raise
         except Exception as error:
+            signals.pass_on()
             raise not_coded(error) from error
 
+    @signals.shielded
     def open_stream(self, method: Method[Request, Reply]) -> Stream[Request, Reply]:
         """Opens a bidirectional stream. If that fails, `Stream.next` raises the error."""
         return Stream(self.endpoint, method, self._opener(method))
@@ -95,6 +105,110 @@ class Link(BaseLink["Http2Transport | GrpcioTransport", Pipeline]):
         """Ends all calls and streams."""
         self._end_pipeline()
         self._transport.close()
+
+
+class Link(_PlainLink):
+    """The connection to one endpoint.
+
+    A signal handler could stop or abort the main thread in the middle of a message, so its calls are `shielded`. That
+    takes time. While it makes many calls, it makes them itself, on a second connection that nothing else depends on.
+    """
+
+    def __init__(self, *arguments: Any, **named: Any) -> None:
+        """See `BaseLink`."""
+        super().__init__(*arguments, **named)
+        self._make_own = functools.partial(_PlainLink, *arguments, **named)
+        self._own: _PlainLink | None = None
+        """The main thread's connection."""
+        self._in_call: _PlainLink | None = None
+        """The same while the main thread makes a call on it, even if it was dropped meanwhile."""
+        self._call_count, self._counted_since_s = 0, now_s()
+        self._closed = False
+
+    def call(
+        self, method: Method[Request, Reply], request: Request, timeout_s: float, safe: bool = False
+    ) -> Reply:
+        """See `_PlainLink.call`."""
+        if not signals.interruptible():
+            return _PlainLink.call(self, method, request, timeout_s, safe)
+        self._call_count += 1
+        began_s = now_s()
+        if self._call_count >= OWN_CALLS or began_s - self._counted_since_s > OWN_S:
+            self._choose_connection(began_s)
+        own = self._own
+        if own is not None and self._in_call is None:
+            try:
+                self._in_call = own
+                return own.call(method, request, timeout_s, safe)
+            except CallFailed as failed:
+                failure = failed.failure
+                if failure.reason or failure.code not in (Code.UNAVAILABLE, Code.CANCELLED):
+                    raise
+                # The node may accept no further connection.
+                self._own = None
+                timeout_s -= now_s() - began_s
+                if timeout_s <= 0 or failure.message == pipelining.SILENT.message:
+                    raise
+                if not changed_nothing(failure):
+                    raise
+            except BaseException:  # It is not known what was sent and received.
+                self._own = None
+                raise
+            finally:
+                self._in_call = None
+                if self._own is not own:
+                    signals.detach(own.close)
+        return signals.shielded(_PlainLink.call)(self, method, request, timeout_s, safe)
+
+    def _choose_connection(self, at_s: float) -> None:
+        many = self._call_count >= OWN_CALLS
+        self._call_count, self._counted_since_s = 0, at_s
+        if many and self._own is None:
+            self._open_own()
+        elif not many and self._own is not None:
+            self._drop_own()
+
+    @signals.shielded
+    def _open_own(self) -> None:
+        with self._lock:
+            if not self._closed and self._own is None:
+                self._own = self._make_own()
+
+    @signals.shielded
+    def _drop_own(self) -> None:
+        """Closes the main thread's connection, or lets that do it after its call."""
+        with self._lock:
+            own, self._own = self._own, None
+        if own is not None and own is not self._in_call:
+            own.close()
+
+    def give_up(self) -> None:
+        """See `BaseLink`."""
+        super().give_up()
+        if (own := self._in_call) is not None:
+            signals.detach(own.give_up)
+
+    def rest(self, *, disconnect: bool) -> None:
+        """See `BaseLink`."""
+        self._drop_own()
+        super().rest(disconnect=disconnect)
+
+    @signals.shielded
+    def reconnect(self, connect_s: float) -> None:
+        """See `BaseLink`."""
+        self._drop_own()
+        super().reconnect(connect_s)
+
+    @signals.shielded
+    def close(self) -> None:
+        """Ends all calls and streams."""
+        self._closed = True
+        self._drop_own()
+        if (own := self._in_call) is not None:
+            signals.detach(
+                own.close
+            )  # A handler may keep the main thread from releasing its locks.
+        super().close()
 
 
 class Stream(BaseStream[Request, Reply]):
@@ -106,12 +220,33 @@ class Stream(BaseStream[Request, Reply]):
         method: Method[Request, Reply],
         open_stream: Callable[[Receiver], ByteStream],
     ) -> None:
-        self._changed = threading.Condition()
-        super().__init__(endpoint, method, open_stream, self._changed, self._changed.notify_all)
+        self._changed = Flag()
+        super().__init__(endpoint, method, open_stream, threading.RLock(), self._changed.set)
+
+    send = signals.shielded(BaseStream.send)
+    finish = signals.shielded(BaseStream.finish)
+    cancel = signals.shielded(BaseStream.cancel)
 
     def next(self, timeout_s: float | None = None) -> Reply:
-        """Returns the next message; raises TimeoutError, or CallFailed when the stream has ended."""
-        with self._changed:
-            if not self._changed.wait_for(self._has_result, timeout_s):
+        """Returns the next message; raises TimeoutError, or CallFailed when the stream has ended.
+
+        It takes no lock, for which the whole connection would wait during a signal handler.
+        """
+        while True:
+            self._changed.clear()
+            if self._paused and len(self._messages) <= STREAM_MESSAGES_MAX:
+                self._resume()
+            ended = self._ended
+            if self._messages:
+                with signals.suppress(IndexError):  # It was cancelled meanwhile.
+                    return self._messages.popleft()
+            if ended is not None:
+                raise CallFailed(ended)
+            if not self._changed.wait(None if timeout_s is None else max(0.0, timeout_s)):
                 raise TimeoutError
-            return self._take()
+
+    @signals.shielded
+    def _resume(self) -> None:
+        with self._lock:
+            self._paused = False
+            self._stream.resume()

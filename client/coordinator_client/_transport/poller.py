@@ -8,6 +8,7 @@ import selectors
 import socket
 import sys
 
+from coordinator_client._process import signals
 from coordinator_client._process.forks import Descriptor
 
 READ, WRITE = selectors.EVENT_READ, selectors.EVENT_WRITE
@@ -42,7 +43,7 @@ class Poller:
 
     def wake(self) -> None:
         """Ends a call of `wait`, now or the next one, and of `wait_here`."""
-        with contextlib.suppress(OSError):  # It was woken often enough, or has ended.
+        with signals.suppress(OSError):  # It was woken often enough, or has ended.
             self._waker.send(b"x")
 
     def wait(self, timeout_s: float) -> int:
@@ -92,8 +93,10 @@ if sys.platform == "linux":
             events = (select.EPOLLIN if wanted & READ else 0) | (
                 select.EPOLLOUT if wanted & WRITE else 0
             )
-            with contextlib.suppress(OSError, ValueError):  # It has ended.
+            try:
                 self._epoll.modify(self._number, events)
+            except (OSError, ValueError):  # It has ended.
+                signals.pass_on()
 
         def wait(self, timeout_s: float) -> int:
             found = 0
@@ -107,7 +110,7 @@ if sys.platform == "linux":
             return found
 
         def wait_here(self, timeout_s: float) -> bool:
-            return any(number == self._number for number, _ in self._here.poll(timeout_s * 1000))
+            return self._number in dict(self._here.poll(timeout_s * 1000))
 
         def close(self) -> None:
             self._epoll.close()

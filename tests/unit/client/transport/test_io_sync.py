@@ -142,8 +142,9 @@ def test_messages_for_a_node_that_does_not_read_are_bounded() -> None:
         link = io.Link(f"127.0.0.1:{listening.getsockname()[1]}")
         stream = link.open_stream(calls.WATCH)
         # grpcio accepts one or two messages before it has sent them.
-        for revision in range(STREAM_OUTGOING_MAX + 3):
-            stream.send(create(revision))
+        revisions = range(STREAM_OUTGOING_MAX + 3)
+        # One thread for all, so that they are sent before the attempt to connect ends.
+        io.shielded(lambda: [stream.send(create(revision)) for revision in revisions])()
         with pytest.raises(CallFailed) as raised:
             stream.next(5)
         assert raised.value.failure.code is Code.UNAVAILABLE
