@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import os
 import secrets
+import sys
+import warnings
 from collections.abc import Callable, Mapping, Sequence
 from types import EllipsisType
 from typing import TYPE_CHECKING, Any, Self
@@ -27,6 +29,7 @@ from coordinator_client._async.writes import Writes
 from coordinator_client._model import calls
 from coordinator_client._model import values as model
 from coordinator_client._model.operations import LEASE_ID_MIN, owner_id
+from coordinator_client._process import forks
 from coordinator_client._shared import lazy, validation
 from coordinator_client._shared.tls import Tls
 from coordinator_client._transport import io_async as io
@@ -65,6 +68,9 @@ class Client(Coordination, Configuration, Administration, Accounts, Quotas, Webh
     Every call may raise Unavailable and InvalidArgument; every read DeadlineExceeded; every write OutcomeUnknown.
     """
 
+    _generation: int | None = None
+    """That of the process which made it; None if that failed."""
+
     def __init__(
         self,
         endpoints: str | Sequence[str],
@@ -77,6 +83,15 @@ class Client(Coordination, Configuration, Administration, Accounts, Quotas, Webh
     ) -> None:
         connection = Connection(endpoints, timeout_s, shuffle, tls, credentials, transport)
         super().__init__(connection, make_writes(connection))
+        self._generation = forks.generation()
+
+    def __del__(self, exiting: Callable[[], bool] = sys.is_finalizing) -> None:
+        # A client may last as long as its program, and a child need not close that of its parent.
+        if exiting() or forks.unnoticed() or self._generation != forks.generation():
+            return
+        if not self._connection.closed:
+            message = f"unclosed client of {','.join(self.endpoints)}: call close(), or use it as a context manager"
+            warnings.warn(message, ResourceWarning, stacklevel=2)
 
     def __repr__(self) -> str:
         state = "closed" if self._connection.closed else f"next at {self.endpoint}"

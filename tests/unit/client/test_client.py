@@ -1,9 +1,13 @@
 from __future__ import annotations
 
+import warnings
+
 import pytest
 
-from coordinator_client import InvalidArgument, SessionNotFound, Unavailable, aio
+import coordinator_client
+from coordinator_client import InvalidArgument, SessionNotFound, Unavailable, _version, aio
 from tests.ports import NOWHERE
+from tests.unit.client.children import in_child
 from tests.unit.client.stage import Stage
 
 
@@ -97,3 +101,20 @@ async def test_a_key_that_names_no_service_is_not_listed(client) -> None:
     for name in (b"\xff", b"No Name", b"pay"):
         await client.put(b"/services/%s/instances/a" % name, b"")
     assert await client.services() == ("pay",)
+
+
+@pytest.mark.parametrize("library", [coordinator_client, aio])
+def test_a_dropped_client_warns_only_in_the_process_that_made_it(library) -> None:
+    clients = [library.connect(NOWHERE)]
+
+    def drop():
+        with warnings.catch_warnings(record=True, action="always") as caught:
+            clients.clear()
+        return [each.category for each in caught]
+
+    assert in_child(drop) == []
+    assert drop() == [ResourceWarning]
+
+
+def test_the_package_has_a_version() -> None:
+    assert coordinator_client.__version__ == _version.__version__

@@ -329,7 +329,8 @@ def test_the_first_endpoint_is_random_by_default() -> None:
     endpoints = "127.0.0.1:1,127.0.0.1:2,127.0.0.1:3"
 
     async def first(shuffle: bool) -> str:
-        return aio.connect(endpoints, shuffle=shuffle).endpoint
+        async with aio.connect(endpoints, shuffle=shuffle) as client:
+            return client.endpoint
 
     assert {asyncio.run(first(False)) for _ in range(5)} == {"127.0.0.1:1"}
     assert len({asyncio.run(first(True)) for _ in range(50)}) > 1

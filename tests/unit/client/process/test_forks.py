@@ -313,7 +313,7 @@ def test_any_first_use_notices_the_fork(blocking: Client) -> None:
         session, balancer = lock.session, view.balancer()
         uses = [lambda: lock.fence, lambda: session.inherited, lock.lost.is_set, cache.__len__]
         uses += [view.instances, lambda: flags.get("f", 0), balancer.instances]
-        uses += [lambda: blocking.get("/a"), lambda: coordinator_client.connect(NOWHERE)]
+        uses += [lambda: blocking.get("/a"), lambda: coordinator_client.connect(NOWHERE).close()]
         for use in uses:
             assert in_child(lambda use=use: (use(), forks.unnoticed())[1]) is False
 

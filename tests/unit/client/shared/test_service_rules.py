@@ -6,6 +6,7 @@ The server applies the same rules with `encode_definition`.
 from __future__ import annotations
 
 import json
+from collections.abc import Iterator
 from typing import Any
 
 import pytest
@@ -19,8 +20,9 @@ from tests.ports import NOWHERE
 
 
 @pytest.fixture
-def unconnected() -> Client:
-    return connect(NOWHERE)
+def unconnected() -> Iterator[Client]:
+    with connect(NOWHERE) as client:
+        yield client
 
 
 @pytest.mark.parametrize(

@@ -334,8 +334,9 @@ def test_a_client_that_is_not_closed_ends_its_threads(stage_thread: StageThread)
     assert connections() > before
     # Until the endpoints are compared, the client is in use.
     wait_until(lambda: all("compare-endpoints" not in each.name for each in threading.enumerate()))
-    del client
-    gc.collect()
+    with pytest.warns(ResourceWarning, match="unclosed client"):
+        del client
+        gc.collect()
     wait_until(lambda: connections() <= before)
 
 
