@@ -65,7 +65,7 @@ def translate(text: str) -> str:
 
 
 def pass_on_signals(text: str) -> str:
-    """Returns blocking source that swallows and converts no exception of a signal handler; see `_process/signals.py`."""
+    """Returns source that swallows and converts no exception of a signal handler; see `_process/signals.py`."""
     lines = text.replace("contextlib.suppress(", "signals.suppress(").splitlines(keepends=True)
     for clause in ast.walk(ast.parse(text)):
         if not isinstance(clause, ast.ExceptHandler) or ast.unparse(clause.body[-1]) == "raise":

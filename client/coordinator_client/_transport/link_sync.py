@@ -15,7 +15,7 @@ from coordinator_client._process.clock import now_s
 from coordinator_client._shared import lazy
 from coordinator_client._shared.tls import Secured
 from coordinator_client._transport import pipelining
-from coordinator_client._transport.failures import CallFailed, Code, changed_nothing
+from coordinator_client._transport.failures import CallFailed, Code
 from coordinator_client._transport.http2_sync import Http2Transport
 from coordinator_client._transport.interface import ByteStream, Receiver
 from coordinator_client._transport.link import STREAM_MESSAGES_MAX, BaseLink, BaseStream, not_coded
@@ -28,6 +28,8 @@ if TYPE_CHECKING:
 
 OWN_CALLS, OWN_S = 64, 4.0
 """While the main thread makes so many calls within this time, it has a connection of its own."""
+REFUSED_S = 60.0
+"""How long it does without, if that connection could not be opened."""
 
 
 class _PlainLink(BaseLink["Http2Transport | GrpcioTransport", Pipeline]):
@@ -123,6 +125,8 @@ class Link(_PlainLink):
         self._in_call: _PlainLink | None = None
         """The same while the main thread makes a call on it, even if it was dropped meanwhile."""
         self._call_count, self._counted_since_s = 0, now_s()
+        self._opening = threading.Lock()
+        self._refused_until_s = 0.0
         self._closed = False
 
     def call(
@@ -139,18 +143,12 @@ class Link(_PlainLink):
         if own is not None and self._in_call is None:
             try:
                 self._in_call = own
-                return own.call(method, request, timeout_s, safe)
+                if self._own is own:  # Otherwise another thread closes it.
+                    return own.call(method, request, timeout_s, safe)
             except CallFailed as failed:
-                failure = failed.failure
-                if failure.reason or failure.code not in (Code.UNAVAILABLE, Code.CANCELLED):
-                    raise
-                # The node may accept no further connection.
-                self._own = None
-                timeout_s -= now_s() - began_s
-                if timeout_s <= 0 or failure.message == pipelining.SILENT.message:
-                    raise
-                if not changed_nothing(failure):
-                    raise
+                if failed.failure.code is Code.UNAVAILABLE:
+                    self._own = None
+                raise
             except BaseException:  # It is not known what was sent and received.
                 self._own = None
                 raise
@@ -163,16 +161,27 @@ class Link(_PlainLink):
     def _choose_connection(self, at_s: float) -> None:
         many = self._call_count >= OWN_CALLS
         self._call_count, self._counted_since_s = 0, at_s
-        if many and self._own is None:
-            self._open_own()
+        if many and self._own is None and at_s >= self._refused_until_s:
+            signals.detach(self._open_own)
         elif not many and self._own is not None:
             self._drop_own()
 
-    @signals.shielded
     def _open_own(self) -> None:
-        with self._lock:
-            if not self._closed and self._own is None:
-                self._own = self._make_own()
+        """Opens the main thread's connection. It is only used once it works: a node may accept no further one."""
+        if not self._opening.acquire(blocking=False):
+            return
+        own = self._make_own()
+        try:
+            own.call(calls.TXN, calls.LOCAL_PROBE, OWN_S)
+            with self._lock:
+                if not self._closed and self._own is None:
+                    self._own = own
+                    return
+        except CallFailed:
+            self._refused_until_s = now_s() + REFUSED_S
+        finally:
+            self._opening.release()
+        own.close()
 
     @signals.shielded
     def _drop_own(self) -> None:

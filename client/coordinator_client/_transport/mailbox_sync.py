@@ -1,4 +1,4 @@
-"""How threads wait for each other. A signal handler can leave a `threading.Event` or `Condition` locked, but not these."""
+"""How threads wait for each other. A signal handler can leave a `threading.Event` locked, but not these."""
 
 from __future__ import annotations
 

@@ -11,6 +11,7 @@ import signal
 import sys
 import threading
 from concurrent.futures import ThreadPoolExecutor
+from unittest.mock import Mock
 
 import pytest
 
@@ -19,6 +20,7 @@ from coordinator_client import CoordinatorError, errors
 from coordinator_client._process import signals
 from coordinator_client._transport import link_sync
 from coordinator_client._transport.choice import GRPCIO, HTTP2
+from coordinator_client._transport.failures import CallFailed, Code, Failure
 from tests.waiting import wait_until
 
 WAIT_S = 20
@@ -30,7 +32,7 @@ class TimeLimit(errors.DeadlineExceeded, errors.Closed, BlockingIOError, ValueEr
 
 
 class Interrupter:
-    """In each run, sends a signal at the first point that has had none: where a function starts, after a call, in a loop."""
+    """Sends a signal at the first point that has had none: where a function starts, after a call, in a loop."""
 
     def __init__(self, stride):
         self.seen, self._stride = set(), stride
@@ -110,7 +112,9 @@ def put(client, stack):
 
 
 def busy_put(client, stack):
-    client._connection._link(client.endpoint)._open_own()
+    link = client._connection._link(client.endpoint)
+    link._open_own()
+    assert link._own is not None
     client.put("/key")
     return lambda: client.put("/key")
 
@@ -180,7 +184,10 @@ def cases(operations):
     """All points take minutes, so most runs try every so many."""
     rows = [(busy_put, HTTP2, 23)] + [
         pytest.param(operation, transport, stride, marks=mark)
-        for stride, mark in [(13, pytest.mark.ci), (1, pytest.mark.full)]
+        for stride, mark in [
+            (13, pytest.mark.ci),
+            (1, [pytest.mark.full, pytest.mark.timeout(900)]),
+        ]
         for transport in (HTTP2, GRPCIO)
         for operation in operations
     ]
@@ -190,7 +197,7 @@ def cases(operations):
 @pytest.fixture
 def connect(stage_thread, transport, monkeypatch):
     monkeypatch.setattr(link_sync, "OWN_CALLS", sys.maxsize)
-    monkeypatch.setattr(link_sync, "OWN_S", sys.maxsize)
+    monkeypatch.setattr(link_sync, "OWN_S", 3600)
     # With a window of one, a single number that is not finished blocks all writes.
     return functools.partial(
         coordinator_client.connect,
@@ -322,9 +329,20 @@ def test_only_a_busy_main_thread_has_a_second_connection(stage_thread, monkeypat
     monkeypatch.setattr(link_sync, "OWN_CALLS", 3)
     monkeypatch.setattr(link_sync, "OWN_S", WAIT_S)
     with coordinator_client.connect(stage_thread.endpoints[0]) as client:
-        link, found = client._connection._link(client.endpoint), []
-        for pause_s in (0, 0, 0, WAIT_S + 1):
-            link._counted_since_s -= pause_s
+        link = client._connection._link(client.endpoint)
+        for _ in range(3):
+            assert link._own is None
             client.get("/key")
-            found.append(link._own is not None)
-        assert found == [False, False, True, False]
+        wait_until(lambda: link._own)
+        link._counted_since_s -= WAIT_S + 1
+        client.get("/key")
+        assert link._own is None
+
+
+@pytest.mark.parametrize("code", [Code.UNAVAILABLE, Code.RESOURCE_EXHAUSTED])
+def test_no_call_fails_because_the_second_connection_is_refused(stage_thread, code):
+    with coordinator_client.connect(stage_thread.endpoints[0], numbered_writes=False) as client:
+        link = client._connection._link(client.endpoint)
+        link._make_own = lambda: Mock(call=Mock(side_effect=CallFailed(Failure(code, "too many"))))
+        link._open_own()
+        assert link._own is None and client.put("/key")
