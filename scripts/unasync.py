@@ -113,10 +113,11 @@ def generate_file(target: Path, source: Path) -> str:
     if source == SOURCE_NAMES:
         text = NAMES_DOCSTRING + text.split('"""', 2)[2]
     try:
-        text = HEADER.format(source=source.as_posix()) + pass_on_signals(translate(text))
+        text = HEADER.format(source=source.as_posix()) + translate(text)
     except ValueError as error:
         raise ValueError(f"{source.name}, {error}") from None
     name = CLIENT / target
+    text = pass_on_signals(run_ruff(text, name, "format"))
     # Because names have changed, imports need sorting and lines need wrapping again.
     return run_ruff(
         run_ruff(text, name, "check", "--select=I,UP028", "--fix", "--unsafe-fixes"), name, "format"

@@ -110,7 +110,7 @@ MUTATIONS = [
     of_client(
         "a-copy-of-a-holder-writes-nothing",
         "_async/numbered_writes",
-        "if numbering.shared and _needs_session(request):",
+        "if numbering.shared and needs_session(request):",
         "if False:",
         COPIES,
     ),
