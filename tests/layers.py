@@ -283,7 +283,10 @@ PACKAGES = {
         "server.gateways settings consensus state",
         "click msgspec coordinator_client._shared.printing",
     ),
-    "server.logs": allow("settings.core errors", "structlog coordinator_client._shared.printing"),
+    "server.logs": allow(
+        "settings.core errors",
+        "structlog coordinator_client._shared.printing coordinator_client._shared.standard_streams",
+    ),
 }
 """The packages of docs/develop/architecture.md. The longest name that fits a module decides."""
 
