@@ -157,7 +157,7 @@ MUTATIONS = [
         "client/coordinator_client/_transport/link_sync.py",
         " and self._in_call is None:",
         ":",
-        SIGNALS,
+        f"{SIGNALS}::test_a_call_within_a_call_uses_the_shared_connection",
     ),
     of_client(
         "a-view-is-stale-after-a-long-pause",

@@ -346,3 +346,10 @@ def test_no_call_fails_because_the_second_connection_is_refused(stage_thread, co
         link._make_own = lambda: Mock(call=Mock(side_effect=CallFailed(Failure(code, "too many"))))
         link._open_own()
         assert link._own is None and client.put("/key")
+
+
+def test_a_call_within_a_call_uses_the_shared_connection(stage_thread):
+    with coordinator_client.connect(stage_thread.endpoints[0]) as client:
+        link = client._connection._link(client.endpoint)
+        link._own = link._in_call = Mock(call=Mock(side_effect=AssertionError))
+        assert client.get("/key") is None
