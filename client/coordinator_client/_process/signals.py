@@ -24,7 +24,7 @@ from operator import attrgetter
 from types import FrameType
 from typing import TYPE_CHECKING, Any, Generic, ParamSpec, TypeVar
 
-from coordinator_client._process import forks, greenlets
+from coordinator_client._process import forks, greenlets, uwsgi
 from coordinator_client.errors import NotUsableHere
 
 Arguments = ParamSpec("Arguments")
@@ -213,6 +213,7 @@ class _Job(Generic[Result]):
 
     def complete(self) -> None:
         """Starts the work, and waits for its end."""
+        uwsgi.expect_threads()
         if not detach(self._run):
             self._run()
         while not self._ended.acquire(timeout=LOOK_S):

@@ -85,6 +85,12 @@ def _turn_hooks_on() -> bool:
     return HOOKS in uwsgi.opt
 
 
+def expect_threads() -> None:
+    """Must be called before the main thread lets another one work for it, which can't turn the hooks on."""
+    if _will_fork_unprepared():
+        _turn_hooks_on()
+
+
 def note_thread() -> None:
     """Must be called when a thread is started."""
     global _threads_started
