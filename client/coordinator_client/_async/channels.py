@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import logging
+import sys
 from collections import deque
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from typing import Self
 
 from coordinator_client import errors
@@ -72,6 +73,12 @@ class Subscription(Opening, Iterating[ChannelMessage]):
         """See `forks`: the child subscribes again."""
         forks.abandon(self._stream)
         self._stream, self._confirmed = None, False
+
+    def __del__(self, exiting: Callable[[], bool] = sys.is_finalizing) -> None:
+        # A loop over it was left without `close`. The attribute is missing if `__init__` was interrupted.
+        opened = getattr(self, "_stream", None)
+        if opened is not None and not exiting():
+            self._connection._affinity.call_soon(opened.cancel)
 
     def __repr__(self) -> str:
         names = [*self._request.channels, *self._request.patterns]
@@ -173,6 +180,7 @@ class Subscription(Opening, Iterating[ChannelMessage]):
     def _confirm_timeout_s(self) -> float:
         return max(CONFIRM_TIMEOUT_S, self._connection.timeout_s * 0.4)
 
+    @io.shielded
     def _subscribe(self) -> _Stream:
         self._login_number = self._connection.login.number
         stream = self._stream = self._connection.open_stream(calls.SUBSCRIBE)
@@ -226,6 +234,7 @@ class Subscription(Opening, Iterating[ChannelMessage]):
         """Like `close`, for code that can't wait, such as a callback."""
         self._end()
 
+    @io.shielded
     def _end(self) -> None:
         self._closed.set()
         stream, self._stream = self._stream, None

@@ -88,6 +88,7 @@ class Cleanup:
             await ended.wait(deadline.left_s())
         self._closed.set()
 
+    @io.shielded
     def _continue(self, step: Step) -> None:
         ended = io.Flag()
 
@@ -103,6 +104,7 @@ class Cleanup:
         if not _start(attempt):
             self._interrupted.discard(ended)
 
+    @io.shielded
     def _repeat(self, step: Step) -> None:
         with self._mutex:
             self._failed.append(step)

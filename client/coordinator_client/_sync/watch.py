@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import math
 import random
+import sys
 from collections.abc import Callable
 from dataclasses import replace
 from typing import Self
@@ -119,6 +120,12 @@ class Watch(Opening):
         if spec.snapshot:
             self._cursor = WatchCursor(spec)
         return spec.snapshot
+
+    def __del__(self, exiting: Callable[[], bool] = sys.is_finalizing) -> None:
+        # A loop over it was left without `close`. The attribute is missing if `__init__` was interrupted.
+        opened = getattr(self, "_subscription", None)
+        if opened is not None and not exiting():
+            self._connection._affinity.call_soon(opened.cancel)
 
     def __repr__(self) -> str:
         if self._closed.is_set() or self._connection.closed:
@@ -371,6 +378,7 @@ class Watch(Opening):
     def _create_timeout_s(self) -> float:
         return max(CREATE_TIMEOUT_S_MIN, self._connection.timeout_s * 0.4)
 
+    @io.shielded
     def _subscribe(self) -> Subscription:
         self._login_number = self._connection.login.number
         last = self._last_subscription

@@ -7,6 +7,7 @@ blocking client, `_sync/`, can be generated from it.
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import functools
 import inspect
 import weakref
@@ -96,6 +97,12 @@ class Affinity:
     def inherited(self) -> bool:
         """Whether the object belongs to the process that this one was forked from."""
         return self._loop is not None and self._generation != forks.generation()
+
+    def call_soon(self, call: Callable[[], None]) -> None:
+        """Makes a call for a finalizer, which may run in any thread, and in the middle of the client's own work."""
+        if self._loop is not None and not forks.unnoticed() and not self.inherited:
+            with contextlib.suppress(RuntimeError):  # The loop is closed.
+                self._loop.call_soon_threadsafe(call)
 
     def check(self) -> None:
         """Raises NotUsableHere in another event loop or process."""

@@ -16,6 +16,7 @@ from coordinator_client._process import forks, greenlets, uwsgi
 from coordinator_client._process.clock import now_s
 from coordinator_client._process.signals import (
     Mutex,
+    detach,
     interrupted_objects,
     raised_by_handler,
     shielded,
@@ -82,6 +83,11 @@ class Affinity:
 
     def __init__(self) -> None:
         self._greenlets = greenlets.uses_greenlets()
+
+    def call_soon(self, call: Callable[[], None]) -> None:
+        """Makes a call for a finalizer, which must not wait for a lock. A real thread can't use those of gevent."""
+        if not forks.unnoticed() and not greenlets.uses_greenlets():
+            detach(call)
 
     def check(self) -> None:
         """Raises NotUsableHere if gevent has patched the program since: our locks would block all greenlets."""

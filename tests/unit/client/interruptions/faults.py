@@ -10,6 +10,7 @@ import types
 from dataclasses import dataclass
 
 from coordinator_client import aio
+from coordinator_client._process import signals
 from coordinator_client._transport import io_async, io_sync
 from coordinator_client._transport.failures import CallFailed, Code, Failure
 
@@ -137,8 +138,11 @@ def hit(*errors) -> Fault | None:
     return fault if applies and fault.hits() else None
 
 
-def install(patch) -> None:
-    """Lets faults hit the calls of both clients, and the waits of the blocking one."""
+def install(patch, *, main_thread: bool) -> None:
+    """Lets faults hit the calls of both clients, and the waits of the blocking one.
+
+    `main_thread`: the client takes the program's thread for the main one, in which it shields some work.
+    """
     call = io_async.Link.call
 
     async def failing_call(*arguments, **named):
@@ -171,3 +175,10 @@ def install(patch) -> None:
     disturb(io_sync.Flag, "wait")
     disturb(io_sync.Worker, "join")
     disturb(io_sync, "run_blocking")
+    if main_thread:
+        patch.setattr(
+            signals, "interruptible", lambda: threading.get_ident() in (CURRENT.get() or ())
+        )
+        patch.setattr(signals, "FINISH_S_MAX", 10)
+        disturb(signals._Job, "complete")
+        disturb(io_sync.Worker, "__init__")

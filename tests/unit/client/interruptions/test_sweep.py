@@ -17,7 +17,7 @@ from coordinator_client._transport.failures import Backoff, CallFailed
 from tests import waiting
 from tests.unit.client.interruptions import faults
 from tests.unit.client.interruptions.faults import Fault, Recorded, Stop, TimeLimit
-from tests.unit.client.interruptions.programs import HOLD_NOTHING, ROWS, TTL_S, Given
+from tests.unit.client.interruptions.programs import HOLD_NOTHING, ROWS, TTL_S, Given, Row
 from tests.waiting import until
 
 SETTLE_S = 10
@@ -99,7 +99,8 @@ class Bench:
         partner = asyncio.create_task(take_part())
         try:
             await faults.run(row.program(given), self.blocking, fault)
-        except expected:
+        except expected as error:
+            self.kept = error  # With its frames, so that no finalizer does the work.
             assert fault.steps >= fault.step
         else:
             assert fault.error is CallFailed or fault.steps < fault.step, f"{fault} was swallowed"
@@ -126,7 +127,6 @@ class Bench:
 
 @pytest.fixture
 def bench(stage, client, tmp_path, monkeypatch):
-    faults.install(monkeypatch)
     monkeypatch.setattr(Backoff, "FIRST_S", 0.001)
     monkeypatch.setattr(waiting, "POLL_S", 0.001)
     opened = set()
@@ -137,9 +137,12 @@ def bench(stage, client, tmp_path, monkeypatch):
             original(session, *arguments, **named)
 
         monkeypatch.setattr(kind, "_start_keep_alive", start)
-    return lambda blocking, transport=None: Bench(
-        stage, client, tmp_path, opened, blocking, transport
-    )
+
+    def make(blocking, transport=None, *, main_thread=False):
+        faults.install(monkeypatch, main_thread=main_thread)
+        return Bench(stage, client, tmp_path, opened, blocking, transport)
+
+    return make
 
 
 KINDS = [
@@ -175,6 +178,24 @@ async def test_nothing_is_left_behind(bench, name, transport, kinds, blocking):
             interruption = (Stop if repeated else TimeLimit) if blocking else asyncio.CancelledError
             error = CallFailed if what == "fail" else interruption
             await running.sweep(ROWS[name], error, when == "after", repeated)
+
+
+@pytest.mark.ci
+@pytest.mark.parametrize("name", [name for name in ROWS if not name.endswith("_explicit")])
+async def test_nothing_is_left_behind_by_the_main_thread(bench, name):
+    async with bench(blocking=True, main_thread=True) as running:
+        await running.sweep(ROWS[name], TimeLimit, after=False, repeated=False)
+
+
+@pytest.mark.parametrize("blocking", [False, True], ids=["asyncio", "blocking"])
+async def test_dropped_streams_are_ended(bench, blocking):
+    async def program(given):
+        await given.client.watch("/key").open()
+        await given.client.subscribe("news").open()
+        await given.client.election("a").observe().next()
+
+    async with bench(blocking) as running:
+        await running.attempt(Row(program), Fault(Stop, False, False, step=1000))
 
 
 @pytest.mark.parametrize(
