@@ -29,6 +29,11 @@ export PYTHONDONTWRITEBYTECODE :=
 # The commands of this repository's virtual environment come first, for the targets and the programs that they start.
 export PATH := $(CURDIR)/$(BIN):$(PATH)
 
+# A virtual environment contains its own path, so that of a copied clone would run the original's code.
+ifneq ($(shell test -s $(RUNNABLE) && ! test "$$(cat $(RUNNABLE))" -ef $(VENV) && echo moved),)
+$(error This folder was moved or copied. Run `rm -rf $(VENV) $(GEN_VENV) build .etcd-clients`, and try again)
+endif
+
 .DEFAULT_GOAL := help
 .PHONY: help install run demo test test-all test-etcd test-zookeeper test-consul test-eureka test-systemd podman-tools qemu programs etcd zookeeper browser fuzzers gen pins docs check fix wheel try-install bench peers clean python
 
@@ -121,7 +126,7 @@ peers:
 	@scripts/install-debian etcd nghttp zookeeper || true
 
 clean: ## Stop the cluster of this repository; delete its data, the virtual environments, builds and caches
-	@if [ -e .cluster/cluster.json ]; then $(MAKE) --no-print-directory $(RUNNABLE) && $(BIN)/coordinator cluster stop --data-dir .cluster; fi
+	@if [ -e .cluster/cluster.json ]; then $(MAKE) --silent $(RUNNABLE) && $(BIN)/coordinator cluster stop --data-dir .cluster; fi
 	rm -rf .cluster .etcd-clients $(VENV) $(GEN_VENV) build dist *.egg-info client/*.egg-info
 	rm -rf .mypy_cache .ruff_cache .pytest_cache .hypothesis .fuzz
 	find . -name __pycache__ -type d -prune -exec rm -rf {} +
@@ -144,11 +149,12 @@ $(BIN)/pip $(GEN_VENV)/bin/pip:
 # Python compiles a module when it is first imported, and a cluster imports few of them.
 $(RUNNABLE): pyproject.toml | $(BIN)/pip
 	@$(INSTALL) $(VENV) --no-compile -e .
-	@touch $@
+	@(cd $(VENV) && pwd) >$@
 
 $(INSTALLED): pyproject.toml client/pyproject.toml $(PINS) | $(BIN)/pip
 	@$(PINNED) $(INSTALL) $(VENV) -e './client[cli]' -e '.[dev]'
-	@touch $(RUNNABLE) $@
+	@(cd $(VENV) && pwd) >$(RUNNABLE)
+	@touch $@
 
 $(FUZZ_INSTALLED): $(INSTALLED)
 	@$(PINNED) $(INSTALL) $(VENV) -e '.[fuzz]'
