@@ -333,7 +333,10 @@ def test_threads_that_notice_the_fork_together_restart_once(blocking: Client) ->
 def test_a_client_that_a_child_drops_stays_connected_in_the_parent(
     stage_thread: StageThread,
 ) -> None:
-    with coordinator_client.connect(stage_thread.addresses, transport=HTTP2) as client:
+    # With more endpoints, the client may also connect to the leader.
+    with coordinator_client.connect(
+        stage_thread.addresses.split(",")[0], transport=HTTP2
+    ) as client:
         client.get("/a")
         (link,) = client._connection._links.values()
         (wire,) = link._transport._wires
