@@ -71,6 +71,7 @@ def test_a_grpc_call(node: Node, tmp_path: Path) -> None:
     assert [len(kv.value) for kv in found.kvs] == [1_000_000]
 
 
+@pytest.mark.ci
 def test_http2_requests_of_etcds_api(node: Node) -> None:
     base, http2 = f"http://{node.client}", "--http2-prior-knowledge"
     text, how = curl(http2, f"{base}/version")

@@ -75,6 +75,7 @@ def test_a_node_joins_with_its_secret(cluster: Cluster, monkeypatch: pytest.Monk
         root.disable_auth()
 
 
+@pytest.mark.ci
 def test_a_team_sees_its_own_flags_and_services(cluster: Cluster) -> None:
     on = {"variants": {"on": True}, "defaultVariant": "on"}
     cluster.wait_accounts()

@@ -97,6 +97,7 @@ def busy_history(
     return found
 
 
+@pytest.mark.ci
 def test_thousands_of_concurrent_operations_need_few_configurations() -> None:
     history = busy_history(random.Random(1), 5_000, 10, unknown=0.02)
     found = search(Register(), history, start=None)

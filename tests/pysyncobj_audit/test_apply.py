@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import fcntl
 
+import pytest
+
 from coordinator.consensus.codec import AppendAck, SnapshotChunk
 from coordinator.state.commands import (
     LeaderElected,
@@ -63,6 +65,7 @@ def versions_of(member: Member) -> int:
     return result.kvs[0].version
 
 
+@pytest.mark.ci
 @scenario
 async def test_i_retry_dup(bench: Bench) -> None:
     """A write with an unknown outcome is applied once, however often the caller retries it.

@@ -250,6 +250,7 @@ async def test_ids_of_another_team_are_not_in_the_way(teams, user):
     assert [len(teams.catalog.service(team)) for team in ("bank", "shop")] == [1, 1]
 
 
+@pytest.mark.ci
 async def test_a_session_depends_on_the_checks_with_which_it_began(teams):
     await teams.do(
         "shop", "PUT", REGISTER, {"Name": "shop", "Check": {"CheckID": "c", "TTL": "1h"}}

@@ -236,6 +236,7 @@ async def test_a_host_that_stays_dead_is_removed(tmp_path, monkeypatch):
         await until(lambda: not consul.hosted.catalog.services())
 
 
+@pytest.mark.ci
 async def test_watches(consul, agent, tmp_path):
     keys, events = tmp_path / "keys", tmp_path / "events"
     watches = [

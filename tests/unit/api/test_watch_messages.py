@@ -1,5 +1,6 @@
 from __future__ import annotations
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -51,6 +52,7 @@ def test_an_event_is_encoded_once() -> None:
     assert encoded_batches(batch, True, 100) is not first
 
 
+@pytest.mark.ci
 @given(
     st.lists(st.lists(st.integers(1, 60), max_size=5), min_size=1, max_size=5),
     st.integers(1, 2_000),

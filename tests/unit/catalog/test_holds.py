@@ -304,6 +304,7 @@ async def test_a_removed_instance_stays_removed_during_the_call(stage, by_progra
     await call.is_told(Listing.REGISTERED, "passing")
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize(
     ("run", "next_run", "pause_s", "status"),
     [
@@ -351,6 +352,7 @@ async def test_an_operator_who_removes_the_successor_brings_nobody_back(stage) -
     assert stage.status is None
 
 
+@pytest.mark.ci
 async def test_an_instance_returns_with_its_state_after_the_end_of_its_session(stage) -> None:
     call = await stage.call()
     await stage.drain()
@@ -362,6 +364,7 @@ async def test_an_instance_returns_with_its_state_after_the_end_of_its_session(s
     assert await stage.time_until_gone() < 1.3
 
 
+@pytest.mark.ci
 async def test_an_instance_returns_after_a_restore(stage) -> None:
     call = await stage.call()
     await stage.bus.restore()
@@ -429,6 +432,7 @@ async def test_a_replaced_program_returns_when_the_guard_keeps_its_successor(
     assert stage.status == "passing" and b'"port":1' in stage.node.state.get(KEY).value
 
 
+@pytest.mark.ci
 async def test_a_run_changes_its_ttl_and_keeps_the_state(stage) -> None:
     first = await stage.call(1)
     await stage.drain()

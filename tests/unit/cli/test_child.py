@@ -22,6 +22,7 @@ def test_exit_codes(script: str, code: int) -> None:
     assert signal.getsignal(signal.SIGTERM) is before
 
 
+@pytest.mark.ci
 def test_ignored_signals_stay_ignored() -> None:
     """nohup ignores SIGHUP, and a shell without job control ignores SIGINT in background processes."""
     script = "trap 'exit 5' TERM; echo ready; while :; do sleep 0.02; done"
@@ -39,6 +40,7 @@ def test_ignored_signals_stay_ignored() -> None:
     assert running.returncode == 5
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("name", ["TERM", "INT", "HUP", "USR1"])
 def test_signals_are_passed_on(name: str) -> None:
     script = f"trap 'echo got; exit 5' {name}; echo ready; while :; do sleep 0.02; done"
@@ -55,6 +57,7 @@ def test_signals_are_passed_on(name: str) -> None:
     assert running.returncode == 5
 
 
+@pytest.mark.ci
 def test_before_end_runs_before_sigterm_is_passed_on() -> None:
     """It runs once. A second SIGTERM does not wait for it."""
     run = (
@@ -103,6 +106,7 @@ def wrapping(script: str, *arguments: object, run: str = RUN) -> Iterator[subpro
             running.kill()
 
 
+@pytest.mark.ci
 def test_a_server_behind_a_script_is_signalled_and_awaited(tmp_path: Path) -> None:
     """However long it takes: the limit is only for processes that nobody asked to end."""
     run = RUN.replace("[1:]", "[1:], kill_after_s=0")
@@ -113,6 +117,7 @@ def test_a_server_behind_a_script_is_signalled_and_awaited(tmp_path: Path) -> No
         assert (tmp_path / "end").read_text() == "ended\n"
 
 
+@pytest.mark.ci
 def test_what_a_script_leaves_behind_is_ended_and_awaited(tmp_path: Path) -> None:
     script = 'trap \'exit 3\' USR1; sh -c "$0" "$1" & wait'
     with wrapping(script, SERVER, tmp_path / "end") as running:
@@ -122,6 +127,7 @@ def test_what_a_script_leaves_behind_is_ended_and_awaited(tmp_path: Path) -> Non
         assert (tmp_path / "end").read_text() == "ended\n"
 
 
+@pytest.mark.ci
 def test_what_ignores_sigterm_is_killed() -> None:
     run = RUN.replace("[1:]", "[1:], kill_after_s=0.1")
     with wrapping("trap '' TERM; sleep 60 & echo ready", run=run) as running:
@@ -129,6 +135,7 @@ def test_what_ignores_sigterm_is_killed() -> None:
         assert running.returncode == 0
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("kill", [os.kill, os.killpg])
 def test_all_processes_die_with_the_parent(kill) -> None:
     with wrapping("trap '' TERM; sleep 60 & echo ready; wait") as running:
@@ -137,6 +144,7 @@ def test_all_processes_die_with_the_parent(kill) -> None:
         assert running.returncode == -signal.SIGKILL
 
 
+@pytest.mark.ci
 def test_the_user_is_told_of_processes_that_are_ended(capfd) -> None:
     assert Child(["sh", "-c", "true"]).run() == 0
     assert capfd.readouterr().err == ""
@@ -144,6 +152,7 @@ def test_the_user_is_told_of_processes_that_are_ended(capfd) -> None:
     assert capfd.readouterr().err.count("has left behind") == 1
 
 
+@pytest.mark.ci
 def test_the_command_gets_the_files_of_the_caller(tmp_path: Path) -> None:
     command = sys.executable, "-c", RUN, "sh", "-c", "echo written >&3"
     subprocess.run(["sh", "-c", 'exec "$@" 3>"$0"', tmp_path / "log", *command], check=True)
@@ -171,6 +180,7 @@ def slow(*values: object):
     return pytest.param(*values, marks=pytest.mark.ci)
 
 
+@pytest.mark.ci
 @linux_only
 @pytest.mark.parametrize("number", [signal.SIGKILL, slow(signal.SIGTERM), slow(signal.SIGUSR1)])
 @pytest.mark.parametrize(
@@ -185,6 +195,7 @@ def test_work_outside_of_the_process_group_is_ended(script: str, number: int) ->
         running.communicate(timeout=20)
 
 
+@pytest.mark.ci
 @linux_only
 def test_all_processes_die_with_the_keeper() -> None:
     with wrapping(f"trap 'kill -9 $PPID' USR1; {DETACHED} & wait; wait") as running:
@@ -193,6 +204,7 @@ def test_all_processes_die_with_the_keeper() -> None:
         assert running.wait(20) == 137 and not exists(work)
 
 
+@pytest.mark.ci
 @linux_only
 def test_a_daemon_outlives_a_command_that_ends_by_itself() -> None:
     with wrapping(f"trap 'exit 0' USR1; {DETACHED} & wait") as running:
@@ -223,6 +235,7 @@ def test_a_signal_to_the_parent_counts_as_one_to_the_wrapper() -> None:
     assert Child(["sh", "-c", "kill $PPID; exec sleep 20"]).run() == 143
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("number", [signal.SIGTERM, slow(signal.SIGUSR1)])
 def test_each_signal_arrives_once(number: int) -> None:
     count = (

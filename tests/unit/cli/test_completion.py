@@ -34,6 +34,7 @@ def offered(endpoints, line, end=None):
     return [each.removeprefix("plain,") for each in done.stdout.splitlines() if each]
 
 
+@pytest.mark.ci
 def test_keys_are_completed_up_to_the_next_slash(live, monkeypatch):
     for key in ("/shop/a", "/shop/b/1", "/shop/b/2", "/shop/b/3", "/shop/b/4", "/shop/c", "/top"):
         live.client.put(key)

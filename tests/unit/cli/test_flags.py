@@ -52,6 +52,7 @@ def coordctl(stage: StageThread, monkeypatch: pytest.MonkeyPatch) -> Iterator[Co
         client.delete("/flags", prefix=True)
 
 
+@pytest.mark.ci
 def test_the_life_of_a_flag(coordctl: Coordctl) -> None:
     assert coordctl.run("put", "a").stdout.startswith("a  revision ")
     assert "already" in coordctl.run("put", "a", code=2).output
@@ -112,6 +113,7 @@ def test_attributes_are_json_or_text(coordctl: Coordctl) -> None:
     assert coordctl.run("evaluate", "a", *attributes).stdout == "on  true  TARGETING_MATCH\n"
 
 
+@pytest.mark.ci
 def test_stale_flags(coordctl: Coordctl) -> None:
     for name, share in (("constant", "100"), ("evaluated", "50"), ("unused", "50")):
         coordctl.run("put", name)
@@ -192,6 +194,7 @@ def test_control_characters_are_escaped(coordctl: Coordctl, command: str) -> Non
         assert json.dumps(odd) in json.dumps(json.loads(shown))
 
 
+@pytest.mark.ci
 def test_a_flag_can_be_disabled_without_space(monkeypatch: pytest.MonkeyPatch) -> None:
     # The members would log to the standard output of the command.
     with capture_logs(), StageThread(Limits(state_size_bytes_max=100_000)) as full:

@@ -140,6 +140,7 @@ def test_invalid_checks_are_refused_with_the_field(coordctl: Coordctl) -> None:
         assert word in coordctl.run(*place, *options, code=2).stderr
 
 
+@pytest.mark.ci
 def test_a_command_starts_while_the_cluster_is_unreachable(
     capfd: pytest.CaptureFixture[str],
 ) -> None:

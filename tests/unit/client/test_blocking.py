@@ -51,6 +51,7 @@ def test_keys(blocking: Client) -> None:
     assert blocking.status().leader_name == "a"
 
 
+@pytest.mark.ci
 def test_a_watch_continues_where_it_was(stage_thread: StageThread, blocking: Client) -> None:
     expected: list[str] = []
     seen: list[str] = []

@@ -72,6 +72,7 @@ async def test_an_invalid_definition_is_reported_and_ignored(
         assert flags.get("a", True) is False and not flags.faults
 
 
+@pytest.mark.ci
 async def test_a_program_starts_with_the_flags_in_its_file(
     stage: Stage, client: aio.Client, tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:

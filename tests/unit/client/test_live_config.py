@@ -135,6 +135,7 @@ async def test_a_program_reports_its_version(
             await idle(0.01)
 
 
+@pytest.mark.ci
 async def test_a_program_starts_without_nodes(
     stage: Stage, client: aio.Client, tmp_path: Path
 ) -> None:

@@ -115,6 +115,7 @@ KINDS = {"boolean": True, "string": "bye", "integer": 1, "float": 0.1, "object":
 """The types of flags, with a default for each."""
 
 
+@pytest.mark.ci
 def test_evaluations_are_as_specified(blocking: Client, events: Events) -> None:
     """The evaluations of `evaluation_v2.feature`, without those of providers that keep results."""
     for name, definition in SPECIFIED.items():
@@ -204,6 +205,7 @@ def test_flags_from_a_file_are_stale(
         events._received.get(timeout=WAIT_S)
 
 
+@pytest.mark.ci
 def test_it_waits_for_the_cluster(
     stage_thread: StageThread, blocking: Client, events: Events, monkeypatch: pytest.MonkeyPatch
 ) -> None:

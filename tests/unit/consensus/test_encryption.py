@@ -116,6 +116,7 @@ def shown_by(kind, authority, stranger_authority):
     }[kind]
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize(
     "kind",
     ["another member", "a user", "a server", "a service", "a stranger", "expired", "nothing"],
@@ -136,6 +137,7 @@ async def test_a_client_without_a_member_certificate_is_refused(
         assert not one.listener.connections and not one.listener.messages
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize(
     "kind", ["another member", "a user", "a server", "a service", "a stranger", "expired"]
 )
@@ -318,6 +320,7 @@ async def test_a_revoked_certificate_is_refused(tmp_path, monkeypatch, caplog):
         peer_tls(ours, 2)
 
 
+@pytest.mark.ci
 def test_a_certificate_that_other_members_would_refuse_is_an_error(tmp_path, stranger_authority):
     ours = Authority(tmp_path)
     good = ours.certify("node", "n1")

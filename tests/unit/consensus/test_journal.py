@@ -124,6 +124,7 @@ def test_everything_synced_is_recovered() -> None:
     assert not again.empty
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("seed", range(6))
 def test_a_crash_at_any_operation_loses_nothing_synced(seed: int) -> None:
     """For each operation: crash there, lose power and recover; then continue, crash and recover again."""
@@ -195,6 +196,7 @@ def test_a_start_only_writes_the_last_frame_again() -> None:
     assert again.size_bytes == sum(disk.size(name) for name in disk.files)
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("seed", range(4))
 def test_syncs_that_fail_and_starts_that_crash_lose_nothing_synced(seed: int) -> None:
     """Rounds of changes, each ended by a failing sync, a crash or both, and sometimes by a power failure."""

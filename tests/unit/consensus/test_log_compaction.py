@@ -120,6 +120,7 @@ async def test_a_restarted_member_knows_the_size_of_its_state(
         assert captures
 
 
+@pytest.mark.ci
 async def test_a_follower_behind_the_log_in_memory_gets_another_snapshot(tmp_path: Path) -> None:
     async with Stage(tmp_path, 1) as stage:
         await alone(stage)

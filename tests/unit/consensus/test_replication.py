@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from pathlib import Path
 
+import pytest
+
 from coordinator.consensus.codec import Append, AppendAck
 from tests.unit.consensus.stage import Stage
 
@@ -47,6 +49,7 @@ async def test_entries_in_flight_are_not_sent_again(tmp_path: Path) -> None:
         assert not any(append.entries for append in stage.take(Append, 2))
 
 
+@pytest.mark.ci
 async def test_the_window_bounds_the_messages_in_flight(tmp_path: Path) -> None:
     async with Stage(tmp_path) as stage:
         await lead_with(stage, 0)

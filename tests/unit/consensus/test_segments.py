@@ -87,6 +87,7 @@ def test_the_error_for_damage_names_the_place() -> None:
     assert "journal-1 is damaged at byte 17: it is odd" in message
 
 
+@pytest.mark.ci
 def test_the_search_for_frames_after_a_torn_one_is_quick_for_any_content() -> None:
     """Otherwise content that looks like many headers of large frames would be read once for each of them."""
     header, size = struct.Struct("<4sQII"), 1 << 20

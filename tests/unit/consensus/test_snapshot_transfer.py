@@ -294,6 +294,7 @@ async def test_a_follower_whose_next_entry_is_not_in_the_log_receives_the_snapsh
         assert not stage.take(SnapshotChunk)
 
 
+@pytest.mark.ci
 async def test_a_snapshot_is_sent_no_faster_than_allowed(tmp_path: Path) -> None:
     async with Stage(tmp_path, snapshot_bytes_per_s_max=2_000) as stage:
         began = now()

@@ -68,6 +68,7 @@ async def test_handshakes_count_as_connections(authority: Authority) -> None:
         await until(lambda: statistics.connections_open == 0)
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("expected", [b"", b"\x16\x03\x01", b"GET / HTTP/1.1\r\n\r\n"])
 async def test_failed_and_slow_handshakes_are_removed(
     authority: Authority, expected: bytes, monkeypatch: pytest.MonkeyPatch
@@ -116,6 +117,7 @@ async def test_handshakes_of_vanished_clients_are_removed(authority: Authority) 
         await until(lambda: statistics.connections_open == 0)
 
 
+@pytest.mark.ci
 async def test_a_stopping_server_does_not_wait_for_handshakes(authority: Authority) -> None:
     encryption = Encryption(*authority.issue("localhost"))
     async with serving(encryption=encryption) as (front, _, port):

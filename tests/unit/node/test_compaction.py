@@ -80,6 +80,7 @@ async def test_history_that_is_too_old_is_compacted() -> None:
     assert (leader.state.compacted_revision, leader.state.revision) == (30, 31)
 
 
+@pytest.mark.ci
 async def test_no_revision_is_compacted_before_its_age_limit() -> None:
     leader = Leader()
     written_at: dict[int, float] = {}

@@ -152,6 +152,7 @@ async def test_the_sessions_of_a_failed_leader_depend_on_all_members(bus: Bus) -
     assert await lifetime_s(bus) == POSTPONED
 
 
+@pytest.mark.ci
 async def test_elections_do_not_renew_an_excuse(bus: Bus) -> None:
     await renew(bus, 1)
     behind(bus, 1)

@@ -83,6 +83,7 @@ async def test_a_leader_asks_the_policy_before_it_ends_sessions(bus: Bus) -> Non
     assert get(bus, b"/a") is None and get(bus, b"/mark") is None
 
 
+@pytest.mark.ci
 async def test_one_command_ends_sessions_with_a_limited_number_of_keys(bus: Bus) -> None:
     policy = KeepOne()
     bus.nodes[0]._expirer._endings._policy = policy
@@ -120,6 +121,7 @@ async def test_a_repeated_expiry_spares_a_new_session_with_the_same_id(bus: Bus)
     assert bus.nodes[1].state.session(7) is not None
 
 
+@pytest.mark.ci
 async def test_many_expiries_do_not_block_the_event_loop(bus: Bus) -> None:
     turns = 0
     seen: list[int] = []

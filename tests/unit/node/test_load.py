@@ -152,6 +152,7 @@ async def test_clients_get_more_time_if_many_streams_break_at_once(
     assert await lifetime_s(bus, 1) == pytest.approx(seconds, abs=0.06)
 
 
+@pytest.mark.ci
 async def test_no_grace_ends_while_many_clients_wait_that_were_late_to_return(bus: Bus) -> None:
     numbers = {session: await tied(bus, session) for session in range(1, 221)}
     for session, number in numbers.items():

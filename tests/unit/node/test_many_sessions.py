@@ -102,6 +102,7 @@ async def attach(bus: Bus, node: int) -> dict[int, int]:
     return {id: each.attachment for id, each in zip(IDS, renewals, strict=True)}
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("event", ["election", "outage", "broken stream"])
 async def test_no_turn_looks_at_all_sessions(
     bus: Bus, monkeypatch: pytest.MonkeyPatch, event: str
@@ -164,6 +165,7 @@ async def test_a_member_reports_its_sessions_before_it_answers_a_roll_call(bus: 
     assert [id for each in reports for id in each.renewed] == IDS
 
 
+@pytest.mark.ci
 async def test_a_keep_alive_that_waits_for_its_turn_comes_before_an_expiry(bus: Bus) -> None:
     expirer = bus.nodes[0]._expirer
     answers = []
@@ -200,6 +202,7 @@ async def test_keep_alives_that_wait_too_long_are_refused_and_their_wait_is_excu
     assert now() - began == pytest.approx(TTL_S + wait_s, abs=0.1)
 
 
+@pytest.mark.ci
 async def test_a_report_that_waits_does_not_undo_a_later_keep_alive(bus: Bus) -> None:
     streams = await attach(bus, 0)
     bus.nodes[0].connection_lost(streams)
@@ -218,6 +221,7 @@ async def test_the_guard_judges_all_sessions_that_end_together(bus: Bus) -> None
     assert state.key_count == 2 * len(IDS)
 
 
+@pytest.mark.ci
 async def test_a_leader_that_is_deposed_while_it_judges_leaves_nothing_behind(bus: Bus) -> None:
     guard = bus.nodes[0]._expirer._endings._policy = Guard(Limits(), Timing())
     is_guarded = guard._is_guarded
@@ -233,6 +237,7 @@ async def test_a_leader_that_is_deposed_while_it_judges_leaves_nothing_behind(bu
     assert not any(service.ending for service in guard._services.values())
 
 
+@pytest.mark.ci
 async def test_keep_alives_do_not_wait_for_a_backlog_of_expiries(bus: Bus) -> None:
     expirer, state = bus.nodes[0]._expirer, bus.nodes[0].state
     bus.held = True
@@ -246,6 +251,7 @@ async def test_keep_alives_do_not_wait_for_a_backlog_of_expiries(bus: Bus) -> No
     await until(lambda: not state.session_count, TTL_S)
 
 
+@pytest.mark.ci
 async def test_a_session_is_renewed_while_another_of_its_batch_is_being_ended(bus: Bus) -> None:
     expirer, live = bus.nodes[0]._expirer, IDS[-1]
     await asyncio.sleep(TTL_S / 4)

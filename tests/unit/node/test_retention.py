@@ -5,6 +5,8 @@ from __future__ import annotations
 import asyncio
 from types import SimpleNamespace
 
+import pytest
+
 from coordinator.node.upkeep import retention
 from coordinator.node.upkeep.retention import PERIOD_S, Retention
 from coordinator.settings.core import Limits, Timing
@@ -107,6 +109,7 @@ async def test_a_busy_document_loses_its_own_versions():
     assert leader.kept(BUSY)[-40:] == list(range(460, 500))
 
 
+@pytest.mark.ci
 async def test_an_application_with_many_small_documents_loses_its_own_versions():
     leader = Leader(archive_size_bytes_max=100_000)
     leader.put(QUIET, 20, 1000)

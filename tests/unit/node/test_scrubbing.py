@@ -44,6 +44,7 @@ def damage(state: StateMachine, key: bytes) -> None:
     live[key] = msgspec.structs.replace(live[key], value=b"w")
 
 
+@pytest.mark.ci
 async def test_intact_memory_is_checked_again_and_again() -> None:
     failures: list[FatalError] = []
     state = filled(3_000)
@@ -128,6 +129,7 @@ async def test_a_round_does_not_keep_compacted_history_for_ever(limits: Limits) 
     scrubbing.stop()
 
 
+@pytest.mark.ci
 async def test_a_hurried_round_is_followed_by_a_longer_pause(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
@@ -151,6 +153,7 @@ async def test_a_hurried_round_is_followed_by_a_longer_pause(
     assert clock.pauses.pop() == 1.0
 
 
+@pytest.mark.ci
 async def test_a_cancelled_round_is_followed_by_a_pause_too(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
@@ -170,6 +173,7 @@ async def test_a_cancelled_round_is_followed_by_a_pause_too(
     assert clock.pauses == [0.5, 5.0]
 
 
+@pytest.mark.ci
 async def test_no_round_begins_while_a_snapshot_keeps_much_history(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:

@@ -28,6 +28,7 @@ def has(selector: Selector, key: bytes) -> bool:
     return key >= selector.key and (not selector.end or key < selector.end)
 
 
+@pytest.mark.ci
 @given(st.lists(st.tuples(SELECTORS, st.booleans()), max_size=20), st.lists(KEYS, max_size=20))
 def test_the_index_finds_the_same_selectors_as_a_linear_search(
     steps: list[tuple[Selector, bool]], keys: list[bytes]

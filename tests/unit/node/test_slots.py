@@ -190,6 +190,7 @@ async def test_a_restarted_node_takes_over_its_own_slots_at_once() -> None:
             assert len(new.held) == SLOTS
 
 
+@pytest.mark.ci
 async def test_no_slot_is_held_by_two_nodes() -> None:
     async with Bus() as bus:
         seen: list[int] = []

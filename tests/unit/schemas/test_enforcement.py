@@ -182,6 +182,7 @@ async def test_older_members_would_not_enforce_schemas(prover: Counting) -> None
         await write(bus, Put(KEY, b"a: 1"))
 
 
+@pytest.mark.ci
 async def test_errors_reveal_nothing_that_the_author_may_not_read(
     bus: Bus, prover: Counting
 ) -> None:

@@ -8,6 +8,7 @@ from coordinator.server import garbage_collection
 from coordinator.server.garbage_collection import KEYS_MIN, NEW_WATCHES_MIN, GcFreezer
 
 
+@pytest.mark.ci
 def test_only_present_objects_are_frozen() -> None:
     freezer = GcFreezer()
     before: list[object] = [[] for _ in range(100)]

@@ -362,6 +362,7 @@ async def test_the_code_of_a_gateway_is_only_imported_if_it_is_on() -> None:
             Hosted(bus.nodes[0], gateway, config=config, access=hosted.access)
 
 
+@pytest.mark.ci
 def test_the_list_of_gateways_imports_only_their_settings() -> None:
     code = "import sys, coordinator.server.gateways; print(*sys.modules)"
     modules = subprocess.check_output([sys.executable, "-c", code], text=True).split()

@@ -112,6 +112,7 @@ async def test_revocations_beyond_the_limit_are_not_confirmed(
         assert toy.server._encryption.revoked.ids == {"B"}
 
 
+@pytest.mark.ci
 def test_a_certificate_is_known_by_its_serial_number_and_issuer(tmp_path: Path) -> None:
     authority = Authority(tmp_path)
     for file in (authority.issue("ann")[0], authority.certify("user", "ann")[0]):

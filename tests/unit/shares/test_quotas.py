@@ -119,6 +119,7 @@ async def test_sessions_and_watches_of_a_user():
         stream.create(0, watched, 2)
 
 
+@pytest.mark.ci
 async def test_writes_per_second():
     async with teams() as t:
         await run(t.ann, session := opening())

@@ -440,6 +440,7 @@ _KEYS = st.text("abc", max_size=2).map(str.encode)
 _SELECTORS = st.builds(Selector, _KEYS, st.none() | _KEYS)
 
 
+@pytest.mark.ci
 @given(st.lists(_SELECTORS, max_size=4), _SELECTORS, _KEYS)
 def test_the_parts_of_a_selection_are_exactly_what_may_be_read(granted, selector, key) -> None:
     def rights(selectors) -> Rights:
@@ -499,6 +500,7 @@ CHANGES = st.sampled_from(
 )
 
 
+@pytest.mark.ci
 @given(st.lists(st.lists(CHANGES, min_size=1, max_size=3), min_size=10, max_size=30))
 def test_changes_name_all_users_whom_they_concern(entries: list[list[AccountChange]]) -> None:
     accounts = Cluster().machine.accounts

@@ -2,6 +2,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -54,6 +55,7 @@ def test_a_frozen_map_does_not_change() -> None:
     assert source.freeze_count == 2
 
 
+@pytest.mark.ci
 @given(
     st.dictionaries(st.integers(0, 9), st.sampled_from("xyz")),
     st.lists(st.tuples(st.integers(0, 9), st.none() | st.sampled_from("xyz")), max_size=60),

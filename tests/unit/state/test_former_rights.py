@@ -36,6 +36,7 @@ def some_change(chance: random.Random) -> c.AccountChange:
     return chance.choice([*(*giving, c.GrantPermission(role, permission)) * 4, *taking, revoking])
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("seed", range(5))
 def test_an_entry_counts_by_exactly_the_rights_since_its_write(seed):
     chance, machine = random.Random(seed), with_ann(FORMER_RIGHTS_VERSION)

@@ -5,6 +5,8 @@ from __future__ import annotations
 import gc
 import random
 
+import pytest
+
 from coordinator.state.key_containers import PARTS, KeyIndex, KeyMap
 
 
@@ -24,6 +26,7 @@ def test_a_map_consists_of_small_dicts() -> None:
     assert sum(map(len, live.parts)) == 19_999
 
 
+@pytest.mark.ci
 def test_the_garbage_collector_does_not_look_at_keys() -> None:
     index, shuffled = KeyIndex(), keys(20_000)
     random.Random(1).shuffle(shuffled)

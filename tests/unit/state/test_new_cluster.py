@@ -39,6 +39,7 @@ def kept_of(machine: StateMachine) -> list[tuple[KeyValue, int]]:
     return [(replace(kv, session=0), ttls[kv.session]) for kv in kvs]
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("seed", range(20))
 def test_keys_are_kept_deterministically(seed: int) -> None:
     machine = make(seed, seed * 20)

@@ -202,6 +202,7 @@ def test_damage_is_detected_after_the_record_was_deleted(machine: StateMachine) 
     assert finish(machine.scrub()).damaged == ("keys",)
 
 
+@pytest.mark.ci
 def test_large_revisions_are_checked_in_steps(machine: StateMachine) -> None:
     for number in range(40):
         machine.apply(bundle(Write(Put(b"k%d-%d" % (number, n), b"")) for n in range(100)))

@@ -73,6 +73,7 @@ def test_changes_during_a_capture_are_not_in_it(
         assert stream(machine) == stream(machine)
 
 
+@pytest.mark.ci
 def test_parts_of_a_large_state_have_a_limited_size() -> None:
     machine = StateMachine()
     for number in range(40):

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -33,6 +34,7 @@ COMPARES = st.builds(
 )
 
 
+@pytest.mark.ci
 @given(st.lists(PUTS, max_size=12))
 def test_a_single_put_gives_the_same_result_as_in_a_transaction(puts: list[Put]) -> None:
     alone, within = Keyspace(), Keyspace()
@@ -45,6 +47,7 @@ def test_a_single_put_gives_the_same_result_as_in_a_transaction(puts: list[Put])
     assert alone.hash_of_history == within.hash_of_history
 
 
+@pytest.mark.ci
 @given(st.lists(st.tuples(COMPARES, PUTS), max_size=12))
 def test_a_put_after_a_compare_gives_the_same_result_as_in_a_transaction(
     pairs: list[tuple[Compare, Put]],

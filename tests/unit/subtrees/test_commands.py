@@ -163,6 +163,7 @@ async def test_a_new_key_makes_mv_fail_and_is_not_deleted_by_cp(here, monkeypatc
     assert "/b/0" in (await here.ctl("mv", "/b/", "/c/", code=1)).stderr
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("command", ["cp", "mv", "mv away"])
 async def test_an_interrupted_run_opens_nothing_and_the_next_one_goes_on(
     here, there, monkeypatch, command

@@ -37,6 +37,7 @@ async def test_copies_have_everything(here, there, any_pages, way):
     assert target.state.get(b"/zk/b/c") is None
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("way", ["http json", "http csv", "json", "csv", "backup"])
 async def test_imports_have_everything(here, there, any_pages, way, tmp_path):
     await here.fill()
@@ -59,6 +60,7 @@ async def test_imports_have_everything(here, there, any_pages, way, tmp_path):
     assert details(there, *olds) == details(here, *olds)
 
 
+@pytest.mark.ci
 async def test_a_backup_and_its_cluster_give_the_same_export(here, tmp_path):
     await here.fill()
     await here.do(c.SessionOpen(7, 600_000))
@@ -145,6 +147,7 @@ async def test_a_rollback_does_not_revive_documents_of_sessions(here):
     assert [*here.keys()] == ["/config/a/y.json"]
 
 
+@pytest.mark.ci
 async def test_what_would_lose_its_protection_is_refused(here, any_pages):
     await here.fill()
     await here.znodes(c.CreateZnode(b"/open", b"", OPEN))
@@ -202,6 +205,7 @@ async def test_counters_never_go_back(here):
     assert (here.counters("/q/")["jobs/"], here.state.znodes.next_sequence(b"/a")) == (3, 9)
 
 
+@pytest.mark.ci
 async def test_users_move_acls_without_seeing_their_hashes(here, any_pages):
     await here.fill()
     await here.add_user("eve", "/zk/a/", "/zk/b/", "/zk/c/")

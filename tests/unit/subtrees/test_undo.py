@@ -32,6 +32,7 @@ async def write(place, **values):
     return place.state.revision
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("in_parts", [[], ["--in-parts"]])
 async def test_del_prints_the_command_that_puts_all_back(here, any_pages, monkeypatch, in_parts):
     monkeypatch.setattr(keys, "PART_KEYS_MAX", 4)

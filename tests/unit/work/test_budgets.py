@@ -232,6 +232,7 @@ def test_the_documents_of_a_program_share_one_budget(monkeypatch):
         Merged(find_sources(entries, request))
 
 
+@pytest.mark.ci
 def test_what_foreign_parsers_would_take_too_long_for_is_refused():
     with pytest.raises(InvalidDocument, match="nest deeper"):
         load("toml", "a." * 200_000 + "a = 1")

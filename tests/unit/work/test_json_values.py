@@ -30,6 +30,7 @@ def count(value: Any) -> int:
     return max(len(items), 1) + sum(map(count, items))
 
 
+@pytest.mark.ci
 @given(VALUES)
 def test_the_count_is_exact_whatever_the_texts_contain(value: Any) -> None:
     text, values = json.dumps(value, ensure_ascii=False).encode(), count(value)

@@ -280,6 +280,7 @@ async def test_a_running_program_reads_the_token_of_a_new_login(
         assert cache.error is None and (await client.get("/a/1")).text == "new"
 
 
+@pytest.mark.ci
 async def test_locks_and_registrations_report_missing_rights(ann: aio.Client) -> None:
     with pytest.raises(PermissionDenied):
         await ann.lock("x").acquire(timeout_s=WAIT_S)

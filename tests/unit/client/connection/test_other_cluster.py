@@ -222,6 +222,7 @@ async def test_a_close_does_not_hide_that_a_plain_write_may_have_been_applied(
             await client.put("/a")
 
 
+@pytest.mark.ci
 async def test_a_listing_never_mixes_two_clusters(
     stage: Stage, client: aio.Client, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -289,6 +290,7 @@ async def test_endpoints_of_two_clusters_are_reported_and_one_cluster_is_used(
     assert [text for text in reported if "different clusters" in text and endpoints[2] in text]
 
 
+@pytest.mark.ci
 def test_the_blocking_client_follows_too(
     stage_thread: StageThread, blocking: coordinator_client.Client
 ) -> None:

@@ -128,6 +128,7 @@ async def test_a_range_of_many_keys(client: aio.Client) -> None:
     assert type(found.kvs) is tuple
 
 
+@pytest.mark.ci
 async def test_a_range_of_many_pages_is_complete(short_pages):
     client = short_pages
     names = [f"/many/{number:03}" for number in range(40)]

@@ -215,6 +215,7 @@ def test_many_threads_share_a_window_while_nodes_fail_and_return(stage_thread: S
     assert [kv.version for kv in found] == [25] * 8
 
 
+@pytest.mark.ci
 async def test_consecutive_writes_do_not_overtake_waiting_ones(stage: Stage) -> None:
     """The first callers take their next number in the same turn of the event loop in which a write completes."""
     async with aio.connect(stage.addresses, request_window=8) as client:

@@ -132,6 +132,7 @@ STEPS = st.lists(
 )
 
 
+@pytest.mark.ci
 @given(STEPS, st.lists(st.floats(1, 60), min_size=1, max_size=4))
 def test_each_session_has_exactly_one_pending_keep_alive(
     steps: list[tuple[str, float]], ttls: list[float]

@@ -32,6 +32,7 @@ def test_pieces_of_any_size_are_joined(tmp_path: Path, piece: int) -> None:
     assert [path.name for path in tmp_path.iterdir()] == ["f"]
 
 
+@pytest.mark.ci
 def test_damage_leaves_the_existing_file_unchanged(tmp_path: Path) -> None:
     (tmp_path / "f").write_bytes(b"before")
     broken = [

@@ -52,6 +52,7 @@ async def test_all_waiting_clients_continue_when_the_barrier_is_removed(client: 
     await asyncio.gather(*waiting)
 
 
+@pytest.mark.ci
 async def test_waiting_survives_lost_nodes_and_compaction(stage: Stage, client: aio.Client) -> None:
     async with aio.connect(stage.endpoints[0]) as other:
         barrier = other.barrier("b")

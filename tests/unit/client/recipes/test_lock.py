@@ -157,6 +157,7 @@ async def test_readers_share_the_lock_and_writers_do_not(client: aio.Client) -> 
     await readers[2].release()
 
 
+@pytest.mark.ci
 def test_threads_get_a_lock_of_the_blocking_client_in_order(
     stage_thread: StageThread, blocking: coordinator_client.Client
 ) -> None:

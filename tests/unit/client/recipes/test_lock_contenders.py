@@ -203,6 +203,7 @@ async def test_deleting_its_key_ends_the_wait(client: aio.Client) -> None:
         await holder.acquire()
 
 
+@pytest.mark.ci
 async def test_without_a_node_the_wait_ends_with_the_ttl(stage: Stage) -> None:
     async with aio.connect(stage.addresses, timeout_s=0.3) as client:
         holder = client.lock("a", ttl=30)

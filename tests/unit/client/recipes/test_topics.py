@@ -64,6 +64,7 @@ def test_which_messages_are_deleted(id: str, keep: int, oldest: int | None) -> N
     assert first_kept(id, keep) == oldest
 
 
+@pytest.mark.ci
 async def test_old_messages_are_deleted_by_their_age(client: aio.Client) -> None:
     topic = client.topic("orders", keep_s=1)
     for _ in range(2):

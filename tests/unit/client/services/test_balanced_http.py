@@ -251,6 +251,7 @@ def test_a_forked_process_makes_its_own_connections(
     assert {client.get(f"{URL}/").text for _ in range(2)} == {"a", "b"}
 
 
+@pytest.mark.ci
 async def test_the_asyncio_transport(servers: list[WebServer]) -> None:
     view = AioView(*(server.instance() for server in servers))
     async with httpx.AsyncClient(transport=aio.http_transport(view), timeout=WAIT_S) as client:

@@ -161,6 +161,7 @@ def test_an_instance_whose_weight_becomes_0_gets_no_more_calls(
     assert spread(balancer, 20) == {"i-2": 20}
 
 
+@pytest.mark.ci
 def test_earlier_weights_have_no_lasting_effect() -> None:
     world = World(make(1, weight=60_000), make(2, weight=1))
     balancer = world.balancer(Weighted())

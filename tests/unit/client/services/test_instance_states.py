@@ -53,6 +53,7 @@ async def test_the_instance_must_exist(client: aio.Client) -> None:
     assert (await client.range("/services/", prefix=True)).count == 0
 
 
+@pytest.mark.ci
 async def test_no_state_remains_after_its_instance_is_removed(client: aio.Client) -> None:
     """Several operators change the state of an instance that is registered and removed all the time."""
 

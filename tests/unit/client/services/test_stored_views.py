@@ -77,6 +77,7 @@ def test_invalid_views_are_ignored(
         decode("pay", content)
 
 
+@pytest.mark.ci
 @given(st.integers(0, 400), st.binary(max_size=4))
 def test_damaged_files_are_ignored(at: int, junk: bytes) -> None:
     content = encode(VIEW)

@@ -33,6 +33,7 @@ def test_from_the_environment() -> None:
     assert Tls.from_environment(environment) == Tls("ca", "c", "k", "n")
 
 
+@pytest.mark.ci
 @needs_openssl
 def test_valid_files(tmp_path: Path) -> None:
     authority = Authority(tmp_path)

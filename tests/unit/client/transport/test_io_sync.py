@@ -120,6 +120,7 @@ def test_a_closed_channel_makes_no_calls(stage_thread: StageThread) -> None:
     late.cancel()
 
 
+@pytest.mark.ci
 async def test_a_slow_reader_makes_the_node_wait() -> None:
     flood, loop = Flood(), asyncio.get_running_loop()
     async with scripted() as server:

@@ -188,6 +188,7 @@ async def test_closing_ends_pending_calls() -> None:
             await link.call(calls.PUT, put("/a"), 5)
 
 
+@pytest.mark.ci
 async def test_writes_of_many_tasks_are_applied_once_while_nodes_fail(
     stage: Stage, client: aio.Client
 ) -> None:

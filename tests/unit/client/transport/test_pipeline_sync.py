@@ -168,6 +168,7 @@ def test_an_undecodable_reply_ends_the_stream() -> None:
     assert isinstance(failure, Failure) and failure.code is Code.INTERNAL and other.ended
 
 
+@pytest.mark.ci
 def test_writes_of_many_threads_are_applied_once_while_nodes_fail(
     stage_thread: StageThread, blocking: coordinator_client.Client
 ) -> None:

@@ -83,6 +83,7 @@ async def test_a_disabled_flag_waits(stage: Stage, monkeypatch: pytest.MonkeyPat
     await stage.wait_rollout("a", 10)
 
 
+@pytest.mark.ci
 async def test_the_health_of_a_service_ends_a_rollout(stage: Stage) -> None:
     for id in ("1", "2"):
         await register(stage, id)

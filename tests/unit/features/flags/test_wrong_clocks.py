@@ -27,6 +27,7 @@ async def test_a_step_is_taken_although_its_flag_is_stamped_in_the_future(tmp_pa
         assert stage.bus.nodes[0].clock.stamps_ahead_s > YEAR_S - 600
 
 
+@pytest.mark.ci
 async def test_no_step_is_taken_by_a_node_that_does_not_know_the_time(tmp_path, monkeypatch):
     async with open_stage(tmp_path, Limits(), "abc", rollouts=True) as stage:
         with monkeypatch.context() as patch:

@@ -118,6 +118,7 @@ async def test_a_wait_outlasts_its_node_until_the_webhook_is_resumed(stage, targ
     await target.wait_values("1", "1")
 
 
+@pytest.mark.ci
 async def test_410_pauses_a_webhook_and_loses_nothing(stage, target):
     target.answer = answering(410)
     id = await stage.create(target)

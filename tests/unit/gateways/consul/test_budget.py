@@ -95,6 +95,7 @@ async def test_many_sessions_are_listed_in_steps(
     assert len(at_once) == count and max(turns) < 3 * TURN_S
 
 
+@pytest.mark.ci
 async def test_a_query_is_refused_behind_too_many_new_requests(consul, work_clock):
     scheduler = current_scheduler()
     waiting = [scheduler.turn("", Kind.REQUESTS) for _ in range(5_000)]

@@ -105,6 +105,7 @@ def signed_with_the_public_key():
     ).decode()
 
 
+@pytest.mark.ci
 async def test_what_gets_no_token(consul):
     revision = consul.node.state.accounts.revision
     for token in (

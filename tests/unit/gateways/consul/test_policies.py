@@ -114,6 +114,7 @@ async def test_a_token_follows_its_policies(consul, admin):
     assert [user.name for user in consul.node.state.accounts.users()] == ["root"]
 
 
+@pytest.mark.ci
 async def test_a_token_follows_its_role(consul, admin):
     await admin("PUT", "policy", Name="writes", Rules=WRITES)
     role = (await admin("PUT", "role", Name="team", Policies=[{"Name": "writes"}])).json

@@ -146,6 +146,7 @@ async def test_entries_of_the_catalog_keep_their_authors(consul, save):
     assert consul.node.state.accounts.user("bob") is None
 
 
+@pytest.mark.ci
 async def test_a_failed_restore_says_so_and_can_be_repeated(consul, save, monkeypatch):
     async def fail(*_):
         raise RequestError(Status.UNAVAILABLE, "NO_LEADER", "no leader", {"applied": "no"})

@@ -117,6 +117,7 @@ async def test_a_repeated_report_is_a_keep_alive(consul):
     assert (await consul.put("agent/check/pass/service:web")).status == 404
 
 
+@pytest.mark.ci
 async def test_checks_run_and_count_in_every_interface():
     async with serving(gateways=["health checks"]) as consul, target() as server:
 

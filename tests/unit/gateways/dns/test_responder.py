@@ -91,6 +91,7 @@ def test_other_names_are_refused_or_forwarded() -> None:
     assert own.flags & dns.flags.RA and own.flags & dns.flags.AA
 
 
+@pytest.mark.ci
 def test_a_datagram_is_as_large_as_both_sides_allow() -> None:
     stock = full(500)
     assert len(texts(ask(make_responder(stock), PAY, "A", None).answer)) == (512 - 42) // 16

@@ -46,6 +46,7 @@ async def test_a_range_shows_only_the_writes_before_it(filled: Etcd) -> None:
     assert keys(between) == (NAMES[:3], True)
 
 
+@pytest.mark.ci
 async def test_the_ranges_share_the_size_of_a_reply(filled: Etcd) -> None:
     first, second = (await filled.kv("Txn", txn((), (ALL, ALL)))).responses
     assert (keys(first), keys(second)) == ((NAMES, False), (NAMES[:2], True))

@@ -142,6 +142,7 @@ async def test_probes_are_declared_as_checks(bus) -> None:
         assert not b.check_definitions
 
 
+@pytest.mark.ci
 async def test_users_see_and_change_only_their_services(eureka: Eureka) -> None:
     await eureka.register("WEB", "a")
     await eureka.register("SECRET", "s")

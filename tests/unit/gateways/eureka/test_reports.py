@@ -60,6 +60,7 @@ def test_refused_xml(content: bytes) -> None:
 texts = st.text("aZ09._-$@:<>&\"' \t\r\né😀")
 
 
+@pytest.mark.ci
 @given(st.dictionaries(texts.filter(bool), texts, min_size=1))
 def test_metadata_survives_xml(metadata: dict[str, str]) -> None:
     assert read_xml(write_fields({"metadata": metadata}).encode()) == {"metadata": metadata}

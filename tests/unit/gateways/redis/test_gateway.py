@@ -75,6 +75,7 @@ async def test_subscriptions_change_between_messages(members: Members) -> None:
             assert await client.read() == [b"unsubscribe", b"a", b":0"]
 
 
+@pytest.mark.ci
 async def test_messages_arrive_while_requests_are_always_in_progress(members: Members) -> None:
     async with members.talk() as client:
         await client.ask("HELLO", "3")

@@ -85,6 +85,7 @@ async def test_a_drain_covers_all_interfaces_and_can_be_repeated(teams):
     assert states(teams) == dict.fromkeys(here, "passing") | there
 
 
+@pytest.mark.ci
 async def test_the_end_of_a_drain_gives_no_work_to_an_instance_that_had_none(teams):
     for state in ("up", "warning", "critical", "starting", "draining", "maintenance"):
         await register(teams, state, state=state)

@@ -49,6 +49,7 @@ async def test_only_reads_that_allow_it_get_the_last_known_state(rest: Rest, mon
     assert (await rest.get("/cluster")).json["outage"] is None
 
 
+@pytest.mark.ci
 async def test_log_in_and_rights_without_a_leader(rest: Rest) -> None:
     for key in ("a/1", "b/1"):
         await rest.put(f"/keys/{key}", b"1")

@@ -103,6 +103,7 @@ async def test_applications_with_their_faults(monkeypatch: pytest.MonkeyPatch) -
         assert await rows("bank") == [("bank", 0, 0, 0, None)]
 
 
+@pytest.mark.ci
 async def test_sessions_and_checks_of_other_interfaces() -> None:
     async with sharing() as teams:
         service = {"Name": "billing", "ID": "billing-1", "Check": {"TTL": "1h"}}

@@ -139,6 +139,7 @@ async def test_a_multi_of_reads_has_a_bounded_reply(members):
     assert reply == Reply(2, talk.zxid, Error.BAD_ARGUMENTS, b"")
 
 
+@pytest.mark.ci
 async def test_a_client_that_lets_events_pile_up_is_disconnected(members, monkeypatch):
     monkeypatch.setattr(connection, "UNSENT_EVENTS_BYTES_MAX", 1 << 20)
     talk, path = await members.connect(), b"/" + b"x" * 8000

@@ -85,6 +85,7 @@ async def test_a_session_that_was_ended_elsewhere_reads_nothing(members):
     assert await talk.ask(EXISTS) is None
 
 
+@pytest.mark.ci
 async def test_requests_keep_a_session_and_silence_ends_it(quick):
     talk, state = await quick.connect(1, timeout_ms=500), quick.bus.nodes[0].state
     await talk.do(create(b"/a", flags=1))

@@ -106,6 +106,7 @@ async def running(theirs: Memory, ours: Memory):
         said += [f"undone: {problem}" for problem in await task]
 
 
+@pytest.mark.ci
 async def test_changes_reach_the_other_side_and_copies_end_with_the_bridge() -> None:
     theirs, ours = Memory("old", "a"), Memory(OURS, "b")
     async with running(theirs, ours) as said:
@@ -153,6 +154,7 @@ async def test_a_missing_copy_returns_only_if_its_original_exists(original_ended
         assert (ours.writes, ours.services()) == ((1, []) if original_ended else (2, ["a"]))
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("trouble", ["is down", "hangs"])
 async def test_a_removed_copy_does_not_return_during_an_outage(trouble: str) -> None:
     theirs, ours = Memory("old", "a", "b"), Memory(OURS)
@@ -176,6 +178,7 @@ async def test_a_lost_copy_returns_when_the_outage_ends() -> None:
         assert (ours.writes, ours.services()) == (3, ["a"])
 
 
+@pytest.mark.ci
 async def test_a_newer_copy_is_renewed_but_not_overwritten_during_an_outage() -> None:
     theirs, ours = Memory("old", "a"), Memory(OURS)
     async with running(theirs, ours):
@@ -186,6 +189,7 @@ async def test_a_newer_copy_is_renewed_but_not_overwritten_during_an_outage() ->
         assert ours.all() == [newer]
 
 
+@pytest.mark.ci
 async def test_a_bridge_that_starts_during_an_outage_takes_copies_to_its_node_once() -> None:
     theirs, ours = Memory("old"), Memory(OURS)
     theirs.trouble = "is down"
@@ -207,6 +211,7 @@ async def test_an_instance_that_moves_keeps_its_id() -> None:
         assert ours.all() == [ours.originals["a"]] and theirs.services() == ["a"]
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("trouble", ["is down", "hangs"])
 async def test_a_side_that_fails_empties_nothing(trouble: str) -> None:
     theirs, ours = Memory("old", "a"), Memory(OURS, "b")
@@ -218,6 +223,7 @@ async def test_a_side_that_fails_empties_nothing(trouble: str) -> None:
         assert "undone: old can't be read: is down" in said
 
 
+@pytest.mark.ci
 async def test_a_bridge_that_starts_during_an_outage_keeps_the_copies() -> None:
     theirs, ours = Memory("old", "a", "b"), Memory(OURS, "c")
     async with running(theirs, ours):
@@ -231,6 +237,7 @@ async def test_a_bridge_that_starts_during_an_outage_keeps_the_copies() -> None:
         assert theirs.services() == ours.services() == ["a", "c"]
 
 
+@pytest.mark.ci
 async def test_a_bridge_that_starts_during_an_outage_revives_no_copy() -> None:
     theirs, ours = Memory("old", "a", "b"), Reviving(OURS)
     async with running(theirs, ours):
@@ -243,6 +250,7 @@ async def test_a_bridge_that_starts_during_an_outage_revives_no_copy() -> None:
         assert ours.services() == ["a", "b"] and ours.healthy() == ["b"]
 
 
+@pytest.mark.ci
 async def test_a_copy_that_has_expired_returns_only_when_its_original_is_seen() -> None:
     theirs, ours = Memory("old", "a", "b"), Reviving(OURS)
     async with running(theirs, ours):
@@ -268,6 +276,7 @@ async def test_a_status_that_is_known_to_be_outdated_is_not_renewed() -> None:
         assert ours.healthy() == []
 
 
+@pytest.mark.ci
 async def test_copies_that_break_their_requests_do_not_stop_the_others() -> None:
     theirs, ours = Memory("old", "odd", *map(str, range(30))), Memory(OURS)
     theirs.originals["bad"] = Instance("bad", "1", "up", {"k": "\ud800"}, {})
@@ -345,6 +354,7 @@ async def test_a_copy_that_was_changed_or_removed_is_written_again() -> None:
         assert ours.all() == before
 
 
+@pytest.mark.ci
 async def test_copies_do_not_expire_behind_many_new_ones() -> None:
     theirs, ours = Memory("old", *map(str, range(120))), Memory(OURS)
     write = ours.write

@@ -122,6 +122,7 @@ async def test_consul(members) -> None:
         await becomes(ports, [])
 
 
+@pytest.mark.ci
 async def test_imported_instances_are_replaced_and_not_copied_back(members) -> None:
     theirs, ours = members
     await theirs.register("web")

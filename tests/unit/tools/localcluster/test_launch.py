@@ -46,6 +46,7 @@ def replace_ps(folder, monkeypatch, script):
     monkeypatch.setenv("PATH", str(folder))
 
 
+@pytest.mark.ci
 def test_a_node_is_stopped_in_another_time_zone(cluster, node, monkeypatch):
     monkeypatch.setenv("TZ", "EST5")
     monkeypatch.setenv("COLUMNS", "40")

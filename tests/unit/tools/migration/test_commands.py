@@ -117,6 +117,7 @@ async def test_acls_are_followed_and_znodes_of_others_stay(trees) -> None:
     assert await new.do("create", "/x/y/a/", sequence=True) == "/x/y/a/0000000002"
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("importing", [True, False])
 @pytest.mark.parametrize(("source", "target"), [("/app", ""), ("", "/app")])
 async def test_only_one_side_has_a_chroot(trees, importing, source, target) -> None:
@@ -145,6 +146,7 @@ async def test_an_empty_top_keeps_its_protection(trees) -> None:
         await to_thread(copy, command.zookeeper, new.address, old.address, path="/app")
 
 
+@pytest.mark.ci
 async def test_ensembles_are_told_apart(trees) -> None:
     old, new = trees
     await old.do("create", "/a/b", makepath=True)
@@ -182,6 +184,7 @@ async def lists(registry, *names: str) -> None:
     await until(holds)
 
 
+@pytest.mark.ci
 async def test_consuls_are_told_apart_and_an_empty_prefix_is_no_success(registries) -> None:
     old, new = registries
     await register(old, "web")

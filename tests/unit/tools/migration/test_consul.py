@@ -44,6 +44,7 @@ def test_rules_that_may_hide_keys(rules: str, complete: bool) -> None:
     assert (not list(gaps_in(understood(rules), "app/", services=False))) == complete
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("other", ['namespace "a" { key "app/x" { policy = "deny" } }', "key {"])
 def test_rules_that_may_hide_keys_in_a_form_that_is_not_understood(other: str) -> None:
     assert list(gaps_in(understood(READS) + understood(other), "app/", services=False))

@@ -60,6 +60,7 @@ async def following(stores, **more):
     assert lines[-1].endswith(": no differences")
 
 
+@pytest.mark.ci
 async def test_a_copy_is_mirrored_until_it_is_stopped(stores) -> None:
     one, _ = stores
     for number in range(10):
@@ -117,6 +118,7 @@ def test_a_lease_is_only_renewed_if_its_original_needs_that(original_s, copy_s, 
     assert target.renew.called == renewed
 
 
+@pytest.mark.ci
 async def test_keys_of_others_are_neither_deleted_nor_replaced(stores) -> None:
     one, other = stores
     await one.put(b"a", b"1")
@@ -187,6 +189,7 @@ async def test_clusters_are_told_apart(stores) -> None:
         await asyncio.to_thread(both.check_clusters)
 
 
+@pytest.mark.ci
 async def test_existing_keys_are_only_replaced_on_request(stores) -> None:
     one, other = stores
     await one.put(b"a/1", b"1")

@@ -121,6 +121,7 @@ def test_a_damaged_snapshot_is_read_as_far_as_possible(tmp_path: Path) -> None:
     assert f"the changes after revision {lost[0] + 1}" in found.losses[1]
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("seed", range(3))
 def test_any_damage_gives_a_backup_that_loads_or_a_clear_error(tmp_path: Path, seed: int) -> None:
     chance = random.Random(seed)

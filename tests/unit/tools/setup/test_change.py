@@ -126,6 +126,7 @@ with runpy.run_path(sys.argv[1])["changing"](top / "plans", systemctl) as change
 """
 
 
+@pytest.mark.ci
 def test_the_watcher_undoes_the_change_of_a_killed_command_and_starts_the_node(tmp_path):
     machine = Machine(tmp_path / "machine")
     (tmp_path / "systemctl").write_text(f'#!/bin/sh\necho "$1" >>{tmp_path}/calls\n')

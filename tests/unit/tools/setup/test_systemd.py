@@ -227,6 +227,7 @@ def test_a_node_is_restarted_if_waiting_would_not_help(machine, down, learners, 
     assert machine.install(force=True) == ["n1 runs"] and "stop" in machine.calls
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("problem", ["it failed", "does not reach its cluster"])
 def test_the_earlier_files_return_if_the_node_does_not(machine, problem):
     before, machine.starts = machine.files(), problem != "it failed"
@@ -328,6 +329,7 @@ def backup_of_four(machine):
     return machine.top / write_snapshot(LocalDisk(machine.top), 1, member_set_of(peers)).name
 
 
+@pytest.mark.ci
 def test_a_restore_refuses_a_stale_setting_and_corrects_it(machine):
     backup, before = backup_of_four(machine), machine.files()
     with pytest.raises(StaleSetting, match="lacks n4"):
@@ -338,6 +340,7 @@ def test_a_restore_refuses_a_stale_setting_and_corrects_it(machine):
     assert settings.cluster == cluster and len(checks.member_in(settings).member_set.voters) == 4
 
 
+@pytest.mark.ci
 def test_a_restore_from_another_file_than_on_the_other_nodes_is_refused(machine):
     machine.cluster_id, machine.ids, machine.down = 5, {1: 77}, {1}
     with pytest.raises(ConfigError, match="restored from another file"):
@@ -345,6 +348,7 @@ def test_a_restore_from_another_file_than_on_the_other_nodes_is_refused(machine)
     assert "stop" not in machine.calls
 
 
+@pytest.mark.ci
 def test_only_a_removed_node_is_uninstalled(machine):
     with pytest.raises(ConfigError, match="still a member"):
         machine.service.uninstall()

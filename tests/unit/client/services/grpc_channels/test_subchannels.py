@@ -183,6 +183,7 @@ def test_tag_and_zone() -> None:
     assert picked(table_of(A, near, zone="z1")) == {"c"}
 
 
+@pytest.mark.ci
 @given(
     st.lists(
         st.one_of(

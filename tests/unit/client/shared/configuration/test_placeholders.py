@@ -44,6 +44,7 @@ def test_circles_are_refused() -> None:
     assert resolve({"a": "${b:${a}}", "b": 1}) == {"a": "1", "b": 1}
 
 
+@pytest.mark.ci
 def test_work_is_limited() -> None:
     began = time.process_time()
     with pytest.raises(InvalidDocument, match="more than"):

@@ -173,6 +173,7 @@ def test_unknown_fields_are_only_refused_when_they_are_written() -> None:
     check_fields(ON_OFF)
 
 
+@pytest.mark.ci
 @given(
     st.dictionaries(
         st.text(min_size=1), st.floats(allow_nan=False, allow_infinity=False), min_size=1

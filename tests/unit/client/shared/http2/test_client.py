@@ -261,6 +261,7 @@ SIZES = st.sampled_from([0, 1, 100, 5_000, 20_000, 70_000, 150_000])
 CALLS = st.lists(st.tuples(SIZES, SIZES, st.booleans()), min_size=1, max_size=8)
 
 
+@pytest.mark.ci
 @given(CALLS, st.sampled_from([0, 100, 70_000]), st.sampled_from([1, 3, 100]))
 def test_everything_arrives_at_a_server_of_h2(
     calls: list[tuple[int, int, bool]], window: int, streams_max: int

@@ -166,6 +166,7 @@ def test_10_5_1_a_list_that_is_too_large_still_updates_the_table() -> None:
         decoder.decode(b"\x82" * 10 + b"\xff\xff")
 
 
+@pytest.mark.ci
 def test_a_block_that_expands_costs_no_memory() -> None:
     decoder = Decoder(LIST_SIZE)
     decoder.decode(b"\x40\x01x\x7f\x81\x1e" + b"v" * 3_968)
@@ -202,6 +203,7 @@ STEPS = st.lists(
 )
 
 
+@pytest.mark.ci
 @given(STEPS)
 def test_decodes_what_hpack_encodes(
     steps: list[tuple[list[tuple[bytes, bytes, bool]], bool, int | None]],

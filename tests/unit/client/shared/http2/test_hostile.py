@@ -121,6 +121,7 @@ def test_continuation_flood(piece: bytes) -> None:
     assert dialogue.connection._block_size <= 64 * 1024
 
 
+@pytest.mark.ci
 def test_block_that_expands() -> None:
     """One entry of 4 KiB in the table, and thousands of references to it."""
     dialogue = Dialogue()

@@ -180,6 +180,7 @@ def test_a_payload_is_written_as_it_is() -> None:
     assert any(piece is payload for piece in dialogue.connection.output())
 
 
+@pytest.mark.ci
 def test_a_large_message_through_tiny_windows_is_linear() -> None:
     dialogue = opened(1, window=0)
     dialogue.send(hf.WindowUpdateFrame(0, 2**30))

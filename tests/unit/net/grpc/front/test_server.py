@@ -95,6 +95,7 @@ async def test_a_stopping_server_sends_goaway_and_finishes_calls_in_progress() -
         assert client.goaways[-1][:2] == (0, max(client.replies))
 
 
+@pytest.mark.ci
 @pytest.mark.idle_clock
 async def test_calls_during_a_shutdown_are_served_or_refused() -> None:
     async with serving() as (front, echoing, port), connected(port) as client:
