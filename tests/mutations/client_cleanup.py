@@ -6,9 +6,55 @@ from tests.mutations.client_calls import of_client
 
 SWEEP = "tests/unit/client/interruptions/test_sweep.py::test_a_few_programs"
 CLEANUP = "tests/unit/client/interruptions/test_cleanup.py"
+COPIES = "tests/unit/client/process/test_copies.py"
 CALLBACKS = "tests/unit/client/test_callbacks.py"
 
 MUTATIONS = [
+    of_client(
+        "a-cancelled-worker-starts-again",
+        "_transport/io_async",
+        "if task.cancelled():",
+        "if False:",
+        CLEANUP,
+    ),
+    of_client(
+        "a-joined-worker-stays-ended", "_transport/io_async", " and not self._joined", "", CLEANUP
+    ),
+    of_client(
+        "a-cancelled-connection-ends",
+        "_transport/http2_async",
+        "if task.cancelled():",
+        "if False:",
+        CLEANUP,
+    ),
+    of_client(
+        "a-broken-step-stops-no-other",
+        "_async/cleanup",
+        "except Exception:",
+        "except OSError:",
+        CLEANUP,
+    ),
+    of_client(
+        "a-task-of-a-worker-cleans-up",
+        "_async/cleanup",
+        " or _worker.get() != io.current_task()",
+        "",
+        CLEANUP,
+    ),
+    of_client(
+        "an-unused-stream-is-replaced",
+        "_async/keepalive",
+        "self._leave_node(io.now_s(), spread=True)",
+        "pass",
+        COPIES,
+    ),
+    of_client(
+        "a-doubt-may-last-for-the-ttl",
+        "_async/lock",
+        "(session, session.ttl_s)",
+        "(session, 2)",
+        COPIES,
+    ),
     of_client(
         "interrupted-work-goes-on", "_async/cleanup", "self._continue(rest or work)", "pass", SWEEP
     ),

@@ -29,7 +29,8 @@ AGAIN = object()
 CLOSE_TIMEOUT_S = 1.0
 """How long a client that is closed waits for interrupted work."""
 
-_in_background = ContextVar("_in_background", default=False)
+_worker = ContextVar[object]("_worker", default=None)
+"""The task that runs steps in the background. Not a flag, as the tasks that it starts inherit the value."""
 _FINAL = (errors.RequestRefused, errors.SessionLost, errors.Closed, errors.NotUsableHere)
 
 
@@ -76,8 +77,8 @@ class Cleanup:
                 self._repeat(rest or work)
             raise
         except BaseException:
-            # Only the end of the event loop interrupts the background, and then a new worker would never finish.
-            if not _in_background.get():
+            # A worker that is interrupted starts again by itself, unless the event loop ends.
+            if _worker.get() is None or _worker.get() != io.current_task():
                 self._continue(rest or work)
             raise
 
@@ -127,7 +128,7 @@ class Cleanup:
 
 def _start(work: Callable[[], Awaitable[None]]) -> bool:
     try:
-        io.Worker(work, "coordinator-cleanup")
+        io.LastingWorker(work, "coordinator-cleanup")
     except RuntimeError as error:  # The event loop or the interpreter has ended.
         _log.debug("the client can't clean up in the background: %s", error)
         return False
@@ -135,12 +136,15 @@ def _start(work: Callable[[], Awaitable[None]]) -> bool:
 
 
 async def _finishes(step: Step) -> bool:
-    _in_background.set(True)
+    _worker.set(io.current_task())
     try:
         return await step() is not AGAIN
     except errors.CoordinatorError as error:
         _log.debug("the client could not clean up: %s", error)
         return not _may_pass(error)
+    except Exception:
+        _log.exception("the client could not clean up")
+        return True
 
 
 def _may_pass(error: errors.CoordinatorError) -> bool:

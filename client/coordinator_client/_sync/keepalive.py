@@ -123,7 +123,7 @@ class KeepAlive:
         self._mailbox: io.Mailbox[_Message] = io.Mailbox()
         self._unused = self._open_stream()
         """The stream for the next keep-alive, opened early so that it is older than a jump of the clock."""
-        self._worker = io.Worker(self._run, "coordinator-keep-alive")
+        self._worker = io.LastingWorker(self._run, "coordinator-keep-alive")
 
     @property
     def endpoint(self) -> str | None:
@@ -229,6 +229,10 @@ class KeepAlive:
                 continue
             if stream is self._stream:
                 self._receive(stream, message)
+            elif self._unused is not None and stream is self._unused[0]:
+                # It has ended, and the sessions need another one before the clock jumps.
+                self._drop_unused()
+                self._leave_node(io.now_s(), spread=True)
             else:
                 self._receive_late(stream, message)
         self._drop_stream()
@@ -278,9 +282,8 @@ class KeepAlive:
         if stream is None:
             if (opened := self._next_stream()) is None:
                 return
-            stream, login_number = opened
+            stream = opened[0]
             self._stream, self._moving = stream, False
-            self._listen(stream, login_number)
         stream.send(session_pb2.SessionKeepAliveRequest(ids=ids))
 
     def _next_stream(self) -> tuple[_Stream, int] | None:
@@ -301,10 +304,12 @@ class KeepAlive:
         """Returns a new stream, and the number of its log-in."""
         login_number = self._nodes.login.number
         try:
-            return self._nodes.open_stream(calls.SESSION_KEEP_ALIVE), login_number
+            stream = self._nodes.open_stream(calls.SESSION_KEEP_ALIVE)
         except errors.Closed:
             signals.pass_on()
             return None  # `_do_due_work` will notice that the client is closed
+        self._listen(stream, login_number)
+        return stream, login_number
 
     def _drop_unused(self) -> None:
         unused, self._unused = self._unused, None
@@ -326,7 +331,7 @@ class KeepAlive:
                 self._mailbox.put((stream, failure))
 
         stream.intercept = take
-        io.Worker(await_end, "coordinator-keep-alive-answers")
+        io.LastingWorker(await_end, "coordinator-keep-alive-answers")
 
     def _receive(
         self, stream: _Stream, message: session_pb2.SessionKeepAliveResponse | Failure

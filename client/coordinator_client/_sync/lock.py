@@ -34,8 +34,6 @@ from coordinator_client._transport.failures import Backoff
 
 PAGE_SIZE = 1000
 """Contenders that are read with one call."""
-DOUBT_S_MAX = 2.0
-"""How long `still_held` waits."""
 ALREADY_HELD = "ALREADY_HELD"
 """The reason of the RequestRefused that an object raises when it is acquired while it is held or being acquired."""
 
@@ -344,7 +342,13 @@ def still_held(lock: BaseLock) -> bool:
     if lock.held:
         return True
     session = lock.session
-    return session is not None and resolve_doubt(session, DOUBT_S_MAX) and lock.held
+    return session is not None and resolve_doubt(session, session.ttl_s) and lock.held
+
+
+def maybe_held(lock: BaseLock) -> bool:
+    """Like `still_held`, for callers that can't wait: it is true until the cluster has answered."""
+    session = lock.session
+    return session is not None and not (session.lost.is_set() or session.expired)
 
 
 def put_guarded(

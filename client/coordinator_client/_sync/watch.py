@@ -238,9 +238,8 @@ class Watch(Opening):
             try:
                 in_time = self._advance(deadline)
             except BaseException:
-                if (
-                    io.raised_by_handler()
-                ):  # An update may be lost, so the node has to send it again.
+                # An update may be lost, so the node has to send it again.
+                if io.raised_by_handler():
                     self._drop_subscription()
                 raise
             if not in_time:

@@ -94,7 +94,9 @@ class Wire(asyncio.Protocol):
         except OSError as error:
             self._end(self._lost(reason_of(error)))
 
-    def _note_connected(self, _: asyncio.Task[None]) -> None:
+    def _note_connected(self, task: asyncio.Task[None]) -> None:
+        if task.cancelled():
+            self._end(REFUSED)
         if self._transport is None:
             self.closed.set()
 

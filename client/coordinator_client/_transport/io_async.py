@@ -29,6 +29,7 @@ __all__ = [
     "Affinity",
     "Awaited",
     "Flag",
+    "LastingWorker",
     "Link",
     "Listing",
     "LoopBound",
@@ -49,6 +50,9 @@ __all__ = [
 ]
 
 Result = TypeVar("Result")
+
+RESTART_PAUSE_S = 0.25
+"""Long enough for `asyncio.run`, which cancels all tasks, to close its loop first."""
 
 
 async def run_blocking(call: Callable[[], Result]) -> Result:
@@ -245,6 +249,33 @@ class Worker:
         if pending:
             self._task.cancel()
             await asyncio.wait(pending)
+
+
+class LastingWorker(Worker):
+    """Starts again if the program cancels it, as many do with all tasks when they begin to shut down."""
+
+    def __init__(self, run: Callable[[], Awaitable[None]], name: str) -> None:
+        self._run, self._name = run, name
+        self._joined = False
+        self._start()
+
+    def _start(self) -> None:
+        super().__init__(self._run, self._name)
+        self._task.add_done_callback(self._note_end)
+
+    def _note_end(self, task: asyncio.Task[None]) -> None:
+        if task.cancelled():
+            task.get_loop().call_later(RESTART_PAUSE_S, self._restart)
+
+    def _restart(self) -> None:
+        if self._task.cancelled() and not self._joined:
+            self._start()
+
+    async def join(self, timeout_s: float) -> None:
+        """Lets it finish its work, and starts it no more."""
+        self._restart()
+        self._joined = True
+        await super().join(timeout_s)
 
 
 def resume_in_child(run: Callable[[], Awaitable[None]], name: str) -> Worker | None:

@@ -30,6 +30,7 @@ __all__ = [
     "Affinity",
     "Awaited",
     "Flag",
+    "LastingWorker",
     "Link",
     "Listing",
     "LoopBound",
@@ -146,6 +147,10 @@ class Worker:
             and self._thread is not threading.current_thread()
         ):
             self._thread.join(timeout_s)
+
+
+class LastingWorker(Worker):
+    """Only differs for the asyncio client, as a program can't cancel a thread."""
 
 
 def resume_in_child(run: Callable[[], None], name: str) -> Worker | None:

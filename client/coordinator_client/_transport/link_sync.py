@@ -214,9 +214,8 @@ class Link(_PlainLink):
         self._closed = True
         self._drop_own()
         if (own := self._in_call) is not None:
-            signals.detach(
-                own.close
-            )  # A handler may keep the main thread from releasing its locks.
+            # A handler may keep the main thread from releasing its locks.
+            signals.detach(own.close)
         super().close()
 
 

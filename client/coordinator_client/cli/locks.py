@@ -8,7 +8,7 @@ import click
 
 from coordinator_client import Lock, errors
 from coordinator_client._shared import validation
-from coordinator_client._sync.lock import still_held
+from coordinator_client._sync.lock import maybe_held, still_held
 from coordinator_client._transport.failures import Backoff
 from coordinator_client.cli import arguments
 from coordinator_client.cli.child import KILL_AFTER_S, Child, require_unix
@@ -72,7 +72,7 @@ def lock(
             child = Child(
                 command,
                 variables={FENCE_VARIABLE: str(wanted.fence), KEY_VARIABLE: wanted.key.decode()},
-                may_run=lambda: still_held(wanted),
+                may_run=lambda: maybe_held(wanted),
                 kill_after_s=kill_after,
                 remaining_s=lambda: session.remaining_s,
                 notice_s=min(kill_after, session.ttl_s * NOTICE_SHARE),

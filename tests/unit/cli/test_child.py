@@ -253,3 +253,12 @@ def test_each_signal_arrives_once(number: int) -> None:
             check(os.kill, signal.SIGWINCH)
             check(kill, number)
         check(os.kill, signal.SIGWINCH)
+
+
+@linux_only
+@pytest.mark.ci
+def test_a_script_that_traps_sigterm_is_ended_with_the_work_that_it_waits_for(tmp_path) -> None:
+    ready = tmp_path / "ready"
+    script = """trap 'exit 7' TERM; timeout 60 sh -c ': > "$0"; exec sleep 60' "$0"; :"""
+    command = ["sh", "-c", script, str(ready)]
+    assert Child(command, may_run=lambda: not ready.exists(), kill_after_s=20).run() == 7

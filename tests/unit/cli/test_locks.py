@@ -109,7 +109,7 @@ def test_a_command_that_was_ended_is_no_success(stage: StageThread, tmp_path, mo
     """Not even if the answer to a keep-alive still arrives, and the command exits with 0."""
     ready, late = tmp_path / "ready", [False]
     monkeypatch.setattr(
-        locks, "still_held", lambda _: late.pop() if late and ready.exists() else True
+        locks, "maybe_held", lambda _: late.pop() if late and ready.exists() else True
     )
     script = "trap 'exit 0' TERM; : > \"$0\"; sleep 60 & wait"
     arguments = "--endpoints", stage.addresses, "lock", "job", "--", "sh", "-c", script, str(ready)

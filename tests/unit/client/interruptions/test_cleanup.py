@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from unittest.mock import AsyncMock
 
 import pytest
 
@@ -11,6 +12,8 @@ from coordinator_client._async.cleanup import Cleanup
 from coordinator_client._async.reporter import Reporter
 from coordinator_client._async.session import Session
 from coordinator_client._model import calls
+from coordinator_client._transport import io_async
+from coordinator_client._transport.failures import CallFailed
 from tests.clocks import now
 from tests.unit.client.interruptions.faults import Stop
 from tests.waiting import forever, idle, until, wait_until
@@ -102,3 +105,73 @@ async def test_closing_waits_a_moment_for_interrupted_work(work_s, waited_s):
     began_s = now()
     await cleanup.close()
     assert now() - began_s == pytest.approx(waited_s, abs=0.01)
+
+
+async def cancel_all(spared):
+    """What many programs do when they begin to shut down."""
+    tasks = asyncio.all_tasks() - spared
+    for task in tasks:
+        task.cancel()
+    await asyncio.wait(tasks)
+
+
+@pytest.mark.virtual_clock
+@pytest.mark.parametrize("trouble", ["cancelled", "raises"])
+async def test_trouble_in_the_background_does_not_end_the_repeating(trouble, caplog):
+    cleanup, before = Cleanup(), asyncio.all_tasks()
+    first = AsyncMock(side_effect=[aio.Unavailable("no"), KeyError if trouble == "raises" else 0])
+    second = AsyncMock(side_effect=[aio.Unavailable("no"), 0])
+    for step in (first, second):
+        with pytest.raises(aio.Unavailable):
+            await cleanup.run(step)
+    if trouble == "cancelled":
+        await cancel_all(before)
+    await idle(10)
+    assert first.await_count == second.await_count == 2
+    assert ("KeyError" in caplog.text) == (trouble == "raises")
+
+
+@pytest.mark.virtual_clock
+async def test_a_task_that_was_started_in_the_background_cleans_up_too():
+    cleanup, rest, tasks = Cleanup(), AsyncMock(), []
+
+    async def start_task():
+        tasks.append(asyncio.create_task(cleanup.run(forever, rest)))
+
+    with pytest.raises(TimeoutError):
+        await asyncio.wait_for(cleanup.run(forever, start_task), 1)
+    await idle(1)
+    tasks[0].cancel()
+    await until(lambda: rest.await_count)
+
+
+async def test_a_lock_is_renewed_after_all_tasks_were_cancelled(client: aio.Client, monkeypatch):
+    monkeypatch.setattr("coordinator_client._transport.io_async.RESTART_PAUSE_S", 0)
+    async with client.lock("job", ttl=1) as lock:
+        # The nodes run in the same event loop.
+        await cancel_all({t for t in asyncio.all_tasks() if "keep-alive" not in t.get_name()})
+        ends_s = lock.session._life.ends_s
+        await until(lambda: lock.session._life.ends_s > ends_s)
+
+
+@pytest.mark.virtual_clock
+@pytest.mark.parametrize("cancelled", [False, True])
+async def test_a_worker_that_was_joined_does_not_start_again(cancelled):
+    before, work = asyncio.all_tasks(), AsyncMock(side_effect=forever)
+    worker = io_async.LastingWorker(work, "test")
+    await idle(1)
+    if cancelled:
+        await cancel_all(before)
+    await worker.join(0.01)
+    await idle(10)
+    assert work.await_count == 1 + cancelled and asyncio.all_tasks() == before
+
+
+async def test_a_connection_whose_task_was_cancelled_is_not_used(stage):
+    async with aio.connect(stage.addresses, transport="http2") as client:
+        before = asyncio.all_tasks()
+        stream = client._connection.open_stream(calls.SESSION_KEEP_ALIVE)
+        await cancel_all(before)
+        with pytest.raises(CallFailed):
+            await stream.next(1)
+        assert await client.get("/missing") is None

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
 import itertools
 import os
@@ -14,14 +15,14 @@ from coordinator.state.commands import Put, RequestId, UseVersion, Write
 from coordinator.state.model import NONCES_VERSION
 from coordinator_client import CoordinatorError, FenceStale, SessionLost, aio
 from coordinator_client._async import watch_stream
-from coordinator_client._async.lock import still_held
+from coordinator_client._async.lock import maybe_held, still_held
 from coordinator_client._model import calls
 from coordinator_client._process import clock, forks
 from coordinator_client._transport import io_async
 from coordinator_client._transport.choice import HTTP2
 from coordinator_client.pb import common_pb2, kv_pb2
 from tests.unit.client.children import Child, without_hooks
-from tests.waiting import soon, until
+from tests.waiting import idle, soon, until
 
 
 async def use_nonces(stage):
@@ -190,6 +191,7 @@ async def test_a_restored_process_gives_up_its_sessions(step_clock, client):
     await client.put("/own")
     assert client._writes._numbering.session.id != shared
     assert await lock.lost.wait(5) and "checkpoint" in lock.lost_reason
+    assert not maybe_held(lock)
     assert not await lock.release() and await client.get(key) is not None
 
 
@@ -239,6 +241,35 @@ async def test_a_lock_changes_hands_right_after_a_step(step_clock, client):
     step_clock(12)
     await second.acquire(0)
     assert second.held and await second.release()
+
+
+async def test_a_stream_that_ends_before_its_first_use_is_replaced(step_clock, stage):
+    """As when its node restarts, or a proxy takes it for idle."""
+    async with (
+        aio.connect(stage.addresses, numbered_writes=False) as client,
+        client.lock("job", ttl=600) as lock,
+    ):
+        cut_streams(client)
+        await until(lambda: lock.session.endpoint)
+        step_clock(12)
+        assert await still_held(lock)
+
+
+async def test_after_a_step_a_slow_node_has_the_rest_of_the_ttl(step_clock, client, monkeypatch):
+    async with client.lock("job", ttl=60) as lock:
+        step_clock(12)
+        await until(lambda: lock.held)
+        stream, answers = lock.session._keep_alive._stream, []
+        deliver, stream.intercept = stream.intercept, answers.append
+        step_clock(12)
+        asking = asyncio.create_task(still_held(lock))
+        await until(lambda: answers)
+        monkeypatch.setattr(io_async, "now_s", lambda: clock.now_s() + 3)
+        await idle(2 * clock.LAST_LOOK_S)
+        assert maybe_held(lock) and not lock.held
+        stream.intercept = deliver
+        deliver(answers.pop())
+        assert await asking
 
 
 async def test_after_a_step_only_the_answer_to_a_later_keep_alive_counts(step_clock, client):
