@@ -99,13 +99,6 @@ class World:
     def release_held_back(self) -> None:
         pass
 
-    @property
-    def stream_endpoint(self) -> str:
-        return str(self.node)
-
-    def release_held_back(self) -> None:
-        pass
-
     def open_stream(self, method):
         def connect(receiver):
             self.wires.append(Wire(self, self.node, receiver))
