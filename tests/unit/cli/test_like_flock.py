@@ -39,7 +39,12 @@ SCRIPTS = {
     "signal to all": """ trap 'echo caller' TERM; { "$@" sh -c 'kill 0'; } 2>/dev/null; echo $? """,
 }
 FLOCK = ["flock", "--close"]
-SLEEP = sys.executable, "-c", "import time; print('ready', flush=True); time.sleep(60)"
+# In steps, because Python handles a signal that arrives just before a sleep only after it.
+SLEEP = (
+    sys.executable,
+    "-c",
+    "import time; print('ready', flush=True); any(map(time.sleep, [0.1] * 600))",
+)
 
 
 @pytest.fixture(scope="module")
