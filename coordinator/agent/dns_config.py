@@ -13,7 +13,7 @@ from coordinator.gateways.dns.names import Labels
 from coordinator.gateways.dns.queries import AAAA, A, Query
 
 _Count = Annotated[int, Meta(ge=0, lt=1 << 31)]
-_KINDS = ("service", "node", "addr", "query")
+_KINDS = ("service", "instances", "node", "addr", "query")
 
 
 class Soa(Document):

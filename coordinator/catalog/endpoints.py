@@ -20,6 +20,7 @@ from itertools import takewhile
 from typing import NamedTuple
 from weakref import WeakValueDictionary
 
+from coordinator.catalog.audience import CALLERS, Audience
 from coordinator.catalog.index import Index
 from coordinator.catalog.instances import ROOT, Instance
 from coordinator.catalog.subscriptions import revoked
@@ -35,7 +36,7 @@ Encoder = Callable[[Instance], bytes]
 
 
 def choose(published: Iterable[Instance], tag: str = "", zone: str = "") -> tuple[Instance, ...]:
-    """Returns the endpoints that a caller should use, of those that a service publishes (`Services.endpoints`).
+    """Returns the endpoints that a caller should use, of those that a service publishes (`Audience.published`).
 
     The filter comes first: a caller who needs a zone gets its last resort even if another zone is healthy.
     """
@@ -66,8 +67,7 @@ class Wanted(NamedTuple):
     """Without `service`: all services whose names begin with this."""
     tag: str = ""
     zone: str = ""
-    proxies: bool = True
-    """False: the instances, even if there are proxies. Those need to know their backends."""
+    audience: Audience = CALLERS
 
     @property
     def key_prefix(self) -> bytes:
@@ -214,7 +214,7 @@ class EndpointFollowers:
         self._room = services_max
         self._by_service: dict[str, dict[EndpointFollower, None]] = {}
         self._by_prefix: dict[str, dict[EndpointFollower, None]] = {}
-        self._lists = WeakValueDictionary[tuple[str, str, str, bool], EndpointList]()
+        self._lists = WeakValueDictionary[tuple[str, str, str, Audience], EndpointList]()
         """The newest list for each service and filter, as long as a follower has it."""
 
     @contextmanager
@@ -271,8 +271,9 @@ class EndpointFollowers:
 
     def list_of(self, service: str, wanted: Wanted) -> EndpointList:
         """Returns the present list of a service: the same object, until the endpoints change."""
-        key, index = (service, wanted.tag, wanted.zone, wanted.proxies), self._index
-        published = index.endpoints(service) if wanted.proxies else index.service(service)
+        audience = wanted.audience.widened(self._index.settings(service).proxies)
+        key = service, wanted.tag, wanted.zone, audience
+        published = audience.published(self._index, service)
         found = self._lists.get(key)
         if found is None or found.source is not published:
             chosen = choose(published, wanted.tag, wanted.zone)

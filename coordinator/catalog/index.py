@@ -6,6 +6,7 @@ from bisect import bisect_left, insort
 from operator import attrgetter
 from typing import AnyStr
 
+from coordinator.catalog.audience import CALLERS
 from coordinator.catalog.departures import Departures
 from coordinator.catalog.health import CheckResult, parse_result, with_health
 from coordinator.catalog.instances import (
@@ -130,7 +131,7 @@ class Index:
 
     def endpoints(self, name: str) -> tuple[Instance, ...]:
         """Returns what a service publishes: its proxies, or else its instances."""
-        return self.settings(name).proxies or self.service(name)
+        return CALLERS.published(self, name)
 
     def has_spares(self, name: str) -> bool:
         """Returns whether an instance of a service is `spare`."""

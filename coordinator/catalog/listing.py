@@ -8,6 +8,7 @@ from dataclasses import dataclass, replace
 from itertools import groupby
 from typing import Generic, NamedTuple, TypeVar
 
+from coordinator.catalog.audience import BALANCERS, Audience
 from coordinator.catalog.endpoints import is_last_resort
 from coordinator.catalog.instances import Instance
 from coordinator.catalog.interface import Services
@@ -38,14 +39,21 @@ class InstanceFilter:
     status: str = ""
     text: str = ""
     """A part of the id or the address, in lower case."""
-    proxies: bool = False
-    """Whether the proxies of a service replace its instances."""
+    audience: Audience = BALANCERS
     last_resort: bool = False
     """Set by `among`."""
 
     def source(self, catalog: Services, service: str) -> tuple[Instance, ...]:
         """Returns the instances from which it selects."""
-        return catalog.endpoints(service) if self.proxies else catalog.service(service)
+        return self.audience.published(catalog, service)
+
+    def widened(self, step: Step) -> InstanceFilter:
+        """Returns a filter that sees the same in a step, and is equal for as many clients as possible."""
+        if not self.audience.address:
+            return self
+        services = step.surroundings.values()
+        proxies = (proxy for each in services for proxy in (*each.proxies_before, *each.proxies))
+        return replace(self, audience=self.audience.widened(proxies))
 
     def among(self, instances: Sequence[Instance]) -> InstanceFilter:
         """Returns the filter for the instances of one service, as each counts for whether the others are used."""
@@ -70,7 +78,7 @@ Seen = tuple[Change, bool, bool]
 
 def seen_changes(step: Step, matches: InstanceFilter) -> Iterator[Seen]:
     """Yields the changes of a step as a filter sees them, by service. An instance may come or go without changing."""
-    around = dict(step.surroundings) if matches.healthy or matches.proxies else {}
+    around = dict(step.surroundings) if matches.healthy or matches.audience.proxies else {}
     for service, changes in groupby(step.changes, lambda change: change.instance.service):
         if service in around:
             yield from _seen_within(around.pop(service), list(changes), matches)
@@ -84,12 +92,16 @@ def _seen_within(
     around: Surroundings, changes: list[Change], matches: InstanceFilter
 ) -> Iterator[Seen]:
     by_id = {change.instance.id: change for change in changes}
-    old_proxies, proxies = (around.proxies_before, around.proxies) if matches.proxies else ((), ())
-    before: Sequence[Instance] = old_proxies or [
+    old_instances = [
         *(each for each in around.instances if each.id not in by_id),
         *(change.before for change in changes if change.before is not None),
     ]
-    after = proxies or around.instances
+    gets_proxies = matches.audience.gets_proxies
+    old_proxies = (
+        around.proxies_before if gets_proxies(around.proxies_before, old_instances) else ()
+    )
+    proxies = around.proxies if gets_proxies(around.proxies, around.instances) else ()
+    before, after = old_proxies or old_instances, proxies or around.instances
     was, now = matches.among(before), matches.among(after)
     if was == now and not old_proxies and not proxies:
         yield from ((c, was(c.before), now(c.after)) for c in changes)

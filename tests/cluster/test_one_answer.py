@@ -11,8 +11,9 @@ import json
 import os
 import random
 from collections.abc import Awaitable, Callable
-from contextlib import AsyncExitStack
+from contextlib import AsyncExitStack, closing, suppress
 from itertools import count, product
+from types import SimpleNamespace
 from typing import Any, NamedTuple
 
 import aiohttp
@@ -28,6 +29,7 @@ from coordinator_client.pb import kv_pb2, kv_pb2_grpc, registry_pb2_grpc
 from coordinator_client.pb import registry_pb2 as pb
 from tests.clients.xds.wire import XdsStream
 from tests.cluster.harness import Cluster
+from tests.loopback import need_addresses
 
 SERVICES = ("pay", "pay-a", "pay-b")
 TAGS = ("", "blue")
@@ -36,6 +38,8 @@ STATES = (*[LOST] * 5, {"state": "draining", "guarded": True})
 STATES += tuple({"state": s} for s in ("passing", "warning", "critical", "draining", "starting"))
 RESULTS = (LOST, LOST, {"state": "passing"}, {"state": "warning"}, {"state": "critical"})
 WAIT_S = 30
+BALANCER = "127.0.0.9"
+"""The address of some proxies, and of one caller."""
 
 
 class Model:
@@ -60,6 +64,7 @@ class Model:
             checked = self._definition() | {"checks": {"up": {"kind": "ttl", "ttl_ms": 600_000}}}
             # A proxy may have the id of an instance.
             proxies = [self._definition() | {"id": each} for each in pick(("p", "ap"))]
+            proxies[0]["address"] = pick((BALANCER, BALANCER, "127.0.0.1"))
             changed |= pick(
                 [
                     *[{definition: self._definition(), state: pick(STATES)}] * 3,
@@ -93,14 +98,17 @@ class Model:
             state = state if result["state"] == "passing" else result
         return "spare" if state == LOST else state["state"]
 
-    def expected(self, service: str, tag: str, row: Row) -> set[int]:
+    def expected(self, service: str, tag: str, row: Row, caller: str) -> set[int]:
         """Returns the ports that callers should use."""
         proxies = self.keys.get(f"{service}/settings", {}).get("proxies", ()) if row.proxies else ()
-        listed = [(each, "passing") for each in proxies] or [
+        listed = [
             (found, self._standing(service, id, found))
             for id in "abc"
             if "address" in (found := self.keys.get(f"{service}/instances/{id}", {}))
         ]
+        own = row.by_address and any(each["address"] == caller for each in proxies)
+        if proxies and not (own and listed):
+            listed = [(each, "passing") for each in proxies]
         ports = {each["port"]: state for each, state in listed if not tag or tag in each["tags"]}
         wanted = {"passing", "warning"}.intersection(ports.values()) or {"spare"}
         return {port for port, state in ports.items() if state in wanted - set(row.omits)}
@@ -212,6 +220,11 @@ async def xds(caller: Caller, service: str, tag: str) -> Look:
     return caller.following(read)
 
 
+def tagged(open):
+    """Asks for the instances by the reserved tag."""
+    return lambda caller, service, tag: open(caller, service, f"no-proxies.{tag}".rstrip("."))
+
+
 def events(path: str):
     async def open(caller: Caller, service: str, tag: str) -> Look:
         async def read(ports: set[int]) -> None:
@@ -236,10 +249,10 @@ def document(path: str, ports_in: Callable[[Any], Any]):
     return asking(ask)
 
 
-def srv(domain: str):
+def srv(domain: str, kind: str = "service"):
     async def ask(caller: Caller, service: str, tag: str) -> Any:
         host, _, port = caller.node.gateways["dns"].rpartition(":")
-        query = dns.message.make_query(f"{tag}.{service}.service.{domain}".lstrip("."), "SRV")
+        query = dns.message.make_query(f"{tag}.{service}.{kind}.{domain}".lstrip("."), "SRV")
         reply = await dns.asyncquery.tcp(query, host, WAIT_S, int(port))
         return [record.port for records in reply.answer for record in records]
 
@@ -281,14 +294,15 @@ class Row(NamedTuple):
     """The name of a gateway, a method of `Registry`, or a path of the HTTP API."""
     open: Callable[[Caller, str, str], Awaitable[Look]]
     proxies: bool = True
+    by_address: bool = True
     tags: bool = True
     omits: tuple[str, ...] = ()
 
 
 SERVICE = "/api/v1/services/{service}?healthy=1"
 ROWS = (
-    Row("Python", python_view(several=False)),
-    Row("Python", python_view(several=True)),
+    Row("Python", python_view(several=False), by_address=False),
+    Row("Python", python_view(several=True), by_address=False),
     Row("Python", python_view(several=True, proxies=False), proxies=False),
     Row("List", asking(registry_list)),
     Row("Watch", registry_watch(several=False)),
@@ -322,6 +336,22 @@ ROWS = (
         document("/v1/query/{service}{tag}/execute", lambda found: of_consul(found["Nodes"])),
     ),
     Row("Eureka clients", document("/eureka/apps/{service}", of_eureka), tags=False),
+    Row("Follow", registry_follow(several=False, proxies=True), by_address=False),
+    Row("xDS", tagged(xds), proxies=False),
+    Row("DNS", srv("coordinator", "instances"), proxies=False),
+    Row("DNS", srv("dc1.consul", "instances"), proxies=False),
+    Row(
+        "Consul clients",
+        tagged(document("/v1/health/service/{service}?passing&tag={tag}", of_consul)),
+        proxies=False,
+        omits=("warning",),
+    ),
+    Row(
+        "Eureka clients",
+        document("/eureka/no-proxies/apps/{service}", of_eureka),
+        proxies=False,
+        tags=False,
+    ),
 )
 CHOOSE_NOTHING = {
     *("etcd", "subtrees", "dashboard", "metrics", "Redis clients", "ZooKeeper clients", "refresh"),
@@ -356,7 +386,7 @@ def test_every_interface_has_a_row() -> None:
 
 async def compare_endpoints(model: Model, looks: dict[Any, Look]) -> None:
     for (name, row, service, tag), look in looks.items():
-        expected = model.expected(service, tag, row)
+        expected = model.expected(service, tag, row, name)
         ends_at = asyncio.get_running_loop().time() + WAIT_S
         while (found := await look()) != expected:
             late = asyncio.get_running_loop().time() > ends_at
@@ -395,11 +425,35 @@ async def compare_indexes(callers: list[Caller], before: dict[str, Any]) -> dict
     return first
 
 
+async def from_balancer(node: Any, stack: AsyncExitStack) -> Any:
+    """Returns a node with addresses that relay connections to it from BALANCER. gRPC can't choose its own address."""
+
+    async def copy(reader, writer) -> None:
+        with closing(writer), suppress(ConnectionError):
+            while data := await reader.read(65536):
+                writer.write(data)
+
+    async def relay(address: str) -> str:
+        async def serve(reader, writer) -> None:
+            host, port = address.split(":")
+            with closing(writer), suppress(asyncio.CancelledError):
+                back, forth = await asyncio.open_connection(host, port, local_addr=(BALANCER, 0))
+                await asyncio.gather(copy(reader, forth), copy(back, writer))
+
+        server = await asyncio.start_server(serve, "127.0.0.1", 0)
+        stack.callback(server.close)
+        return f"127.0.0.1:{server.sockets[0].getsockname()[1]}"
+
+    gateways = {name: await relay(node.gateways[name]) for name in ("consul", "dns")}
+    client, http = await relay(node.client), await relay(node.http)
+    return SimpleNamespace(name=BALANCER, client=client, http=http, gateways=gateways)
+
+
 async def connect(cluster: Cluster, stack: AsyncExitStack) -> list[Caller]:
     enter = stack.enter_async_context
     http = await enter(aiohttp.ClientSession(connector=aiohttp.TCPConnector(limit=0)))
     callers = []
-    for node in cluster.nodes:
+    for node in *cluster.nodes, await from_balancer(cluster.nodes[0], stack):
         channel = await enter(grpc.aio.insecure_channel(node.client))
         client = await enter(aio.connect(node.client, timeout_s=WAIT_S))
         callers.append(Caller(node, stack, http, channel, client))
@@ -409,11 +463,12 @@ async def connect(cluster: Cluster, stack: AsyncExitStack) -> list[Caller]:
 @pytest.mark.parametrize(
     "rounds",
     [
-        pytest.param(3, marks=pytest.mark.ci),
-        pytest.param(20, marks=[pytest.mark.full, pytest.mark.timeout(600)]),
+        pytest.param(3, marks=[pytest.mark.ci, pytest.mark.timeout(300)]),
+        pytest.param(20, marks=[pytest.mark.full, pytest.mark.timeout(900)]),
     ],
 )
 async def test_all_interfaces_of_all_nodes_agree(cluster: Cluster, rounds: int) -> None:
+    need_addresses(BALANCER)
     seed = int(os.environ.get("SEED") or random.randrange(1 << 30))
     print(f"SEED={seed}")
     chance, indexes = random.Random(seed), {}
@@ -438,7 +493,7 @@ async def test_all_interfaces_of_all_nodes_agree(cluster: Cluster, rounds: int) 
                 for _ in range(5 if step else 0):
                     revision = (await store.Txn(model.change(), timeout=WAIT_S)).header.revision
                 await compare_endpoints(model, looks)
-                indexes = await compare_indexes(callers, indexes)
+                indexes = await compare_indexes(callers[:-1], indexes)
             if number % 2 and number < rounds:
                 await store.Compact(kv_pb2.CompactRequest(revision=revision - chance.randrange(8)))
         if number < rounds:

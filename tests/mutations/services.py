@@ -14,6 +14,34 @@ def of_services(name: str, module: str, old: str, new: str, *tests: str) -> Muta
 
 MUTATIONS = [
     Mutation(
+        "local-callers-are-not-taken-for-a-proxy",
+        "coordinator/catalog/audience.py",
+        "self.address not in _SHARED and ",
+        "",
+        "tests/unit/gateways/consul/test_services.py",
+    ),
+    Mutation(
+        "an-external-service-is-found-on-its-own-machine",
+        "coordinator/catalog/audience.py",
+        "(instances and self",
+        "(self",
+        "tests/unit/gateways/consul/test_services.py",
+    ),
+    Mutation(
+        "a-waiting-balancer-does-not-get-itself",
+        "coordinator/gateways/consul/services/health.py",
+        "return await answer(own)",
+        "pass",
+        "tests/unit/gateways/consul/test_services.py",
+    ),
+    Mutation(
+        "a-balancer-shares-no-records-with-callers",
+        "coordinator/gateways/dns/zone.py",
+        "named.protocol, named.audience",
+        "named.protocol",
+        "tests/unit/gateways/dns/test_zone.py",
+    ),
+    Mutation(
         "the-check-of-a-remote-caller-stays-off-the-loopback",
         "coordinator/checks/probes.py",
         "if not check.loopback and address.loopback:",

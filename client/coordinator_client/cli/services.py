@@ -512,6 +512,17 @@ def proxies(service: str, addresses: tuple[str, ...], off: bool) -> None:
             client.set_service_proxies(service, addresses)
         found = client.service_proxies(service)
     show_proxies(service, found)
+    if addresses and not options().printer.as_json:
+        click.echo(_BALANCER_HINT.format(name=found[0].service if found else service), err=True)
+
+
+_BALANCER_HINT = """\
+A load balancer must ask for the instances, or it may get itself as a backend:
+  DNS                 _{name}._tcp.instances.coordinator or {name}.instances.coordinator
+  Consul              the tag no-proxies; in consul-template, service "no-proxies.{name}"
+  Eureka              the URL /eureka/no-proxies/
+  xDS                 xds:///{name}/no-proxies
+  HTTP, gRPC, Python  proxies=false"""
 
 
 def show_proxies(service: str, found: tuple[Instance, ...]) -> None:

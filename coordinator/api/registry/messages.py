@@ -8,12 +8,14 @@ from typing import Any
 from google.protobuf.descriptor import FieldDescriptor
 from google.protobuf.message import Message
 
+from coordinator.catalog.audience import BALANCERS, Audience
 from coordinator.catalog.declared_checks import KINDS, kind_of
 from coordinator.catalog.encoding import FieldError
 from coordinator.catalog.instances import PROTOCOL, Instance
 from coordinator.catalog.listing import InstanceFilter
 from coordinator.catalog.registration import Port, Registration
 from coordinator.catalog.subscriptions import Change
+from coordinator.net.rpc import CLIENT
 from coordinator.state.model import signed_id
 from coordinator_client.pb import common_pb2, registry_pb2
 
@@ -46,8 +48,17 @@ def filter_of(
     request: registry_pb2.RegistryListRequest | registry_pb2.RegistryWatchRequest,
 ) -> InstanceFilter:
     """Returns the filter in a request."""
-    proxies = request.proxies if request.HasField("proxies") else request.healthy
-    return InstanceFilter(request.healthy, request.tag, request.zone, proxies=proxies)
+    audience = audience_of(request) if request.healthy or request.proxies else BALANCERS
+    return InstanceFilter(request.healthy, request.tag, request.zone, audience=audience)
+
+
+def audience_of(
+    request: registry_pb2.RegistryListRequest
+    | registry_pb2.RegistryWatchRequest
+    | registry_pb2.FollowRequest,
+) -> Audience:
+    """Returns the audience of the request that the current task serves."""
+    return Audience.of(CLIENT.get(), request.proxies if request.HasField("proxies") else None)
 
 
 def registration_of(instance: registry_pb2.Instance) -> Registration:

@@ -9,6 +9,7 @@ from itertools import chain, islice
 from coordinator.api import render
 from coordinator.api.encoded_keys import EncodedKeyCache
 from coordinator.api.registry.messages import (
+    audience_of,
     change_message,
     filter_of,
     instance_message,
@@ -105,8 +106,8 @@ class RegistryQueries:
         if request.service and request.prefix:
             raise invalid("prefix", "service and prefix exclude each other")
         service, prefix = check_service_field(request.service), check_prefix_field(request.prefix)
-        proxies = request.proxies or not request.HasField("proxies")
-        wanted, node = Wanted(service, prefix, request.tag, request.zone, proxies), self._node
+        audience = audience_of(request)
+        wanted, node = Wanted(service, prefix, request.tag, request.zone, audience), self._node
         await self._catch_up(stream, local=False, min_revision=0)
         with (
             self._catalog.follow(wanted, "grpc", CLIENT.get()) as follower,
@@ -162,7 +163,7 @@ class RegistryQueries:
                 begun = True
             else:
                 sender = _ChangeSender(self._node, stream, step.revision, local)
-                await sender.send(_changes(step, matches))
+                await sender.send(_changes(step, matches.widened(step)))
 
 
 class _ChangeSender:

@@ -28,6 +28,10 @@ class Proxies:
     def __init__(self, networks: Iterable[str]) -> None:
         self._networks = [ipaddress.ip_network(network) for network in networks]
 
+    def trusts(self, peer: str) -> bool:
+        """Returns whether an address is that of such a proxy. Raises ConsulError."""
+        return any(_parse(peer) in network for network in self._networks)
+
     def address_of(self, peer: str, forwarded: Iterable[str]) -> str:
         """Returns the caller's address. `forwarded`: the headers X-Forwarded-For. Raises ConsulError.
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import math
 import random
 from collections.abc import Awaitable, Callable, Hashable, Mapping
-from contextlib import nullcontext
+from contextlib import nullcontext, suppress
 from dataclasses import dataclass
 from typing import NamedTuple
 from urllib.parse import unquote, unquote_to_bytes
@@ -14,6 +14,7 @@ import msgspec
 from aiohttp import hdrs, web
 
 from coordinator.access.user_catalog import UserCatalog
+from coordinator.catalog.audience import Audience
 from coordinator.errors import RequestError
 from coordinator.gateways.consul.blocking import Answer, Identity, Look, Queries, encoded
 from coordinator.gateways.consul.callers import Proxies, is_loopback
@@ -94,6 +95,16 @@ class Call:
             host = self.node.member.address.rpartition(":")[0].strip("[]")
             return address if not host or is_loopback(host) else host
         return address
+
+    @property
+    def audience(self) -> Audience:
+        """Decides whether the caller gets the proxies of a service."""
+        proxies = self.boolean("proxies") if self.has("proxies") else None
+        with suppress(ConsulError):
+            forwarded = hdrs.X_FORWARDED_FOR in self.request.headers
+            if not forwarded or self._frame.proxies.trusts(self.caller.peer):
+                return Audience.of(self.address, proxies)
+        return Audience.of("", proxies)
 
     @property
     def deadline(self) -> float:

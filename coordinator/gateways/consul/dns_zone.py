@@ -7,6 +7,8 @@ _<query>._tcp.query[.<datacenter>[.dc]]
 <node>.node[.<datacenter>[.dc]]
 <hex>.addr[.<datacenter>[.dc]]
 
+As in our own domain, `instances` may take the place of `service`.
+
 The addresses of what Consul's clients have registered point to these names.
 """
 
@@ -63,7 +65,7 @@ from coordinator.gateways.dns.zones import Zones
 from coordinator.gateways.interface import Host
 from coordinator.state.model import SYSTEM
 
-_KINDS = (b"service", b"node", b"addr", b"query")
+_KINDS = (b"service", b"instances", b"node", b"addr", b"query")
 QUERIED_INSTANCES_MAX = 10_000
 """A prepared query looks at no more, of those that have the first tag that it requires."""
 
@@ -198,6 +200,7 @@ class ConsulZone(Zone):
         wanted = found.service
         tag = next((tag.lower() for tag in wanted.tags if not tag.startswith("!")), "")
         named = ParsedName(Kind.SERVICE, portable_service(wanted.service), tag)
+        named = self._for_client(query, named)
         own = self._catalog.revision_of(named.service) if named.service != NODES else 0
         if not own:
             return self._negative(NXDOMAIN)
@@ -210,7 +213,7 @@ class ConsulZone(Zone):
             chosen = [each if each.healthy else replace(each, state=PASSING) for each in healthy]
             return chosen or last_resort(matching)
 
-        key = hashlib.sha256(msgspec.json.encode((wanted, ttl_s))).digest()
+        key = hashlib.sha256(msgspec.json.encode((wanted, ttl_s))).digest(), named.audience
         revision = max(own, prepared.nodes_revision)
         if not (selected := self._chosen.get(key, revision, select)):
             return self._negative(NXDOMAIN)
@@ -257,7 +260,7 @@ class ConsulZone(Zone):
     def _instances_of(self, named: ParsedName, revision: int) -> Sequence[Instance] | None:
         found = super()._instances_of(named, revision)
         strict = self._wishes.only_passing
-        key = (named.service, named.tag, named.port, named.protocol, strict)
+        key = (named.service, named.tag, named.port, named.protocol, named.audience, strict)
 
         def usable() -> Sequence[Instance]:
             chosen = choose(found or ())

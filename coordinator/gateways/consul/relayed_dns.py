@@ -59,7 +59,7 @@ class RelayedDns:
         wishes, first = _wishes_of(call), self._zones.first
         if call.has("consistent") or call.has("max_stale"):
             await call.read(catalog=True)
-        packet, client = await call.body(), pack_address(call.address)
+        packet, client = await call.body(), call.audience.address
         given = [*map(pack_address, call.texts("address")[: protocol.ADDRESSES_MAX])]
         headers: dict[str, str] = {}
         if isinstance(first, ConsulZone) and wishes != Wishes():

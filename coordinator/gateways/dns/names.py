@@ -9,14 +9,17 @@ Below the domain, `coordinator.` unless another one is set:
     <hex>.addr                      an IP address, in hexadecimal
     ns                              the nodes of the cluster
 
-Outside of it: the reverse names of IP addresses.
+With `instances` in place of `service`, the proxies of a service never replace its instances.
+
+Outside of the domain: the reverse names of IP addresses.
 """
 
 from __future__ import annotations
 
 import enum
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
+from coordinator.catalog.audience import BALANCERS, CALLERS, Audience
 from coordinator.catalog.instances import portable_service
 
 Labels = tuple[bytes, ...]
@@ -59,6 +62,7 @@ class ParsedName:
     protocol: str = ""
     packed: bytes = b""
     """An IP address as 4 or 16 bytes."""
+    audience: Audience = CALLERS
 
 
 MISSING = ParsedName(Kind.MISSING)
@@ -86,6 +90,8 @@ def _read_own(labels: Labels) -> ParsedName:
     *before, last = labels
     if last == b"service":
         return _read_service(tuple(before))
+    if last == b"instances":
+        return replace(_read_service(tuple(before)), audience=BALANCERS)
     if last == b"addr":
         return _read_address(tuple(before))
     return ParsedName(Kind.NAMESERVER) if labels == (b"ns",) else MISSING

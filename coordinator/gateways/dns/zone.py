@@ -14,6 +14,7 @@ from dataclasses import replace
 from functools import partial
 from typing import Self
 
+from coordinator.catalog.audience import Audience
 from coordinator.catalog.endpoints import choose
 from coordinator.catalog.instances import PROTOCOL, Instance
 from coordinator.catalog.interface import CheckedServices, Services
@@ -253,12 +254,20 @@ class Zone:
 
     # --- services -----------------------------------------------------------------------------------
 
+    def _for_client(self, query: Query, named: ParsedName) -> ParsedName:
+        """Returns the name of a service with the audience of the client."""
+        proxies = self._catalog.settings(named.service).proxies
+        if not (proxies and named.audience.proxies):
+            return named
+        return replace(named, audience=Audience(address=query.client).widened(proxies))
+
     def _service(self, query: Query, named: ParsedName) -> Answer:
+        named = self._for_client(query, named)
         revision = self._catalog.revision_of(named.service)
         every = self._instances_of(named, revision) if revision else None
         if every is None:
             return self._negative(NXDOMAIN)
-        key = (named.service, named.tag, named.port, named.protocol)
+        key = (named.service, named.tag, named.port, named.protocol, named.audience)
         return self._of_instances(query, named, every, key, revision, self._ttl)
 
     def _of_instances(
@@ -310,10 +319,11 @@ class Zone:
 
         Empty: there are only names below it. None: the name does not exist.
         """
-        instances = self._catalog.endpoints(named.service)
+        instances = named.audience.published(self._catalog, named.service)
         if named.kind is not Kind.PORT and not named.tag:
             return instances
-        groups = self._groups.get(named.service, revision, partial(InstanceGroups, instances))
+        key = named.service, named.audience
+        groups = self._groups.get(key, revision, partial(InstanceGroups, instances))
         if named.kind is Kind.PORT:
             return groups.ports.get((named.port, named.protocol))
         return groups.tags.get(named.tag, () if named.tag in groups.parents else None)

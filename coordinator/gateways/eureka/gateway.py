@@ -9,6 +9,7 @@ from urllib.parse import unquote
 from aiohttp import hdrs, web
 
 from coordinator.access.user_catalog import keys_of
+from coordinator.catalog.audience import NO_PROXIES, Audience
 from coordinator.catalog.instances import portable_service
 from coordinator.catalog.interface import CLUSTER_ID, PARTIAL_VIEW
 from coordinator.catalog.subscriptions import EVERY
@@ -60,12 +61,19 @@ class EurekaApi:
     async def answer(self, site: Site, request: web.Request, caller: Caller) -> web.Response:
         """Returns the response to a request. Raises RequestError."""
         node, segments = caller.node, _segments(request)
+        proxies = None
+        if segments[:1] == [NO_PROXIES]:
+            proxies, segments = False, segments[1:]
         node.require_user()
         deadline = node.timing.deadline()
         if request.method in ("GET", "HEAD"):
             # A client sees what it wrote through this member. Like Eureka, a member needs no others to answer.
             await caller.catalog.reach(node.state.revision, deadline)
-            return await self._read(request, caller, _question(segments))
+            forwarded = hdrs.X_FORWARDED_FOR in request.headers
+            audience = Audience.of(caller.peer, proxies, forwarded=forwarded)
+            return await self._read(
+                request, caller, _question(segments)._replace(audience=audience)
+            )
         match request.method, *segments:
             case "PUT", "apps", app, id:
                 dirty = request.query.get("lastDirtyTimestamp")

@@ -15,6 +15,7 @@ from typing import Literal, NamedTuple, TypeVar
 from weakref import WeakValueDictionary
 
 from coordinator.access.user_catalog import UserCatalog
+from coordinator.catalog.audience import CALLERS, Audience
 from coordinator.catalog.endpoints import is_last_resort
 from coordinator.catalog.instances import (
     NODES,
@@ -58,6 +59,7 @@ class Question(NamedTuple):
     name: str = ""
     """The application in upper case, or the virtual address. For an instance it may be empty."""
     id: str = ""
+    audience: Audience = CALLERS
 
 
 class _Service(NamedTuple):
@@ -68,6 +70,15 @@ class _Service(NamedTuple):
     statuses: Counter[str]
 
 
+class _Proxied(NamedTuple):
+    """A service that has proxies."""
+
+    proxies: tuple[Instance, ...]
+    instances: tuple[Instance, ...]
+    listed: _Service
+    """The proxies."""
+
+
 class Registry:
     """Answers the questions of all users, each with the services that the user may see."""
 
@@ -76,6 +87,10 @@ class Registry:
         self._node = system.node
         self._recent = RecentChanges(system.node)
         self._services: dict[str, _Service] = {}
+        """The instances of all services."""
+        self._proxied: dict[str, _Proxied] = {}
+        self._proxy_at: dict[bytes, list[Instance]] = {}
+        """One proxy for each address that has any."""
         self._names: tuple[str, ...] = ()
         """Those of `_services`, ascending."""
         self._revision = -1
@@ -100,7 +115,7 @@ class Registry:
         viewer = None if everything else user.node.user, self._node.state.accounts.revision
         now_ms = self._node.clock.now_ms()
         step = (_delta_start_ms(now_ms), catalog.horizon) if question.kind == "delta" else None
-        key = question, format, compressed, viewer, step
+        key = self._widened(question), format, compressed, viewer, step
         if self._revision >= wanted and key in self._replies:
             return self._replies[key]
         async with self._locks.setdefault(user.node.user, asyncio.Lock()), self._lock:
@@ -108,12 +123,23 @@ class Registry:
                 self._accounts_revision, self._revision = accounts, -1
             if self._revision < wanted:
                 await self._update()
+            key = self._widened(question), *key[1:]
             if key not in self._replies:
                 body = await self._answer(question, format, None if everything else catalog)
                 if body is None:
                     return None
                 self._keep(key, question, await _compress(body) if compressed else body)
             return self._replies[key]
+
+    def _widened(self, question: Question) -> Question:
+        proxies = self._proxy_at.get(question.audience.address, ())
+        return question._replace(audience=question.audience.widened(proxies))
+
+    def _published(self, name: str, audience: Audience) -> _Service:
+        found = self._proxied.get(name)
+        if found is not None and audience.gets_proxies(found.proxies, found.instances):
+            return found.listed
+        return self._services[name]
 
     def _keep(self, key: Hashable, question: Question, body: Body) -> None:
         size_bytes = body.size_bytes + len(question.name) + len(question.id) + REPLY_OVERHEAD_BYTES
@@ -143,13 +169,20 @@ class Registry:
         revisions = {name: catalog.revision_of(name) for name in catalog.services()}
         revisions.pop(NODES, None)
         changed = [
-            (name, catalog.endpoints(name))
+            (name, catalog.settings(name).proxies, catalog.service(name))
             for name, each in revisions.items()
             if name not in services or services[name][:2] != (each, self._accounts_revision)
         ]
-        async for name, instances in self._paced(changed):
+        async for name, proxies, instances in self._paced(changed):
+            self._proxied.pop(name, None)
+            if proxies:
+                listed = await self._read(revisions[name], proxies, None)
+                self._proxied[name] = _Proxied(proxies, instances, listed)
             services[name] = await self._read(revisions[name], instances, services.get(name))
         self._services = {name: services[name] for name in revisions}
+        self._proxied = {name: each for name, each in self._proxied.items() if name in revisions}
+        proxied = self._paced(self._proxied.values())
+        self._proxy_at = {proxy.packed: [proxy] async for each in proxied for proxy in each.proxies}
         self._names = tuple(revisions)
         now_ms = self._node.clock.now_ms()
         await self._recent.advance(revision, _delta_start_ms(now_ms), now_ms)
@@ -177,7 +210,7 @@ class Registry:
         self, question: Question, format: Format, visible: UserCatalog | None
     ) -> Body | None:
         """`visible`: the services of a user who may not see all."""
-        kind, name, id = question
+        kind, name, id, audience = question
         shows = (lambda _: True) if visible is None else visible.shows
         of_one = name and kind in ("application", "instance")
         names: Iterable[str] = self._services
@@ -186,7 +219,7 @@ class Registry:
         elif visible is not None:
             names = visible.among(self._names)
         services = {
-            each: self._services[each]
+            each: self._published(each, audience)
             async for each in self._paced(names)
             if each in self._services and shows(each)
         }

@@ -20,7 +20,7 @@ from coordinator.gateways.kit.server_sent_events import (
     ping,
     send_events,
 )
-from coordinator.gateways.rest.services import catch_up, ports_of
+from coordinator.gateways.rest.services import audience_of, catch_up, ports_of
 
 _EVENT = b'event: endpoints\ndata: {"service":"%b","revision":%d,"endpoints":[%b]}\n\n'
 
@@ -30,9 +30,15 @@ class Filter(Struct, kw_only=True):
 
     tag: Annotated[str, Meta(description="Only endpoints with this tag.")] = ""
     zone: Annotated[str, Meta(description="Only endpoints in this zone.")] = ""
-    proxies: Annotated[
-        bool, Meta(description="Whether the proxies of a service replace its instances.")
-    ] = True
+    proxies: (
+        Annotated[
+            bool,
+            Meta(
+                description="Whether the proxies replace the instances; by default they do, except for a proxy."
+            ),
+        ]
+        | None
+    ) = None
 
 
 class ServiceQuery(Filter, kw_only=True):
@@ -66,7 +72,7 @@ async def follow_services(call: HttpCall, query: PrefixQuery) -> web.StreamRespo
 
 
 async def _follow(call: HttpCall, query: Filter, service: str, prefix: str) -> web.StreamResponse:
-    wanted = Wanted(service, prefix, query.tag, query.zone, query.proxies)
+    wanted = Wanted(service, prefix, query.tag, query.zone, audience_of(call, query.proxies))
     await catch_up(call)
     with call.caller.catalog.follow(wanted, "http", call.peer) as follower:
         # The caller keeps its list, and loses nothing by trying another node as soon as this one is stale.

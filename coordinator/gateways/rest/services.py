@@ -13,6 +13,7 @@ from msgspec import UNSET, Meta, Struct, UnsetType
 
 from coordinator.access.user_catalog import keys_of
 from coordinator.catalog import instances, listing, past
+from coordinator.catalog.audience import BALANCERS, Audience
 from coordinator.catalog.encoding import (
     check_service_field,
     checks_prefix,
@@ -176,7 +177,7 @@ class ServiceQuery(Struct, kw_only=True):
         Annotated[
             bool,
             Meta(
-                description="Whether its proxies, if it has any, replace the instances; by default, as `healthy`."
+                description="Whether its proxies replace the instances; by default with `healthy`, except for a proxy."
             ),
         ]
         | None
@@ -233,9 +234,9 @@ async def read_service(call: HttpCall, query: ServiceQuery) -> Reply[Service] | 
     headers = {"ETag": f'"{_revisions(call, query.service)[1]}"'}
     if _is_known(call, query.service, conditions):
         return web.Response(status=304, headers=headers)
-    proxies = query.healthy if query.proxies is None else query.proxies
+    audience = audience_of(call, query.proxies) if query.healthy or query.proxies else BALANCERS
     matches = listing.InstanceFilter(
-        query.healthy, query.tag, query.zone, query.state, query.search.lower(), proxies
+        query.healthy, query.tag, query.zone, query.state, query.search.lower(), audience
     )
     everyone = matches.source(catalog, query.service)
     may_use = cache(call.node.may_use_session) if query.overview else None
@@ -257,6 +258,11 @@ async def read_service(call: HttpCall, query: ServiceQuery) -> Reply[Service] | 
         next=_next(page.next),
     )
     return Reply(service, headers=headers)
+
+
+def audience_of(call: HttpCall, proxies: bool | None) -> Audience:
+    """Returns the audience of a request with this parameter `proxies`."""
+    return Audience.of(call.peer, proxies, forwarded="X-Forwarded-For" in call.request.headers)
 
 
 def _revisions(call: HttpCall, service: str) -> tuple[int, int]:

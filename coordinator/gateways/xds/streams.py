@@ -10,6 +10,7 @@ import asyncio
 from typing import NoReturn
 
 from coordinator.catalog import listing
+from coordinator.catalog.audience import Audience, split_tag
 from coordinator.catalog.endpoints import EndpointList, Wanted
 from coordinator.catalog.instances import portable_service
 from coordinator.errors import RequestError, Status, too_large
@@ -167,7 +168,9 @@ class DiscoveryStream:
         if (fault := service_fault(service)) is not None:
             await self._update(name, Assignment(resources.refusal(f"the service {fault}")))
             return
-        wanted = Wanted(portable_service(service), tag=tag)
+        tag, proxies = split_tag(tag)
+        audience = Audience.of(self._stream.peer, proxies)
+        wanted = Wanted(portable_service(service), tag=tag, audience=audience)
         while True:
             try:
                 await self._follow_endpoints(name, wanted)

@@ -241,7 +241,8 @@ PROXY = Instance("pay", "proxy-10.0.0.9-443", "10.0.0.9", 443, proxy=True)
 def test_proxies_are_published_and_shown(coordctl: Coordctl) -> None:
     coordctl.client.answers |= {"set_service_proxies": None, "service_proxies": (PROXY,)}
     done = coordctl.run("proxies", "pay", "10.0.0.9:443")
-    assert done.output == "pay  proxy-10.0.0.9-443  10.0.0.9:443\n"
+    assert done.stdout == "pay  proxy-10.0.0.9-443  10.0.0.9:443\n"
+    assert "_pay._tcp.instances.coordinator" in done.stderr
     assert coordctl.client.calls == [
         ("set_service_proxies", ("pay", ("10.0.0.9:443",)), {}),
         ("service_proxies", ("pay",), {}),

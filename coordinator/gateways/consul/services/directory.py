@@ -6,6 +6,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence, Siz
 from typing import NamedTuple
 
 from coordinator.access.user_catalog import UserCatalog, keys_of
+from coordinator.catalog.audience import BALANCERS, CALLERS, Audience, split_tag
 from coordinator.catalog.instances import (
     NODES,
     PASSING,
@@ -94,15 +95,25 @@ class Directory:
         self._system = system
         self._members = members
 
-    def service(self, name: str, tags: Sequence[str] = (), *, calling: bool = False) -> Listing:
+    def service(
+        self,
+        name: str,
+        tags: Sequence[str] = (),
+        *,
+        calling: bool = False,
+        audience: Audience = CALLERS,
+    ) -> Listing:
         """Returns the instances of a service that have all these tags, in any case; without instances, its proxies.
 
-        `calling`: the client asks whom to call, so proxies replace instances.
+        `calling`: the client asks whom to call, so proxies replace instances if its `audience` gets them.
         """
         service, visible = portable_service(name), self._visible
+        split = [*map(split_tag, tags)]
+        if any(proxies is False for _, proxies in split):
+            audience, tags = BALANCERS, [tag for tag, _ in split if tag]
         found = () if calling or service == NODES else visible.service(service)
         if not found and service != NODES:
-            found = visible.endpoints(service)
+            found = audience.published(visible, service)
         instances = [instance for instance in found if instance.is_called(name, INTERFACE)]
         if service == SERVERS:
             instances += self._servers()

@@ -6,7 +6,9 @@ from collections.abc import Callable, Iterable, Iterator
 
 from aiohttp import web
 
+from coordinator.catalog.audience import Audience
 from coordinator.catalog.endpoints import last_resort
+from coordinator.catalog.instances import portable_service
 from coordinator.catalog.subscriptions import EVERY
 from coordinator.gateways.consul.calls import Call, Route
 from coordinator.gateways.consul.services import replies
@@ -59,10 +61,21 @@ class Health:
 
             return array(entries(), lambda _: True)
 
-        def find(directory: Directory) -> Listing:
-            return directory.service(name, call.texts("tag"), calling=passing)
+        async def answer(audience: Audience) -> web.Response:
+            def find(directory: Directory) -> Listing:
+                return directory.service(
+                    name, call.texts("tag"), calling=passing, audience=audience
+                )
 
-        return await query(call, self._system, find, render, name)
+            return await query(call, self._system, find, render, name, audience)
+
+        own, service = call.audience, portable_service(name)
+        shared = own.widened(call.catalog.settings(service).proxies)
+        response = await answer(shared)
+        if shared != own and own.widened(call.catalog.settings(service).proxies) == own:
+            # The client was published as a proxy while it waited together with the ordinary callers.
+            return await answer(own)
+        return response
 
     async def checks(self, call: Call) -> web.Response:
         name = named(call, "service name")

@@ -160,7 +160,7 @@ class PreparedEndpoints:
         query, datacenter = self._resolve(name), call.settings.consul_datacenter
         wanted, members = query.service, [member.peer for member in call.node.members()]
         listing = Directory(call.catalog, self._system.catalog, members).service(
-            wanted.service, calling=True
+            wanted.service, calling=True, audience=call.audience
         )
         listing = listing._replace(
             instances=random.sample(listing.instances, len(listing.instances))

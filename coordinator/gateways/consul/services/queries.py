@@ -10,6 +10,7 @@ from typing import TypeVar
 import msgspec
 from aiohttp import hdrs, web
 
+from coordinator.catalog.audience import CALLERS, Audience
 from coordinator.catalog.instances import node_name, portable_service
 from coordinator.catalog.interface import PARTIAL_VIEW
 from coordinator.catalog.subscriptions import EVERY
@@ -95,10 +96,11 @@ async def query(
     find: Callable[[Directory], Listing],
     render: Callable[[Listing], object],
     uses: str | None = None,
+    audience: Audience = CALLERS,
 ) -> web.Response:
     """Answers a query that may block. Its reply is encoded once for each change of what it finds.
 
-    `uses`: the service, or EVERY, of which the caller counts as a subscriber.
+    `uses`: the service, or EVERY, of which the caller counts as a subscriber. `audience`: the one that `find` uses.
     """
 
     members, near = tuple([member.peer for member in call.node.members()]), near_of(call)
@@ -115,7 +117,7 @@ async def query(
             document = document._replace(members=chain(steps, document.members))
         return Answer(document, index=listing.revision, keys=listing.keys, items=items)
 
-    variant = members, near, caller_at(call)
+    variant = members, near, caller_at(call), audience
     partial = not call.catalog.shows(EVERY)
     with nullcontext() if uses is None else using(call, uses):
         response = await call.query(look, catalog=True, cached=True, variant=variant)

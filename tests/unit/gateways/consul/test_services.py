@@ -7,7 +7,9 @@ import pytest
 
 from coordinator.catalog.registration import Registration, deregister, register
 from coordinator.consensus.interface import AddLearner
+from coordinator.gateways.consul.blocking import Queries
 from coordinator.gateways.consul.callers import Proxies
+from coordinator.state.commands import Put, Txn, Write
 from coordinator.state.model import Access
 from tests.unit.checks.stage import target
 from tests.unit.gateways.consul.conftest import serving
@@ -93,6 +95,41 @@ async def test_a_caller_on_the_loopback_has_the_address_of_this_node(consul):
 
 def test_the_loopback_of_a_proxy_is_the_proxy():
     assert Proxies(["192.0.2.9/32"]).address_of("192.0.2.9", ["127.0.0.1"]) == "192.0.2.9"
+
+
+async def publish(consul, address):
+    value = b'{"proxies": [{"address": "%b", "port": 443}]}' % address.encode()
+    await consul.propose(Write(Txn((), (Put(b"/services/web/settings", value),))))
+
+
+async def ports(consul, query="", **headers):
+    answer = await consul.get(f"health/service/web?passing&{query}", **headers)
+    return [entry["Service"]["Port"] for entry in answer.json]
+
+
+async def test_a_balancer_that_is_published_while_it_waits_keeps_the_instances(consul, monkeypatch):
+    waiting, change = [], Queries.change
+    monkeypatch.setattr(
+        Queries, "change", lambda *given: waiting.append(given[1]) or change(*given)
+    )
+    await put(consul, REGISTER, WEB, **A)
+    index = f"index={consul.node.state.revision}"
+    both = asyncio.gather(ports(consul, index, **A), ports(consul, index, **B))
+    await until(lambda: len(waiting) == 2)
+    assert waiting[0] == waiting[1], "ordinary callers share their answers"
+    await publish(consul, "192.0.2.2")
+    assert await both == [[443], [80]]
+
+
+async def test_a_request_chooses_where_its_address_does_not_tell(consul):
+    await publish(consul, "192.0.2.2")
+    assert await ports(consul, **B) == [443], "an external service"
+    assert await ports(consul, "tag=no-proxies", **B) == []
+    await put(consul, REGISTER, WEB, **A)
+    assert await ports(consul, "proxies=true", **B) == [443]
+    await publish(consul, "127.0.0.1")
+    assert await ports(consul) == [443]
+    assert await ports(consul, "proxies=false") == await ports(consul, "tag=no-proxies") == [80]
 
 
 async def test_an_operator_changes_a_callers_node_through_the_catalog(consul):

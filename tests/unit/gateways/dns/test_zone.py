@@ -155,6 +155,17 @@ def test_guarded_instances_are_returned_if_none_is_healthy(stock: Stock) -> None
     assert found(dns_, PAY, "A") == []
 
 
+@pytest.mark.parametrize("name", ["shop", "blue.shop"])
+def test_a_balancer_gets_the_instances(stock: Stock, name: str) -> None:
+    dns_, usual = make_responder(stock), f"{name}.service.coordinator."
+    stock.add("shop", "a", "10.0.0.7", tags=["blue"])
+    stock.publish("shop", {"address": "192.0.2.1", "port": 443, "tags": ["blue"]})
+    # Only datagrams come from the proxy's address.
+    assert texts(ask(dns_, usual, "A").answer) == ["A 10.0.0.7"]
+    assert found(dns_, usual, "A") == ["A 192.0.2.1"]
+    assert found(dns_, f"{name}.instances.coordinator.", "A") == ["A 10.0.0.7"]
+
+
 def test_proxies_replace_the_instances(stock: Stock) -> None:
     dns_ = make_responder(stock)
     proxy = {"address": "10.9.9.9", "port": 443, "metadata": {"edge": "1"}, "tags": ["blue"]}
