@@ -2,6 +2,7 @@
 const { randomInt } = require("node:crypto");
 const { readFileSync } = require("node:fs");
 const { setTimeout: sleep } = require("node:timers/promises");
+const { promisify } = require("node:util");
 const grpc = require("@grpc/grpc-js");
 const loader = require("@grpc/proto-loader");
 
@@ -50,4 +51,19 @@ async function* responses(method, request) {
   }
 }
 
-module.exports = { responses };
+// Sends one request, to each node in turn until one of them accepts it.
+async function send(method, request) {
+  for (const node of nodes) {
+    const registry = new Registry(node, credentials);
+    const call = promisify(registry[method].bind(registry));
+    try {
+      return await call(request, metadata, { deadline: Date.now() + 3000 });
+    } catch (error) {
+      console.error(node, String(error));
+    } finally {
+      registry.close();
+    }
+  }
+}
+
+module.exports = { responses, send };

@@ -39,4 +39,24 @@ class Cluster {
             Thread.sleep(200);
         }
     }
+
+    /** Sends one request, to each node in turn until one of them accepts it. */
+    static void send(String method, String path, String body) throws Exception {
+        for (String node : Settings.NODES) {
+            HttpURLConnection call = Settings.open(node, path);
+            call.setRequestMethod(method);
+            call.setConnectTimeout(3000);
+            call.setReadTimeout(3000);
+            call.setDoOutput(body != null);
+            try {
+                if (body != null) call.getOutputStream().write(body.getBytes(UTF_8));
+                call.getInputStream().close();
+                return;
+            } catch (IOException error) {
+                System.err.println(node + " " + error);
+            } finally {
+                call.disconnect();
+            }
+        }
+    }
 }

@@ -47,4 +47,20 @@ async function* events(method, path, body) {
   }
 }
 
-module.exports = { events };
+// Sends one request, to each node in turn until one of them accepts it.
+async function send(method, path, body) {
+  for (const node of nodes) {
+    const options = { method, headers, ...tls, signal: AbortSignal.timeout(3000) };
+    const call = request(`${scheme}://${node}${path}`, options).on("error", () => {});
+    try {
+      const [response] = await once(call.end(JSON.stringify(body)), "response");
+      const reason = await text(response);
+      if (response.statusCode < 300) return;
+      console.error(node, reason);
+    } catch (error) {
+      console.error(node, String(error));
+    }
+  }
+}
+
+module.exports = { events, send };

@@ -14,7 +14,7 @@ from pathlib import Path
 
 import pytest
 
-from coordinator_client import Client, Tls, connect
+from coordinator_client import Cause, Client, Tls, connect
 from tests.certificates import Authority, needs_openssl
 from tests.clients.packages import need, npm
 from tests.cluster.conftest import run_cluster
@@ -235,6 +235,33 @@ def test_instances_are_listed_exactly_while_they_live(
                 caller.expect_list(everyone)
             wait_until(lambda: {each.endpoint for each in view.instances()} == everyone)
             assert time.monotonic() - killed_at < GONE_S_MAX, kind
+
+
+@pytest.mark.parametrize("site", ["secure"], indirect=True)
+@pytest.mark.parametrize(
+    "kinds",
+    [
+        pytest.param(KINDS[:1], marks=pytest.mark.ci, id="node"),
+        pytest.param(KINDS, marks=pytest.mark.full, id="all"),
+    ],
+)
+def test_a_service_drains_and_deregisters_on_sigterm(site: Site, kinds: tuple[str, ...]) -> None:
+    """The first node that it tries is dead."""
+    site.cluster.kill(1)
+    for kind in kinds:
+        service = site.start(kind, "service", kind)
+        service.expect_text("registered")
+        key = f"/services/web/state/{kind}"
+        registered = site.client.get(key).mod_revision
+        service.process.terminate()
+        assert service.wait() == (143 if kind == "java" else 0), service.lines
+        with site.client.watch(key, start_revision=registered + 1) as watch:
+            events = [*watch.next(WAIT_S).events]
+            while events[-1].is_put:
+                events += watch.next(WAIT_S).events
+        assert b"draining" in events[0].kv.value, service.lines
+        assert events[-1].cause is Cause.DELETED, service.lines
+    site.cluster.restart(1)
 
 
 def revisions(client: Client) -> dict[str, int]:

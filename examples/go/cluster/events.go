@@ -31,6 +31,17 @@ func Events(method, path string, body []byte, handle func(event string, data []b
 	}
 }
 
+// Send sends one request, to each node in turn until one of them accepts it.
+func Send(method, path, body string) {
+	for _, node := range nodes {
+		_, err := call(method, scheme+"://"+node+path, []byte(body), func(string, []byte) {})
+		if err == io.EOF {
+			return
+		}
+		log.Println(node, err)
+	}
+}
+
 func call(method, url string, body []byte, handle func(string, []byte)) (again bool, err error) {
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
@@ -45,7 +56,7 @@ func call(method, url string, body []byte, handle func(string, []byte)) (again b
 		return true, err
 	}
 	defer response.Body.Close()
-	if status := response.StatusCode; status != 200 {
+	if status := response.StatusCode; status >= 300 {
 		reason, _ := io.ReadAll(response.Body)
 		return status != 400 && status != 401 && status != 403, fmt.Errorf("status %d: %s", status, reason)
 	}
