@@ -12,11 +12,11 @@ from coordinator.catalog.instances import (
     DEFINITIONS,
     ROOT,
     STATES,
-    parse_object,
     parse_state,
 )
 from coordinator.errors import invalid
 from coordinator_client._shared import service_rules as rules
+from coordinator_client._shared.service_reader import is_successor as is_successor
 
 
 class FieldError(Exception):
@@ -86,21 +86,6 @@ def state_kept(found: bytes, own: bytes) -> bytes:
     return (
         encode_state(state.status, state.note) if state.status in rules.OPERATORS_STATUSES else own
     )
-
-
-def is_successor(old: bytes, new: bytes) -> bool:
-    """Returns whether a definition is that of another program than the one that it replaces.
-
-    The state belongs to one run of a program. A run may change its tags or its weight, but not these fields.
-    """
-    return old != new and _program(old) != _program(new)
-
-
-def _program(definition: bytes) -> tuple[object, ...]:
-    fields = parse_object(definition) or {}
-    metadata = fields.get("metadata")
-    version = metadata.get("version") if isinstance(metadata, dict) else None
-    return fields.get("address"), fields.get("port"), fields.get("version") or version
 
 
 def check_service(service: str) -> str:

@@ -7,6 +7,7 @@ so that it is applied only once.
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
+from functools import partial
 from typing import Any, NamedTuple
 
 import msgspec
@@ -22,6 +23,7 @@ from coordinator.catalog.encoding import (
     field_errors,
     state_key,
 )
+from coordinator.catalog.health import TTL
 from coordinator.catalog.instance_sessions import kept_alive, metadata_of
 from coordinator.catalog.instances import OWN_SIZE_BYTES_MAX, PROTOCOL
 from coordinator.errors import RequestError, Status, invalid
@@ -126,7 +128,9 @@ async def register(
     `session`: the one that will own it; 0: it stays until it is removed. `keep_state`: see `encoding.state_kept`.
     """
     _check_session(session)
-    return await _write(node, puts(node, instance), session, keep_state, request, deadline)
+    return await _write(
+        node, instance, puts(node, instance), session, keep_state, request, deadline
+    )
 
 
 async def register_with_ttl(
@@ -143,7 +147,7 @@ async def register_with_ttl(
     both = puts(node, instance)
     metadata = metadata_of(instance.service, instance.id, held=held)
     async with kept_alive(node, metadata, 0, ttl_ms, deadline, disconnect_grace_ms) as session:
-        return await _write(node, both, session, keep_state, None, deadline)
+        return await _write(node, instance, both, session, keep_state, None, deadline)
 
 
 def puts(node: Node, instance: Registration) -> tuple[Put, Put]:
@@ -160,6 +164,7 @@ def puts(node: Node, instance: Registration) -> tuple[Put, Put]:
 
 async def _write(
     node: Node,
+    instance: Registration,
     both: tuple[Put, Put],
     session: int,
     keep_state: bool,
@@ -168,8 +173,16 @@ async def _write(
 ) -> Written:
     definition, state = (Put(put.key, put.value, session) for put in both)
     if keep_state:
-        write = writes.registration_keeping_state(definition, state)
-        written = await writes.run_optimistic(node, write, request, deadline)
+        prefix, checks = checks_prefix(instance.service, instance.id), instance.checks
+        results = {name: prefix + name.encode() for name in checks if checks[name]["kind"] != TTL}
+        write = partial(writes.registration_keeping_state, definition, state)
+        try:
+            written = await writes.run_optimistic(node, write(results), request, deadline)
+        except RequestError as error:
+            if not results or error.status is not Status.PERMISSION_DENIED:
+                raise
+            # A user needs no right to the results in order to register.
+            written = await writes.run_optimistic(node, write({}), request, deadline)
         assert written is not None
     else:
         written = await writes.run(node, writes.registration(definition, state), request, deadline)

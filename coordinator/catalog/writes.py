@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 
 from coordinator.catalog.encoding import encode_state, is_successor, state_kept
@@ -25,6 +25,7 @@ from coordinator.state.commands import (
 )
 from coordinator.state.model import Cause, KeyValue, signed_id
 from coordinator.state.results import Failure, RangeResult, TxnResult
+from coordinator_client._shared.service_reader import checks_kept, is_current, parse_result
 
 ATTEMPTS_MAX = 10
 """Attempts of an optimistic write."""
@@ -106,20 +107,33 @@ def registration(definition: Put, state: Put) -> Txn:
     return Txn((), (definition, state))
 
 
-def registration_keeping_state(definition: Put, state: Put) -> OptimisticWrite:
-    """Returns the write of both keys of an instance that keeps an existing state, unless that is a predecessor's."""
+def registration_keeping_state(
+    definition: Put, state: Put, results: Mapping[str, bytes]
+) -> OptimisticWrite:
+    """Returns the write of both keys of an instance that keeps an existing state, unless that is a predecessor's.
+
+    `results`: the keys of the results of checks, by name. An update moves them to the session of the definition.
+    """
 
     def make(found: Found) -> Txn:
-        (before, old), value = found, state.value
+        (before, old, *stored), value, moved = found, state.value, []
+        if old is not None and old.session != definition.session:
+            kept = checks_kept(old.value, definition.value)
+            moved = [
+                Put(kv.key, kv.value, definition.session)
+                for name, kv in zip(results, stored, strict=True)
+                if kv and name in kept and is_current(kept[name], old, parse_result(kv))
+            ]
         if before is not None and not (old and is_successor(old.value, definition.value)):
             value = state_kept(before.value, value)
         return Txn(
-            tuple(map(as_found, keys, found)),
-            (definition, Put(state.key, value, state.session)),
+            # Otherwise, a check that writes its result would fail a numbered write for nothing.
+            tuple(map(as_found, keys, found if moved else found[:2])),
+            (definition, Put(state.key, value, state.session), *moved),
             tuple(Range(Selector(key)) for key in keys),
         )
 
-    keys = state.key, definition.key
+    keys = state.key, definition.key, *results.values()
     return OptimisticWrite(keys, make, needed=False)
 
 

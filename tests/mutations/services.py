@@ -14,6 +14,13 @@ def of_services(name: str, module: str, old: str, new: str, *tests: str) -> Muta
 
 MUTATIONS = [
     Mutation(
+        "a-successor-inherits-no-results",
+        "client/coordinator_client/_shared/service_reader.py",
+        "old == new or is_successor(old, new)",
+        "old == new",
+        "tests/unit/catalog/test_registration.py",
+    ),
+    Mutation(
         "local-callers-are-not-taken-for-a-proxy",
         "coordinator/catalog/audience.py",
         "self.address not in _SHARED and ",

@@ -31,7 +31,7 @@ from coordinator_client._services.instances import (
     validate_service,
 )
 from coordinator_client._shared import validation
-from coordinator_client._shared.service_reader import TTL
+from coordinator_client._shared.service_reader import TTL, checks_kept, is_current, parse_result
 from coordinator_client._shared.service_rules import OPERATORS_STATUSES, definition_fault
 from coordinator_client._sync.blocks import Opening
 from coordinator_client._sync.check_reporter import CheckReporter
@@ -59,6 +59,10 @@ REMOVALS = {
     Cause.CHECK_FAILED: "a health check removed it",
 }
 """Why an instance is removed and stays removed, until its program makes a new registration."""
+
+
+_by_session: weakref.WeakValueDictionary[int, Registration] = weakref.WeakValueDictionary()
+"""The registrations of this process that have checks. A new one finds here whether it updates one of them."""
 
 
 class _Status(enum.Enum):
@@ -136,6 +140,10 @@ class Registration(Opening):
             for name, definition in instance.check_definitions.items()
             if definition.get("kind") == TTL
         }
+        self._predecessor: Registration | None = None
+        """The registration that this one updates, until the update is known to be written."""
+        self._may_move_results = True
+        """False: the user has no right to the results of checks, which it does not need in order to register."""
         self._mutex = io.Mutex()
         self._stop = io.Flag()
         self._registered = io.Flag()
@@ -520,18 +528,31 @@ class Registration(Opening):
         if found_state is not None and not first and not self._state_unwritten:
             restored = session.cluster_id != self._cluster_id
             value = _state_kept(found_state.value, instance.state, restored).to_json()
-        txn = Txn(self._connection, writes)
+        txn, updated = Txn(self._connection, writes), self._updated_by_this(found_definition)
         txn.when(_unchanged(definition, found_definition), _unchanged(state, found_state)).then(
             Put(definition, self._definition, session), Put(state, value, session)
         )
         try:
+            if updated is not None and found_definition is not None:
+                self._predecessor = updated
+                self._move_results(txn, found_definition, session)
             result = txn.commit()
+        except errors.PermissionDenied:
+            signals.pass_on()
+            if updated is None:
+                raise
+            self._may_move_results = False
+            return False
         except errors.OutcomeUnknown:
             signals.pass_on()
             return False
         if not result.succeeded:
             return False
         revision, self._cluster_id = result.revision, session.cluster_id
+        self._take_reporters()
+        if instance.check_definitions:
+            _by_session.pop(instance.session, None)
+            _by_session[session.id] = self
         with self._mutex:
             self._instance = changed(
                 self._instance,
@@ -546,6 +567,31 @@ class Registration(Opening):
             self._state_unwritten = False
         self._note_listed(session, revision)
         return True
+
+    def _updated_by_this(self, definition: KeyValue | None) -> Registration | None:
+        """Returns the other open registration of the same client that has written a definition, if there is one."""
+        other = None if definition is None else _by_session.get(definition.session)
+        if other is None or other is self or not self._may_move_results:
+            return None
+        return other if other._connection is self._connection and other.registered else None
+
+    def _move_results(self, txn: Txn, old: KeyValue, session: Session) -> None:
+        """Lets a transaction move the results that nodes wrote to a new session, as only those count."""
+        for name, check in checks_kept(old.value, self._definition).items():
+            if name not in self._reporters:
+                key = check_key(self._instance.service, self._instance.id, name)
+                read = Txn(self._connection, Writes(self._connection)).then(Get(key))
+                (found,) = (read.commit()).responses
+                if isinstance(found, KeyValue) and is_current(check, old, parse_result(found)):
+                    txn.when(_unchanged(key, found)).then(Put(key, found.value, session))
+
+    def _take_reporters(self) -> None:
+        """Takes over the reports of the registration that this one has updated, so that closing it leaves them."""
+        other, self._predecessor = self._predecessor, None
+        if other is not None:
+            own, theirs = self._reporters, other._reporters
+            for name in own.keys() & checks_kept(other._definition, self._definition):
+                own[name], theirs[name] = theirs[name], own[name]
 
     def _may_replace(self, definition: KeyValue, state: KeyValue | None, session: Session) -> bool:
         """Whether an existing definition does not belong to another live registration."""

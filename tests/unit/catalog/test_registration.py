@@ -16,7 +16,9 @@ from coordinator.catalog.registration import (
 )
 from coordinator.errors import RequestError
 from coordinator.settings.core import Limits
+from coordinator.state.commands import Put, Txn, Write
 from tests.bus import Bus
+from tests.unit.gateways.consul.conftest import serving
 
 PAY = Registration(service="pay", id="a", address="10.0.0.7", port=80)
 STATE = b"/services/pay/state/a"
@@ -36,6 +38,28 @@ async def test_an_instance_needs_no_session():
         assert node.state.session_count == 0
         await deregister(node, "pay", "a", soon())
         assert node.state.key_count == 0
+
+
+@pytest.mark.parametrize(
+    ("changes", "rights", "kept"),
+    [
+        ({"tags": ["new"]}, [b""], True),
+        ({"port": 81}, [b""], False),
+        ({"tags": ["new"]}, [b"instances/", b"state/"], False),
+    ],
+)
+async def test_an_update_moves_results_to_its_session(changes, rights, kept):
+    old, key = (
+        msgspec.structs.replace(PAY, checks={"up": {"kind": "tcp"}}),
+        b"/services/pay/checks/a/up",
+    )
+    async with serving() as served:
+        first = await register_with_ttl(served.node, old, 10_000, soon())
+        await served.propose(Write(Txn((), (Put(key, b'{"state":"passing"}', first.session),))))
+        await served.user("pay", *(b"/services/pay/" + each for each in rights))
+        node, new = UserNode(served.node, "pay"), msgspec.structs.replace(old, **changes)
+        second = await register_with_ttl(node, new, 10_000, soon(), keep_state=True)
+        assert served.node.state.get(key).session == (second if kept else first).session
 
 
 async def test_the_rights_of_the_user_are_checked():

@@ -29,6 +29,27 @@ async def results(client: aio.Client) -> dict[str, CheckResult]:
     return dict(found.checks)
 
 
+@pytest.mark.parametrize(
+    ("changes", "kept"),
+    [
+        ({"tags": ["new"]}, {"loop", "tcp"}),
+        ({"metadata": {"a": "b"}, "checks": CHECKS | {"tcp": TcpCheck(port=81)}}, {"loop"}),
+        ({"version": "2"}, set()),
+        ({}, set()),
+    ],
+)
+async def test_an_update_keeps_results(client: aio.Client, changes: dict, kept: set[str]) -> None:
+    fields = {"id": "i-1", "checks": CHECKS}
+    async with client.register("pay", "127.0.0.1", 80, **fields) as old:
+        await old.report("loop")
+        await client.put("/services/pay/checks/i-1/tcp", '{"state":"passing"}', session=old.session)
+        async with client.register("pay", "127.0.0.1", 80, **fields | changes):
+            await old.close()
+            found = await results(client)
+            assert {name for name in found if found[name].status == "passing"} == kept
+    assert await client.get(KEY) is None
+
+
 async def test_reports_are_seen_and_only_changes_written(client: aio.Client) -> None:
     async with client.register("pay", "127.0.0.1", 80, id="i-1", checks=CHECKS) as mine:
         assert (await results(client))["loop"] == CheckResult("critical", "nothing is reported")
