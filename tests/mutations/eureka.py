@@ -15,8 +15,8 @@ MUTATIONS = [
     of_eureka(
         "users-share-no-cached-reply-of-eureka",
         "registry",
-        "key = question, format, compressed, viewer, step",
-        "key = question, format, compressed, step",
+        "key = self._widened(question), format, compressed, viewer, step",
+        "key = self._widened(question), format, compressed, step",
         "leases",
     ),
     of_eureka(

@@ -240,7 +240,7 @@ MUTATIONS = [
     of_services(
         "proxies-replace-instances",
         "catalog/index",
-        "self.settings(name).proxies or self.service(name)",
+        "CALLERS.published(self, name)",
         "self.service(name)",
         "index",
     ),
