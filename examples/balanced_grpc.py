@@ -45,7 +45,7 @@ def serving(client: Client, id: str) -> Iterator[Registration]:
 def main() -> None:
     with (
         coordinator_client.connect(ENDPOINTS) as client,
-        client.discover("reports") as view,
+        client.discover("reports", allow_stale=True) as view,
         coordinator_client.grpc_channel(view) as channel,
         serving(client, "reports-2"),
     ):

@@ -24,7 +24,10 @@ def show(view: ServiceView) -> None:
 
 
 def main() -> None:
-    with coordinator_client.connect(ENDPOINTS) as client, client.discover("mail") as view:
+    with (
+        coordinator_client.connect(ENDPOINTS) as client,
+        client.discover("mail", allow_stale=True) as view,
+    ):
         changes = view.changes()
         first = client.register("mail", "127.0.0.1", 2501, id="mail-1").open()
         second = client.register("mail", "127.0.0.1", 2502, id="mail-2").open()

@@ -109,7 +109,7 @@ def main() -> None:
             servers[id] = subprocess.Popen(command, stdin=subprocess.PIPE)
         with (
             coordinator_client.connect(ENDPOINTS) as client,
-            client.discover(SERVICE, healthy=True) as view,
+            client.discover(SERVICE, healthy=True, allow_stale=True) as view,
         ):
             wait_for(view, *servers)
             http = httpx.Client(transport=coordinator_client.http_transport(view))

@@ -94,9 +94,12 @@ class AuthService:
 
     async def login(self, call: Call, request: pb.LoginRequest) -> pb.LoginResponse:
         """Returns a token for a user name and a password."""
-        token = await self._logins.login_after_read(
-            request.user, request.password, self._deadline(call)
-        )
+        if request.allow_stale and self._node.freshness.offers_last_state():
+            token = await self._logins.login_while_stale(request.user, request.password)
+        else:
+            token = await self._logins.login_after_read(
+                request.user, request.password, self._deadline(call)
+            )
         ttl_ms = self._node.timing.token_ttl_ms
         return pb.LoginResponse(header=render.header(self._node), token=token, ttl_ms=ttl_ms)
 

@@ -192,6 +192,10 @@ class _StreamHandler:
                 f"watch_id {watch_id} is negative or in use on this stream",
                 {"field": "watch_id"},
             )
+        # From here on, the field says whether the watch gets the last state.
+        create.allow_stale = create.allow_stale and self._node.freshness.offers_last_state()
+        if create.allow_stale:
+            create.local, create.require_leader = True, False
         options = _Options(
             create.prev_kv,
             create.readable_only,
@@ -260,7 +264,9 @@ class _StreamHandler:
         except RequestError as error:
             if error.reason == "CLUSTER_MISMATCH" and not self._grouped:
                 raise
-            await self._refuse(watch_id, options, error)
+            freshness = self._node.freshness
+            doubted = create.allow_stale and freshness.doubts(error)
+            await self._refuse(watch_id, options, freshness.error() if doubted else error)
 
     async def _refuse(
         self, watch_id: int, options: _Options, error: RequestError, retry_after_ms: int = 0
@@ -324,7 +330,9 @@ class _StreamHandler:
                     header=render.header(node),
                     watch_id=watch_id,
                     created=watch_pb2.WatchCreated(
-                        start_revision=watcher.next_revision, partial=bool(parts)
+                        start_revision=watcher.next_revision,
+                        partial=bool(parts),
+                        stale=create.allow_stale,
                     ),
                 )
             )

@@ -132,6 +132,11 @@ class EndpointFollower:
         self._revoked = False
         self._wake = asyncio.Event()
 
+    @property
+    def complete(self) -> bool:
+        """Whether `next` has returned all first lists, and with a prefix also `Signal.COMPLETE`."""
+        return self._first is None
+
     def note(self, service: str) -> None:
         """Notes that a service may have changed."""
         if service in self._reported or self._followers.exists(service):

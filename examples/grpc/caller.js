@@ -3,11 +3,14 @@ const { isIPv6 } = require("node:net");
 const { responses } = require("./cluster.js");
 
 let endpoints = [];
+let revision = 0;
 const join = ({ address, port }) => `${isIPv6(address) ? `[${address}]` : address}:${port}`;
 
 async function follow() {
-  for await (const response of responses("Follow", { service: "web" })) {
+  for await (const response of responses("Follow", { service: "web", allowStale: true })) {
     if (!response.service) continue; // a heartbeat
+    if (response.stale && Number(response.revision) <= revision) continue;
+    revision = Number(response.revision);
     endpoints = response.endpoints.map(join);
     console.log("endpoints:", ...endpoints);
   }

@@ -11,16 +11,21 @@ import java.util.regex.Pattern;
 
 /** Follows the service "web", and calls one of its instances every second: java Caller */
 class Caller extends TimerTask {
-    // Java has no JSON parser of its own. Use your program's instead of this pattern.
+    // Java has no JSON parser of its own. Use your program's instead of these patterns.
     static final Pattern ENDPOINT = Pattern.compile("\"address\":\"([^\"]+)\",\"port\":(\\d+)");
+    static final Pattern REVISION = Pattern.compile("\"revision\":(\\d+)");
     static final HttpClient CLIENT = HttpClient.newBuilder().version(HttpClient.Version.HTTP_1_1).build();
     static volatile List<String> endpoints = List.of();
+    static long revision;
 
     public static void main(String[] arguments) throws Exception {
         new Timer(true).schedule(new Caller(), 1000, 1000);
 
         Cluster.events("/api/v1/endpoints/web", null, (event, data) -> {
             if (event.equals("endpoints")) {
+                long found = Long.parseLong(REVISION.matcher(data).results().findFirst().orElseThrow().group(1));
+                if (data.contains("\"stale\":true") && found <= revision) return;
+                revision = found;
                 endpoints = ENDPOINT.matcher(data).results().map(m -> join(m.group(1), m.group(2))).toList();
                 System.out.println("endpoints: " + String.join(" ", endpoints));
             }

@@ -18,6 +18,8 @@ class Cluster {
             HttpURLConnection call = Settings.open(Settings.NODES[n % Settings.NODES.length], path);
             call.setConnectTimeout(5000);
             call.setReadTimeout(5000); // a node sends a line every 2 s
+            // With X-Coordinator-Stale, a node without a majority sends its last list of endpoints.
+            call.setRequestProperty("X-Coordinator-Stale", "cut-off");
             call.setDoOutput(body != null);
             try {
                 if (body != null) call.getOutputStream().write(body.getBytes(UTF_8));

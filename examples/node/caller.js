@@ -3,11 +3,14 @@ const { isIPv6 } = require("node:net");
 const { events } = require("./cluster.js");
 
 let endpoints = [];
+let revision = 0;
 const join = ({ address, port }) => `${isIPv6(address) ? `[${address}]` : address}:${port}`;
 
 async function follow() {
   for await (const [event, data] of events("GET", "/api/v1/endpoints/web")) {
     if (event !== "endpoints") continue;
+    if (data.stale && data.revision <= revision) continue;
+    revision = data.revision;
     endpoints = data.endpoints.map(join);
     console.log("endpoints:", ...endpoints);
   }

@@ -16,7 +16,8 @@ const tls = {
 };
 const scheme = tls.ca ? "https" : "http";
 const { request } = require(`node:${scheme}`);
-const headers = { "content-type": "application/json" };
+// With X-Coordinator-Stale, a node without a majority sends its last list of endpoints.
+const headers = { "content-type": "application/json", "x-coordinator-stale": "cut-off" };
 if (env.COORDINATOR_TOKEN) headers["authorization"] = `Bearer ${env.COORDINATOR_TOKEN}`;
 
 // Yields the events of a call, and throws if a node refuses the request.

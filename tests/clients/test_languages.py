@@ -288,3 +288,36 @@ def test_a_program_ends_if_it_is_refused_and_hears_of_a_takeover(site: Site, kin
     first.close()
     site.client.deregister("web", "a")
     second.expect_text("removed")
+
+
+@pytest.mark.parametrize("site", ["secure"], indirect=True)
+@pytest.mark.parametrize(
+    "kinds",
+    [
+        pytest.param(("node",), marks=pytest.mark.ci, id="node"),
+        pytest.param(KINDS, marks=pytest.mark.full, id="all"),
+    ],
+)
+def test_callers_start_without_a_majority(site: Site, kinds: tuple[str, ...]) -> None:
+    cluster, key = site.cluster, "/services/web/instances/python"
+    with greeter() as port:
+        site.client.put(key, f'{{"address": "127.0.0.1", "port": {port}}}')
+        site.start("node", "caller", COORDINATOR_ENDPOINTS=cluster.endpoints[2]).expect_text(
+            "hello"
+        )
+        cluster.kill(1)
+        cluster.kill(2)
+        callers = [site.start(kind, "caller") for kind in kinds]
+        late = site._connect(user="root", password="secret")
+        with late.discover("web", allow_stale=True) as view:
+            assert view.stale and [each.port for each in view.instances()] == [port]
+            for caller in callers:
+                caller.expect(lambda caller=caller: caller.lines.count("hello from python") > 2)
+                assert len(caller.lists()) == 1, "a stale list that is no newer must be skipped"
+            cluster.restart(1)
+            cluster.restart(2)
+            cluster.wait_ready()
+            site.client.delete(key)
+            for caller in callers:
+                caller.expect_list(set())
+            wait_until(lambda: not view.stale and not view.instances(), WAIT_S)

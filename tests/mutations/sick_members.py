@@ -6,6 +6,7 @@ from tests.mutations.host import of_host
 from tests.mutations.mutation import Mutation, of_consensus, of_node
 
 STALE = "tests/unit/server/test_stale.py"
+STALE_VIEWS = "tests/unit/client/services/test_stale_views.py"
 
 
 def simulated(name: str, module: str, old: str, new: str, test: str) -> Mutation:
@@ -19,6 +20,48 @@ RESIGNATION = "consensus/engine/resignation"
 SLOW_DISKS = "tests/simulation/test_slow_disks.py"
 
 MUTATIONS = [
+    Mutation(
+        "a-member-that-is-behind-gives-no-last-list",
+        "coordinator/node/health/freshness.py",
+        " and not self.behind and ",
+        " and ",
+        STALE_VIEWS,
+    ),
+    Mutation(
+        "a-restarted-member-gives-no-last-list",
+        "coordinator/node/health/freshness.py",
+        " and self.age_s is not None",
+        "",
+        STALE_VIEWS,
+    ),
+    Mutation(
+        "a-stale-list-replaces-no-newer-one",
+        "client/coordinator_client/_async/discovery.py",
+        "batch.revision >= revision",
+        "True",
+        STALE_VIEWS,
+    ),
+    Mutation(
+        "a-stale-list-is-not-saved",
+        "client/coordinator_client/_async/discovery.py",
+        " and self._confirmed:",
+        ":",
+        STALE_VIEWS,
+    ),
+    Mutation(
+        "a-view-leaves-the-node-of-its-stale-list",
+        "client/coordinator_client/_async/watch.py",
+        "if self._cursor.exhausted:",
+        "if False:",
+        STALE_VIEWS,
+    ),
+    Mutation(
+        "a-stream-of-stale-lists-ends",
+        "coordinator/catalog/last_lists.py",
+        "if follower.complete:",
+        "if False:",
+        "tests/unit/gateways/rest/test_stale_lists.py",
+    ),
     Mutation(
         "no-campaign-while-a-vote-waits-for-the-disk",
         "coordinator/consensus/engine/elections.py",

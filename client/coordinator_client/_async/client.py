@@ -28,7 +28,9 @@ from coordinator_client._async.webhooks import Webhooks
 from coordinator_client._async.writes import Writes
 from coordinator_client._model import calls
 from coordinator_client._model import values as model
+from coordinator_client._model.compares import selector
 from coordinator_client._model.operations import LEASE_ID_MIN, owner_id
+from coordinator_client._model.watch_cursor import WatchSpec
 from coordinator_client._process import forks
 from coordinator_client._shared import lazy, validation
 from coordinator_client._shared.tls import Tls
@@ -263,6 +265,7 @@ class Client(Coordination, Configuration, Administration, Accounts, Quotas, Webh
         on_error: Callable[[errors.CoordinatorError], object] | None = None,
         keep_in: str | os.PathLike[str] | None = None,
         keep_wait_s: float = KEEP_WAIT_S,
+        allow_stale: bool = False,
     ) -> api.ServiceView:
         """Returns a view of a service's instances: a context manager that is updated in the background.
 
@@ -273,9 +276,12 @@ class Client(Coordination, Configuration, Administration, Accounts, Quotas, Webh
 
         `keep_in`: a file in which the view stores the instances. If no node can be reached within `keep_wait_s` seconds
         at the next start of this program or another one, the view opens with the instances in the file, and is `stale`.
+
+        `allow_stale`: the view may also open with the last instances of a node that is cut off from the majority, if it
+        finds no current node within `keep_wait_s` seconds more. It is `stale` until it finds one.
         """
         callbacks.check(on_error=on_error)
-        watch = self.watch(layout.service_prefix(service), prefix=True, snapshot=True)
+        watch = self._watch_services(layout.service_prefix(service), allow_stale)
         table = service_table.ServiceTable(
             service,
             service_table.accepting(tag, zone),
@@ -296,6 +302,7 @@ class Client(Coordination, Configuration, Administration, Accounts, Quotas, Webh
         zone: str | None = None,
         proxies: bool = True,
         on_error: Callable[[errors.CoordinatorError], object] | None = None,
+        allow_stale: bool = False,
     ) -> api.ServicesView:
         """Returns a view of all services whose names begin with `prefix`, also of later ones. It takes one watch.
 
@@ -312,8 +319,13 @@ class Client(Coordination, Configuration, Administration, Accounts, Quotas, Webh
         tables = service_table.ServiceTables(
             lambda service: service_table.ServiceTable(service, *options)
         )
-        watch = self.watch(layout.ROOT + prefix, prefix=True, snapshot=True)
+        watch = self._watch_services(layout.ROOT + prefix, allow_stale)
         return api.ServicesView(watch, prefix, tables, on_error)
+
+    def _watch_services(self, prefix: str, allow_stale: bool) -> api.Watch:
+        validation.flag(allow_stale, "allow_stale")
+        spec = WatchSpec(selector(prefix, prefix=True), snapshot=True, allow_stale=allow_stale)
+        return api.Watch(self._connection, spec)
 
     async def instances(
         self, service: str, *, proxies: bool = True, local: bool = False

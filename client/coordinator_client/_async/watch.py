@@ -73,6 +73,8 @@ class Watch(Opening):
         self._released: io.Flag | None = None
         """See `Connection.hold_back`."""
         self._cursor = WatchCursor(spec)
+        if spec.allow_stale:
+            connection.login.allow_stale = True
         self._subscription: Subscription | None = None
         """None while it looks for a node."""
         self._closed = io.Flag()
@@ -257,6 +259,8 @@ class Watch(Opening):
         if self._subscription is None and not self._connection.login.ready:
             return await self._log_in(deadline)
         subscription = self._subscription or self._subscribe()
+        if self._cursor.exhausted:
+            return await self._try_next_node(subscription.endpoint, deadline)
         timeout_s = deadline.left_s()
         starting = not self._cursor.created
         if starting:

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Self
 import coordinator_client as api
 from coordinator_client import errors
 from coordinator_client._model.values import EventBatch
+from coordinator_client._model.watch_cursor import StaleSnapshot
 from coordinator_client._process import signals
 from coordinator_client._services.ejection import Ejection
 from coordinator_client._services.instances import Instance, validate_service
@@ -43,11 +44,40 @@ class Changes(Reader[Change]):
     """
 
 
+def _first_snapshot(
+    watch: Watch, title: str, wait_s: float, stored: StoredView | None = None
+) -> EventBatch:
+    """Returns the snapshot with which a view opens: a current one, or after `wait_s` the newest stale one."""
+    if stored is None:
+        watch.open()
+        best = watch.next(FILL_TIMEOUT_S)
+    else:
+        best = StaleSnapshot(stored.revision, snapshot=True, kvs=stored.kvs)
+    deadline = Deadline(wait_s)
+    try:
+        while isinstance(best, StaleSnapshot):
+            found = watch.next(deadline.left_s())
+            if _replaces(found, best.revision):
+                best = found
+    except errors.DeadlineExceeded:
+        signals.pass_on()
+        _log.warning(
+            "no node returned the current instances of %s within %s s: using those that were stored at revision %d",
+            title, wait_s, best.revision,
+        )  # fmt: skip
+    return best
+
+
+def _replaces(batch: EventBatch, revision: int) -> bool:
+    """Returns whether a view at this revision takes a batch. It takes every current one, also of a new cluster."""
+    return not isinstance(batch, StaleSnapshot) or batch.revision >= revision
+
+
 class ServiceView(LiveView[Change]):
     """The instances of a service, updated in the background; made by `Client.discover`.
 
     Use it as a context manager: when the block is entered, `instances()` returns the state of the cluster at that
-    moment or later. While no node can be reached, it returns the last known state.
+    moment or later, unless the view is `stale`. While no node can be reached, it returns the last known state.
     """
 
     def __init__(
@@ -65,8 +95,8 @@ class ServiceView(LiveView[Change]):
         self._table = table
         self._saver = keeper
         self._keep_wait_s = keep_wait_s
-        self._from_node = False
-        """Whether the instances come from a node; False: from a file."""
+        self._confirmed = False
+        """Whether the instances come from a current node; False: from a file, or a node that is cut off."""
 
     def restart_in_child(self) -> None:
         """See `LiveView`."""
@@ -92,7 +122,7 @@ class ServiceView(LiveView[Change]):
     @property
     def stale(self) -> bool:
         """Whether no node sends changes now, so that `instances()` is the last known state, perhaps from a file."""
-        return not (self._from_node and self._following)
+        return not (self._confirmed and self._following)
 
     def balancer(
         self,
@@ -117,32 +147,18 @@ class ServiceView(LiveView[Change]):
         """
         stored = None if self._saver is None else self._saver.load()
         with OnFailure(self.close):
-            if stored is None:
-                self._watch.open()
-                self._apply(self._watch.next(FILL_TIMEOUT_S))
-            else:
-                self._fill_in_time(stored)
+            self._apply(_first_snapshot(self._watch, self.service, self._keep_wait_s, stored))
             if self._saver is not None:
                 self._saver.start()
             self._start()
         return self
 
-    def _fill_in_time(self, stored: StoredView) -> None:
-        try:
-            self._apply(self._watch.next(self._keep_wait_s))
-        except errors.DeadlineExceeded:
-            signals.pass_on()
-            _log.warning(
-                "no node returned the instances of %s within %s s: using those that were stored at revision %d",
-                self.service, self._keep_wait_s, stored.revision,
-            )  # fmt: skip
-            self._table.apply(stored.batch())
-
     def _apply(self, batch: EventBatch) -> list[Change]:
-        changes = self._table.apply(batch)
-        if self._saver is not None:
+        changes = self._table.apply(batch) if _replaces(batch, self.revision) else []
+        self._confirmed = not isinstance(batch, StaleSnapshot)
+        # Another program may have written newer instances to the file.
+        if self._saver is not None and self._confirmed:
             self._saver.note(batch)
-        self._from_node = True
         return changes
 
     def __iter__(self) -> Changes:
@@ -197,6 +213,9 @@ class ServicesView(LiveView[Change]):
             watch, f"the view of {prefix}*", f"coordinator-discover-{prefix}*", on_error
         )
         self._tables = tables
+        self._prefix = prefix
+        self._confirmed = False
+        """Whether the instances come from a current node."""
 
     def restart_in_child(self) -> None:
         """See `LiveView`."""
@@ -214,7 +233,7 @@ class ServicesView(LiveView[Change]):
     @property
     def stale(self) -> bool:
         """Whether no node sends changes now, so that it has the last known state."""
-        return not self._following
+        return not (self._confirmed and self._following)
 
     def services(self) -> Mapping[str, tuple[Instance, ...]]:
         """Returns the instances of each service that has any, by its portable name, all as of one revision."""
@@ -227,13 +246,14 @@ class ServicesView(LiveView[Change]):
     def open(self) -> Self:
         """Waits until the view contains all instances, and returns it; raises Unavailable, DeadlineExceeded, …"""
         with OnFailure(self.close):
-            self._watch.open()
-            self._apply(self._watch.next(FILL_TIMEOUT_S))
+            self._apply(_first_snapshot(self._watch, f"{self._prefix}*", KEEP_WAIT_S))
             self._start()
         return self
 
     def _apply(self, batch: EventBatch) -> list[Change]:
-        return self._tables.apply(batch)
+        changes = self._tables.apply(batch) if _replaces(batch, self.revision) else []
+        self._confirmed = not isinstance(batch, StaleSnapshot)
+        return changes
 
     def __iter__(self) -> Changes:
         return self.changes()

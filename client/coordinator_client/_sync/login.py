@@ -31,6 +31,8 @@ class Login:
         """Counts the log-ins, so that one that failed for many calls is done only once."""
         self.ready = not credentials.password
         """Whether calls can be made without a log-in before."""
+        self.allow_stale = False
+        """Whether a node that is cut off may check the password. Other nodes refuse its token if that was outdated."""
         self._mutex = io.Mutex()
         self._flight = SingleFlight()
         self._failure: Failure | None = None
@@ -171,5 +173,7 @@ class Login:
                 if failed.failure.code is not Code.UNAUTHENTICATED:
                     raise
                 self._next_password = ""
-        request = auth_pb2.LoginRequest(user=user, password=self._credentials.password)
+        request = auth_pb2.LoginRequest(
+            user=user, password=self._credentials.password, allow_stale=self.allow_stale
+        )
         return (link.call(calls.LOGIN, request, timeout_s)).token

@@ -34,12 +34,14 @@ class Permission(_message.Message):
     def __init__(self, selector: _Optional[_Union[_common_pb2.Selector, _Mapping]] = ..., access: _Optional[_Union[Access, str]] = ...) -> None: ...
 
 class LoginRequest(_message.Message):
-    __slots__ = ("user", "password")
+    __slots__ = ("user", "password", "allow_stale")
     USER_FIELD_NUMBER: _ClassVar[int]
     PASSWORD_FIELD_NUMBER: _ClassVar[int]
+    ALLOW_STALE_FIELD_NUMBER: _ClassVar[int]
     user: str
     password: str
-    def __init__(self, user: _Optional[str] = ..., password: _Optional[str] = ...) -> None: ...
+    allow_stale: bool
+    def __init__(self, user: _Optional[str] = ..., password: _Optional[str] = ..., allow_stale: bool = ...) -> None: ...
 
 class LoginResponse(_message.Message):
     __slots__ = ("header", "token", "ttl_ms")

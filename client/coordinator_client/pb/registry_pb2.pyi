@@ -433,32 +433,36 @@ class RegistryWatchRequest(_message.Message):
     def __init__(self, service: _Optional[str] = ..., healthy: bool = ..., tag: _Optional[str] = ..., zone: _Optional[str] = ..., local: bool = ..., min_revision: _Optional[int] = ..., proxies: bool = ...) -> None: ...
 
 class FollowRequest(_message.Message):
-    __slots__ = ("service", "prefix", "tag", "zone", "proxies")
+    __slots__ = ("service", "prefix", "tag", "zone", "proxies", "allow_stale")
     SERVICE_FIELD_NUMBER: _ClassVar[int]
     PREFIX_FIELD_NUMBER: _ClassVar[int]
     TAG_FIELD_NUMBER: _ClassVar[int]
     ZONE_FIELD_NUMBER: _ClassVar[int]
     PROXIES_FIELD_NUMBER: _ClassVar[int]
+    ALLOW_STALE_FIELD_NUMBER: _ClassVar[int]
     service: str
     prefix: str
     tag: str
     zone: str
     proxies: bool
-    def __init__(self, service: _Optional[str] = ..., prefix: _Optional[str] = ..., tag: _Optional[str] = ..., zone: _Optional[str] = ..., proxies: bool = ...) -> None: ...
+    allow_stale: bool
+    def __init__(self, service: _Optional[str] = ..., prefix: _Optional[str] = ..., tag: _Optional[str] = ..., zone: _Optional[str] = ..., proxies: bool = ..., allow_stale: bool = ...) -> None: ...
 
 class FollowResponse(_message.Message):
-    __slots__ = ("header", "service", "revision", "endpoints", "complete")
+    __slots__ = ("header", "service", "revision", "endpoints", "complete", "stale")
     HEADER_FIELD_NUMBER: _ClassVar[int]
     SERVICE_FIELD_NUMBER: _ClassVar[int]
     REVISION_FIELD_NUMBER: _ClassVar[int]
     ENDPOINTS_FIELD_NUMBER: _ClassVar[int]
     COMPLETE_FIELD_NUMBER: _ClassVar[int]
+    STALE_FIELD_NUMBER: _ClassVar[int]
     header: _common_pb2.ResponseHeader
     service: str
     revision: int
     endpoints: _containers.RepeatedCompositeFieldContainer[Instance]
     complete: bool
-    def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., service: _Optional[str] = ..., revision: _Optional[int] = ..., endpoints: _Optional[_Iterable[_Union[Instance, _Mapping]]] = ..., complete: bool = ...) -> None: ...
+    stale: bool
+    def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., service: _Optional[str] = ..., revision: _Optional[int] = ..., endpoints: _Optional[_Iterable[_Union[Instance, _Mapping]]] = ..., complete: bool = ..., stale: bool = ...) -> None: ...
 
 class Change(_message.Message):
     __slots__ = ("type", "instance", "cause")

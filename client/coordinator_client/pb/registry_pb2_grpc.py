@@ -138,7 +138,7 @@ class RegistryServicer(object):
     def Follow(self, request, context):
         """Returns the endpoints that a caller should use: the whole list, at once and after each change. A slow caller gets
         only the newest list. A message comes at least every 2 seconds. A member that is cut off ends the call, and no call
-        begins with older data than an earlier one had, on whichever member.
+        begins with older data than an earlier one had, on whichever member, unless it has `allow_stale`.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')

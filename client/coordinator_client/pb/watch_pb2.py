@@ -25,7 +25,7 @@ _sym_db = _symbol_database.Default()
 from coordinator_client.pb import common_pb2 as coordinator__client_dot_pb_dot_common__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n!coordinator_client/pb/watch.proto\x12\x0e\x63oordinator.v1\x1a\"coordinator_client/pb/common.proto\"\xaa\x01\n\x0cWatchRequest\x12-\n\x06\x63reate\x18\x01 \x01(\x0b\x32\x1b.coordinator.v1.WatchCreateH\x00\x12-\n\x06\x63\x61ncel\x18\x02 \x01(\x0b\x32\x1b.coordinator.v1.WatchCancelH\x00\x12\x31\n\x08progress\x18\x03 \x01(\x0b\x32\x1d.coordinator.v1.WatchProgressH\x00\x42\t\n\x07request\"\xf0\x02\n\x0bWatchCreate\x12\x10\n\x08watch_id\x18\x01 \x01(\x03\x12*\n\x08selector\x18\x02 \x01(\x0b\x32\x18.coordinator.v1.Selector\x12\x16\n\x0estart_revision\x18\x03 \x01(\x03\x12\x15\n\rwith_snapshot\x18\x04 \x01(\x08\x12\x0f\n\x07prev_kv\x18\x05 \x01(\x08\x12\x0e\n\x06no_put\x18\x06 \x01(\x08\x12\x11\n\tno_delete\x18\x07 \x01(\x08\x12\x17\n\x0fprogress_notify\x18\x08 \x01(\x08\x12\x14\n\x0cmin_revision\x18\t \x01(\x03\x12\r\n\x05local\x18\n \x01(\x08\x12\x12\n\ncluster_id\x18\x0b \x01(\x04\x12\x0f\n\x07grouped\x18\x0c \x01(\x08\x12\x15\n\rseen_revision\x18\r \x01(\x03\x12\x15\n\rreadable_only\x18\x0e \x01(\x08\x12\x16\n\x0erequire_leader\x18\x0f \x01(\x08\x12\x17\n\x0fprogress_sparse\x18\x10 \x01(\x08\"\x1f\n\x0bWatchCancel\x12\x10\n\x08watch_id\x18\x01 \x01(\x03\"!\n\rWatchProgress\x12\x10\n\x08watch_id\x18\x01 \x01(\x03\"\xdc\x03\n\rWatchResponse\x12.\n\x06header\x18\x01 \x01(\x0b\x32\x1e.coordinator.v1.ResponseHeader\x12\x10\n\x08watch_id\x18\x02 \x01(\x03\x12/\n\x07\x63reated\x18\x03 \x01(\x0b\x32\x1c.coordinator.v1.WatchCreatedH\x00\x12\x31\n\x08snapshot\x18\x04 \x01(\x0b\x32\x1d.coordinator.v1.WatchSnapshotH\x00\x12-\n\x06\x65vents\x18\x05 \x01(\x0b\x32\x1b.coordinator.v1.WatchEventsH\x00\x12\x35\n\nprogressed\x18\x06 \x01(\x0b\x32\x1f.coordinator.v1.WatchProgressedH\x00\x12\x31\n\x08\x63\x61nceled\x18\x07 \x01(\x0b\x32\x1d.coordinator.v1.WatchCanceledH\x00\x12\x11\n\twatch_ids\x18\x08 \x03(\x03\x12.\n\x07grouped\x18\t \x03(\x0b\x32\x1d.coordinator.v1.WatchResponse\x12\x11\n\tspread_ms\x18\n \x01(\r\x12*\n\x08learners\x18\x0b \x01(\x0b\x32\x18.coordinator.v1.LearnersB\n\n\x08response\"7\n\x0cWatchCreated\x12\x16\n\x0estart_revision\x18\x01 \x01(\x03\x12\x0f\n\x07partial\x18\x02 \x01(\x08\"V\n\rWatchSnapshot\x12%\n\x03kvs\x18\x01 \x03(\x0b\x32\x18.coordinator.v1.KeyValue\x12\x10\n\x08revision\x18\x02 \x01(\x03\x12\x0c\n\x04last\x18\x03 \x01(\x08\":\n\x0bWatchEvents\x12+\n\x07\x62\x61tches\x18\x01 \x03(\x0b\x32\x1a.coordinator.v1.EventBatch\"#\n\x0fWatchProgressed\x12\x10\n\x08revision\x18\x01 \x01(\x03\"\xc9\x02\n\rWatchCanceled\x12\x34\n\x06reason\x18\x01 \x01(\x0e\x32$.coordinator.v1.WatchCanceled.Reason\x12\x1a\n\x12\x63ompacted_revision\x18\x02 \x01(\x03\x12\x0f\n\x07message\x18\x03 \x01(\t\x12\x16\n\x0eretry_after_ms\x18\x04 \x01(\r\"\xbc\x01\n\x06Reason\x12\x11\n\rREASON_CLIENT\x10\x00\x12\x14\n\x10REASON_COMPACTED\x10\x01\x12\x12\n\x0eREASON_INVALID\x10\x02\x12\x10\n\x0cREASON_LIMIT\x10\x03\x12\x16\n\x12REASON_UNAVAILABLE\x10\x04\x12\x12\n\x0eREASON_CLUSTER\x10\x05\x12\x1c\n\x18REASON_PERMISSION_DENIED\x10\x06\x12\x19\n\x15REASON_RIGHTS_CHANGED\x10\x07\x32Q\n\x05Watch\x12H\n\x05Watch\x12\x1c.coordinator.v1.WatchRequest\x1a\x1d.coordinator.v1.WatchResponse(\x01\x30\x01\x42<\n\x0e\x63oordinator.v1B\nWatchProtoP\x01Z\x1c\x63oordinator/v1;coordinatorv1b\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n!coordinator_client/pb/watch.proto\x12\x0e\x63oordinator.v1\x1a\"coordinator_client/pb/common.proto\"\xaa\x01\n\x0cWatchRequest\x12-\n\x06\x63reate\x18\x01 \x01(\x0b\x32\x1b.coordinator.v1.WatchCreateH\x00\x12-\n\x06\x63\x61ncel\x18\x02 \x01(\x0b\x32\x1b.coordinator.v1.WatchCancelH\x00\x12\x31\n\x08progress\x18\x03 \x01(\x0b\x32\x1d.coordinator.v1.WatchProgressH\x00\x42\t\n\x07request\"\x85\x03\n\x0bWatchCreate\x12\x10\n\x08watch_id\x18\x01 \x01(\x03\x12*\n\x08selector\x18\x02 \x01(\x0b\x32\x18.coordinator.v1.Selector\x12\x16\n\x0estart_revision\x18\x03 \x01(\x03\x12\x15\n\rwith_snapshot\x18\x04 \x01(\x08\x12\x0f\n\x07prev_kv\x18\x05 \x01(\x08\x12\x0e\n\x06no_put\x18\x06 \x01(\x08\x12\x11\n\tno_delete\x18\x07 \x01(\x08\x12\x17\n\x0fprogress_notify\x18\x08 \x01(\x08\x12\x14\n\x0cmin_revision\x18\t \x01(\x03\x12\r\n\x05local\x18\n \x01(\x08\x12\x12\n\ncluster_id\x18\x0b \x01(\x04\x12\x0f\n\x07grouped\x18\x0c \x01(\x08\x12\x15\n\rseen_revision\x18\r \x01(\x03\x12\x15\n\rreadable_only\x18\x0e \x01(\x08\x12\x16\n\x0erequire_leader\x18\x0f \x01(\x08\x12\x17\n\x0fprogress_sparse\x18\x10 \x01(\x08\x12\x13\n\x0b\x61llow_stale\x18\x11 \x01(\x08\"\x1f\n\x0bWatchCancel\x12\x10\n\x08watch_id\x18\x01 \x01(\x03\"!\n\rWatchProgress\x12\x10\n\x08watch_id\x18\x01 \x01(\x03\"\xdc\x03\n\rWatchResponse\x12.\n\x06header\x18\x01 \x01(\x0b\x32\x1e.coordinator.v1.ResponseHeader\x12\x10\n\x08watch_id\x18\x02 \x01(\x03\x12/\n\x07\x63reated\x18\x03 \x01(\x0b\x32\x1c.coordinator.v1.WatchCreatedH\x00\x12\x31\n\x08snapshot\x18\x04 \x01(\x0b\x32\x1d.coordinator.v1.WatchSnapshotH\x00\x12-\n\x06\x65vents\x18\x05 \x01(\x0b\x32\x1b.coordinator.v1.WatchEventsH\x00\x12\x35\n\nprogressed\x18\x06 \x01(\x0b\x32\x1f.coordinator.v1.WatchProgressedH\x00\x12\x31\n\x08\x63\x61nceled\x18\x07 \x01(\x0b\x32\x1d.coordinator.v1.WatchCanceledH\x00\x12\x11\n\twatch_ids\x18\x08 \x03(\x03\x12.\n\x07grouped\x18\t \x03(\x0b\x32\x1d.coordinator.v1.WatchResponse\x12\x11\n\tspread_ms\x18\n \x01(\r\x12*\n\x08learners\x18\x0b \x01(\x0b\x32\x18.coordinator.v1.LearnersB\n\n\x08response\"F\n\x0cWatchCreated\x12\x16\n\x0estart_revision\x18\x01 \x01(\x03\x12\x0f\n\x07partial\x18\x02 \x01(\x08\x12\r\n\x05stale\x18\x03 \x01(\x08\"V\n\rWatchSnapshot\x12%\n\x03kvs\x18\x01 \x03(\x0b\x32\x18.coordinator.v1.KeyValue\x12\x10\n\x08revision\x18\x02 \x01(\x03\x12\x0c\n\x04last\x18\x03 \x01(\x08\":\n\x0bWatchEvents\x12+\n\x07\x62\x61tches\x18\x01 \x03(\x0b\x32\x1a.coordinator.v1.EventBatch\"#\n\x0fWatchProgressed\x12\x10\n\x08revision\x18\x01 \x01(\x03\"\xc9\x02\n\rWatchCanceled\x12\x34\n\x06reason\x18\x01 \x01(\x0e\x32$.coordinator.v1.WatchCanceled.Reason\x12\x1a\n\x12\x63ompacted_revision\x18\x02 \x01(\x03\x12\x0f\n\x07message\x18\x03 \x01(\t\x12\x16\n\x0eretry_after_ms\x18\x04 \x01(\r\"\xbc\x01\n\x06Reason\x12\x11\n\rREASON_CLIENT\x10\x00\x12\x14\n\x10REASON_COMPACTED\x10\x01\x12\x12\n\x0eREASON_INVALID\x10\x02\x12\x10\n\x0cREASON_LIMIT\x10\x03\x12\x16\n\x12REASON_UNAVAILABLE\x10\x04\x12\x12\n\x0eREASON_CLUSTER\x10\x05\x12\x1c\n\x18REASON_PERMISSION_DENIED\x10\x06\x12\x19\n\x15REASON_RIGHTS_CHANGED\x10\x07\x32Q\n\x05Watch\x12H\n\x05Watch\x12\x1c.coordinator.v1.WatchRequest\x1a\x1d.coordinator.v1.WatchResponse(\x01\x30\x01\x42<\n\x0e\x63oordinator.v1B\nWatchProtoP\x01Z\x1c\x63oordinator/v1;coordinatorv1b\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -36,25 +36,25 @@ if not _descriptor._USE_C_DESCRIPTORS:
   _globals['_WATCHREQUEST']._serialized_start=90
   _globals['_WATCHREQUEST']._serialized_end=260
   _globals['_WATCHCREATE']._serialized_start=263
-  _globals['_WATCHCREATE']._serialized_end=631
-  _globals['_WATCHCANCEL']._serialized_start=633
-  _globals['_WATCHCANCEL']._serialized_end=664
-  _globals['_WATCHPROGRESS']._serialized_start=666
-  _globals['_WATCHPROGRESS']._serialized_end=699
-  _globals['_WATCHRESPONSE']._serialized_start=702
-  _globals['_WATCHRESPONSE']._serialized_end=1178
-  _globals['_WATCHCREATED']._serialized_start=1180
-  _globals['_WATCHCREATED']._serialized_end=1235
-  _globals['_WATCHSNAPSHOT']._serialized_start=1237
-  _globals['_WATCHSNAPSHOT']._serialized_end=1323
-  _globals['_WATCHEVENTS']._serialized_start=1325
-  _globals['_WATCHEVENTS']._serialized_end=1383
-  _globals['_WATCHPROGRESSED']._serialized_start=1385
-  _globals['_WATCHPROGRESSED']._serialized_end=1420
-  _globals['_WATCHCANCELED']._serialized_start=1423
-  _globals['_WATCHCANCELED']._serialized_end=1752
-  _globals['_WATCHCANCELED_REASON']._serialized_start=1564
-  _globals['_WATCHCANCELED_REASON']._serialized_end=1752
-  _globals['_WATCH']._serialized_start=1754
-  _globals['_WATCH']._serialized_end=1835
+  _globals['_WATCHCREATE']._serialized_end=652
+  _globals['_WATCHCANCEL']._serialized_start=654
+  _globals['_WATCHCANCEL']._serialized_end=685
+  _globals['_WATCHPROGRESS']._serialized_start=687
+  _globals['_WATCHPROGRESS']._serialized_end=720
+  _globals['_WATCHRESPONSE']._serialized_start=723
+  _globals['_WATCHRESPONSE']._serialized_end=1199
+  _globals['_WATCHCREATED']._serialized_start=1201
+  _globals['_WATCHCREATED']._serialized_end=1271
+  _globals['_WATCHSNAPSHOT']._serialized_start=1273
+  _globals['_WATCHSNAPSHOT']._serialized_end=1359
+  _globals['_WATCHEVENTS']._serialized_start=1361
+  _globals['_WATCHEVENTS']._serialized_end=1419
+  _globals['_WATCHPROGRESSED']._serialized_start=1421
+  _globals['_WATCHPROGRESSED']._serialized_end=1456
+  _globals['_WATCHCANCELED']._serialized_start=1459
+  _globals['_WATCHCANCELED']._serialized_end=1788
+  _globals['_WATCHCANCELED_REASON']._serialized_start=1600
+  _globals['_WATCHCANCELED_REASON']._serialized_end=1788
+  _globals['_WATCH']._serialized_start=1790
+  _globals['_WATCH']._serialized_end=1871
 # @@protoc_insertion_point(module_scope)

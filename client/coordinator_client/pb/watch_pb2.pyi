@@ -19,7 +19,7 @@ class WatchRequest(_message.Message):
     def __init__(self, create: _Optional[_Union[WatchCreate, _Mapping]] = ..., cancel: _Optional[_Union[WatchCancel, _Mapping]] = ..., progress: _Optional[_Union[WatchProgress, _Mapping]] = ...) -> None: ...
 
 class WatchCreate(_message.Message):
-    __slots__ = ("watch_id", "selector", "start_revision", "with_snapshot", "prev_kv", "no_put", "no_delete", "progress_notify", "min_revision", "local", "cluster_id", "grouped", "seen_revision", "readable_only", "require_leader", "progress_sparse")
+    __slots__ = ("watch_id", "selector", "start_revision", "with_snapshot", "prev_kv", "no_put", "no_delete", "progress_notify", "min_revision", "local", "cluster_id", "grouped", "seen_revision", "readable_only", "require_leader", "progress_sparse", "allow_stale")
     WATCH_ID_FIELD_NUMBER: _ClassVar[int]
     SELECTOR_FIELD_NUMBER: _ClassVar[int]
     START_REVISION_FIELD_NUMBER: _ClassVar[int]
@@ -36,6 +36,7 @@ class WatchCreate(_message.Message):
     READABLE_ONLY_FIELD_NUMBER: _ClassVar[int]
     REQUIRE_LEADER_FIELD_NUMBER: _ClassVar[int]
     PROGRESS_SPARSE_FIELD_NUMBER: _ClassVar[int]
+    ALLOW_STALE_FIELD_NUMBER: _ClassVar[int]
     watch_id: int
     selector: _common_pb2.Selector
     start_revision: int
@@ -52,7 +53,8 @@ class WatchCreate(_message.Message):
     readable_only: bool
     require_leader: bool
     progress_sparse: bool
-    def __init__(self, watch_id: _Optional[int] = ..., selector: _Optional[_Union[_common_pb2.Selector, _Mapping]] = ..., start_revision: _Optional[int] = ..., with_snapshot: bool = ..., prev_kv: bool = ..., no_put: bool = ..., no_delete: bool = ..., progress_notify: bool = ..., min_revision: _Optional[int] = ..., local: bool = ..., cluster_id: _Optional[int] = ..., grouped: bool = ..., seen_revision: _Optional[int] = ..., readable_only: bool = ..., require_leader: bool = ..., progress_sparse: bool = ...) -> None: ...
+    allow_stale: bool
+    def __init__(self, watch_id: _Optional[int] = ..., selector: _Optional[_Union[_common_pb2.Selector, _Mapping]] = ..., start_revision: _Optional[int] = ..., with_snapshot: bool = ..., prev_kv: bool = ..., no_put: bool = ..., no_delete: bool = ..., progress_notify: bool = ..., min_revision: _Optional[int] = ..., local: bool = ..., cluster_id: _Optional[int] = ..., grouped: bool = ..., seen_revision: _Optional[int] = ..., readable_only: bool = ..., require_leader: bool = ..., progress_sparse: bool = ..., allow_stale: bool = ...) -> None: ...
 
 class WatchCancel(_message.Message):
     __slots__ = ("watch_id",)
@@ -93,12 +95,14 @@ class WatchResponse(_message.Message):
     def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., watch_id: _Optional[int] = ..., created: _Optional[_Union[WatchCreated, _Mapping]] = ..., snapshot: _Optional[_Union[WatchSnapshot, _Mapping]] = ..., events: _Optional[_Union[WatchEvents, _Mapping]] = ..., progressed: _Optional[_Union[WatchProgressed, _Mapping]] = ..., canceled: _Optional[_Union[WatchCanceled, _Mapping]] = ..., watch_ids: _Optional[_Iterable[int]] = ..., grouped: _Optional[_Iterable[_Union[WatchResponse, _Mapping]]] = ..., spread_ms: _Optional[int] = ..., learners: _Optional[_Union[_common_pb2.Learners, _Mapping]] = ...) -> None: ...
 
 class WatchCreated(_message.Message):
-    __slots__ = ("start_revision", "partial")
+    __slots__ = ("start_revision", "partial", "stale")
     START_REVISION_FIELD_NUMBER: _ClassVar[int]
     PARTIAL_FIELD_NUMBER: _ClassVar[int]
+    STALE_FIELD_NUMBER: _ClassVar[int]
     start_revision: int
     partial: bool
-    def __init__(self, start_revision: _Optional[int] = ..., partial: bool = ...) -> None: ...
+    stale: bool
+    def __init__(self, start_revision: _Optional[int] = ..., partial: bool = ..., stale: bool = ...) -> None: ...
 
 class WatchSnapshot(_message.Message):
     __slots__ = ("kvs", "revision", "last")

@@ -14,7 +14,7 @@ from coordinator.api.registry.messages import (
     filter_of,
     instance_message,
 )
-from coordinator.catalog import listing
+from coordinator.catalog import last_lists, listing
 from coordinator.catalog.encoding import check_prefix_field, check_service_field
 from coordinator.catalog.endpoints import EndpointList, Signal, Wanted
 from coordinator.catalog.instances import Instance
@@ -108,23 +108,31 @@ class RegistryQueries:
         service, prefix = check_service_field(request.service), check_prefix_field(request.prefix)
         audience = audience_of(request)
         wanted, node = Wanted(service, prefix, request.tag, request.zone, audience), self._node
-        await self._catch_up(stream, local=False, min_revision=0)
+        stale = False
+        if request.allow_stale:
+            current_scheduler().admit(node.user, reads=True)
+            stale = await last_lists.catch_up(node, self._catalog, deadline_of(stream, node.timing))
+        else:
+            await self._catch_up(stream, local=False, min_revision=0)
         with (
             self._catalog.follow(wanted, "grpc", CLIENT.get()) as follower,
-            node.freshness.required(),
+            nullcontext() if stale else node.freshness.required(),
         ):
             while True:
                 found = await follower.next(node.user)
                 revision, parts = self._catalog.seen, []
                 head = registry_pb2.FollowResponse(
-                    header=render.header(node, revision),
+                    header=render.header(node, revision, local=stale),
                     revision=revision,
                     complete=found is Signal.COMPLETE,
+                    stale=stale,
                 )
                 if isinstance(found, EndpointList):
                     head.service = found.service
                     parts = [await found.encoded(_encoded_endpoint, node.user)]
                 await stream.send(PartlyEncoded(head, parts))
+                if stale:
+                    await last_lists.end_if_sent(node, follower)
 
     # --- Watch --------------------------------------------------------------------------------------
 

@@ -8,9 +8,11 @@ from typing import Annotated
 from aiohttp import web
 from msgspec import Meta, Struct
 
+from coordinator.catalog import last_lists
 from coordinator.catalog.encoding import check_prefix_field, check_service_field
 from coordinator.catalog.endpoints import EndpointFollower, Signal, Wanted
 from coordinator.catalog.instances import Instance
+from coordinator.gateways.interface import STALE
 from coordinator.gateways.kit.calls import HttpCall
 from coordinator.gateways.kit.endpoints import Endpoint
 from coordinator.gateways.kit.server_sent_events import (
@@ -22,7 +24,7 @@ from coordinator.gateways.kit.server_sent_events import (
 )
 from coordinator.gateways.rest.services import audience_of, catch_up, ports_of
 
-_EVENT = b'event: endpoints\ndata: {"service":"%b","revision":%d,"endpoints":[%b]}\n\n'
+_EVENT = b'event: endpoints\ndata: {"service":"%b","revision":%d,%b"endpoints":[%b]}\n\n'
 
 
 class Filter(Struct, kw_only=True):
@@ -59,6 +61,9 @@ async def follow_service(call: HttpCall, query: ServiceQuery) -> web.StreamRespo
     Each event `endpoints` has `service`, `revision` and the whole list `endpoints`. An endpoint has `id`, `address`,
     `port`, `weight`, `zone`, `version`, `tags`, `metadata`, `ports`, `state` and `guarded`. A slow caller gets only the
     newest list. A line comes at least every 2 seconds.
+
+    With the header `X-Coordinator-Stale: cut-off`, a node that is cut off sends its last list, with `"stale": true`,
+    and ends the stream.
     """
     return await _follow(call, query, check_service_field(query.service), "")
 
@@ -73,13 +78,20 @@ async def follow_services(call: HttpCall, query: PrefixQuery) -> web.StreamRespo
 
 async def _follow(call: HttpCall, query: Filter, service: str, prefix: str) -> web.StreamResponse:
     wanted = Wanted(service, prefix, query.tag, query.zone, audience_of(call, query.proxies))
-    await catch_up(call)
+    stale = False
+    # A header, because nodes of earlier releases refuse unknown parameters.
+    if call.request.headers.get(STALE) == "cut-off":
+        stale = await last_lists.catch_up(call.node, call.caller.catalog, call.deadline_s())
+    else:
+        await catch_up(call)
     with call.caller.catalog.follow(wanted, "http", call.peer) as follower:
         # The caller keeps its list, and loses nothing by trying another node as soon as this one is stale.
-        return await send_events(call, _events(call, follower), patience=lambda: 0.0)
+        return await send_events(
+            call, _events(call, follower, stale), for_state=not stale, patience=lambda: 0.0
+        )
 
 
-async def _events(call: HttpCall, follower: EndpointFollower) -> AsyncGenerator[bytes]:
+async def _events(call: HttpCall, follower: EndpointFollower, stale: bool) -> AsyncGenerator[bytes]:
     user = call.node.user
     while True:
         found = await follower.next(user)
@@ -87,10 +99,13 @@ async def _events(call: HttpCall, follower: EndpointFollower) -> AsyncGenerator[
         if found is Signal.HEARTBEAT:
             yield ping()
         elif found is Signal.COMPLETE:
-            yield event("complete", {"revision": revision})
+            yield event("complete", {"revision": revision} | ({"stale": True} if stale else {}))
         else:
             endpoints = await found.encoded(_encode, user, b",")
-            yield _EVENT % (found.service.encode(), revision, endpoints)
+            mark = b'"stale":true,' if stale else b""
+            yield _EVENT % (found.service.encode(), revision, mark, endpoints)
+        if stale:
+            await last_lists.end_if_sent(call.node, follower)
 
 
 def _encode(found: Instance) -> bytes:

@@ -123,6 +123,13 @@ class Freshness:
         """The same for `behind`."""
         return self.behind and self.is_stale() and self.behind
 
+    def offers_last_state(self) -> bool:
+        """Whether it is stale, but its state may be the best that clients can get.
+
+        A member that has not been current since its start may have applied only a part of its journal.
+        """
+        return self.is_stale() and not self.behind and self.age_s is not None
+
     def error(self) -> NotCurrent:
         """Returns the error for what a stale member refuses."""
         return NotCurrent(behind=self.behind)

@@ -19,14 +19,21 @@ import (
 var endpoints atomic.Pointer[[]string]
 
 func follow() error {
+	var revision int64
 	return cluster.Events("GET", "/api/v1/endpoints/web", nil, func(event string, data []byte) {
 		var list struct {
+			Revision  int64
+			Stale     bool
 			Endpoints []struct {
 				Address string
 				Port    json.Number
 			}
 		}
 		if event == "endpoints" && json.Unmarshal(data, &list) == nil {
+			if list.Stale && list.Revision <= revision {
+				return
+			}
+			revision = list.Revision
 			var found []string
 			for _, each := range list.Endpoints {
 				found = append(found, net.JoinHostPort(each.Address, each.Port.String()))

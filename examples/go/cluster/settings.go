@@ -19,6 +19,8 @@ var (
 )
 
 func init() {
+	// With X-Coordinator-Stale, a node without a majority sends its last list of endpoints.
+	header.Set("X-Coordinator-Stale", "cut-off")
 	if token := os.Getenv("COORDINATOR_TOKEN"); token != "" {
 		header.Set("Authorization", "Bearer "+token)
 	}

@@ -388,3 +388,20 @@ async def test_follow_sends_whole_lists(api: Api) -> None:
     stream.cancel()
     with pytest.raises(grpc.aio.AioRpcError, match="exclude each other"):
         await (await follow(api, service="pay", prefix="p")).read()
+
+
+async def test_follow_gives_the_last_list_to_those_who_ask(api: Api, monkeypatch) -> None:
+    monkeypatch.setattr("coordinator.catalog.last_lists.LINGER_S", 0)
+    await define(api, "a")
+    before = await follow(api, service="pay", allow_stale=True)
+    current = await before.read()
+    api.bus.make_stale(2)
+    during = await follow(api, service="pay", allow_stale=True)
+    last = await during.read()
+    assert (current.stale, last.stale) == (False, True)
+    assert (last.revision, last.endpoints) == (current.revision, current.endpoints)
+    for stream in (before, during, await follow(api, service="pay")):
+        assert (await refused(stream.read()))[1] == "NO_LEADER"
+    api.bus.make_stale(2, behind=True)
+    behind = await follow(api, service="pay", allow_stale=True)
+    assert (await refused(behind.read()))[1] == "BEHIND"

@@ -224,3 +224,10 @@ def test_messages_with_several_parts_for_several_watches() -> None:
 
 def test_empty_messages_are_accepted() -> None:
     assert not list(read_updates(watch_pb2.WatchResponse(header=HEADER)))
+
+
+def test_a_first_snapshot_that_broke_off_is_requested_again() -> None:
+    cursor = WatchCursor(WatchSpec(ALL, snapshot=True))
+    cursor.receive(Update(created(8).response, CLUSTER, revision=7))
+    request = cursor.request()
+    assert (request.with_snapshot, request.min_revision) == (True, 0)
