@@ -8,6 +8,7 @@ import socket
 
 from grpc_health.v1 import health_pb2
 
+from coordinator.checks.response_head import HEAD_BYTES_MAX
 from coordinator.net.outbound.resolver import EXHAUSTED, Address
 from coordinator_client._shared.check_definitions import GrpcTarget
 from coordinator_client._shared.grpc_channel import open_channel
@@ -29,6 +30,8 @@ def _options(authority: str, timeout_s: float) -> list[tuple[str, str | int]]:
         # Limits how long gRPC keeps connecting, and uses a file descriptor, after the check has ended.
         ("grpc.min_reconnect_backoff_ms", max(100, round(timeout_s * 1000))),
         ("grpc.max_receive_message_length", RESPONSE_BYTES_MAX),
+        ("grpc.max_metadata_size", HEAD_BYTES_MAX),
+        ("grpc.absolute_max_metadata_size", HEAD_BYTES_MAX),
     ]
 
 

@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
+import asyncio
 import dataclasses
+from functools import partial
 
 import aiohttp
 import msgspec
 from yarl import URL
 
+from coordinator.checks.response_head import HEAD_BYTES_MAX, TolerantHandler
 from coordinator.net.outbound.resolver import Address
 from coordinator.net.outbound.tls import client_context
 from coordinator_client._shared.check_definitions import HttpTarget
@@ -66,6 +69,8 @@ class HttpProbe:
         if self._session is None:
             # No limits here: the runner limits how many checks run at the same time, and the prober how long they take.
             connector = aiohttp.TCPConnector(limit=0, force_close=True, use_dns_cache=False)
+            # aiohttp has no public way to choose the protocol.
+            connector._factory = partial(TolerantHandler, loop=asyncio.get_running_loop())  # type: ignore[assignment]  # a subclass
             self._session = aiohttp.ClientSession(
                 connector=connector,
                 cookie_jar=aiohttp.DummyCookieJar(),
@@ -73,6 +78,7 @@ class HttpProbe:
                 headers={"User-Agent": USER_AGENT, "Accept": "*/*", "Accept-Encoding": "identity"},
                 auto_decompress=False,
                 trust_env=False,
+                max_field_size=HEAD_BYTES_MAX,
             )
         return self._session
 

@@ -95,6 +95,13 @@ MUTATIONS: list[Mutation] = [
         "http_probe",
     ),
     of_services(
+        "headers-are-read-up-to-a-limit",
+        "checks/response_head",
+        "_MAX = 256 * 1024",
+        "_MAX = 1 << 30",
+        "http_probe",
+    ),
+    of_services(
         "a-body-is-read-up-to-a-limit",
         "checks/http_probe",
         ".read(self._body_bytes_max - len(body))",

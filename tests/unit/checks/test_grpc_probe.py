@@ -42,8 +42,9 @@ async def test_the_status_of_the_health_service() -> None:
         await ask(port)
 
 
-async def test_an_unknown_status() -> None:
-    async def check(request: bytes, context: object) -> bytes:
+async def test_an_unknown_status_after_long_metadata() -> None:
+    async def check(request: bytes, context: grpc.aio.ServicerContext) -> bytes:
+        await context.send_initial_metadata((("policy", "x" * 20_000),))
         return b"\x08\x63"  # status: 99
 
     server = grpc.aio.server()

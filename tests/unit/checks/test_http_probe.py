@@ -11,6 +11,7 @@ from collections.abc import AsyncIterator
 import pytest
 
 from coordinator.checks.http_probe import HttpProbe
+from coordinator.checks.response_head import HEAD_BYTES_MAX
 from coordinator.net.outbound.resolver import Address, look_up
 from coordinator.settings.core import Limits
 from coordinator_client._shared.check_definitions import HttpTarget, parse_check
@@ -213,3 +214,31 @@ async def test_errors_of_tls_are_reported() -> None:
     assert wrong is not None and "TLS failed" in wrong
     await probe.close()
     server.close()
+
+
+GOOD = answer(body=b"good")
+HINTS = b"HTTP/1.1 103 Early Hints\r\nLink: </a>\r\n\r\n"
+CHUNKED = b"Transfer-Encoding: chunked\r\n"
+UNUSUAL = {
+    "long header": answer(200, b"good", b"Policy: %b\r\n" % (b"x" * 250_000)),
+    "long location": answer(200, b"good", b"Location: /%b\r\n" % (b"x" * 20_000)),
+    "many headers": answer(200, b"good", b"Set-Cookie: a=b\r\n" * 2_000),
+    "repeated length": answer(200, b"good", b"Content-Length: 4\r\n"),
+    "odd headers": answer(200, b"good", b"A b : \xff\r\nFolded: a\r\n b\r\n"),
+    "length and chunks": answer(200, b"4\r\ngood\r\n0\r\n\r\n", CHUNKED),
+    "long reason": GOOD.replace(b"x", b"x" * 9_000),
+    "no reason": GOOD.replace(b" x", b""),
+    "line feeds": GOOD.replace(b"\r", b""),
+    "interim responses": HINTS * 2 + GOOD,
+    "surplus body": GOOD + b" and more",
+}
+
+
+@pytest.mark.parametrize("kind", UNUSUAL)
+async def test_unusual_responses_pass(kind: str) -> None:
+    assert (await ask(UNUSUAL[kind], body_contains="good"))[0] is None
+
+
+async def test_the_headers_are_limited_together() -> None:
+    for long in (answer(headers=b"A: b\r\n" * 44_000), HINTS * 7_000 + GOOD):
+        assert f"more than {HEAD_BYTES_MAX} bytes" in str((await ask(long))[0])

@@ -1,0 +1,68 @@
+"""Reduces the head of a response to what a check needs, before aiohttp parses it.
+
+aiohttp refuses long, numerous, repeated and oddly named headers that browsers accept, and can't limit their total size.
+"""
+
+from __future__ import annotations
+
+import re
+
+from aiohttp import ClientPayloadError
+from aiohttp.client_proto import ResponseHandler
+
+HEAD_BYTES_MAX = 256 * 1024
+"""Of the status line and all headers, including those of interim responses."""
+
+_END = re.compile(rb"\n\r?\n")
+_INTERIM = re.compile(rb"\S+ +1(?!01)\d\d")
+_NEEDED = re.compile(rb"\n(content-length|transfer-encoding|location):([^\r\n]*)", re.IGNORECASE)
+_NO_HEADER = re.compile(rb"\n[^\s:][^:\n]*+\n")
+
+
+def _reduced(head: bytes) -> bytes:
+    headers = {name.lower(): value.strip() for name, value in reversed(_NEEDED.findall(head))}
+    if b"chunked" in headers.get(b"transfer-encoding", b"").lower():
+        headers.pop(b"content-length", None)
+    else:
+        headers.pop(b"transfer-encoding", None)
+    status = b" ".join(head.partition(b"\n")[0].split(maxsplit=2)[:2])
+    return b"\r\n".join((status, *map(b": ".join, headers.items()), b"", b""))
+
+
+class TolerantHandler(ResponseHandler):
+    """The protocol of a connection that carries one request."""
+
+    _head: bytearray | None = None
+    _start = 0
+    """Where the interim responses end."""
+    _in_body = False
+
+    def data_received(self, data: bytes) -> None:
+        """Holds data back until the head is complete."""
+        if self._in_body:
+            super().data_received(data)
+            return
+        head = self._head = self._head or bytearray()
+        searched = len(head) - 2
+        head += data
+        while end := _END.search(head, max(searched, self._start), HEAD_BYTES_MAX):
+            if not _INTERIM.match(head, self._start):
+                break
+            self._start = end.end()
+        if not b"HTTP/".startswith(head[:16].lstrip()[:5]):
+            self._refuse("the status line is invalid")
+        elif end and _NO_HEADER.search(whole := bytes(head[self._start : end.end()]).lstrip()):
+            self._refuse("a header has no colon")
+        elif end:
+            self._in_body, self._head = True, None
+            # Separately, so that a malformed body does not hide the status.
+            super().data_received(_reduced(whole))
+            if body := bytes(head[end.end() :]):
+                super().data_received(body)
+        elif len(head) >= HEAD_BYTES_MAX:
+            self._refuse(f"the headers have more than {HEAD_BYTES_MAX} bytes")
+
+    def _refuse(self, why: str) -> None:
+        self.set_exception(ClientPayloadError(why))
+        if self.transport is not None:
+            self.transport.close()
