@@ -335,4 +335,18 @@ MUTATIONS = [
         "True",
         "holds",
     ),
+    of_services(
+        "xds-ejects-only-on-request",
+        "gateways/xds/assignments",
+        " and all(each.ejectable for each in endpoints)",
+        "",
+        "streams",
+    ),
+    of_services(
+        "xds-leaves-a-placeholder",
+        "gateways/xds/streams",
+        "new = Assignment(old.vacated)",
+        "pass",
+        "streams",
+    ),
 ]

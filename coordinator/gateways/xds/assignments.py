@@ -23,7 +23,10 @@ ENDPOINTS_MAX = 10_000
 """Clients connect to all of them, and the sum of their weights must fit into 31 bits."""
 ZONES_MAX = 64
 """With more zones in a service, none is preferred, as each needs an encoding of its own."""
+EJECTION_KEY = "xds-ejection"
+"""Clients count an application's errors as failures, so they eject only if all endpoints have this metadata as `on`."""
 
+_LOOPBACK = 0x7F000001
 _NEAR, _FAR, _WEIGHTLESS = range(3)
 _MAPPED = bytes(10) + b"\xff\xff"
 """The beginning of an IPv6 address that stands for one of IPv4."""
@@ -35,11 +38,16 @@ class Assignment:
 
     content: bytes
     """The resource without its name."""
-    reachable: bool = False
-    """Whether it has an endpoint."""
-    redundant: bool = False
+    vacated: bytes = b""
+    """The same localities, each with only a placeholder that refuses connections: port 0 of a loopback address."""
+    ejects: bool = False
     """See `resources.cluster`."""
     _last: tuple[str, EncodedMessage] | None = field(default=None, compare=False)
+
+    @property
+    def reachable(self) -> bool:
+        """Whether it has an instance."""
+        return bool(self.vacated)
 
     def response(self, name: str, revision: int) -> EncodedMessage:
         """Returns the message for a target: the same one for all callers in a row who spell its name alike."""
@@ -53,6 +61,7 @@ class _Endpoint(NamedTuple):
     zone: str
     weight: int
     encoded: bytes
+    ejectable: bool
 
 
 async def assignment_of(found: EndpointList, zone: str, user: str, reports: Reports) -> Assignment:
@@ -102,7 +111,8 @@ async def _endpoints_of(
             break
         else:
             weight = WEIGHT_DEFAULT if each.weight is None else each.weight
-            found[place] = _Endpoint(each.zone or "", weight, resources.endpoint(*place))
+            ejectable = each.metadata.get(EJECTION_KEY) == "on"
+            found[place] = _Endpoint(each.zone or "", weight, resources.endpoint(*place), ejectable)
         if pace.due:
             await pace.pause()
     return list(found.values())
@@ -123,12 +133,16 @@ async def _arrange(endpoints: list[_Endpoint], zone: str, pace: Pace) -> Assignm
         tiers[tier][each.weight].append(each.encoded)
         if pace.due:
             await pace.pause()
-    localities = []
+    localities, vacated = list[bytes](), list[bytes]()
     # Priorities must have no gaps.
     for priority, tier in enumerate(sorted(tiers)):
         place = zone if tier == _NEAR else ""
         for weight, group in sorted(tiers[tier].items()):
             total = max(weight, 1) * len(group)
             localities.append(resources.locality(place, f"weight {weight}", priority, total, group))
+            nobody = resources.endpoint((_LOOPBACK + len(vacated)).to_bytes(4), 0)
+            vacated.append(resources.locality(place, f"weight {weight}", priority, 1, [nobody]))
             await pace.step()
-    return Assignment(b"".join(localities), bool(endpoints), len(endpoints) > len(tiers))
+    # Clients eject the only endpoint of a priority too, so some priority must have several.
+    ejects = len(endpoints) > len(tiers) and all(each.ejectable for each in endpoints)
+    return Assignment(b"".join(localities), b"".join(vacated), ejects)

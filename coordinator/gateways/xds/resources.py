@@ -56,15 +56,13 @@ def listener(name: str, cluster_name: str) -> bytes:
     return field(19, field(1, _text(1, _MANAGER) + field(2, routes + router)))
 
 
-def cluster(*, redundant: bool) -> bytes:
-    """Returns a cluster without its name. `redundant`: some priority has several endpoints.
-
-    Clients eject endpoints of each priority separately, and the only one of a priority too. That is allowed only if
-    another priority keeps some: an application's errors count as failures, and must not cause an outage.
-    """
+def cluster(*, ejects: bool) -> bytes:
+    """Returns a cluster without its name. `ejects`: whether clients stop calling endpoints whose calls fail."""
     from_this_stream = varint_field(2, 3) + field(3, field(1, field(3, b"")))
     # By default, clients fail all calls beyond 1,024 at a time.
     calls_max = field(10, field(1, _wrapped(4, 2**31 - 1)))
+    if not ejects:
+        return from_this_stream + calls_max
     outlier_detection = (
         _wrapped(2, 1),  # interval
         _wrapped(3, EJECTION_S),  # base_ejection_time
@@ -72,7 +70,7 @@ def cluster(*, redundant: bool) -> bytes:
         _wrapped(6, 0),  # enforcing_success_rate
         _wrapped(16, FAILED_PERCENT),  # failure_percentage_threshold
         _wrapped(17, 100),  # enforcing_failure_percentage
-        _wrapped(19, 1 if redundant else 2),  # failure_percentage_minimum_hosts
+        _wrapped(19, 1),  # failure_percentage_minimum_hosts
         _wrapped(20, CALLS_MIN),  # failure_percentage_request_volume
     )
     return from_this_stream + calls_max + field(19, b"".join(outlier_detection))

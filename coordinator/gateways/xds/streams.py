@@ -194,13 +194,17 @@ class DiscoveryStream:
 
     async def _update(self, name: str, new: Assignment) -> None:
         old = self._assignments.get(name)
+        if old and not new.content and self._agent.startswith("gRPC C-core"):
+            # It keeps the connections of a removed locality, and retries them ever more slowly. Dropping all calls
+            # as well would fail those with `wait_for_ready`.
+            new = Assignment(old.vacated)
         # Even if it is equal, so that the old one is freed.
         self._assignments[name] = new
-        if old and old.content == new.content:
+        if old and (old.content, old.ejects) == (new.content, new.ejects):
             return
         if name in self._wanted[LISTENER] and (not old or self._routed(old) != self._routed(new)):
             self._owe(LISTENER)
-        if name in self._wanted[CLUSTER] and (not old or old.redundant != new.redundant):
+        if name in self._wanted[CLUSTER] and (not old or old.ejects != new.ejects):
             self._owe(CLUSTER)
         await self._send_assignment(name)
 
@@ -243,5 +247,5 @@ class DiscoveryStream:
         if type_url == LISTENER:
             content = resources.listener(name, name if self._routed(assignment) else NOWHERE)
         else:
-            content = resources.cluster(redundant=assignment.redundant)
+            content = resources.cluster(ejects=assignment.ejects)
         return resources.resource(type_url, name, content)

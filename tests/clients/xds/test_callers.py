@@ -113,8 +113,9 @@ def test_the_own_zone_and_a_tag(programs, node):
 
 
 def test_a_frozen_instance_is_ejected(programs, file):
-    programs.add("a")
-    frozen, caller = programs.add_process("frozen"), programs.caller(file)
+    asking = {"xds-ejection": "on"}
+    programs.add("a", metadata=asking)
+    frozen, caller = programs.add_process("frozen", metadata=asking), programs.caller(file)
     caller.reaches("a", "frozen")
     frozen.send_signal(signal.SIGSTOP)
     began, timeout_s, outcomes = time.monotonic(), 0.2, []

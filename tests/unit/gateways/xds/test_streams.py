@@ -145,13 +145,26 @@ async def test_zones_and_weights(stage, zone, expected):
     assert localities((await stream.next())["a"]) == expected
 
 
-async def test_the_only_instance_is_never_ejected(stage):
-    await stage.add("a", 1)
+async def test_ejection_needs_several_instances_that_all_ask_for_it(stage):
+    asking = {"xds-ejection": "on"}
+    await stage.add("a", 1, metadata=asking)
     stream = stage.stream()
     await stream.ask("a", type_url=CLUSTER)
-    assert fields((await stream.next(CLUSTER))["a"], 19, 19, 1) == [2]
-    await stage.add("a", 2)
+    assert not fields((await stream.next(CLUSTER))["a"], 19)
+    await stage.add("a", 2, metadata=asking)
     assert fields((await stream.next(CLUSTER))["a"], 19, 19, 1) == [1]
+    await stage.add("a", 2)
+    assert not fields((await stream.next(CLUSTER))["a"], 19)
+
+
+async def test_grpcio_keeps_the_localities_of_a_stopped_service(stage):
+    await stage.add("a", 1, zone="x", weight=3)
+    stream = stage.stream(agent="gRPC C-core linux", zone="x")
+    await stream.ask("a")
+    before = (await stream.next())["a"]
+    await stage.put("a/state/1", {"state": "draining"})
+    after = (await stream.next())["a"]
+    assert fields(after, 2, 1) == fields(before, 2, 1) and localities(after) == [(0, 1, [0])]
 
 
 async def test_an_update_is_encoded_once_for_a_zone(stage, monkeypatch):
@@ -170,7 +183,8 @@ async def test_an_update_is_encoded_once_for_a_zone(stage, monkeypatch):
         monkeypatch.setattr(resources, name, counted)
     await stage.add("a", 2, zone="y")
     assert [await each.ports("a") for each in callers] == [[1, 2]] * 3 + [[2, 1]] * 3
-    assert sorted(made) == ["endpoint"] * 2 + ["locality"] * 4
+    # Each of the four localities is also encoded with its placeholder.
+    assert sorted(made) == ["endpoint"] * (2 + 4) + ["locality"] * (4 + 4)
 
 
 async def test_omitted_instances_are_reported(stage, monkeypatch):
