@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import functools
+import math
 import threading
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, cast
@@ -114,6 +115,7 @@ class Link(_PlainLink):
 
     A signal handler could stop or abort the main thread in the middle of a message, so its calls are `shielded`. That
     takes time. While it makes many calls, it makes them itself, on a second connection that nothing else depends on.
+    It never does so with grpcio, whose connections share a lock that a handler's exception can leave locked.
     """
 
     def __init__(self, *arguments: Any, **named: Any) -> None:
@@ -126,7 +128,7 @@ class Link(_PlainLink):
         """The same while the main thread makes a call on it, even if it was dropped meanwhile."""
         self._call_count, self._counted_since_s = 0, now_s()
         self._opening = threading.Lock()
-        self._refused_until_s = 0.0
+        self._refused_until_s = 0.0 if self._http2 else math.inf
         self._closed = False
 
     def call(

@@ -113,8 +113,9 @@ def put(client, stack):
 
 def busy_put(client, stack):
     link = client._connection._link(client.endpoint)
-    link._open_own()
-    assert link._own is not None
+    if link._http2:
+        link._open_own()
+        assert link._own is not None
     client.put("/key")
     return lambda: client.put("/key")
 
@@ -328,7 +329,7 @@ def test_shielded_work_leaves_no_thread():
 def test_only_a_busy_main_thread_has_a_second_connection(stage_thread, monkeypatch):
     monkeypatch.setattr(link_sync, "OWN_CALLS", 3)
     monkeypatch.setattr(link_sync, "OWN_S", WAIT_S)
-    with coordinator_client.connect(stage_thread.endpoints[0]) as client:
+    with coordinator_client.connect(stage_thread.endpoints[0], transport=HTTP2) as client:
         link = client._connection._link(client.endpoint)
         for _ in range(3):
             assert link._own is None
@@ -337,6 +338,15 @@ def test_only_a_busy_main_thread_has_a_second_connection(stage_thread, monkeypat
         link._counted_since_s -= WAIT_S + 1
         client.get("/key")
         assert link._own is None
+
+
+def test_a_busy_main_thread_stays_out_of_grpcio(stage_thread, monkeypatch):
+    monkeypatch.setattr(link_sync, "OWN_CALLS", 1)
+    monkeypatch.setattr(signals, "detach", detach := Mock(wraps=signals.detach))
+    with coordinator_client.connect(stage_thread.endpoints[0], transport=GRPCIO) as client:
+        client.get("/key")
+    started = {each.args[0].__name__ for each in detach.call_args_list}
+    assert started and "_open_own" not in started
 
 
 @pytest.mark.parametrize("code", [Code.UNAVAILABLE, Code.RESOURCE_EXHAUSTED])
