@@ -39,11 +39,11 @@ SCRIPTS = {
     "signal to all": """ trap 'echo caller' TERM; { "$@" sh -c 'kill 0'; } 2>/dev/null; echo $? """,
 }
 FLOCK = ["flock", "--close"]
-# In steps, because Python handles a signal that arrives just before a sleep only after it.
+# Python's own handler would only run after the sleep if SIGINT arrived just before it.
 SLEEP = (
     sys.executable,
     "-c",
-    "import time; print('ready', flush=True); any(map(time.sleep, [0.1] * 600))",
+    "import signal, time; signal.signal(signal.SIGINT, signal.SIG_DFL); print('ready', flush=True); time.sleep(60)",
 )
 
 
