@@ -17,9 +17,9 @@ MUTATIONS = 50
 MUTATIONS_S_MAX = 120
 SLICE_S_MAX = 180
 """After these times no further test begins, so that a slow machine stays within its time."""
-RUN_S_MAX = 36 * 60
+RUN_S_MAX = 38 * 60
 """Nor does one of these two parts begin a test after this time of the whole run."""
-LONG_LEFT_S_MIN = 6 * 60
+LONG_LEFT_S_MIN = 5 * 60
 """A slice includes the longest tests only if this much of that time is left."""
 SIMULATED_SEEDS = 40
 WITH_LOWEST = (
