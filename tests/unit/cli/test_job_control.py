@@ -23,10 +23,12 @@ LOGIN = (
     "for name in 'INT', 'TSTP', 'TTIN', 'TTOU': signal.signal(signal.Signals['SIG' + name], signal.SIG_DFL)\n"
     "os.execvp('bash', ['bash', '--norc', '--noediting', '-i'])"
 )
-ECHO = 'echo "ready"; while read line; do echo "got $line"; done'
+ECHO = 'echo "ready $$"; while read line; do echo "got $line"; done'
 IDLE = (
     "import os, signal, time; signal.signal(signal.SIGCONT, lambda *_: os.write(1, b'woken'))\n"
-    "print('ready', os.environ['WRAPPER']); time.sleep(60)"
+    "print('ready', os.environ['WRAPPER'])\n"
+    # A handler only runs after a sleep if its signal arrives just before that.
+    "for _ in range(600): time.sleep(0.1)"
 )
 CTRL_C, CTRL_Z = "\x03", "\x1a"
 PLACES = {
@@ -51,6 +53,31 @@ class Terminal:
             self._unread += os.read(self._descriptor, 4096).decode()
         before, _, self._unread = self._unread.partition(text)
         return before
+
+    def ready(self) -> str:
+        """Returns the process id that a command prints when it is ready."""
+        self.expect("ready ")
+        return self.expect("\r\n")
+
+    def signal(self, key: str, pid: str) -> str:
+        """Types Ctrl-C or Ctrl-Z, waits until the process has reacted, and returns the text before the prompt.
+
+        The shell only waits for its own child. A reader that has not yet reacted would take the next input.
+        """
+        self.type(key)
+        before = self.expect("prompt>")
+        wait_until(lambda: state_of(pid) in ("T", "Z", ""), 30)
+        return before
+
+
+def state_of(pid: str) -> str:
+    """Returns the letter that `ps` shows, or nothing if the process has ended."""
+    if sys.platform != "linux":
+        return subprocess.getoutput(f"ps -o state= -p {pid}").strip()[:1]
+    try:
+        return Path("/proc", pid, "stat").read_text().rpartition(") ")[2][:1]
+    except (FileNotFoundError, ProcessLookupError):
+        return ""
 
 
 @pytest.fixture
@@ -87,15 +114,13 @@ def test_a_command_that_reads_is_suspended_and_interrupted(
     wrapped, terminal: Terminal, place: str
 ) -> None:
     terminal.type("stty -tostop; " + PLACES[place].format(wrapped("sh", "-c", ECHO)) + "\n")
-    terminal.expect("ready")
+    reader = terminal.ready()
     terminal.type("one\n")
     terminal.expect("got one")
-    terminal.type(CTRL_Z)
-    assert "Stopped" in terminal.expect("prompt>")
+    assert "Stopped" in terminal.signal(CTRL_Z, reader)
     terminal.type("fg\ntwo\n")
     terminal.expect("got two")
-    terminal.type(CTRL_C)
-    assert "script goes on" not in terminal.expect("prompt>")
+    assert "script goes on" not in terminal.signal(CTRL_C, reader)
     terminal.type("echo code $?\n")
     terminal.expect("code 130")
 
@@ -107,12 +132,7 @@ def test_a_command_that_does_not_read_leaves_the_terminal_to_its_script(
     terminal.type(
         f'stty -tostop; sh -c \'"$@" & read line; echo "script got $line"; kill $!; wait\' sh {command}\n'
     )
-    terminal.expect("ready ")
-    state = Path("/proc", terminal.expect("\r\n"), "stat")
-    terminal.type(CTRL_Z)
-    assert "Stopped" in terminal.expect("prompt>")
-    # The shell only waits for the script to stop.
-    wait_until(lambda: sys.platform != "linux" or ") T " in state.read_text(), 30)
+    assert "Stopped" in terminal.signal(CTRL_Z, terminal.ready())
     terminal.type("fg\n")
     terminal.expect("woken")
     terminal.type("one\n")
