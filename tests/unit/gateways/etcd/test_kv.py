@@ -187,5 +187,8 @@ async def test_a_transaction_that_is_too_deeply_nested_to_be_parsed(etcd: Etcd) 
     call = etcd.call("etcdserverpb.KV/Txn", EncodedMessage(deep), pb.TxnResponse)
     message = "etcdserver: too many operations in txn request"
     refusal = await etcd.refused(call)
-    if not protobuf.__version__.startswith("6."):  # It does not say why it can't parse a message.
+    if protobuf.__version__.startswith("6."):  # It does not say why it can't parse a message.
+        malformed = etcd.call("etcdserverpb.KV/Txn", EncodedMessage(b"\xff"), pb.TxnResponse)
+        assert refusal == await etcd.refused(malformed)
+    else:
         assert refusal == ("INVALID_ARGUMENT", message)

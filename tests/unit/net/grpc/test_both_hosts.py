@@ -302,14 +302,18 @@ PACKED = framed(gzip.compress(put(b"hello"), mtime=0), 1)
         (ECHO, (HELLO + HELLO,), {}),
         (ECHO, (HELLO,), {"grpc_encoding": "gzip"}),
         (ECHO, (PACKED,), {"grpc_encoding": "gzip"}),
-        (ECHO, (PACKED,), {}),
-        (ECHO, (framed(b"nonsense", 1),), {"grpc_encoding": "gzip"}),
+        pytest.param(ECHO, (PACKED,), {}, marks=needs_recent_grpcio),
+        pytest.param(
+            ECHO, (framed(b"nonsense", 1),), {"grpc_encoding": "gzip"}, marks=needs_recent_grpcio
+        ),
         (ECHO, (framed(b"\xff"),), {}),
-        (ECHO, (b"\0" + (3_000_001).to_bytes(4, "big"),), {}),
+        pytest.param(
+            ECHO, (b"\0" + (3_000_001).to_bytes(4, "big"),), {}, marks=needs_recent_grpcio
+        ),
         (ECHO, (HELLO,), {"content_type": "application/grpc+proto"}),
-        (ECHO, (HELLO,), {"grpc_timeout": "soon"}),
+        pytest.param(ECHO, (HELLO,), {"grpc_timeout": "soon"}, marks=needs_recent_grpcio),
         (ECHO, (HELLO,), {"grpc_timeout": "20000000u"}),
-        (ECHO, (HELLO,), {"x_bin": "***"}),
+        pytest.param(ECHO, (HELLO,), {"x_bin": "***"}, marks=needs_recent_grpcio),
         (ECHO, (HELLO,), {"x_bin": "AAE"}),
         (ECHO, (framed(put(b"refuse")),), {}),
         (ECHO, (framed(put(b"fail")),), {}),
@@ -320,13 +324,14 @@ PACKED = framed(gzip.compress(put(b"hello"), mtime=0), 1)
         (COLLECT, (HELLO[:3], HELLO[3:] + HELLO[:7], HELLO[7:]), {}),
         (COLLECT, (HELLO + HELLO[:-1],), {}),
         (COLLECT, (PACKED + PACKED,), {"grpc_encoding": "gzip"}),
-        (COLLECT, (PACKED,), {}),
-        (COLLECT, (b"\0" + (3_000_001).to_bytes(4, "big"),), {}),
+        pytest.param(COLLECT, (PACKED,), {}, marks=needs_recent_grpcio),
+        pytest.param(
+            COLLECT, (b"\0" + (3_000_001).to_bytes(4, "big"),), {}, marks=needs_recent_grpcio
+        ),
         ("/test.Service/Slow", (HELLO,), {"grpc_timeout": "50m"}),
         (LINGER, (HELLO,), {"grpc_timeout": "50m"}),
     ],
 )
-@needs_recent_grpcio
 async def test_frames(
     both: Both, path: str, pieces: tuple[bytes, ...], extra: dict[str, Any]
 ) -> None:
