@@ -2,26 +2,30 @@
 
 from __future__ import annotations
 
+import io
 import os
 import sys
 import time
 import zlib
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
+from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
 
 from tests.parts import history, newcomer
-from tests.parts.commands import Command, make, module, pytest, run
+from tests.parts.commands import Command, Result, make, module, pytest, run
 from tests.parts.table import CI, GRPCIO, PARTS, Part
 
 MUTATIONS = 50
 MUTATIONS_S_MAX = 120
 SLICE_S_MAX = 180
 """After these times no further test begins, so that a slow machine stays within its time."""
-RUN_S_MAX = 38 * 60
+RUN_S_MAX = 35 * 60
 """Nor does one of these two parts begin a test after this time of the whole run."""
 LONG_LEFT_S_MIN = 5 * 60
 """A slice includes the longest tests only if this much of that time is left."""
 SIMULATED_SEEDS = 40
+IN_BACKGROUND = ("check", "simulation")
+"""These parts don't depend on timing, so they use the CPU time that the parts before them leave."""
 WITH_LOWEST = (
     "tests/cluster/test_client_async.py",
     "tests/cluster/test_client_sync.py",
@@ -63,14 +67,11 @@ def limited(part: Part, seed: int, time_s: int, *selection: str) -> Command:
 
 
 def plan(commit: str, left_s: int = RUN_S_MAX) -> dict[str, list[Command]]:
-    """Returns the parts. Those that find most in the least time come first."""
+    """Returns the parts. Those that mostly wait for other processes come first."""
     seed = seed_of(commit)
     seeds = f"{seed}..{seed + SIMULATED_SEEDS - 1}"
     two = ("-n2", "--dist=loadfile")
     return {
-        "check": [make("check")],
-        "test": [make("test")],
-        "simulation": [module("tests.simulation", "--seeds", seeds, "--jobs", "2")],
         "upgrade": [
             pytest(
                 "-n2",
@@ -86,7 +87,7 @@ def plan(commit: str, left_s: int = RUN_S_MAX) -> dict[str, list[Command]]:
             pytest(
                 *two,
                 "-m",
-                "not full and not ci",
+                "not full",
                 "tests/cluster/test_failover.py",
                 "tests/cluster/test_client_async.py",
                 "tests/cluster/test_client_sync.py",
@@ -130,6 +131,9 @@ def plan(commit: str, left_s: int = RUN_S_MAX) -> dict[str, list[Command]]:
         ],
         "eureka": [pytest("tests/eureka/test_programs.py", PROGRAMS="3")],
         "docs": [PARTS["docs"].command()],
+        "check": [make("check")],
+        "simulation": [module("tests.simulation", "--seeds", seeds, "--jobs", "2")],
+        "test": [make("test")],
         "ci": [CI.command()],
         "newcomer": [module(newcomer.__name__, newcomer.NEWEST, "SEED=1", "ARGS=--quiet")],
         "lowest": [
@@ -148,6 +152,34 @@ def plan(commit: str, left_s: int = RUN_S_MAX) -> dict[str, list[Command]]:
     }
 
 
+def run_in_background(name: str, commands: Sequence[Command]) -> tuple[Result, bytes]:
+    """Runs a part at the lowest priority. Returns its result and its output."""
+    output = io.BytesIO()
+    niced = [replace(each, words=("nice", "-n", "19", *each.words)) for each in commands]
+    return run(name, niced, output), output.getvalue()
+
+
+def run_parts(names: Sequence[str], commit: str) -> Iterator[Result]:
+    """Yields the results in the order of the names, up to the first failure."""
+    ends_at = time.monotonic() + RUN_S_MAX - int(os.environ.get("INSTALL_S", "0"))
+    with ThreadPoolExecutor(1) as background:
+        begun = {
+            name: background.submit(run_in_background, name, plan(commit)[name])
+            for name in names[1:]
+            if name in IN_BACKGROUND
+        }
+        for name in names:
+            if name in begun:
+                result, output = begun[name].result()
+                print(output.decode(errors="replace"), end="", flush=True)
+            else:
+                result = run(name, plan(commit, int(ends_at - time.monotonic()))[name])
+            yield result
+            if result.status:
+                background.shutdown(cancel_futures=True)
+                return
+
+
 def main(names: list[str]) -> int:
     # A result must not depend on luck. The slice and the simulation take their seeds from the commit.
     os.environ["SEED"] = os.environ.get("SEED") or "1"
@@ -155,16 +187,13 @@ def main(names: list[str]) -> int:
         os.environ["SKIPS_FAIL"] = "1"
     commit = history.commit()
     parts = plan(commit)
-    ends_at = time.monotonic() + RUN_S_MAX - int(os.environ.get("INSTALL_S", "0"))
     if unknown := [name for name in names if name not in parts]:
         sys.exit(f"There is no part {unknown[0]}. Choose from: {' '.join(parts)}")
-    results = {}
-    for name in names or parts:
-        result = results[name] = run(name, plan(commit, int(ends_at - time.monotonic()))[name])
-        if result.status:
-            print("", *results.values(), f"To repeat the part: .ci/run {name}", sep="\n")
-            return 1
+    results = {result.name: result for result in run_parts(names or [*parts], commit)}
     print("", *results.values(), sep="\n")
+    if failed := [name for name, result in results.items() if result.status]:
+        print(f"To repeat the part: .ci/run {failed[0]}")
+        return 1
     if "test" in results:
         print(results["test"].last_line)
     return 0

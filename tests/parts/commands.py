@@ -6,9 +6,10 @@ import os
 import subprocess
 import sys
 import time
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
+from typing import BinaryIO
 
 ROOT = Path(__file__).resolve().parents[2]
 MAKE = ("make", "--no-print-directory")
@@ -53,24 +54,29 @@ class Result:
         return f"{self.name:12}{minutes:3}:{seconds:02}  {'FAILED' if self.status else 'passed'}"
 
 
-def run(name: str, commands: Sequence[Command]) -> Result:
-    """Runs commands until one fails."""
-    print(f"\n==== {name}", flush=True)
+def run(name: str, commands: Sequence[Command], file: BinaryIO | None = None) -> Result:
+    """Runs commands until one fails. Their output goes to the file, or to stdout."""
+
+    def show(output: bytes) -> None:
+        (file or sys.stdout.buffer).write(output)
+        sys.stdout.buffer.flush()
+
+    show(f"\n==== {name}\n".encode())
     began_s, status, last_line = time.monotonic(), 0, ""
     for command in commands:
         if command.note:
-            print(command.note, flush=True)
+            show(f"{command.note}\n".encode())
         if command.needs:
             subprocess.run([*MAKE, *command.needs], cwd=ROOT, check=False)
-        status, last_line = _run(command)
+        status, last_line = _run(command, show)
         if status:
             break
     result = Result(name, status, time.monotonic() - began_s, last_line)
-    print(f"==== {result}", flush=True)
+    show(f"==== {result}\n".encode())
     return result
 
 
-def _run(command: Command) -> tuple[int, str]:
+def _run(command: Command, show: Callable[[bytes], None]) -> tuple[int, str]:
     """Returns the exit status and the last line of the output, which is also shown."""
     environment = os.environ | dict(command.variables)
     tail = b""
@@ -78,7 +84,6 @@ def _run(command: Command) -> tuple[int, str]:
         command.words, cwd=ROOT, env=environment, stdout=subprocess.PIPE, bufsize=0
     ) as program:
         while output := program.stdout.read(1 << 16):
-            sys.stdout.buffer.write(output)
-            sys.stdout.buffer.flush()
+            show(output)
             tail = (tail + output)[-1000:]
     return program.returncode, tail.decode(errors="replace").rstrip().rpartition("\n")[2]

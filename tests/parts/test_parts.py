@@ -57,7 +57,9 @@ def test_each_commit_simulates_its_own_seeds():
     assert ci.plan("a")["simulation"] == ci.plan("a")["simulation"] != ci.plan("b")["simulation"]
 
 
-def test_a_run_stops_at_the_first_failure(monkeypatch, capfd):
+@pytest.mark.parametrize("in_background", [(), ("bad",), ("bad", "last")])
+def test_a_run_stops_at_the_first_failure(monkeypatch, capfd, in_background):
+    monkeypatch.setattr(ci, "IN_BACKGROUND", in_background)
     parts = {
         "test": [Command(("echo", "3 passed"))],
         "bad": [Command(("false",)), Command(("echo", "not reached"))],
