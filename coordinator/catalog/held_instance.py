@@ -16,8 +16,8 @@ import msgspec
 from coordinator.catalog import registration, writes
 from coordinator.catalog.encoding import encode_state, state_kept
 from coordinator.catalog.instance_sessions import (
-    DISCONNECT_GRACE_MS,
     close_if_unused,
+    default_grace_ms,
     metadata_of,
     session_with,
 )
@@ -58,18 +58,24 @@ class HeldInstance:
     """An instance as one call sees it. The methods raise RequestError."""
 
     def __init__(
-        self, node: Node, system: Node, instance: registration.Registration, ttl_ms: int, run: str
+        self,
+        node: Node,
+        system: Node,
+        instance: registration.Registration,
+        ttl_ms: int,
+        run: str,
+        grace_ms: int | None,
     ) -> None:
         """`node`: that of the caller. `system`: only to look at sessions, as a user sees no metadata of others'.
 
-        `run`: tells runs of a program apart; empty: the definition does.
+        `run`: tells runs of a program apart; empty: the definition does. `grace_ms`: None for the default.
         """
         if len(run) > RUN_LENGTH_MAX:
             raise invalid("run", f"has {len(run)} characters, the limit is {RUN_LENGTH_MAX}")
         definition, state = registration.puts(node, instance)
         self.keys = definition.key, state.key
         self.ttl_ms = ttl_ms
-        self.grace_ms = min(DISCONNECT_GRACE_MS, ttl_ms)
+        self.grace_ms = default_grace_ms(ttl_ms) if grace_ms is None else grace_ms
         self.session = 0
         self._node = node
         self._system = system
@@ -99,6 +105,8 @@ class HeldInstance:
             self.session = owner.id
             return
         seed = msgspec.msgpack.encode((node.user, self.ttl_ms, self._metadata))
+        if self.grace_ms != default_grace_ms(self.ttl_ms):
+            seed += b"%d" % self.grace_ms
         id = (int.from_bytes(hashlib.sha256(seed).digest()[:8]) >> 2) + 1
         if node.state.session(id) is None:
             try:
@@ -123,7 +131,8 @@ class HeldInstance:
 
     def _own(self, id: int) -> Session | None:
         found = session_with(self._system, self._metadata, id)
-        return found if found is not None and found.ttl_ms == self.ttl_ms else None
+        times = found and (found.ttl_ms, found.disconnect_grace_ms)
+        return found if times == (self.ttl_ms, self.grace_ms) else None
 
     async def settle(self) -> Standing | None:
         """Registers the instance if that is due, and returns its standing. None: the session has ended."""

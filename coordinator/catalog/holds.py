@@ -130,12 +130,14 @@ class Holds:
         node.on_call_ended(self._take_over)
 
     @contextmanager
-    def hold(self, node: Node, wanted: Registration, ttl_ms: int, run: str) -> Iterator[Hold]:
+    def hold(
+        self, node: Node, wanted: Registration, ttl_ms: int, run: str, grace_ms: int | None = None
+    ) -> Iterator[Hold]:
         """Encloses a call. If the client ends it, which cancels the block or fails a write, the grace begins.
 
         See `HeldInstance` for the arguments. Raises RequestError.
         """
-        instance = HeldInstance(node, self._node, wanted, ttl_ms, run)
+        instance = HeldInstance(node, self._node, wanted, ttl_ms, run, grace_ms)
         hold = Hold(self, instance)
         if self._follower is None:
             self._follower = asyncio.create_task(self._follow())

@@ -17,7 +17,6 @@ from coordinator.state.commands import SessionClose
 from coordinator.state.model import Session, session_id, signed_id
 
 DISCONNECT_GRACE_MS = 1_000
-"""The default, if the request sets none."""
 
 CLOSINGS_MAX = 1_000
 """Sessions that are closed in parallel; further ones end by their TTL."""
@@ -29,6 +28,11 @@ _closings: set[asyncio.Task[None]] = set()
 
 
 Metadata = Mapping[str, str]
+
+
+def default_grace_ms(ttl_ms: int) -> int:
+    """Returns the disconnect grace of a session whose request sets none."""
+    return min(DISCONNECT_GRACE_MS, ttl_ms)
 
 
 def metadata_of(service: str, id: str, *, held: bool = False) -> Metadata:
@@ -60,7 +64,7 @@ async def kept_alive(
     # Chosen here, so that the session can be closed even if the reply to opening it is lost.
     session = new_session_id()
     if grace_ms is None:
-        grace_ms = min(DISCONNECT_GRACE_MS, ttl_ms)
+        grace_ms = default_grace_ms(ttl_ms)
     opened = False
     try:
         await open_session(

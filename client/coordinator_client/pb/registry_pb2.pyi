@@ -213,14 +213,16 @@ class RegisterResponse(_message.Message):
     def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., session: _Optional[int] = ..., ttl_ms: _Optional[int] = ...) -> None: ...
 
 class HoldRequest(_message.Message):
-    __slots__ = ("instance", "ttl_ms", "run")
+    __slots__ = ("instance", "ttl_ms", "run", "disconnect_grace_ms")
     INSTANCE_FIELD_NUMBER: _ClassVar[int]
     TTL_MS_FIELD_NUMBER: _ClassVar[int]
     RUN_FIELD_NUMBER: _ClassVar[int]
+    DISCONNECT_GRACE_MS_FIELD_NUMBER: _ClassVar[int]
     instance: Instance
     ttl_ms: int
     run: str
-    def __init__(self, instance: _Optional[_Union[Instance, _Mapping]] = ..., ttl_ms: _Optional[int] = ..., run: _Optional[str] = ...) -> None: ...
+    disconnect_grace_ms: int
+    def __init__(self, instance: _Optional[_Union[Instance, _Mapping]] = ..., ttl_ms: _Optional[int] = ..., run: _Optional[str] = ..., disconnect_grace_ms: _Optional[int] = ...) -> None: ...
 
 class HoldResponse(_message.Message):
     __slots__ = ("header", "listing", "session", "ttl_ms", "ping_ms", "state", "note")

@@ -33,9 +33,10 @@ class RegistryHolds:
         Converter(node.limits).check_size(request)
         with field_errors("instance."):
             instance = registration_of(request.instance)
+        grace_ms = request.disconnect_grace_ms if request.HasField("disconnect_grace_ms") else None
         last = b""
         with (
-            self._holds.hold(node, instance, ttl_ms, request.run) as hold,
+            self._holds.hold(node, instance, ttl_ms, request.run, grace_ms) as hold,
             self._renewing(stream.peer, hold.sessions),
         ):
             while True:

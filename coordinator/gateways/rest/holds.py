@@ -12,6 +12,7 @@ from coordinator.catalog import held_instance
 from coordinator.catalog.encoding import field_errors
 from coordinator.catalog.held_instance import Listing, Standing
 from coordinator.catalog.holds import Hold, Holds
+from coordinator.errors import invalid
 from coordinator.gateways.kit.calls import HttpCall
 from coordinator.gateways.kit.endpoints import Endpoint
 from coordinator.gateways.kit.server_sent_events import EVENT_STREAM, event, ping, send_events
@@ -27,6 +28,12 @@ class HeldRegistration(Registration, kw_only=True, forbid_unknown_fields=True):
         TtlSeconds,
         Meta(description="How long the instance outlasts its node or a network failure."),
     ] = held_instance.TTL_MS / 1000
+    disconnect_grace_s: Annotated[
+        float | None,
+        Meta(
+            description="How long the instance stays after its request is closed, from 0 to `ttl_s`. Default: 1."
+        ),
+    ] = None
     state: Annotated[
         str | None, Meta(description="The first state. A later call of the run keeps the state.")
     ] = None
@@ -63,7 +70,10 @@ class HoldApi:
             instance = instance_of(query, body)
             instance.definition()  # So that errors name the fields of this body.
         ttl_ms = ttl_ms_of(call, body.ttl_s)
-        with self._holds.hold(call.node, instance, ttl_ms, body.run or "") as hold:
+        if (grace_s := body.disconnect_grace_s) is not None and not 0 <= grace_s <= body.ttl_s:
+            raise invalid("disconnect_grace_s", "must be from 0 to ttl_s")
+        grace_ms = None if grace_s is None else min(round(1000 * grace_s), ttl_ms)
+        with self._holds.hold(call.node, instance, ttl_ms, body.run or "", grace_ms) as hold:
             return await send_events(call, _events(call, hold))
 
 

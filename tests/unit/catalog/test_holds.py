@@ -43,14 +43,16 @@ KEY = definition_key("pay", "a")
 class Call:
     """A program's call to one member."""
 
-    def __init__(self, stage: Stage, member: int, run: str, id: str, ttl_ms: int, **fields):
+    def __init__(
+        self, stage: Stage, member: int, run: str, id: str, ttl_ms: int, grace_ms=None, **fields
+    ):
         instance = registration.Registration(
             service="pay", id=id, **{"address": "10.0.0.1", "port": 80, **fields}
         )
         self.told, self.lines = [], []
         node = UserNode(stage.bus.nodes[member], stage.user)
         self.task = asyncio.create_task(
-            self._run(stage.holds[member].hold(node, instance, ttl_ms, run))
+            self._run(stage.holds[member].hold(node, instance, ttl_ms, run, grace_ms))
         )
 
     async def _run(self, holding) -> None:
@@ -160,6 +162,16 @@ async def test_a_closed_call_removes_the_instance_after_a_second(stage, after_s)
     call.close()
     assert 0.95 < await stage.time_until_gone() < 1.3
     assert stage.causes == [Cause.CONNECTION_LOST]
+
+
+@pytest.mark.parametrize("grace_s", [0, 6])
+async def test_a_run_chooses_its_grace(stage, grace_s) -> None:
+    (await stage.call()).close()
+    await stage.drain()
+    call = await stage.call(grace_ms=1000 * grace_s)
+    assert (stage.status, stage.causes) == ("draining", [])
+    call.close()
+    assert grace_s - 0.05 < await stage.time_until_gone() < grace_s + 0.3
 
 
 async def test_a_call_that_is_closed_during_a_renewal_does_so_too(stage) -> None:

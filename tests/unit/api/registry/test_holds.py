@@ -46,7 +46,13 @@ async def test_a_call_reports_changes_and_its_end_removes_the_instance(api: Api)
 
 
 @pytest.mark.parametrize(
-    "fields", [{"instance": {}}, {"ttl_ms": -1}, {"instance": INSTANCE | {"port": 70_000}}]
+    "fields",
+    [
+        {"instance": {}},
+        {"ttl_ms": -1},
+        {"disconnect_grace_ms": 10_001},
+        {"instance": INSTANCE | {"port": 70_000}},
+    ],
 )
 async def test_an_invalid_request_leaves_nothing(api: Api, fields) -> None:
     with pytest.raises(grpc.aio.AioRpcError) as refused:

@@ -71,6 +71,12 @@ async def test_a_program_that_stops_leaves_its_successor_alone(rest: Rest) -> No
             assert (await new.next())[1]["state"] == "draining"
 
 
+async def test_a_request_chooses_its_grace(rest: Rest) -> None:
+    async with held(rest, disconnect_grace_s=7.5) as events:
+        session = int((await events.next())[1]["session"])
+        assert rest.node.state.session(session).disconnect_grace_ms == 7_500
+
+
 async def test_null_is_a_missing_field(rest: Rest) -> None:
     nulls = dict.fromkeys(("ports", "metadata", "tags", "zone", "version", "checks", "note"))
     plain = await rest.put(PATH, BODY)
@@ -130,6 +136,7 @@ async def test_a_request_that_the_node_ends_starts_no_grace(rest: Rest, how, mon
         ({"port": 0}, "port"),
         ({"address": ""}, "address"),
         ({"ttl_s": 0.01}, "ttl_s: must be from 0.5 to 86400"),
+        ({"disconnect_grace_s": 11}, "disconnect_grace_s: must be from 0 to ttl_s"),
         ({"run": "x" * 257}, "run"),
         ({"state": "fine"}, "state"),
         ({"checks": {"c": {"kind": "smoke"}}}, "checks"),
