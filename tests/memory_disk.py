@@ -69,10 +69,12 @@ class MemoryDisk:
         """The names that are on the disk."""
         self._changes: list[tuple[str, MemoryFile | None]] = []
         """Names that were given to a file or removed (None), and are not on the disk yet."""
+        self.boots = 1
         self._folder_dirty = False
 
     def lose_power(self, chance: random.Random) -> None:
         """Stops and restarts the machine: keeps only data that may survive."""
+        self.boots += 1
         self._store_changes(chance.randint(0, len(self._changes)))
         for file in self.stored.values():
             file.lose_power(chance)
@@ -141,6 +143,9 @@ class MemoryDisk:
     def remove(self, name: str) -> None:
         self.file(name)
         self._change(name, None)
+
+    def boot_id(self) -> bytes:
+        return b"%d" % self.boots
 
     def sync_folder(self) -> None:
         if self._folder_dirty:

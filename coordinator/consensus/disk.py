@@ -80,6 +80,10 @@ class Disk(Protocol):
         """Returns once created, renamed and removed names are on stable storage."""
         ...
 
+    def boot_id(self) -> bytes:
+        """Returns what changes when the machine restarts, which may undo writes without a sync; empty: unknown."""
+        ...
+
 
 def replace_file(disk: Disk, name: str, content: bytes) -> None:
     """Replaces a small file atomically, or creates it; it is on disk when this returns. Raises OSError."""
@@ -191,3 +195,9 @@ class LocalDisk:
             _sync_all(descriptor)
         finally:
             os.close(descriptor)
+
+    def boot_id(self) -> bytes:
+        try:
+            return Path("/proc/sys/kernel/random/boot_id").read_bytes()
+        except OSError:
+            return b""

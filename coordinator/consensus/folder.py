@@ -6,7 +6,7 @@ import errno
 import fcntl
 import logging
 import os
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from pathlib import Path
 from typing import Literal
 
@@ -217,7 +217,7 @@ class Storage:
         if recovery.lost is not None:
             if not is_alone(self._identity.member_id, self.history.newest, self.folder_ids.members):
                 _log.error(
-                    "%s. This member neither votes nor serves until it has caught up from a leader",
+                    "%s. This member neither leads nor serves until it has caught up from a leader",
                     recovery.loss(),
                 )
             elif recovery.lacks_entries:
@@ -254,6 +254,18 @@ def is_alone(member: int, member_set: MemberSet, met: Iterable[int]) -> bool:
     """
     known = {each.id for each in member_set.members} | set(member_set.removed)
     return set(member_set.voters) == {member} and known.issuperset(met)
+
+
+def partner_of(member: int, member_sets: Sequence[MemberSet], met: Iterable[int]) -> int | None:
+    """Returns the other voter of a cluster of two without learners; None: it may have another size.
+
+    `member_sets`: the newest committed one, and the newest one. `met`: as for `is_alone`.
+    """
+    known = {member, *met} - set(member_sets[0].removed)
+    known.update(each.id for member_set in member_sets for each in member_set.members)
+    if len(known) == 2 and all(set(each.voters) == known for each in member_sets):
+        return min(known - {member})
+    return None
 
 
 def replace_content(

@@ -114,7 +114,7 @@ class Condition(msgspec.Struct, frozen=True, gc=False):
     dropped_out: bool = False
     """See `Consensus.drop_out`."""
     catching_up: bool = False
-    """Whether it has lost the end of its journal, and does not vote until it has those entries again."""
+    """Whether it has lost the end of its journal, and does not lead until it has those entries again."""
     incidents: tuple[Incident, ...] = ()
 
 

@@ -58,6 +58,9 @@ class Recovery:
         """Where the journal ended before it was shortened; None: it was not, or the member has caught up since."""
         if end is not None:
             self._compare(end)
+        if self.lost is not None:
+            own = (self.journal.term, self.journal.vote)
+            self.journal.set_state(*max(own, (self.lost.term, self.lost.vote)))
 
     @property
     def position(self) -> tuple[int, int]:
@@ -92,10 +95,7 @@ class Recovery:
         if journal.recovered_frame >= end.frame:
             journal.commit_index = max(journal.commit_index, end.commit_index)
         elif self.position < end.position or (journal.term, journal.vote) != (end.term, end.vote):
-            if self.lost is not None and self.lost.position > end.position:
-                end = end._replace(last_term=self.lost.last_term, last_index=self.lost.last_index)
-            self.lost = end
-            journal.set_state(end.term, end.vote)
+            self.lost = end if self.lost is None else end.merged(self.lost)
 
     def _check_start(self) -> None:
         snapshot_index = self.newest.index if self.newest is not None else 1

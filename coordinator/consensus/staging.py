@@ -61,6 +61,9 @@ class StagedDisk:
     def remove(self, name: str) -> None:
         self._disk.remove(PREFIX + name)
 
+    def boot_id(self) -> bytes:
+        return self._disk.boot_id()
+
     def sync_folder(self) -> None:
         self._disk.sync_folder()
 

@@ -167,8 +167,8 @@ MUTATIONS = [
     of_consensus(
         "term-notice-to-a-pre-vote-request",
         "engine/dispatch",
-        "self._send(member, TermNotice(core.term))\n        elif",
-        "pass\n        elif",
+        "self._send(member, TermNotice(core.term))\n        else",
+        "pass\n        else",
         "dispatch",
     ),
     of_consensus(

@@ -36,8 +36,8 @@ MUTATIONS = [
     of_consensus(
         "a-lost-vote-is-restored",
         "recovery",
-        "            journal.set_state(end.term, end.vote)",
-        "            pass",
+        "max(own, (self.lost.term, self.lost.vote))",
+        "own",
         "recovery",
     ),
     of_consensus(
@@ -55,10 +55,10 @@ MUTATIONS = [
         "folder",
     ),
     of_consensus(
-        "no-vote-while-catching-up",
-        "engine/dispatch",
-        "TimeoutNow() if self._catching_up.active:",
-        "TimeoutNow() if False:",
+        "no-vote-for-less-than-was-lost",
+        "engine/catching_up",
+        " and theirs >= lost.position",
+        "",
         "history_check",
     ),
     of_consensus(
@@ -71,7 +71,7 @@ MUTATIONS = [
     of_consensus(
         "catching-up-needs-a-read",
         "engine/catching_up",
-        " and self._read.done()",
+        " and confirmed",
         "",
         "history_check",
     ),
@@ -115,6 +115,41 @@ MUTATIONS = [
         "folder",
         "                check_not_forked(self._folder.disk)",
         "                pass",
+        "recovery",
+    ),
+    of_consensus(
+        "no-vote-by-an-outdated-record",
+        "engine/catching_up",
+        "if lost.exact and ",
+        "if ",
+        "history_check",
+    ),
+    of_consensus(
+        "no-vote-for-an-old-copy-of-the-partner",
+        "engine/catching_up",
+        " or request.last_index < committed",
+        "",
+        "history_check",
+    ),
+    of_consensus(
+        "uncommitted-entries-do-not-stop-two-voters",
+        "engine/catching_up",
+        "max(theirs, journal.position)",
+        "theirs",
+        "history_check",
+    ),
+    of_consensus(
+        "who-has-met-a-third-member-has-no-partner",
+        "folder",
+        "{member, *met}",
+        "{member}",
+        "recovery",
+    ),
+    of_consensus(
+        "a-second-loss-makes-no-record-exact",
+        "journal_end",
+        "self.exact and earlier.exact",
+        "self.exact",
         "recovery",
     ),
 ]

@@ -288,10 +288,11 @@ class Faults:
             self._later(2 * self._profile.down_s_max, self._lose_power, host)
 
     def shorten_journal(self) -> None:
-        """Always hits the same member, as the others must be a majority without it."""
+        """Always hits the same member, as the others must have all committed entries."""
         host = self._hosts.all[1 + self._profile.seed % self._profile.members]
         if host.up and not host.disk.faults:
             self._hosts.shorten_journal(host, self._chance)
+            host.disk.boots += self._chance.random() < 0.3
             self._boot_later(host)
 
     def _mend_disk(self, host: Host) -> None:

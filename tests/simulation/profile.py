@@ -45,7 +45,7 @@ SICKNESSES = {
 """Further kinds. They last long enough for a member to become stale, or for a leader to resign."""
 
 DAMAGES = {"shorten_journal": 3.0}
-"""Only for clusters that have a majority without one member, and keep their members."""
+"""Only for clusters that keep their two members, or always have a majority without one."""
 
 CALM = frozenset({"compact", "transfer", "members", "slow_link"})
 """Faults that need no repair."""
@@ -123,7 +123,9 @@ def profile_of(seed: int) -> Profile:
     sick = chance_of(seed, "sicknesses")
     sicknesses = {name: weight for name, weight in SICKNESSES.items() if sick.random() < 0.3}
     members = chance.choice((3, 3, 3, 3, 3, 5, 5, 4, 2, 1))
-    damaged = members >= 3 and "members" not in names and chance_of(seed, "damages").random() < 0.4
+    damaged = (
+        members >= (4 if "members" in names else 2) and chance_of(seed, "damages").random() < 0.4
+    )
     heartbeat_ms = chance.choice((40, 100))
     return Profile(
         seed=seed,

@@ -7,8 +7,12 @@ import random
 
 import pytest
 
+from coordinator.consensus.engine.catching_up import CatchingUp
+from coordinator.consensus.journal_end import END
+from coordinator.consensus.segments import PREFIX
 from coordinator.errors import DamageError, HistoryForked, RequestError
 from coordinator.state.commands import Put, Write
+from tests.simulation.disk import SimDisk
 from tests.simulation.hosts import Host
 from tests.simulation.world import World, run
 from tests.simulation.writers import propose
@@ -61,7 +65,7 @@ async def lead(world: World) -> Host:
 
 @pytest.mark.ci
 @pytest.mark.parametrize("seed", range(6))
-def test_a_member_with_a_shortened_journal_does_not_vote_until_it_has_caught_up(seed: int) -> None:
+def test_a_member_with_a_shortened_journal_does_not_vote_for_a_shorter_log(seed: int) -> None:
     async def work(world: World) -> None:
         hosts = world.hosts
         holder = await world.start()
@@ -86,6 +90,125 @@ def test_a_member_with_a_shortened_journal_does_not_vote_until_it_has_caught_up(
         assert await read(loser, b"/paid/29") and await read(absent, b"/paid/29")
 
     run(seed, 3, work)
+
+
+def cut_at(host: Host, content: bytes) -> None:
+    """Shortens the journal of a stopped member, so that it ends before the entry with some content."""
+    found = False
+    for name in sorted(name for name in host.disk.names() if name.startswith(PREFIX)):
+        if found:
+            host.disk.remove(name)
+        elif found := content in host.disk.read(name):
+            host.disk.truncate(name, host.disk.read(name).index(content))
+    assert found
+
+
+async def write_in_vain(leader: Host, count: int) -> None:
+    """Gives a leader without a majority entries that are not committed."""
+    assert leader.life is not None and leader.node is not None
+    for number in range(count):
+        leader.life.spawn(propose(leader.node, Write(Put(b"/unpaid/%d" % number, b""))))
+        await asyncio.sleep(0.03)
+
+
+@pytest.mark.ci
+@pytest.mark.parametrize("lost", [b"/paid/1", b"/unpaid/2"])
+def test_two_voters_go_on_although_the_shortened_log_went_further(lost: bytes) -> None:
+    async def work(world: World) -> None:
+        hosts = world.hosts
+        loser = await world.start()
+        await write(loser, b"paid", 3)
+        hosts.kill(hosts.all[world.followers(loser)[0]], power=True)
+        await write_in_vain(loser, 3)
+        hosts.kill(loser, power=False)
+        cut_at(loser, lost)
+        loser.disk.boots += 1
+        await world.start()
+        assert await read(loser, b"/paid/2") and not catching_up(loser) and not alarms(world)
+
+    run(1, 2, work)
+
+
+RIVALS = ("current", "behind", "of an earlier term", "beyond an outdated record")
+
+
+def election_after_a_loss(seed: int) -> None:
+    """All but one of a majority lose writes. While that one is down, only a rival that has them may be elected."""
+    chance = random.Random(seed)
+    kind, members = RIVALS[seed % len(RIVALS)], chance.choice((3, 3, 4, 5))
+
+    async def work(world: World) -> None:
+        hosts = world.hosts
+        first = await world.start()
+        others = [hosts.all[number] for number in world.followers(first)]
+        chance.shuffle(others)
+        (holder, *losers), rivals = others[: members // 2 + 1], [first, *others[members // 2 + 1 :]]
+        await write(first, b"early", 3)
+        await asyncio.sleep(0.3)
+        records = [loser.disk.read(END) for loser in losers]
+        if kind == "of an earlier term":
+            for host in others:
+                hosts.kill(host, power=False)
+            await write_in_vain(first, 12)
+        if kind != "current":
+            for host in rivals:
+                hosts.kill(host, power=False)
+            for host in (holder, *losers):
+                hosts.boot(host)
+        await write(await lead(world), b"paid", chance.randint(1, 4))
+        await asyncio.sleep(0.3)
+        for host in hosts.all.values():
+            hosts.kill(host, power=False)
+        outdated = kind == "beyond an outdated record"
+        for loser, record in zip(losers, records, strict=True):
+            cut_at(loser, b"/early/%d" % chance.randrange(3))
+            if outdated:
+                loser.disk.overwrite(END, record)
+                loser.disk.boots += 1
+        for host in (*losers, *rivals):
+            hosts.boot(host)
+        await asyncio.sleep(5)
+        assert await read(first, b"/paid/0") is not False, "an acknowledged write is lost"
+        assert (hosts.leader() is not None) == (kind == "current")
+        if not outdated or 2 * len(losers) < members:
+            await world.start()
+            for host in hosts.all.values():
+                assert await read(host, b"/paid/0") and not catching_up(host)
+            assert not alarms(world)
+
+    run(seed, members, work)
+
+
+@pytest.mark.ci
+@pytest.mark.parametrize("seed", range(4))
+def test_an_election_after_a_loss_keeps_all_writes(seed: int) -> None:
+    election_after_a_loss(seed)
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("seed", range(4, 60))
+def test_an_election_after_a_loss_keeps_all_writes_with_more_seeds(seed: int) -> None:
+    election_after_a_loss(seed)
+
+
+def admit_by_index(self, candidate, request):
+    return None if self.active and request.last_index < self._recovery.lost.last_index else request
+
+
+MISTAKES = {
+    "behind": (CatchingUp, "admit", lambda self, candidate, request: request),
+    "of an earlier term": (CatchingUp, "admit", admit_by_index),
+    "beyond an outdated record": (SimDisk, "boot_id", lambda _: b"always the same"),
+}
+"""By the rival that is elected if a member ignores its loss, the terms, or a restart of its machine."""
+
+
+@pytest.mark.ci
+@pytest.mark.parametrize("rival", MISTAKES)
+def test_a_planted_mistake_in_the_votes_loses_writes(rival: str, monkeypatch) -> None:
+    monkeypatch.setattr(*MISTAKES[rival])
+    with pytest.raises(AssertionError, match="an acknowledged write is lost"):
+        election_after_a_loss(RIVALS.index(rival))
 
 
 @pytest.mark.parametrize("seed", range(4))

@@ -114,10 +114,11 @@ class Dispatcher:
                     self._inbox.message_received(member, message.content)
                 else:
                     self._history_check.receive(member, notice)
-            case RequestVote() | TimeoutNow() if self._catching_up.active:
+            case TimeoutNow() if self._catching_up.active:
                 pass
             case RequestVote():
-                self._handle_vote_request(member, message)
+                if (request := self._catching_up.admit(member, message)) is not None:
+                    self._handle_vote_request(member, request)
             case Vote():
                 self._handle_vote(member, message)
             case PreVote():
@@ -176,8 +177,10 @@ class Dispatcher:
             self._send(member, RemovalNotice())
         elif question.term <= core.term:
             self._send(member, TermNotice(core.term))
-        elif not self._catching_up.active and self._elections.would_vote_for(member, question):
-            self._send(member, PreVoteGrant(question.term))
+        else:
+            admitted = self._catching_up.admit(member, question)
+            if admitted is not None and self._elections.would_vote_for(member, admitted):
+                self._send(member, PreVoteGrant(question.term))
 
     def _handle_vote_request(self, member: int, request: RequestVote) -> None:
         core = self._core

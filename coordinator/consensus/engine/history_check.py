@@ -147,7 +147,7 @@ class HistoryCheck:
                 f"had acknowledged entry {acknowledged}"
             )
             if check.catching_up:
-                # It knows, and does not vote meanwhile.
+                # It knows, and votes for no log that lacks them.
                 _log.warning("%s", message)
             else:
                 self._report(member, "shrunk-log", message, SHRUNK_S)

@@ -169,7 +169,7 @@ class Replica:
         self.reads = Reads(core, send, 2 * settings.heartbeat_ms / 1_000)
         self.staleness = Staleness(settings, core, self.reads)
         self.catching_up = CatchingUp(
-            self.storage.recovery, self.durability, self.reads, self._note_caught_up
+            core.this, self.storage, self.durability, self.reads, self._note_caught_up
         )
         self.history_check = HistoryCheck(
             core, journal, send, lambda: self.members, lambda: self.catching_up.active

@@ -59,6 +59,9 @@ class ReadOnlyDisk:
         del self._origins[name]
         self.removed.append(name)
 
+    def boot_id(self) -> bytes:
+        return self._disk.boot_id()
+
     def sync_folder(self) -> None:
         pass
 

@@ -137,12 +137,61 @@ async def test_a_process_that_returns_after_another_one_shows_a_clone(tmp_path: 
         assert incidents(stage) == [("clone", 2)]
 
 
+@pytest.mark.parametrize(
+    ("members", "rebooted", "term", "position", "granted"),
+    [
+        (3, False, 4, (2, 5), True),
+        (3, False, 4, (3, 3), True),
+        (3, False, 4, (2, 4), False),
+        (3, False, 4, (1, 9), False),
+        (3, False, 1, (2, 5), False),
+        (3, True, 4, (3, 9), False),
+        (2, True, 4, (2, 5), True),
+        (2, True, 4, (2, 3), True),
+        (2, False, 4, (2, 3), True),
+        (2, False, 4, (2, 2), False),
+    ],
+)
+async def test_votes_after_a_loss(
+    tmp_path: Path, members, rebooted, term, position, granted
+) -> None:
+    """The member had entries of term 2 up to 5, of which 3 was committed, and has lost the last one."""
+    async with Stage(tmp_path, members) as earlier:
+        earlier.append(2, 2, (1, 0), 1, (2, b"a"), (2, b"b"), (2, b"c"))
+        await earlier.settle()
+        earlier.append(2, 2, (4, 2), 3, (2, b"the last"))
+        await earlier.settle()
+    disk = earlier.disk
+    name = max(n for n in disk.names() if n.startswith(PREFIX))
+    disk.truncate(name, disk.read(name).rindex(b"the last"))
+    disk.boots += rebooted
+    async with Stage(tmp_path, members, disk=disk) as stage:
+        stage.receive(2, PreVote(term, *reversed(position)))
+        stage.receive(2, RequestVote(term, *reversed(position)))
+        await stage.settle()
+        assert len(stage.kept(PreVoteGrant)) == len(stage.kept(Vote)) == granted
+
+
+async def test_a_member_that_has_lost_only_its_vote_needs_no_leader(tmp_path: Path) -> None:
+    async with Stage(tmp_path) as earlier:
+        earlier.receive(2, RequestVote(5, 1, 0))
+        await earlier.settle()
+    name = max(n for n in earlier.disk.names() if n.startswith(PREFIX))
+    earlier.disk.truncate(name, earlier.disk.size(name) - 1)
+    async with Stage(tmp_path, disk=earlier.disk) as stage:
+        assert stage.engine.replica.storage.recovery.lost is not None
+        stage.receive(3, RequestVote(5, 1, 0))
+        await stage.until(lambda: stage.engine.replica.core.may_lead)
+        assert not stage.kept(Vote)
+
+
 @pytest.mark.parametrize("last", ["read", "entries"])
 async def test_catching_up_needs_the_lost_entries_and_a_read(tmp_path: Path, last: str) -> None:
     async with Stage(tmp_path) as earlier:
         earlier.append(2, 1, (1, 0), 1, (1, b"a"), (1, b"b"))
         await earlier.settle()
     earlier.disk.truncate(max(n for n in earlier.disk.names() if n.startswith(PREFIX)), 0)
+    earlier.disk.boots += 1
     async with Stage(tmp_path, disk=earlier.disk) as stage:
         stage.receive(3, PreVote(2, 9, 1))
         stage.receive(3, RequestVote(2, 9, 1))

@@ -6,10 +6,10 @@ from pathlib import Path
 
 import pytest
 
-from coordinator.consensus.folder import Storage
+from coordinator.consensus.folder import Storage, partner_of
 from coordinator.consensus.journal import NO_OP, REGULAR, Journal
 from coordinator.consensus.journal_end import END, LOST
-from coordinator.consensus.member_set import member_set_of
+from coordinator.consensus.member_set import member_set_of, with_learner, without
 from coordinator.consensus.segments import PREFIX
 from coordinator.consensus.settings import EngineSettings
 from coordinator.consensus.snapshots import Description, Snapshot
@@ -112,6 +112,43 @@ def test_a_lost_vote_is_restored(members: int) -> None:
     again = start(disk, members)
     assert (again.journal.term, again.journal.vote) == (9, 2)
     assert (LOST in disk.names()) == (members > 1)
+
+
+def test_a_lost_vote_outlasts_a_power_failure_during_the_start() -> None:
+    disk, storage = used()
+    storage.journal.set_state(9, 2)
+    storage.journal.sync()
+    shorten(disk, "at a frame")
+    Storage(EngineSettings("n1", make_peers(3), 5, Path(), ""), disk)
+    disk.truncate(END, 0)
+    journal = start(disk).journal
+    assert (journal.term, journal.vote) == (9, 2)
+
+
+@pytest.mark.parametrize("doubt", ["", "reboot", "earlier release", "no boot id"])
+def test_a_record_is_exact_if_the_loss_is_found_in_the_same_boot(doubt, monkeypatch) -> None:
+    if doubt == "no boot id":
+        monkeypatch.setattr(FaultDisk, "boot_id", lambda _: b"")
+    disk, _ = used()
+    disk.boots += doubt == "reboot"
+    if doubt == "earlier release":
+        disk.truncate(END, disk.size(END) - 4)
+    shorten(disk, "all files")
+    start(disk)
+    disk.boots += 1
+    write(start(disk).journal, 2)
+    shorten(disk, "at a frame")
+    lost = start(disk).recovery.lost
+    assert lost is not None and (lost.position, lost.exact) == ((4, 31), not doubt)
+
+
+def test_only_one_of_two_members_has_a_partner() -> None:
+    one, two, three = (member_set_of(make_peers(count)) for count in (1, 2, 3))
+    shrunk, growing = without(three, 3), with_learner(two, make_peers(3)[2])
+    assert partner_of(1, (two, two), [2]) == partner_of(1, (shrunk, shrunk), [2, 3]) == 2
+    assert partner_of(1, (two, two), [2, 3]) is None
+    for member_sets in ((one, two), (two, growing), (three, shrunk), (two, without(two, 2))):
+        assert partner_of(1, member_sets, [2]) is None
 
 
 def test_lost_entries_that_a_snapshot_has_are_no_loss() -> None:

@@ -28,7 +28,7 @@ TROUBLES: Mapping[str, tuple[str, str]] = {
         "Free space there or enlarge the disk. It returns by itself.",
     ),
     "journal-lost": (
-        "{name} has lost the end of its journal, and neither votes nor serves until it has caught up.",
+        "{name} has lost the end of its journal, and neither leads nor serves until it has caught up.",
         "Start the members that are down: the others must elect a leader without it. If they are too few, run "
         "`coordinator force-new-cluster` on the intact member with the newest log. Check its disk.",
     ),
