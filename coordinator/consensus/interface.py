@@ -116,6 +116,8 @@ class Condition(msgspec.Struct, frozen=True, gc=False):
     catching_up: bool = False
     """Whether it has lost the end of its journal, and does not lead until it has those entries again."""
     incidents: tuple[Incident, ...] = ()
+    snapshot_damaged: bool = False
+    """Whether it has found its newest snapshot damaged, and has not replaced it yet."""
 
 
 class Capture(Protocol):

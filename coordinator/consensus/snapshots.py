@@ -138,6 +138,10 @@ class SnapshotStore:
         """Returns part of the file, to be sent to another member. Raises OSError."""
         return self._disk.read(snapshot.name, offset, size)
 
+    def remove(self, snapshot: Snapshot) -> None:
+        """Raises OSError."""
+        self._remove_all([snapshot.name])
+
     def remove_older(self, newest: Snapshot, keep: Container[str] = ()) -> None:
         """Removes the snapshots before this one, except for those with a name in `keep`."""
         older = [name for name in self.names() if name < newest.name and name not in keep]

@@ -1,8 +1,10 @@
-"""Mutations of how members notice a shortened journal, and an old copy of a folder."""
+"""Mutations of how members notice a shortened journal, a damaged snapshot, and an old copy of a folder."""
 
 from __future__ import annotations
 
-from tests.mutations.mutation import of_consensus
+from tests.mutations.mutation import Mutation, of_consensus
+
+SNAPSHOTS = "tests/simulation/test_damaged_snapshots.py"
 
 MUTATIONS = [
     of_consensus(
@@ -151,5 +153,33 @@ MUTATIONS = [
         "self.exact and earlier.exact",
         "self.exact",
         "recovery",
+    ),
+    Mutation(
+        "a-refused-snapshot-is-checked",
+        "coordinator/consensus/engine/snapshot_transfer.py",
+        " and sending.complete:",
+        " and False:",
+        SNAPSHOTS,
+    ),
+    Mutation(
+        "a-snapshot-is-checked-for-a-backup",
+        "coordinator/consensus/engine/log_compaction.py",
+        "await self.verify(self.newest)",
+        "pass",
+        SNAPSHOTS,
+    ),
+    Mutation(
+        "a-replaced-snapshot-is-read-back",
+        "coordinator/consensus/engine/log_compaction.py",
+        "if self.damaged and not await",
+        "if False and not await",
+        SNAPSHOTS,
+    ),
+    Mutation(
+        "a-leader-without-a-snapshot-hands-over",
+        "coordinator/consensus/engine/replica.py",
+        "if self.log_compaction.repair_failed:",
+        "if False:",
+        SNAPSHOTS,
     ),
 ]

@@ -15,6 +15,7 @@ import errno
 import logging
 from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
 from time import perf_counter
 from typing import ParamSpec, TypeVar
 
@@ -25,7 +26,7 @@ from coordinator.consensus.journal import Journal
 from coordinator.consensus.member_set import ConfigurationHistory
 from coordinator.consensus.settings import EngineSettings
 from coordinator.consensus.snapshots import Description, Snapshot, SnapshotStore, SnapshotWriter
-from coordinator.errors import FatalError, RequestError, Status
+from coordinator.errors import DamageError, FatalError, RequestError, Status
 from coordinator.metrics.measures import Histogram
 from coordinator.settings.core import KIB, MIB
 from coordinator.work.freed_memory import return_freed_memory
@@ -37,7 +38,7 @@ T = TypeVar("T")
 ENTRIES_PER_STEP = 1_000
 """Entries that are freed in one turn of the event loop."""
 RETRY_S = 10.0
-"""Pause before another snapshot for a follower when there was no room for the last one."""
+"""Pause before another snapshot for a follower when there was no room for the last one, or it was damaged."""
 OPEN_ATTEMPTS_MAX = 3
 """A snapshot that is being written may be too old, and the next one may fail."""
 EARLY_STATE_SHARE = 1 / 3
@@ -150,6 +151,17 @@ class LogCompaction:
         self._writing_index = 0
         self.newest: Snapshot | None = None
         """The newest snapshot on disk, written by this member or received from a leader."""
+        self._damaged: Snapshot | None = None
+
+    @property
+    def damaged(self) -> bool:
+        """Whether the file of the newest snapshot was found to be damaged, and is not replaced yet."""
+        return self._damaged is not None and self._damaged is self.newest
+
+    @property
+    def repair_failed(self) -> bool:
+        """Whether an attempt to replace that file has just failed."""
+        return self.damaged and self._core.now() < self._retry_at
 
     @property
     def newest_index(self) -> int:
@@ -179,6 +191,9 @@ class LogCompaction:
         # A journal that stays large after a snapshot must grow before the next one.
         if size > limit and size > self._size_floor + limit // 4:
             self.begin()
+        elif self.damaged:
+            if not self.repair_failed:
+                self.begin()
         elif self.shortens_restart and self._has_time():
             self.begin(quiet=True)
 
@@ -212,7 +227,8 @@ class LogCompaction:
         if self._writing is None and not self._cancelled:
             self._saved_size = self._applier.size_bytes
             index = self._core.applied_index
-            if index <= max(self.newest_index, 1):
+            replaces = self.damaged and index == self.newest_index
+            if index <= max(self.newest_index, 1) and not replaces:
                 return None
             description = Description(index, self._core.term_at(index), self._history.at(index))
             capture = self._application.capture()
@@ -232,8 +248,11 @@ class LogCompaction:
     async def open(self) -> HeldSnapshot:
         """Returns a snapshot of the current state or a later one; its file stays until closed. Raises RequestError."""
         wanted = self._core.applied_index
+        if self.newest is not None and self.newest.index >= wanted:
+            # Without writes, every backup would be a copy of this one file.
+            await self.verify(self.newest)
         for _ in range(OPEN_ATTEMPTS_MAX):
-            if self.newest is not None and self.newest.index >= wanted:
+            if self.newest is not None and self.newest.index >= wanted and not self.damaged:
                 return HeldSnapshot(self.newest, self._store, self._held)
             writing = self.begin()
             if writing is None:
@@ -242,12 +261,29 @@ class LogCompaction:
         raise RequestError(
             Status.UNAVAILABLE,
             "NO_SNAPSHOT",
-            "this member could not write a snapshot: it is stopping, or its disk is full",
+            "this member could not write a snapshot: it is stopping, or its disk is full or faulty",
         )
+
+    async def verify(self, snapshot: Snapshot) -> bool:
+        """Reads a file again, and returns whether it is intact. If the newest one is not, another snapshot follows."""
+        try:
+            with closing(HeldSnapshot(snapshot, self._store, self._held)):
+                if await asyncio.to_thread(self._store.check, snapshot.name) == snapshot:
+                    return True
+        except (DamageError, OSError) as error:
+            if snapshot is self.newest or not isinstance(error, FileNotFoundError):
+                _log.error(
+                    "this member can't use its own snapshot, and replaces it: %s. Check its disk",
+                    error,
+                )
+        if snapshot is self.newest:
+            self._damaged = snapshot
+            self._changed()
+        return False
 
     def for_follower(self) -> Snapshot | None:
         """Returns the newest snapshot if the log in memory continues it; else starts another one, and returns None."""
-        if self.newest_index >= self._journal.first_index:
+        if self.newest_index >= self._journal.first_index and not self.damaged:
             return self.newest
         if self._core.now() >= self._retry_at:
             self.begin()
@@ -281,6 +317,12 @@ class LogCompaction:
             if snapshot is None:
                 return
             self._durations.observe(perf_counter() - began)
+            if self.damaged and not await self.verify(snapshot):
+                # This disk damages new files, too, so the journal keeps its entries.
+                if snapshot.index > self.newest_index:
+                    await self._on_thread(self._store.remove, snapshot)
+                self._postpone()
+                return
             if snapshot.index >= self.newest_index:
                 self.newest = snapshot
                 self._history.snapshot_taken(snapshot.index)
@@ -297,8 +339,7 @@ class LogCompaction:
             if isinstance(error, OSError) and error.errno in _FULL:
                 # The journal still has all entries. The next attempt follows when it has grown further.
                 _log.warning("no room to write a snapshot: %s", error)
-                self._size_floor = self._journal.size_bytes
-                self._retry_at = self._core.now() + RETRY_S
+                self._postpone()
                 return
             failure = FatalError(f"can't write a snapshot: {error}")
             failure.__cause__ = error
@@ -307,6 +348,10 @@ class LogCompaction:
             capture.release()
             self._writing = None
         self._changed()
+
+    def _postpone(self) -> None:
+        self._size_floor = self._journal.size_bytes
+        self._retry_at = self._core.now() + RETRY_S
 
     async def _write_slices(self, description: Description, capture: Capture) -> Snapshot | None:
         """Reads slices on the event loop; encodes, compresses and writes them on the thread. None: it was cancelled."""

@@ -182,7 +182,8 @@ class Replica:
             settings,
             core,
             self.storage.snapshots,
-            self.log_compaction.for_follower,
+            self._snapshot_to_send,
+            self.log_compaction.verify,
             send,
             self.failed,
         )
@@ -212,6 +213,13 @@ class Replica:
             transferring=lambda: self.leadership_transfer.active,
             changed=self.scheduler.request_pass,
         )
+
+    def _snapshot_to_send(self) -> Snapshot | None:
+        if self.log_compaction.repair_failed:
+            core = self.core
+            current = [m for m in core.others if core.match_index(m) >= core.first_index]
+            self.resignation.resign("it can't replace its damaged snapshot", current)
+        return self.log_compaction.for_follower()
 
     def recover(self) -> None:
         """Restores the snapshot and applies the committed entries after it. Raises OSError or DamageError."""
@@ -255,6 +263,7 @@ class Replica:
             overtaken=self.core.commit_index > self.journal.synced_index,
             dropped_out=self.resignation.dropped_out,
             catching_up=self.catching_up.active,
+            snapshot_damaged=self.log_compaction.damaged,
             incidents=self.history_check.incidents,
         )
 

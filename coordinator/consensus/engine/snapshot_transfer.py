@@ -1,7 +1,8 @@
 """Sends a snapshot to a follower whose next entry is no longer in the leader's log (InstallSnapshot).
 
 The file is sent in chunks, a few at a time, each acknowledged by its offset. A follower that misses a chunk reports how
-much it has. It uses the snapshot only after the whole file is checked and on disk.
+much it has. It uses the snapshot only after the whole file is checked and on disk. If it refuses the file, the
+leader checks its own copy before it sends anything again.
 """
 
 from __future__ import annotations
@@ -27,6 +28,8 @@ from coordinator_client._shared.sizes import size_text
 _log = logging.getLogger(__name__)
 AWAITED_S = 30.0
 """For how long the entries after a snapshot are kept for a follower that is not connected any more."""
+REFUSED_S_MAX = 30.0
+"""The pause before an intact file is sent once more to a follower that keeps refusing it doubles up to this."""
 _PAUSE_S_MAX = 0.1
 """Longest sleep of a sender that keeps to its rate, so that it soon notices its end."""
 
@@ -41,6 +44,12 @@ class _Sending:
     """When the next chunk may be sent."""
     reading: bool = False
     """Whether the next chunk is being read from the file."""
+    complete: bool = False
+    """Whether the last chunk was sent since the file was last checked."""
+    doubted: bool = False
+    """Whether the file must be checked before the next chunk."""
+    refused_s: float = 0.0
+    """The pause after the next check."""
 
 
 class SnapshotSender:
@@ -52,10 +61,12 @@ class SnapshotSender:
         core: Core,
         store: SnapshotStore,
         newest: Callable[[], Snapshot | None],
+        verify: Callable[[Snapshot], Awaitable[bool]],
         send: Send,
         failed: Callable[[BaseException], None],
     ) -> None:
-        """`newest` returns the snapshot to send; None while that is being written."""
+        """`newest` returns the snapshot to send; None while that is being written. `verify`: whether one is intact."""
+        self._verify = verify
         self._settings = settings
         self._core = core
         self._store = store
@@ -111,12 +122,21 @@ class SnapshotSender:
         snapshot, size = sending.snapshot, self._settings.snapshot_chunk_size_bytes
         try:
             while self._sending.get(member) is sending and self._window_open(sending):
+                if sending.doubted:
+                    await self._check(member, sending)
+                    continue
                 pause_s = sending.paced_until - self._core.now()
                 if pause_s > 0:
                     await asyncio.sleep(min(pause_s, _PAUSE_S_MAX))
                     continue
                 offset = sending.sent
-                content = await asyncio.to_thread(self._store.read, snapshot, offset, size)
+                try:
+                    content = await asyncio.to_thread(self._store.read, snapshot, offset, size)
+                except OSError:
+                    content = b""
+                if len(content) != min(size, snapshot.size - offset):
+                    sending.doubted = True
+                    continue
                 if self._sending.get(member) is not sending or offset != sending.sent:
                     continue
                 chunk = SnapshotChunk(
@@ -125,18 +145,23 @@ class SnapshotSender:
                 if not self._send(member, chunk):
                     return
                 sending.sent += len(content)
+                sending.complete |= sending.sent == snapshot.size
                 rate = self._settings.snapshot_bytes_per_s_max
                 sending.paced_until = self._core.now() + len(content) / rate
-        except FileNotFoundError:
-            # A newer snapshot has replaced it: the next call of `feed` starts with that one.
-            if self._sending.get(member) is sending:
-                del self._sending[member]
         except Exception as error:
             failure = FatalError(f"can't read the snapshot {snapshot.name}: {error}")
             failure.__cause__ = error
             self._failed(failure)
         finally:
             sending.reading = False
+
+    async def _check(self, member: int, sending: _Sending) -> None:
+        sending.doubted = sending.complete = False
+        if await self._verify(sending.snapshot):
+            sending.paced_until = self._core.now() + sending.refused_s
+            sending.refused_s = min(max(1.0, 2 * sending.refused_s), REFUSED_S_MAX)
+        elif self._sending.get(member) is sending:
+            del self._sending[member]  # The next call of `feed` starts with a newer snapshot.
 
     def note_match(self, member: int, match: int) -> None:
         """The follower's log matches up to `match`, so it may not need the snapshot any more."""
@@ -162,6 +187,8 @@ class SnapshotSender:
             return
         sending.heard_at = self._core.now()
         sending.acked = min(ack.offset, sending.snapshot.size)
+        if ack.resend and not ack.offset and sending.complete:
+            sending.doubted = True
         if ack.resend or sending.sent < sending.acked:
             sending.sent = sending.acked
         self.feed(member)

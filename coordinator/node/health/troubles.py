@@ -66,7 +66,9 @@ class Troubles:
             return "cut-off"
         if latency.slow or max(running_s, latency.last_s) > self._election_s:
             return "disk-slow"
-        return "behind" if stale else None
+        if stale:
+            return "behind"
+        return "snapshot-damaged" if condition.snapshot_damaged else None
 
     def check(self, now: float) -> None:
         """Must be called regularly."""

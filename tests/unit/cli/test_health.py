@@ -182,6 +182,13 @@ def test_no_leader_because_journals_are_shortened(patient: Patient) -> None:
     assert "b and c can't vote" in text and "check the connections" not in text
 
 
+def test_a_follower_is_not_blamed_for_the_damaged_snapshot_of_its_leader(patient: Patient) -> None:
+    patient.bus.members[0].sick = Condition(0.0, snapshot_damaged=True)
+    own = patient.c._progress._vitals
+    patient.c._progress._vitals = lambda: msgspec.structs.replace(own(), trouble="behind")
+    assert "The snapshot of a is damaged" in patient.finds(1, "warning troubles a")
+
+
 def test_a_member_that_stopped_for_a_fork_is_not_to_be_started(patient: Patient) -> None:
     patient.kill(3)
     fork = Incident("forked-history", 3, "c has stopped")

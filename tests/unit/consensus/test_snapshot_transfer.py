@@ -376,10 +376,11 @@ async def test_a_lost_file_ends_its_transfer(tmp_path: Path) -> None:
     async with Stage(tmp_path) as stage:
         term = await lead_with_snapshot(stage)
         await sent(stage)
-        (sending,) = stage.engine.replica.sender.in_use
+        sender = stage.engine.replica.sender
+        (sending,) = sender.in_use
         stage.disk.remove(sending.name)
         stage.receive(3, SnapshotAck(term, 102, 64, True))
-        await stage.until(lambda: not stage.engine.replica.sender.in_use)
+        await stage.until(lambda: all(each is not sending for each in sender.in_use))
         assert not stage.failures
 
 

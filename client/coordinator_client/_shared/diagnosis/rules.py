@@ -200,8 +200,18 @@ def _members(case: _Case) -> _Found:
             )
 
 
+def _leader_lacks_snapshot(case: _Case) -> bool:
+    """Returns whether it is the leader's fault if members stay behind."""
+    return any(
+        each.name == case.cluster.leader and vitals.trouble == "snapshot-damaged"
+        for each, vitals in case.running
+    )
+
+
 def _troubles(case: _Case) -> _Found:
     for each, vitals in case.running:
+        if vitals.trouble == "behind" and _leader_lacks_snapshot(case):
+            continue
         # Without any leader, all members are cut off, and `_majority` says why.
         if vitals.trouble in TROUBLES and (case.cluster.leader or vitals.trouble != "cut-off"):
             problem, advice = (text.format(name=each.name) for text in TROUBLES[vitals.trouble])
@@ -213,7 +223,7 @@ def _troubles(case: _Case) -> _Found:
 
 def _lag(case: _Case) -> _Found:
     for each, vitals in case.running:
-        if each.lag > LAG_ENTRIES_MAX and not vitals.trouble:
+        if each.lag > LAG_ENTRIES_MAX and not vitals.trouble and not _leader_lacks_snapshot(case):
             yield (
                 "warning",
                 each.name,

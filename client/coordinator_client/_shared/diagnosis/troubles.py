@@ -9,7 +9,14 @@ SYNC_S_MAX = 0.05
 """A sync of the journal that takes longer is slow."""
 
 Trouble = Literal[
-    "disk-hangs", "disk-low", "journal-lost", "disk-slow", "starved", "cut-off", "behind"
+    "disk-hangs",
+    "disk-low",
+    "journal-lost",
+    "disk-slow",
+    "starved",
+    "cut-off",
+    "snapshot-damaged",
+    "behind",
 ]
 
 UNFIT: tuple[Trouble, ...] = ("disk-hangs", "cut-off", "behind")
@@ -43,6 +50,10 @@ TROUBLES: Mapping[str, tuple[str, str]] = {
     "cut-off": (
         "{name} is cut off: it hears from no leader.",
         "Check the network between the members. It returns by itself.",
+    ),
+    "snapshot-damaged": (
+        "The snapshot of {name} is damaged, so members that are far behind can't catch up from it.",
+        "It writes a new one by itself; don't restart it before that. If this lasts, check its disk and free space.",
     ),
     "behind": (
         "{name} is behind the others, and sends its clients to them.",
