@@ -352,6 +352,9 @@ class Faults:
             )
             if gone is None:
                 return None
+            voters = sum(peer.voter and peer.id != gone.peer.id for peer in present)
+            if "shorten_journal" in self._profile.faults and voters < 3:
+                return None  # Two voters with a learner may rightly stop after that fault.
             return Remove(gone.peer.id)
         if self._changes >= self._profile.spares + 1:
             return None
