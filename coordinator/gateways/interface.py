@@ -258,6 +258,11 @@ class Host(Background, Protocol):
         """Whether clients must use TLS."""
         ...
 
+    @property
+    def waiting(self) -> str:
+        """What the node waits for before it serves all clients; empty: nothing."""
+        ...
+
     def addresses(self) -> Iterable[tuple[str, str]]:
         """Yields the addresses of all gateways: the name of the setting without `_address`, and its value."""
         ...

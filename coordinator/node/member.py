@@ -668,6 +668,11 @@ class MemberNode:
     async def transfer_leadership(self, target: int | None, deadline: float) -> int:
         return await self._administration.transfer_leadership(target, deadline)
 
+    @property
+    def founding(self) -> bool:
+        """Whether its cluster is new, and refuses some kinds of writes until all members have answered."""
+        return self._state_version.founding
+
     async def finalize_upgrade(self, deadline: float) -> None:
         await self.read(local=False, min_revision=0, deadline=deadline)
         await self._state_version.finalize(deadline)

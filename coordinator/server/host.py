@@ -17,6 +17,7 @@ from coordinator.errors import RequestError
 from coordinator.gateways.interface import Caller, Gateway, Host, SharedT, Site, User
 from coordinator.metrics.measures import Measures
 from coordinator.net.encryption import REVOCATION_CHECK_S, Encryption
+from coordinator.net.http.health import register_health
 from coordinator.net.http.listener import HttpListener
 from coordinator.net.rpc import Call, Service
 from coordinator.server.callers import NamedUser
@@ -69,6 +70,7 @@ class NodeHost:
         self.workers = workers
         self.services: list[Service] = []
         """The gRPC services of the gateways."""
+        self.waiting = ""
         self._access = access
         self._encryption = encryption
         self._declarations = {
@@ -81,7 +83,7 @@ class NodeHost:
         self.task = self._tasks.task
         self.on_stop = self._tasks.on_stop
         self._tcp: dict[str, TcpPort] = {}
-        self._udp: list[UdpPort] = []
+        self._udp: dict[str, UdpPort] = {}
         self._http = {
             HTTP_ADDRESS: self._http_server(
                 settings.limits.http_connections_max, "http_connections_max"
@@ -156,8 +158,8 @@ class NodeHost:
         if tls:
             raise ValueError(f"{address} must be declared with tls=False, as datagrams have no TLS")
         if where:
-            self._udp.append(
-                UdpPort(self._purpose, where, make, self.node.freshness.is_behind, refusal)
+            self._udp[address] = UdpPort(
+                self._purpose, where, make, self.node.freshness.is_behind, refusal
             )
 
     def http(
@@ -264,7 +266,7 @@ class NodeHost:
                 yield name.removesuffix("_address"), value
 
     def _ports(self) -> list[TcpPort | UdpPort]:
-        return [*self._tcp.values(), *self._udp]
+        return [*self._tcp.values(), *self._udp.values()]
 
     def bind(self) -> None:
         """Binds all addresses; connections wait until they are served. Raises ConfigError."""
@@ -282,8 +284,36 @@ class NodeHost:
             self._check_files(encryption, encryption.renewals)
             encryption.revoked.on_change(lambda: self._close_revoked(encryption))
 
+    def add_probes(self, not_ready: Callable[[], str]) -> None:
+        """Gives every address with HTTP /livez and /readyz. Must be called before `start`."""
+        for server in self._http.values():
+            register_health(server.listener, not_ready)
+
+    async def open_for_probes(self) -> None:
+        """Begins to answer HTTP on every address. Clients are refused, and told what this node is `waiting` for."""
+        for name, server in self._http.items():
+            server.listener.closed = self._refusal
+            if name in self._tcp:
+                await self._tcp[name].start()
+
+    def _refusal(self, request: web.Request) -> str:
+        port = (request.get_extra_info("sockname") or ("", -1))[1]
+        monitors = request.path == "/metrics" or self.settings.http_address.endswith(f":{port}")
+        return "" if monitors else f"this node is not ready: {self.waiting}"
+
+    async def open_for_operators(self) -> None:
+        """Like `open_for_probes`, but also serves HTTP on the client port, and DNS, which only reads."""
+        await self.open_for_probes()
+        self.listener.closed = None
+        for name, port in self._udp.items():
+            await port.start()
+            if name in self._tcp:
+                await self._tcp[name].start()
+
     async def open(self) -> None:
         """Begins to serve the addresses of the gateways."""
+        for server in self._http.values():
+            server.listener.closed = None
         for port in self._ports():
             await port.start()
 
@@ -336,7 +366,7 @@ class NodeHost:
         for name, server in self._http.items():
             if name not in self._tcp:
                 await server.listener.stop(grace_s)
-        for port in self._udp:
+        for port in self._udp.values():
             port.close()
         if self._revocation_check is not None:
             self._revocation_check.cancel()

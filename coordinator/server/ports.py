@@ -65,11 +65,11 @@ class UdpPort:
         self._open += _bind(self._purpose, self._address, socket.SOCK_DGRAM)
 
     async def start(self) -> None:
-        """Begins to serve."""
+        """Begins to serve. Idempotent."""
         loop = asyncio.get_running_loop()
         for place, bound in enumerate(self._open):
-            assert isinstance(bound, socket.socket)
-            self._open[place], _ = await loop.create_datagram_endpoint(self._make, sock=bound)
+            if isinstance(bound, socket.socket):
+                self._open[place], _ = await loop.create_datagram_endpoint(self._make, sock=bound)
 
     def close(self) -> None:
         """Closes the sockets. Idempotent."""
@@ -165,8 +165,9 @@ class TcpPort:
         self._sockets = _bind(self.endpoint.purpose, self.endpoint.address, socket.SOCK_STREAM)
 
     async def start(self) -> None:
-        """Begins to serve."""
-        self._rechecks = Rechecks(_Connection.identify_again)
+        """Begins to serve. Idempotent."""
+        if self._rechecks is None:
+            self._rechecks = Rechecks(_Connection.identify_again)
         while self._sockets:
             bound = self._sockets.pop()
             # Accepted connections inherit this.

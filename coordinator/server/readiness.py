@@ -1,4 +1,4 @@
-"""Tells systemd when the node is ready and when it stops, by the protocol of sd_notify(3)."""
+"""Tells systemd what the node waits for, when it is ready and when it stops, by the protocol of sd_notify(3)."""
 
 from __future__ import annotations
 
@@ -8,6 +8,13 @@ import socket
 
 READY = b"READY=1"
 STOPPING = b"STOPPING=1"
+MORE_TIME = b"EXTEND_TIMEOUT_USEC=60000000"
+"""Keeps systemd from ending the start within the next minute."""
+
+
+def status(text: str) -> bytes:
+    """Returns the state that sets the line in `systemctl status`."""
+    return b"STATUS=" + text.encode()
 
 
 def notify(state: bytes) -> None:

@@ -11,7 +11,7 @@ import signal
 import sys
 import threading
 import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -30,14 +30,13 @@ from coordinator.consensus.encryption import PeerTls
 from coordinator.consensus.engine.engine import Engine
 from coordinator.consensus.folder import IDENTITY
 from coordinator.consensus.settings import EngineSettings
-from coordinator.errors import RequestError
+from coordinator.errors import RequestError, Status
 from coordinator.gateways.interface import Gateway
 from coordinator.metrics.measures import CertificateStatus, Measures
 from coordinator.net.encryption import Encryption
 from coordinator.net.grpc.front.metrics import FrontCollector
 from coordinator.net.grpc.front.server import FrontServer
 from coordinator.net.grpc.front.users import Users
-from coordinator.net.http.health import register_health
 from coordinator.net.naming import split_address
 from coordinator.node.member import MemberNode
 from coordinator.schemas.prover import Prover
@@ -78,6 +77,15 @@ HAND_OVER_SHARE = 0.5
 
 ELECTIONS_AWAITED = 3
 """A node that starts waits for a leader for as long as this many elections may take. Then it serves clients anyway."""
+
+POLL_S = 0.01
+POLL_WAITING_S = 0.1
+"""How often a node that starts looks whether it may serve: during that time, and afterwards."""
+
+MORE_TIME_PERIOD_S = 10.0
+"""How often a member that waits for lost entries asks systemd for more time."""
+
+NOT_STARTED = "it has not started yet"
 
 LAST_SNAPSHOT_S = 4.0
 """How long a node that stops waits for a snapshot that shortens its next start."""
@@ -233,7 +241,8 @@ class Server:
         self._host = NodeHost(
             self._access, settings, gateways, self._measures, self._workers, self._encryption
         )
-        register_health(self._host.listener, self._not_ready)
+        self._host.add_probes(self._not_ready)
+        self._host.waiting = NOT_STARTED
         self._grpc = self._listen_for_grpc()
         self._opening: asyncio.Task[None] | None = None
         self._following: asyncio.Task[None] | None = None
@@ -251,11 +260,13 @@ class Server:
         regain = partial(answer_requests, system, Path(settings.data_dir), self._audit.record)
         self._health.task("requests to regain root", regain)
         if settings.auth_from_start:
-            self._health.task("authentication", partial(turn_authentication_on, system))
+            self._trust.task("authentication", partial(turn_authentication_on, system))
         if settings.rejoin:
             self._health.task("promotion", partial(promote_itself, system))
         self._gc_freezer = GcFreezer()
         self._serving = False
+        self._ready = asyncio.Event()
+        """Set once all ports are open."""
         self._stopping = False
 
     def _listen_for_grpc(self) -> FrontServer | GrpcAioServer:
@@ -283,9 +294,7 @@ class Server:
         """Returns why this member can't serve clients; empty: it can."""
         if self._stopping:
             return "it is stopping"
-        if not self._serving:
-            return "it has not started yet"
-        return self.node.freshness.problem
+        return self._host.waiting or self.node.freshness.problem
 
     def _fail(self, error: BaseException) -> None:
         if not self._failed.done():
@@ -306,17 +315,83 @@ class Server:
         self._opening = asyncio.create_task(self._open())
 
     async def _open(self) -> None:
-        """Begins to serve clients."""
+        """Begins to serve clients.
+
+        A new cluster may wait long for its last member. Operators get the client port meanwhile, to find or remove it.
+        """
         try:
-            await self._engine.caught_up()
-            await self._catch_up()
+            await self._regain_entries()
+            deadline = self._start_deadline()
+            await self._catch_up(deadline)
+            await self._await(self._lacks_first_steps, deadline)
             if self._engine.failure is not None:
                 return  # It has learned from the others that it must stop, so it must not report that it is ready.
-            await self._host.open()
+            lacking = self._lacks_first_steps()
+            await (self._host.open_for_operators() if lacking else self._host.open())
             await self._grpc.start()
+            self._note_serving()
+            if lacking:
+                await self._grpc.set_serving(False)
+                while self._tell(self._lacks_first_steps()):
+                    await asyncio.sleep(POLL_WAITING_S)
+                await self._host.open()
+            self._host.waiting = ""
+            self._ready.set()
         except Exception as error:
             self._fail(error)
+
+    def _start_deadline(self) -> float:
+        timeout_s = ELECTIONS_AWAITED * self.settings.timing.election_timeout_ms_max / 1000
+        return asyncio.get_running_loop().time() + timeout_s
+
+    async def _await(self, lacks: Callable[[], str], deadline: float) -> None:
+        loop = asyncio.get_running_loop()
+        while lacks() and loop.time() < deadline and self._engine.failure is None:
+            await asyncio.sleep(POLL_S)
+
+    def _lacks_entries(self) -> str:
+        if not self._engine.condition.catching_up:
+            return ""
+        return "it has lost the end of its journal, and waits to catch up from a leader"
+
+    def _lacks_first_steps(self) -> str:
+        """Returns why a new cluster does not take all kinds of writes yet; empty: it does."""
+        if self.node.founding:
+            others = (peer for peer in self._engine.members if peer.id != self.node.member.id)
+            absent = ", ".join(peer.name for peer in others if not self._engine.connected(peer.id))
+            return f"it is new, and waits for {absent or 'the first entries of its cluster'}"
+        if self.settings.auth_from_start and not self.node.state.accounts.enabled:
+            return "it waits until authentication is on"
+        return ""
+
+    def _tell(self, waiting: str) -> bool:
+        """Tells probes, systemd and the log what this node waits for. Returns whether there is anything."""
+        if waiting != self._host.waiting:
+            readiness.notify(readiness.status(waiting and f"Not ready: {waiting}"))
+            if waiting:
+                log.info(f"this node is not ready: {waiting}")
+            self._host.waiting = waiting or NOT_STARTED
+        return bool(waiting)
+
+    async def _regain_entries(self) -> None:
+        """Waits until a member with a shortened journal has caught up. It answers probes, as no restart helps."""
+        if not self._lacks_entries():
             return
+        self._tell(self._lacks_entries())
+        await self._await(self._lacks_entries, self._start_deadline())
+        if why := self._lacks_entries():
+            await self._host.open_for_probes()
+            if isinstance(self._grpc, FrontServer):
+                message = f"this node is not ready: {why}"
+                await self._grpc.start(
+                    RequestError(Status.UNAVAILABLE, "NOT_READY", message, {"applied": "no"})
+                )
+        while self._tell(self._lacks_entries()):
+            readiness.notify(readiness.MORE_TIME)
+            with contextlib.suppress(TimeoutError):
+                await asyncio.wait_for(self._engine.caught_up(), MORE_TIME_PERIOD_S)
+
+    def _note_serving(self) -> None:
         self._gc_freezer.freeze(self.node.state.key_count)
         self._serving = True
         self._health.start()
@@ -338,7 +413,7 @@ class Server:
             members=len(self._engine.members),
         )
 
-    async def _catch_up(self) -> None:
+    async def _catch_up(self, deadline: float) -> None:
         """Waits until this node knows a leader and has caught up; for a limited time, as there may be no majority.
 
         Requests before that would fail because there is no leader, and many clients do not retry. The only voter does
@@ -347,13 +422,12 @@ class Server:
         others = any(peer.voter and peer.id != self.node.member.id for peer in self._engine.members)
         if not others and self.node.state.head.cluster_id >= 0:
             return
-        timeout_s = ELECTIONS_AWAITED * self.settings.timing.election_timeout_ms_max / 1000
-        deadline = asyncio.get_running_loop().time() + timeout_s
         with contextlib.suppress(RequestError):
             await self.node.read(local=False, min_revision=0, deadline=deadline)
 
     async def _watch_health(self) -> None:
         """Keeps the gRPC health service current: this node is serving while it knows a leader and is current."""
+        await self._ready.wait()
         known = None
         while True:
             serving = not self.node.freshness.problem

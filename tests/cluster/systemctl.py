@@ -80,9 +80,13 @@ def start() -> None:
         PID.write_text(str(service.pid))
         if unit["Type"] != "notify":
             return
-        ready = select.select([notices, end_of(service.pid)], [], [])[0]
-        if notices not in ready or notices.recv(100) != b"READY=1":
-            sys.exit(f"Job for {UNIT.name} failed.")
+        end = end_of(service.pid)
+        while notices in select.select([notices, end], [], [])[0]:
+            if (notice := notices.recv(1_000)) == b"READY=1":
+                return
+            if notice == b"STOPPING=1":
+                break
+        sys.exit(f"Job for {UNIT.name} failed.")
 
 
 def stop() -> None:

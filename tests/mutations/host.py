@@ -71,4 +71,18 @@ MUTATIONS = [
         "while True:",
         TASKS,
     ),
+    of_host(
+        "a-new-node-waits-for-its-version",
+        "server",
+        "if self.node.founding:",
+        "if False:",
+        "tests/unit/server/test_readiness.py",
+    ),
+    of_host(
+        "a-waiting-node-refuses-http",
+        "host",
+        "server.listener.closed = self._refusal",
+        "pass",
+        "tests/unit/server/test_readiness.py",
+    ),
 ]

@@ -27,7 +27,11 @@ def setup(host: Host) -> None:
     etcd = EtcdGateway(host.acting_as(SYSTEM).node, host.logins, encrypted=host.encrypted_only)
     services = host.grpc(lambda user: etcd.services(user.node), translate_refusal, is_patient)
     as_json = JsonGateway(
-        host.node, services, host.require_user, encrypted_only=host.encrypted_only
+        host.node,
+        services,
+        host.require_user,
+        encrypted_only=host.encrypted_only,
+        waiting=lambda: host.waiting,
     )
     as_json.register(host.http())
     host.measures.large_ranges = etcd.whole_ranges.large

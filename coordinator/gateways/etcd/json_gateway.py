@@ -117,11 +117,13 @@ class JsonGateway:
         require_user: Callable[[Call], None],
         *,
         encrypted_only: bool = False,
+        waiting: Callable[[], str] = str,
     ) -> None:
-        """`require_user`: that of the host.
+        """`require_user`, `waiting`: those of the host.
 
         `encrypted_only`: refuse calls without TLS, which would bypass the check of client certificates.
         """
+        self._waiting = waiting
         self._require_user = require_user
         self._node = node
         self._services = services
@@ -231,6 +233,8 @@ class JsonGateway:
             return "; ".join(alarms)
         if not local and node.consensus_status.leader is None:
             return "RAFT NO LEADER"
+        if not local and (waiting := self._waiting()):
+            return f"NOT READY: {waiting}"
         # A member that was just cut off still believes that there is a leader.
         timeout_s = STALE_ELECTIONS * node.timing.election_timeout_ms_max / 1000
         deadline = asyncio.get_running_loop().time() + timeout_s

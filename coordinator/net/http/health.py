@@ -20,5 +20,6 @@ def register_health(listener: HttpListener, not_ready: Callable[[], str]) -> Non
             return web.Response(text=f"not ready: {reason}\n", status=503)
         return web.Response(text="ok\n")
 
-    listener.route("GET", "/livez", livez)
-    listener.route("GET", "/readyz", readyz)
+    for path, probe in ("/livez", livez), ("/readyz", readyz):
+        listener.probes[path] = probe
+        listener.route("GET", path, probe)  # The router refuses other methods.

@@ -72,6 +72,10 @@ class HttpListener:
         self._by_router: Route
         self._only: Route | None = None
         """The handler of all requests, if there is one."""
+        self.probes: dict[str, Route] = {}
+        """Handlers of GET by path, which come before all others."""
+        self.closed: Callable[[web.Request], str] | None = None
+        """Returns why another request is refused; empty: it is served."""
         self._connections_max = connections_max
         self.connections = Connections(shares or Shares(), connections_max, setting)
         """By their transports."""
@@ -145,6 +149,14 @@ class HttpListener:
         if (timer := self._silent.pop(request.protocol, None)) is not None:
             timer.cancel()
         try:
+            if (
+                probe := self.probes.get(request.rel_url.raw_path)
+            ) and request.method == hdrs.METH_GET:
+                return await probe(request)
+            if self.closed is not None and (why := self.closed(request)):
+                refusal = web.json_response({"error": why, "code": 503}, status=503)
+                refusal.force_close()
+                return refusal
             # The router also answers `Expect`.
             if self._only is None or hdrs.EXPECT in request.headers:
                 return await self._by_router(request)

@@ -47,6 +47,7 @@ class StateVersion:
         self._member_id = member_id
         self._progress = progress
         self._founder = founder
+        self._first_revision = StateMachine().revision
         self._loop = asyncio.get_running_loop()
         self._next_at = 0.0
         self._known: dict[int, Progress] = {}  # by member, since the last question
@@ -54,6 +55,17 @@ class StateVersion:
         """Whether an operator has asked for the switch. Lasts for one question, so no switch comes much later."""
         self._told_of_hold = False
         self._elected = 0
+        self._upgrading = False
+        """Whether a member has shown that the first version may have to stay."""
+
+    @property
+    def founding(self) -> bool:
+        """Whether this is a new cluster that waits for its first switch, and not an old one during its upgrade."""
+        return self._state.version == 1 and not self._upgrading and (self._founder or self._empty)
+
+    @property
+    def _empty(self) -> bool:
+        return self._state.revision == self._first_revision
 
     def term_opened(self, term: int) -> None:
         """Called when the first command of a term was applied."""
@@ -91,6 +103,8 @@ class StateVersion:
         """Takes the reply of a member; one of the first version does not name its version."""
         if self._state.version < VERSION:
             self._known[member] = message
+            if message.state_version == 1 or (message.holds_format and not self._empty):
+                self._upgrading = True
             self._decide()
 
     def _decide(self) -> None:
@@ -121,7 +135,7 @@ class StateVersion:
         state = self._state
         if state.version > 1 or not self._caught_up():
             return False
-        return self._founder or state.revision == StateMachine().revision
+        return self._founder or self._empty
 
     async def finalize(self, deadline: float) -> None:
         """Switches to the newest version, held or not; see `node.interface.Node.finalize_upgrade`."""

@@ -58,6 +58,7 @@ async def test_nobody_is_served_before_authentication_is_on(tmp_path, monkeypatc
         await turn_authentication_on(system)
 
     monkeypatch.setattr(server_module, "turn_authentication_on", held_back)
+    monkeypatch.setattr(server_module, "ELECTIONS_AWAITED", 0)
     as_eve = ssl.create_default_context(cafile=ca)
     as_eve.load_cert_chain(*eve)
     server = Server(settings, await find_initial_cluster(settings))
@@ -75,6 +76,7 @@ async def test_nobody_is_served_before_authentication_is_on(tmp_path, monkeypatc
             with pytest.raises(errors.Unavailable):
                 await client.put("/a", "1")
         assert server.node.state.key_count == 0
+        await until(lambda: "until authentication is on" in server._not_ready(), 30)
 
         allowed.set()
         async with aio.connect(clients, tls=Tls(ca, *root), timeout_s=30) as client:

@@ -354,7 +354,7 @@ class FrontConnection(asyncio.Protocol):
         if headers is None:
             headers = event.block.memo = RequestHeaders(event.block.fields, server.routes)
         assert type(headers) is RequestHeaders
-        refused = headers.refusal
+        refused = headers.refusal or server.starting_refusal
         if refused is None and headers.route is not None and not headers.route.unary:
             refused = server.stopping_refusal
         if refused is None and (self._input_paused or server.scheduler.queues):

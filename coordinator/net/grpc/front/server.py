@@ -10,13 +10,14 @@ from collections.abc import Sequence
 import structlog
 from grpc_health.v1 import health_pb2
 
-from coordinator.errors import listen_error
+from coordinator.errors import RequestError, listen_error
 from coordinator.net.acceptor import STANDING_S, Acceptor
 from coordinator.net.encryption import Encryption
 from coordinator.net.grpc import health, reflection
 from coordinator.net.grpc.common import STOP_EXCESS_S
 from coordinator.net.grpc.front.metrics import Statistics
 from coordinator.net.grpc.front.new_connection import NewConnection, try_again
+from coordinator.net.grpc.front.responses import Refusal, status_of_error
 from coordinator.net.grpc.front.server_state import Http1Factory, OpenConnection, ServerState
 from coordinator.net.grpc.front.users import Users
 from coordinator.net.listening import listen, waiting_connections
@@ -91,8 +92,15 @@ class FrontServer:
             ) from error
         return port
 
-    async def start(self) -> None:
-        """Starts to serve."""
+    async def start(self, refusal: RequestError | None = None) -> None:
+        """Starts to serve. With `refusal`, all calls get that error until this is called again without one."""
+        state = self._state or self._listen()
+        status = None if refusal is None else status_of_error(refusal)
+        state.starting_refusal = (
+            None if status is None else Refusal(status.code, status.trailers_only)
+        )
+
+    def _listen(self) -> ServerState:
         loop = asyncio.get_running_loop()
         state = self._state = ServerState(
             loop,
@@ -124,6 +132,7 @@ class FrontServer:
         if self._encryption is not None:
             self._encryption.revoked.on_change(lambda: self._close_refused(state))
         self._check_connections()
+        return state
 
     def backlog(self) -> int:
         """Returns how many connections wait to be accepted; all that may, while some are refused for that."""

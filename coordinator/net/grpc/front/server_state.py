@@ -156,6 +156,8 @@ class ServerState:
         self.statistics = statistics
         self.flushes = FlushQueue(loop)
         self.deadlines = Deadlines(loop)
+        self.starting_refusal: Refusal | None = None
+        """The response to all calls while the server only passes on HTTP requests."""
         self.stopping = asyncio.Event()
         self.stopping_refusal: Refusal | None = None
         """The response to new streams of messages while the server stops. Unary calls are served to the end."""
