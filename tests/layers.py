@@ -310,7 +310,7 @@ GRPC_CHANNEL = "coordinator_client._shared.grpc_channel"
 
 CATALOG_FORMAT = {
     f"coordinator_client._shared.{name}"
-    for name in ("check_definitions", "purposes", "service_reader", "service_rules")
+    for name in ("check_definitions", "purposes", "runs", "service_reader", "service_rules")
 }
 """Every package that may import `catalog` may import these, which read its keys for server and client."""
 
@@ -349,8 +349,8 @@ CLIENT_CORE = {
     "live_view login numbered_writes pacing proxies registration session single_flight txn watch watch_stream writes",
     "_model.": "calls compares keepalive_schedule operations values watch_cursor",
     "_services.": "ejection instances service_settings service_table",
-    "_shared.": "grpc_options lazy mixed_clusters prefixes printing service_reader service_rules sizes statuses tls "
-    "validation",
+    "_shared.": "grpc_options lazy mixed_clusters prefixes printing runs service_reader service_rules sizes statuses "
+    "tls validation",
     "_shared.http2.": "client connection errors events flow_control frames header_compression headers limits messages",
     "pb.": "auth_pb2 channel_pb2 cluster_pb2 common_pb2 kv_pb2 pipeline_pb2 registry_pb2 session_pb2 watch_pb2",
 }

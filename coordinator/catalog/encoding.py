@@ -15,6 +15,7 @@ from coordinator.catalog.instances import (
     parse_state,
 )
 from coordinator.errors import invalid
+from coordinator_client._shared import runs
 from coordinator_client._shared import service_rules as rules
 from coordinator_client._shared.service_reader import is_successor as is_successor
 
@@ -73,19 +74,17 @@ def encode_state(status: str, note: str, *, guarded: bool = False) -> bytes:
     return _encode(fields)
 
 
-def state_kept(found: bytes, own: bytes) -> bytes:
-    """Returns the value of the state key for an instance that registers again with `keep_state`.
+def state_kept(found: bytes | None, own: bytes, run: runs.Memory | None = None) -> bytes:
+    """Returns the value of the state key for a run that registers again.
 
-    `found`: the present value; `own`: the one that the instance registers with. The present state is kept, as an
-    operator may have set it. But if the instance is guarded, the cluster has set it, unless it is a status that only
-    operators set.
+    `found`: the present value, if it is this run's; `own`: the one that it registers with.
     """
-    state = parse_state(found)
-    if not state.guarded:
+    if found is not None and not parse_state(found).guarded:
         return found
-    return (
-        encode_state(state.status, state.note) if state.status in rules.OPERATORS_STATUSES else own
-    )
+    state = run.state if run else None
+    if state is None and found is not None:
+        state = runs.state_kept(found)
+    return own if state is None else encode_state(state.status, state.note)
 
 
 def check_service(service: str) -> str:

@@ -1,7 +1,8 @@
 """The keys and the session of an instance that calls hold (docs/reference/services.md, "Held registrations").
 
 All calls of one run of a program share a session, on whichever member they arrive. They find it by its metadata, and
-its id is derived from that, so no client has to remember anything. A call that continues a run writes nothing.
+its id is derived from that, so no client has to remember anything. A call that continues a run writes nothing. After
+the session has ended, that id shows which versions in history are the run's.
 """
 
 from __future__ import annotations
@@ -9,12 +10,13 @@ from __future__ import annotations
 import contextlib
 import enum
 import hashlib
+from itertools import islice
 from typing import NamedTuple
 
 import msgspec
 
-from coordinator.catalog import registration, writes
-from coordinator.catalog.encoding import encode_state, state_kept
+from coordinator.catalog import past, registration, writes
+from coordinator.catalog.encoding import checks_prefix, encode_state, state_kept
 from coordinator.catalog.instance_sessions import (
     close_if_unused,
     default_grace_ms,
@@ -25,9 +27,10 @@ from coordinator.catalog.instances import parse_state
 from coordinator.errors import OutcomeUnknown, RequestError, Status, invalid
 from coordinator.node.interface import Node
 from coordinator.node.serving.client_sessions import open_session
-from coordinator.state.commands import Put, Range, Selector, Txn
-from coordinator.state.model import Cause, KeyValue, Session, is_system
-from coordinator.state.results import RangeResult
+from coordinator.state.commands import Put, Selector, Txn
+from coordinator.state.model import Cause, KeyValue, Session, author_and_time, is_system
+from coordinator.state.results import Failure
+from coordinator_client._shared import runs
 
 TTL_MS = 10_000
 """The default."""
@@ -79,6 +82,7 @@ class HeldInstance:
         self.session = 0
         self._node = node
         self._system = system
+        self._results = checks_prefix(instance.service, instance.id)
         self._definition = definition.value
         self._state = state.value
         """With which it is registered: at first that of the request, and later the one that it had last."""
@@ -87,6 +91,8 @@ class HeldInstance:
             "run": hashlib.sha256(run.encode() or definition.value).hexdigest()[:32],
         }
         self._run_is_named = bool(run)
+        self._rank = 0
+        """See `runs.rank_of`; 0: it is not known to have registered."""
         self._begun = False
         self._listing: Listing | None = None
         """None: it was not looked at under this session."""
@@ -104,10 +110,7 @@ class HeldInstance:
                 await node.keep_alive([owner.id], deadline)
             self.session = owner.id
             return
-        seed = msgspec.msgpack.encode((node.user, self.ttl_ms, self._metadata))
-        if self.grace_ms != default_grace_ms(self.ttl_ms):
-            seed += b"%d" % self.grace_ms
-        id = (int.from_bytes(hashlib.sha256(seed).digest()[:8]) >> 2) + 1
+        id = self._session_id(node.user)
         if node.state.session(id) is None:
             try:
                 await self._open(id, deadline)
@@ -117,6 +120,12 @@ class HeldInstance:
         # Anybody can open a session with this id.
         own = self._own(id)
         self.session = id if own and own.author == node.user else await self._open(0, deadline)
+
+    def _session_id(self, user: str) -> int:
+        seed = msgspec.msgpack.encode((user, self.ttl_ms, self._metadata))
+        if self.grace_ms != default_grace_ms(self.ttl_ms):
+            seed += b"%d" % self.grace_ms
+        return (int.from_bytes(hashlib.sha256(seed).digest()[:8]) >> 2) + 1
 
     async def _open(self, id: int, deadline: float) -> int:
         opened = await open_session(
@@ -140,46 +149,80 @@ class HeldInstance:
             if (session := self._own(self.session)) is None:
                 return None
             found, state = map(self._node.state.get, self.keys)
-            if (listing := self._listing_of(session, found)) is None:
-                await self._write(found, state)
+            run = None
+            if found is not None and found.session == session.id:
+                listing = self._follow(found)
+            else:
+                run = self._recall()
+                listing = self._listing_of(session, found, run)
+            if listing is None:
+                await self._write(found, state, run)
                 continue
             self._begun, self._listing = True, listing
             if listing is not Listing.REGISTERED:
+                self._rank = self._rank or session.open_revision
                 return Standing(listing, self.session)
             own = parse_state(self._state if state is None else state.value)
             self._state = encode_state(own.status, own.note)
             return Standing(listing, self.session, own.status, own.note)
         raise writes.changed_meanwhile()
 
-    def _listing_of(self, session: Session, found: KeyValue | None) -> Listing | None:
-        """Returns what a definition means for this instance; None: it has to be written."""
-        if found is not None and found.session == session.id:
-            changed = not self._begun and found.value != self._definition
-            return None if changed else Listing.REGISTERED
-        if self._listing is Listing.REMOVED:
+    def _follow(self, own: KeyValue) -> Listing | None:
+        """Takes note of a definition under the run's session. Returns None if this call has to update it."""
+        self._rank, value = runs.rank_of(own), runs.without_rank(own.value)
+        if not self._begun and value != self._definition:
+            return None
+        if author_and_time(own.stamp)[0] == self._node.user:
+            self._definition = value  # A later call may have updated it.
+        return Listing.REGISTERED
+
+    def _recall(self) -> runs.Memory | None:
+        """Returns what history has of this run, and takes its rank from there."""
+        node = self._node
+        if (run := past.run_of(node, self.keys, self._has_written)) is None:
+            return None
+        if self._run_is_named or self._begun:
+            self._rank = self._rank or runs.rank_of(run.definition.kv)
+            return run
+        # This may as well be the program after a restart.
+        presumed = run.is_presumed_for(node.user, node.state.time.time_ms)
+        return run if presumed and not run.may_have_stopped else None
+
+    def _has_written(self, version: runs.Version) -> bool:
+        # By its author, as the run may have other credentials by now.
+        ids = self.session, self._session_id(version.author)
+        return version.kv.session in ids or self._is_of_this_run(version.kv.session)
+
+    def _is_of_this_run(self, session: int) -> bool:
+        return session_with(self._system, self._metadata, session) is not None
+
+    def _listing_of(
+        self, session: Session, found: KeyValue | None, run: runs.Memory | None
+    ) -> Listing | None:
+        """Returns what it means that the definition is missing or another session's; None: it has to be written."""
+        if self._listing is Listing.REMOVED or (run is not None and self._was_deregistered(run)):
             return Listing.REMOVED
-        if found is None and self._listing is None:
-            return Listing.REMOVED if self._was_deregistered(session) else None
         if found is None:
-            return None if self._successor_left() else Listing.REMOVED
-        # Only a new run takes the id from another program. Otherwise, two programs would take turns.
-        is_newer = not self._begun and found.mod_revision <= session.open_revision
+            return None if self._listing is None or self._successor_left() else Listing.REMOVED
+        # Only a newer run takes the id from another program. Otherwise, two programs would take turns.
+        other = runs.rank_of(found)
+        if self._rank in (0, other):
+            is_newer = not self._begun and other <= session.open_revision
+        else:
+            is_newer = other < self._rank
         return None if is_newer or self._is_orphan(found) else Listing.REPLACED
 
-    def _was_deregistered(self, session: Session) -> bool:
-        """Returns whether an operator has removed this run's instance before this call, as far as history tells."""
-        # Without a name, this may as well be the program after a restart.
-        return self._run_is_named and any(
-            cause is Cause.DEREGISTERED
-            and deleted.mod_revision > session.open_revision
-            and self._owner_before(deleted) == session.id
-            for deleted, cause in self._node.state.deletions(Selector(self.keys[0]), 1)
-        )
-
-    def _owner_before(self, change: KeyValue) -> int | None:
-        """Returns the session that had a key before a change; None: history does not tell."""
-        past = self._node.state.range(Range(Selector(change.key), change.mod_revision - 1))
-        return past.kvs[0].session if isinstance(past, RangeResult) and past.kvs else None
+    def _was_deregistered(self, run: runs.Memory) -> bool:
+        """Returns whether an operator or the program has removed this run's instance."""
+        if not self._run_is_named:
+            return False
+        if run.removal != Cause.DELETED.name:
+            return run.removal == Cause.DEREGISTERED.name
+        # A plain delete of keys has the same cause as the program's request, which deletes exactly one instance.
+        batches = self._system.state.batches(run.later[0].kv.mod_revision, 1)
+        events = () if isinstance(batches, Failure) else batches[0].events
+        others = (event.key for event in events if not event.key.startswith(self._results))
+        return tuple(islice(others, 3)) == self.keys
 
     def _successor_left(self) -> bool:
         """Returns whether the instance is missing because one that had replaced it has ended."""
@@ -194,23 +237,28 @@ class HeldInstance:
         owner = self._system.state.session(found.session)
         return owner is not None and is_system(owner)
 
-    def _is_of_this_run(self, found: KeyValue) -> bool:
-        """Returns whether this run has registered a definition, under this session or another."""
+    def _owns(self, found: KeyValue) -> bool:
+        """Returns whether the present definition is this run's, under this session or another."""
         if not self._is_orphan(found):
-            return session_with(self._system, self._metadata, found.session) is not None
-        # The session that has ended had the same id. Without history, only the definition tells.
-        if (owner := self._owner_before(found)) is not None:
-            return owner == self.session
-        return found.value == self._definition
+            return self._is_of_this_run(found.session)
+        last = past.run_of(self._node, self.keys, lambda each: each.kv.session != found.session)
+        if last is not None:
+            return self._has_written(last.definition)
+        # Without history, only the definition tells.
+        return runs.without_rank(found.value) == self._definition
 
-    async def _write(self, found: KeyValue | None, state: KeyValue | None) -> None:
+    async def _write(
+        self, found: KeyValue | None, state: KeyValue | None, run: runs.Memory | None
+    ) -> None:
         """Writes both keys, unless they have changed."""
-        node, session, value = self._node, self.session, self._state
-        if found is not None and state is not None and self._is_of_this_run(found):
-            value = state_kept(state.value, value)
+        node, session = self._node, self.session
+        present = state.value if found and state and self._owns(found) else None
         txn = Txn(
             tuple(map(writes.as_found, self.keys, (found, state))),
-            (Put(self.keys[0], self._definition, session), Put(self.keys[1], value, session)),
+            (
+                Put(self.keys[0], runs.with_rank(self._definition, self._rank), session),
+                Put(self.keys[1], state_kept(present, self._state, run), session),
+            ),
         )
         try:
             await writes.run(node, txn, None, node.timing.deadline())

@@ -1,8 +1,8 @@
-"""What became of instances, as far as history reaches: which were removed, and how one has changed."""
+"""What became of instances, as far as history reaches: removals, changes, and runs that return."""
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Iterable, Iterator
+from collections.abc import AsyncIterator, Callable, Iterable, Iterator
 from heapq import merge
 from itertools import chain, islice, pairwise
 from typing import Literal, NamedTuple
@@ -11,6 +11,7 @@ from coordinator.catalog.encoding import (
     checks_prefix,
     definition_key,
     definitions_prefix,
+    is_successor,
     state_key,
 )
 from coordinator.catalog.health import NOT_REPORTED, parse_result
@@ -23,11 +24,12 @@ from coordinator.catalog.instances import (
 )
 from coordinator.node.interface import Node
 from coordinator.state.commands import Selector
-from coordinator.state.model import Cause, KeyValue
+from coordinator.state.model import Cause, KeyValue, author_and_time
 from coordinator.state.past import Change
 from coordinator.state.results import Failure
 from coordinator.state.view import with_prefix
 from coordinator.work.steps import Pace
+from coordinator_client._shared import runs
 
 VERSIONS_MAX = 1_000
 """Versions of an instance's keys in which changes are looked for. A write may have changed nothing."""
@@ -64,11 +66,38 @@ class InstanceChange(NamedTuple):
     """The new state, or the new result of the check."""
 
 
-def _versions(node: Node, key: bytes) -> Iterator[Change]:
+def _versions(node: Node, key: bytes, before: int = 0) -> Iterator[Change]:
     """Yields the versions of a key, the newest first. Must be consumed before the state changes."""
-    found = node.state.changes(Selector(key))
+    found = node.state.changes(Selector(key), before)
     assert not isinstance(found, Failure), "that is only for many keys"
     return found
+
+
+def version_before(node: Node, key: bytes, revision: int) -> KeyValue | None:
+    """Returns the last write or delete of a key before a revision; None: history has none."""
+    return next((kv for kv, _ in _versions(node, key, revision)), None)
+
+
+def run_of(
+    node: Node, keys: tuple[bytes, bytes], is_own: Callable[[runs.Version], bool]
+) -> runs.Memory | None:
+    """Returns what history has of a run; see `runs.recall`. `keys`: those of the definition and the state."""
+    definitions, states = (
+        [
+            runs.Version(kv, "" if kv.version else cause.name, *author_and_time(kv.stamp))
+            for kv, cause in islice(_versions(node, key), runs.VERSIONS_MAX)
+        ]
+        for key in keys
+    )
+    return runs.recall(definitions, states, is_own)
+
+
+def presumed_run(node: Node, keys: tuple[bytes, bytes], definition: bytes) -> runs.Memory | None:
+    """Like `run_of`, for a program that is only known by its address, port and version."""
+    run = run_of(node, keys, lambda _: True)
+    if run is None or is_successor(run.definition.kv.value, definition):
+        return None
+    return run if run.is_presumed_for(node.user, node.state.time.time_ms) else None
 
 
 def last_definition(node: Node, service: str, id: str) -> Instance | None:

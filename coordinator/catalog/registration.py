@@ -141,13 +141,17 @@ async def register_with_ttl(
     *,
     disconnect_grace_ms: int | None = None,
     keep_state: bool = False,
+    may_be_new: bool = False,
     held: bool = False,
 ) -> Written:
-    """Like `register`, under a new session, which the caller has to keep alive. `held`: see `metadata_of`."""
+    """Like `register`, under a new session, which the caller has to keep alive.
+
+    `may_be_new`: see `writes.registration_keeping_state`. `held`: see `metadata_of`.
+    """
     both = puts(node, instance)
     metadata = metadata_of(instance.service, instance.id, held=held)
     async with kept_alive(node, metadata, 0, ttl_ms, deadline, disconnect_grace_ms) as session:
-        return await _write(node, instance, both, session, keep_state, None, deadline)
+        return await _write(node, instance, both, session, keep_state, None, deadline, may_be_new)
 
 
 def puts(node: Node, instance: Registration) -> tuple[Put, Put]:
@@ -170,12 +174,13 @@ async def _write(
     keep_state: bool,
     request: RequestId | None,
     deadline: float,
+    may_be_new: bool = False,
 ) -> Written:
     definition, state = (Put(put.key, put.value, session) for put in both)
     if keep_state:
         prefix, checks = checks_prefix(instance.service, instance.id), instance.checks
         results = {name: prefix + name.encode() for name in checks if checks[name]["kind"] != TTL}
-        write = partial(writes.registration_keeping_state, definition, state)
+        write = partial(writes.registration_keeping_state, node, definition, state, may_be_new)
         try:
             written = await writes.run_optimistic(node, write(results), request, deadline)
         except RequestError as error:

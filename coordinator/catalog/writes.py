@@ -7,6 +7,7 @@ from dataclasses import dataclass
 
 from coordinator.catalog.encoding import encode_state, is_successor, state_kept
 from coordinator.catalog.instances import parse_state
+from coordinator.catalog.past import presumed_run
 from coordinator.errors import RequestError, Status
 from coordinator.node.interface import Node
 from coordinator.node.serving.failures import error_of
@@ -108,10 +109,11 @@ def registration(definition: Put, state: Put) -> Txn:
 
 
 def registration_keeping_state(
-    definition: Put, state: Put, results: Mapping[str, bytes]
+    node: Node, definition: Put, state: Put, may_be_new: bool, results: Mapping[str, bytes]
 ) -> OptimisticWrite:
-    """Returns the write of both keys of an instance that keeps an existing state, unless that is a predecessor's.
+    """Returns the write of both keys of an instance that keeps its last state, unless that is a predecessor's.
 
+    `may_be_new`: the program sends the same request when it starts.
     `results`: the keys of the results of checks, by name. An update moves them to the session of the definition.
     """
 
@@ -124,8 +126,14 @@ def registration_keeping_state(
                 for name, kv in zip(results, stored, strict=True)
                 if kv and name in kept and is_current(kept[name], old, parse_result(kv))
             ]
-        if before is not None and not (old and is_successor(old.value, definition.value)):
-            value = state_kept(before.value, value)
+        if not (old and is_successor(old.value, definition.value)):
+            lost = before is None or parse_state(before.value).guarded
+            last = (
+                presumed_run(node, (definition.key, state.key), definition.value) if lost else None
+            )
+            if last and may_be_new and last.may_have_stopped:
+                last = None
+            value = state_kept(before.value if before else None, value, last)
         return Txn(
             # Otherwise, a check that writes its result would fail a numbered write for nothing.
             tuple(map(as_found, keys, found if moved else found[:2])),

@@ -349,7 +349,7 @@ class Client(Coordination, Configuration, Administration, Accounts, Quotas, Webh
         """Removes another program's instance. Views report the removal with `Cause.DEREGISTERED`.
 
         Its program keeps its session; with this library it logs a warning, and `registered` becomes false. It
-        registers again after that session was lost, or when it is restarted.
+        registers again when it is restarted.
         Raises NotFound if there is no such instance.
         """
         request = registry_pb2.DeregisterRequest(

@@ -8,7 +8,6 @@ import logging
 import math
 import weakref
 from collections.abc import Callable
-from dataclasses import replace
 from typing import Self
 
 from coordinator_client import errors
@@ -30,9 +29,9 @@ from coordinator_client._services.instances import (
     validate_id,
     validate_service,
 )
-from coordinator_client._shared import validation
+from coordinator_client._shared import runs, validation
 from coordinator_client._shared.service_reader import TTL, checks_kept, is_current, parse_result
-from coordinator_client._shared.service_rules import OPERATORS_STATUSES, definition_fault
+from coordinator_client._shared.service_rules import definition_fault
 from coordinator_client._sync.blocks import Opening
 from coordinator_client._sync.check_reporter import CheckReporter
 from coordinator_client._sync.cleanup import OnFailure
@@ -44,7 +43,7 @@ from coordinator_client._sync.watch import Watch
 from coordinator_client._sync.writes import Writes
 from coordinator_client._transport import io_sync as io
 from coordinator_client._transport.failures import Backoff
-from coordinator_client.pb import registry_pb2
+from coordinator_client.pb import kv_pb2, registry_pb2
 
 _log = logging.getLogger("coordinator_client")
 
@@ -87,8 +86,8 @@ class Registration(Opening):
 
     A registration replaces another one with the same id, so that a program can be restarted. The replaced one is
     registered again when the other is gone. An instance is also registered again after its session has ended, and after
-    its key was deleted. If an operator deregistered it or a health check removed it, it stays removed as long as its
-    session lives.
+    its key was deleted, with the state that it had. If an operator deregistered it, it stays removed. If a health check
+    removed it, it stays removed as long as its session lives.
 
     If no node can be reached for longer than the TTL, the session counts as lost, but the cluster may still have it, as
     after an outage. The registration then continues it, and subscribers see no change. It opens a new one instead if
@@ -123,6 +122,10 @@ class Registration(Opening):
         self._shared: weakref.WeakSet[Session] = weakref.WeakSet()
         """The sessions that the program has read. They may own other keys, which must end with a loss."""
         self._status = _Status.MISSING
+        self._deregistered = False
+        """Whether an operator has removed it, which outlasts its session."""
+        self._rank = 0
+        """See `runs.rank_of`; 0: it has not registered in this cluster."""
         self._cluster_id = 0
         """The cluster that it was last written to."""
         self._seen_revision = 0
@@ -470,7 +473,8 @@ class Registration(Opening):
         session = self._make_session(self._note_loss)
         with OnFailure(session._give_up):
             session.open(timeout_s=timeout_s)
-            self._status, self._session_unused = _Status.MISSING, True
+            self._status = _Status.REMOVED if self._deregistered else _Status.MISSING
+            self._session_unused = True
             self._use_session(session)
         return session
 
@@ -499,10 +503,9 @@ class Registration(Opening):
     def _write(self, session: Session) -> bool:
         """Writes definition and state, unless another program changes them meanwhile; returns False to try again.
 
-        The first time, this registration replaces another one with the same id, and its state. Later, it leaves another
-        registration alone, and keeps an existing state, which may come from an operator. It does not keep the state
-        that the cluster wrote when it kept the instance after its session was lost. If the outcome is not known, the
-        attempt is repeated: writing the same keys under the same session twice does no harm.
+        The first time, this registration replaces another one with the same id, and its state. Later, it leaves a newer
+        registration alone, and keeps the state that it had, which may come from an operator. If the outcome is not
+        known, the attempt is repeated: writing the same keys under the same session twice does no harm.
         """
         instance, first = self._instance, self._instance.create_revision == 0
         definition, state = self._definition_key, self._state_key
@@ -517,6 +520,8 @@ class Registration(Opening):
             found_definition, found_state = (
                 found if isinstance(found, KeyValue) else None for found in read.responses
             )
+            if self._rank > read.revision:
+                self._rank = 0  # The cluster was replaced by an empty one.
             if (
                 found_definition is not None
                 and not first
@@ -525,12 +530,22 @@ class Registration(Opening):
                 self._note_replaced(found_definition, read.revision)
                 return True
         value = instance.state.to_json()
-        if found_state is not None and not first and not self._state_unwritten:
+        if not first:
             restored = session.cluster_id != self._cluster_id
-            value = _state_kept(found_state.value, instance.state, restored).to_json()
+            run = None if restored else self._recall()
+            if run is not None and run.removal == Cause.DEREGISTERED.name:
+                self._note_removed(Cause.DEREGISTERED)
+                return True
+            kept = run.state if run else None
+            is_own = found_definition is None or self._is_equal(found_definition.value)
+            if run is None and found_state is not None and is_own:
+                kept = runs.state_kept(found_state.value, restored=restored)
+            if kept is not None and not self._state_unwritten:
+                value = InstanceState(kept.status, kept.note).to_json()
         txn, updated = Txn(self._connection, writes), self._updated_by_this(found_definition)
         txn.when(_unchanged(definition, found_definition), _unchanged(state, found_state)).then(
-            Put(definition, self._definition, session), Put(state, value, session)
+            Put(definition, runs.with_rank(self._definition, self._rank), session),
+            Put(state, value, session),
         )
         try:
             if updated is not None and found_definition is not None:
@@ -549,6 +564,7 @@ class Registration(Opening):
         if not result.succeeded:
             return False
         revision, self._cluster_id = result.revision, session.cluster_id
+        self._rank = self._rank or revision
         self._take_reporters()
         if instance.check_definitions:
             _by_session.pop(instance.session, None)
@@ -567,6 +583,31 @@ class Registration(Opening):
             self._state_unwritten = False
         self._note_listed(session, revision)
         return True
+
+    def _recall(self) -> runs.Memory | None:
+        """Returns what the cluster's history has of this registration."""
+        try:
+            definitions = self._versions(self._definition_key)
+            states = self._versions(self._state_key)
+        except errors.RequestRefused as error:
+            signals.pass_on()
+            if not _is_refusal(error):
+                raise
+            return None  # It is better listed with the program's own state than not at all.
+        return runs.recall(
+            definitions,
+            states,
+            lambda each: self._is_equal(each.kv.value) and runs.rank_of(each.kv) == self._rank,
+        )
+
+    def _versions(self, key: str) -> list[runs.Version]:
+        request = kv_pb2.HistoryRequest(key=key.encode(), limit=runs.VERSIONS_MAX)
+        reply = self._connection.call(calls.HISTORY, request, safe=True)
+        versions = map(calls.key_version, reply.versions)
+        return [runs.Version(each.kv, each.cause.name if each.deleted else "") for each in versions]
+
+    def _is_equal(self, definition: bytes) -> bool:
+        return runs.without_rank(definition) == self._definition
 
     def _updated_by_this(self, definition: KeyValue | None) -> Registration | None:
         """Returns the other open registration of the same client that has written a definition, if there is one."""
@@ -594,7 +635,7 @@ class Registration(Opening):
                 own[name], theirs[name] = theirs[name], own[name]
 
     def _may_replace(self, definition: KeyValue, state: KeyValue | None, session: Session) -> bool:
-        """Whether an existing definition does not belong to another live registration."""
+        """Whether an existing definition does not belong to a newer live registration."""
         fields = validation.json_object(definition.value)
         if fields is None or definition_fault(fields) is not None:
             return True
@@ -602,9 +643,12 @@ class Registration(Opening):
             return True
         if state is not None and InstanceState.from_json(state.value).guarded:
             return True
+        if (rank := runs.rank_of(definition)) < self._rank:
+            return True
         # After a loss, an equal definition may come from an earlier session of this registration. Only then: otherwise
         # two equal registrations would replace each other without end.
-        return self._session_unused and definition.value == self._definition
+        may_be_own = rank == self._rank or session.cluster_id != self._cluster_id
+        return may_be_own and self._session_unused and self._is_equal(definition.value)
 
     def _note_listed(self, session: Session, revision: int) -> None:
         with self._mutex:
@@ -673,16 +717,20 @@ class Registration(Opening):
             return
         self._registered.clear()
         if listed and event.cause in REMOVALS:
-            self._status = _Status.REMOVED
-            _log.warning(
-                "%s is not registered any more: %s; it stays removed until its program makes a new registration",
-                self._name, REMOVALS[event.cause],
-            )  # fmt: skip
+            self._note_removed(event.cause)
         else:
             self._status = _Status.MISSING
 
+    def _note_removed(self, cause: Cause) -> None:
+        self._registered.clear()
+        self._status, self._deregistered = _Status.REMOVED, cause is Cause.DEREGISTERED
+        _log.warning(
+            "%s is not registered any more: %s; it stays removed until its program makes a new registration",
+            self._name, REMOVALS[cause],
+        )  # fmt: skip
+
     def _note_loss(self, session: Session) -> None:
-        if not self._connection.closed:
+        if not (self._connection.closed or self._deregistered):
             _log.warning("%s; registering %s again", session.lost_reason, self._name)
         with self._mutex:
             if session is not self._session:
@@ -726,15 +774,3 @@ def _endpoint_in(definition: bytes) -> str:
     """Returns the address in a definition, for messages."""
     fields = validation.json_object(definition) or {}
     return f"{fields.get('address')}:{fields.get('port')}"
-
-
-def _state_kept(value: bytes, own: InstanceState, restored: bool) -> InstanceState:
-    """Returns the state with which an instance registers again if there is one, the `value` of its key.
-
-    An operator may have set that, so it is kept. It is not kept if the cluster wrote it after the session was lost, or
-    if the cluster was `restored` from a backup and the program has set another one since.
-    """
-    found = InstanceState.from_json(value)
-    if not found.guarded and not restored:
-        return found
-    return replace(found, guarded=False) if found.status in OPERATORS_STATUSES else own

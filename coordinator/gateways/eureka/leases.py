@@ -25,11 +25,14 @@ from coordinator.catalog.encoding import (
 from coordinator.catalog.instances import (
     PASSING,
     Instance,
+    InstanceState,
     parse_instance,
+    parse_object,
     parse_state,
     portable_id,
     portable_service,
 )
+from coordinator.catalog.past import presumed_run
 from coordinator.errors import RequestError, Status
 from coordinator.gateways.eureka.details import (
     DURATION_S,
@@ -42,6 +45,8 @@ from coordinator.gateways.eureka.details import (
 )
 from coordinator.gateways.eureka.reports import Report
 from coordinator.gateways.eureka.statuses import (
+    DOWN,
+    STARTING,
     UNKNOWN,
     UP,
     Standing,
@@ -136,7 +141,10 @@ async def register(
                 before, merged = None, _merged(node, None, report)
             definition, state = _puts(node, merged, checks)
             value = state.value
-            if before is not None and found[1] and standing_of(before.state) == merged.standing:
+            lost = found[0] is None or (before is not None and before.state.guarded)
+            if lost and (last := _overridden(node, stored, definition.value, report)):
+                value = encode_state(last.status, last.note)
+            elif before is not None and found[1] and standing_of(before.state) == merged.standing:
                 value = state_kept(found[1].value, value)
             return Put(definition.key, definition.value, session), Put(state.key, value, session)
 
@@ -146,6 +154,24 @@ async def register(
     ttl_ms, known = _ttl_ms(node, report.details), found.session if found else 0
     async with instance_sessions.kept_alive(node, metadata, known, ttl_ms, deadline) as session:
         await write(session)
+
+
+def _overridden(
+    node: Node, stored: _Stored, definition: bytes, report: Report
+) -> InstanceState | None:
+    """Returns the state of a run that returns, if it had an override when its lease ended."""
+    run = presumed_run(node, stored.keys, definition)
+    if run is None or run.state is None or not (before := standing_of(run.state)).override:
+        return None
+    if run.later and report.standing.status == STARTING != before.status:
+        return None  # The program has restarted.
+    if run.may_have_stopped and before.override != DOWN:
+        # A restart changes this timestamp. Some clients also change it when they return.
+        own = (parse_object(run.definition.kv.value) or {}).get("own")
+        if not isinstance(own, dict) or own.get("dirty_ms") != report.details.dirty_ms:
+            return None
+    after = after_registration(before, report.standing)
+    return run.state if after == before else after.state
 
 
 def _merged(node: Node, before: Instance | None, report: Report) -> Report:

@@ -13,13 +13,14 @@ from coordinator_client._shared.service_rules import OPERATORS_STATUSES
 
 UP = "UP"
 DOWN = "DOWN"
+STARTING = "STARTING"
 OUT_OF_SERVICE = "OUT_OF_SERVICE"
 UNKNOWN = "UNKNOWN"
 
 STATES = {
     UP: "passing",
     DOWN: "critical",
-    "STARTING": "starting",
+    STARTING: "starting",
     OUT_OF_SERVICE: "maintenance",
     UNKNOWN: "unknown",
 }

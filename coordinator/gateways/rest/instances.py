@@ -102,7 +102,7 @@ async def register(call: HttpCall, query: Which, body: Registration) -> Reply[Re
         )
     if found is None or not session:
         revision, session = await registration.register_with_ttl(
-            node, instance, ttl_ms, call.deadline_s(), keep_state=keep_state
+            node, instance, ttl_ms, call.deadline_s(), keep_state=keep_state, may_be_new=True
         )
         if found is not None:
             await instance_sessions.close_if_unused(

@@ -12,9 +12,9 @@ from typing import Any
 
 import structlog
 
-from coordinator.catalog import registration, writes
+from coordinator.catalog import past, registration, writes
 from coordinator.catalog.conventions import HTTPS, weight_in, word_in
-from coordinator.catalog.encoding import definition_key, state_key
+from coordinator.catalog.encoding import definition_key, state_kept, state_key
 from coordinator.catalog.instances import parse_object, portable_id, portable_service
 from coordinator.catalog.ownership import author_at
 from coordinator.errors import OutcomeUnknown, RequestError, Status
@@ -23,8 +23,10 @@ from coordinator.gateways.zookeeper.settings import ZooKeeperSettings
 from coordinator.node.reads.watches import Snapshot
 from coordinator.node.serving.feed import Reload, follow_prefix
 from coordinator.state.commands import DeleteRange, Put, Selector, Txn
+from coordinator.state.model import KeyValue
 from coordinator.state.view import with_prefix
 from coordinator.work.steps import Pace
+from coordinator_client._shared import runs
 
 INTERFACE = "zookeeper"
 SIZE_BYTES_MAX = 64 * 1024
@@ -168,8 +170,21 @@ class Instances:
         else:
             if old is not None and old.mod_revision > znode.mod_revision:
                 return True  # It is current, and an operator may have set its state.
-            puts = (
-                Put(put.key, put.value, znode.session) for put in registration.puts(node, wanted)
+            definition, own = registration.puts(node, wanted)
+            value = state_kept(None, own.value, self._run_of(znode, listed, node.user))
+            txn = Txn(
+                (*unchanged, writes.as_found(own.key, state.get(own.key))),
+                (
+                    Put(definition.key, definition.value, znode.session),
+                    Put(own.key, value, znode.session),
+                ),
             )
-            txn = Txn(unchanged, tuple(puts))
         return (await writes.run(node, txn, None, self._deadline())).result.succeeded
+
+    def _run_of(self, znode: KeyValue, keys: tuple[bytes, bytes], user: str) -> runs.Memory | None:
+        """Returns the last run of an instance if its znode had the same data, where Curator puts its start time."""
+        run = past.run_of(self._node, keys, lambda _: True)
+        if run is None or not run.is_presumed_for(user, self._node.state.time.time_ms):
+            return None
+        then = past.version_before(self._node, znode.key, run.definition.kv.mod_revision)
+        return run if then is not None and then.value == znode.value else None

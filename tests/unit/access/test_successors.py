@@ -2,11 +2,17 @@
 
 from __future__ import annotations
 
+from functools import partial
+
 import pytest
 
+from coordinator.state.commands import SessionExpire
+from coordinator.state.model import Cause
+from coordinator_client._shared import runs
 from coordinator_client.pb import registry_pb2
 from tests.eureka.api import registration
 from tests.unit.access.teams import HERE, Teams, sharing
+from tests.waiting import soon
 
 
 async def over_http(teams: Teams, port: int) -> None:
@@ -23,8 +29,8 @@ async def over_consul(teams: Teams, port: int) -> None:
     await teams.do("root", "PUT", "/v1/agent/service/register", {"Name": "bank", "Port": port})
 
 
-async def over_eureka(teams: Teams, port: int) -> None:
-    document = registration("BANK", "a", port={"$": port, "@enabled": "true"})
+async def over_eureka(teams: Teams, port: int, **fields) -> None:
+    document = registration("BANK", "a", port={"$": port, "@enabled": "true"}, **fields)
     await teams.do("root", "POST", "/eureka/apps/BANK", document, Content_Type="application/json")
 
 
@@ -40,3 +46,63 @@ async def test_only_the_same_program_stays_drained(register) -> None:
             await teams.settle()
             (found,) = teams.catalog.service("bank")
             assert (found.port, found.state.status) == (port, status)
+
+
+async def expire(teams: Teams, state="maintenance") -> None:
+    await teams.do("root", "POST", "/api/v1/services/bank/a/state", {"state": state})
+    session = teams.node.state.get(b"/services/bank/instances/a").session
+    await teams.node.propose(
+        SessionExpire(teams.node.term, (session,), Cause.SESSION_EXPIRED), soon()
+    )
+    assert await statuses(teams) == []
+
+
+async def statuses(teams: Teams) -> list[str]:
+    await teams.settle()
+    return [each.state.status for each in teams.catalog.service("bank")]
+
+
+@pytest.mark.parametrize("register", [over_http, over_grpc, over_eureka])
+async def test_only_the_same_program_keeps_its_state_after_an_expiry(register, monkeypatch) -> None:
+    async with sharing() as teams:
+        await register(teams, 80)
+        for port, status in (
+            (80, "maintenance"),
+            (81, "passing"),
+            (80, "passing"),
+            (80, "maintenance"),
+        ):
+            await expire(teams)
+            await register(teams, port)
+            assert await statuses(teams) == [status]
+        await teams.do("root", "DELETE", "/api/v1/services/bank/a")
+        await register(teams, 80)
+        assert await statuses(teams) == ["passing"], "it had deregistered"
+        await expire(teams)
+        monkeypatch.setattr(runs, "PRESUMED_MS_MAX", -1)
+        await register(teams, 80)
+        assert await statuses(teams) == ["passing"], "it was away for too long"
+
+
+async def test_a_client_of_eureka_that_starts_after_an_expiry_is_a_new_run() -> None:
+    async with sharing() as teams:
+        await over_eureka(teams, 80)
+        await expire(teams)
+        for status in ("STARTING", "UP"):
+            await over_eureka(teams, 80, status=status)
+        assert await statuses(teams) == ["passing"]
+
+
+async def test_a_drain_outlasts_an_expiry_only_if_the_program_has_not_restarted() -> None:
+    first, second = (partial(over_eureka, lastDirtyTimestamp=each) for each in (1, 2))
+    async with sharing() as teams:
+        for before, after, status in (
+            (over_http, over_http, "passing"),
+            (over_grpc, over_grpc, "draining"),
+            (first, first, "draining"),
+            (first, second, "passing"),
+        ):
+            await before(teams, 80)
+            await expire(teams, "draining")
+            await after(teams, 80)
+            assert await statuses(teams) == [status]

@@ -10,8 +10,16 @@ import dns.rcode
 import pytest
 
 from coordinator.access.tokens import TokenVerifier
+from coordinator.catalog.instances import NODES
 from coordinator.gateways.consul.services import declared_checks, hosts
-from coordinator.state.commands import ChangeAccounts, DeleteUser, GrantPermission, Put, Write
+from coordinator.state.commands import (
+    ChangeAccounts,
+    DeleteUser,
+    GrantPermission,
+    Put,
+    SessionClose,
+    Write,
+)
 from coordinator.state.model import Access, Permission
 from tests.ports import find_free_ports
 from tests.unit.agent.conftest import Agent, shows, statuses
@@ -118,6 +126,22 @@ async def test_the_catalog_is_repaired_but_an_operators_state_stays(consul, agen
         )
         await agent.put("agent/check/warn/service:web")
         assert consul.hosted.catalog.service("web")[0].state.status == "draining"
+
+
+@pytest.mark.ci
+async def test_an_operators_maintenance_outlasts_the_session_of_the_host(consul, agent):
+    agent.write("web", service=WEB)
+    catalog = consul.hosted.catalog
+    async with agent.running():
+        await until(shows(consul, PASSING))
+        key = b"/services/web/state/" + web_id(consul)
+        await consul.propose(Write(Put(key, b'{"state":"maintenance"}')))
+    await consul.propose(SessionClose(catalog.result(NODES, "db1", "serfHealth").session))
+    await until(lambda: catalog.result(NODES, "db1", "serfHealth") is None)
+    agent.write("web", service=WEB | {"tags": ["back"]})
+    async with agent.running():
+        await until(lambda: catalog.service("web")[0].tags == ("back",))
+        assert catalog.service("web")[0].state.status == "maintenance"
 
 
 def web_id(consul):

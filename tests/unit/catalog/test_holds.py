@@ -23,6 +23,7 @@ from coordinator.state.commands import (
     AddRole,
     AddUser,
     ChangeAccounts,
+    Compact,
     DeleteRange,
     EnableAuth,
     GrantPermission,
@@ -123,6 +124,13 @@ class Stage:
         await idle(2)
         states = self.node.state.versions_of(state_key("pay", "a"))
         assert any(parse_state(each.value).guarded for each, _ in states)
+
+    async def break_calls(self) -> None:
+        """Closes all calls, and waits for the end of their sessions."""
+        for call in self.calls:
+            call.close()
+        await idle(1.5)
+        assert self.node.state.session_count == 0
 
     async def time_until_gone(self) -> float:
         began = soon(0)
@@ -305,14 +313,14 @@ async def test_a_replaced_program_waits_on_any_member_until_its_successor_is_gon
 
 @pytest.mark.parametrize("by_program", [False, True])
 async def test_a_removed_instance_stays_removed_during_the_call(stage, by_program) -> None:
-    call = await stage.call()
+    call = await stage.call(run="")
     session = call.told[0].session if by_program else 0
     await registration.deregister(stage.node, "pay", "a", soon(), session=session)
     await call.is_told(Listing.REMOVED)
     (await stage.call(2, "other")).close()
     await idle(30)
     assert stage.status is None and call.told[-1].listing is Listing.REMOVED
-    await stage.call(2)
+    await stage.call(2, run="")
     await call.is_told(Listing.REGISTERED, "passing")
 
 
@@ -321,7 +329,7 @@ async def test_a_removed_instance_stays_removed_during_the_call(stage, by_progra
     ("run", "next_run", "pause_s", "status"),
     [
         ("one", "one", 3, None),
-        ("one", "one", 30, "passing"),
+        ("one", "one", 30, None),
         ("one", "two", 3, "passing"),
         ("", "", 3, "passing"),
     ],
@@ -362,6 +370,7 @@ async def test_an_operator_who_removes_the_successor_brings_nobody_back(stage) -
     await registration.deregister(stage.node, "pay", "a", soon())
     await old.is_told(Listing.REMOVED)
     assert stage.status is None
+    assert (await stage.call(2, "old")).told[0].listing is Listing.REGISTERED
 
 
 @pytest.mark.ci
@@ -505,3 +514,102 @@ async def test_a_replaced_program_returns_if_a_check_removes_its_successor(stage
     await stage.node.propose(Write(removal), soon())
     await old.is_told(Listing.REGISTERED, "passing")
     assert new.told[-1].listing in (Listing.REMOVED, Listing.REPLACED)
+
+
+@pytest.mark.parametrize(
+    ("run", "next_run", "last", "status"),
+    [
+        ("one", "one", "passing", "passing"),
+        ("one", "one", "draining", "draining"),
+        ("one", "two", "maintenance", "starting"),
+        ("", "", "maintenance", "maintenance"),
+        ("", "", "draining", "starting"),
+    ],
+)
+async def test_only_the_same_run_returns_with_its_state(stage, run, next_run, last, status) -> None:
+    await stage.call(1, run, status="starting")
+    await registration.set_state(stage.node, "pay", "a", last, "why", soon())
+    for member in (2, 0):
+        await stage.node.propose(Compact(stage.node.state.revision), soon())
+        await stage.break_calls()
+        stage.bus.elect(member + 1)
+        call = await stage.call(member, next_run, status="starting")
+        assert call.told[0][2:] == (status, "why" * (status == last))
+
+
+@pytest.mark.parametrize("away_s", [0, pytest.param(40, marks=pytest.mark.ci)])
+@pytest.mark.parametrize(
+    ("before", "meanwhile"),
+    [("passing", ""), ("draining", ""), ("passing", "maintenance"), ("draining", "passing")],
+)
+async def test_the_guard_does_not_hide_the_last_state(stage, before, meanwhile, away_s) -> None:
+    call = await stage.call(status="starting")
+    await registration.set_state(stage.node, "pay", "a", before, "", soon())
+    await stage.crash_under_guard(call)
+    if meanwhile:
+        await registration.set_state(stage.node, "pay", "a", meanwhile, "", soon())
+    await idle(away_s)
+    assert (stage.status is None) == bool(away_s)
+    assert (await stage.call(status="starting")).told[0][2:] == (meanwhile or before, "")
+
+
+@pytest.mark.parametrize(
+    "order", ["ab", *(pytest.param(each, marks=pytest.mark.ci) for each in ("ba", "bca"))]
+)
+async def test_runs_keep_their_places_in_whichever_order_they_return(stage, order) -> None:
+    for run in sorted(order):
+        await stage.call(1, run)
+        await registration.set_state(stage.node, "pay", "a", "warning", run, soon())
+    for _ in range(2):
+        await stage.break_calls()
+        calls = {run: await stage.call(2, run) for run in order}
+        for run in sorted(order, reverse=True):
+            await idle(1.5)
+            assert [each.told[-1].note for each in calls.values() if each.told[-1].status] == [run]
+            calls.pop(run).close()
+
+
+@pytest.mark.parametrize("by_program", [False, True])
+async def test_a_run_that_was_deregistered_stays_gone(stage, by_program) -> None:
+    session = (await stage.call()).told[0].session
+    await registration.deregister(stage.node, "pay", "a", soon(), session=session * by_program)
+    assert (await stage.call(2, "other")).told[0].listing is Listing.REGISTERED
+    await stage.break_calls()
+    assert (await stage.call(2)).told[0].listing is Listing.REMOVED and stage.status is None
+
+
+@pytest.mark.parametrize("keys", [Selector(KEY), Selector(ROOT, ROOT + b"z")])
+async def test_deleting_keys_deregisters_no_run(stage, keys) -> None:
+    await stage.call(status="warning")
+    await stage.call(id="b")
+    await stage.node.propose(Write(DeleteRange(keys)), soon())
+    assert (await stage.call(2)).told[0].status == "warning"
+
+
+async def test_an_older_call_does_not_undo_an_update(stage) -> None:
+    first = await stage.call(1)
+    (await stage.call(2, tags=["blue"])).close()
+    await idle(0.1)
+    await close_session(stage.node, first.told[0].session, soon())
+    await idle(1)
+    assert b"blue" in stage.node.state.get(KEY).value
+
+
+@pytest.mark.parametrize(("run", "status"), [("one", "maintenance"), ("", "passing")])
+async def test_another_user_needs_the_name_of_a_run_and_the_right(stage, run, status) -> None:
+    await stage.log_in()
+    await stage.call(1, run, status="maintenance")
+    await stage.break_calls()
+    stage.user = "nobody"
+    with pytest.raises(RequestError, match="permission denied"):
+        await stage.call(2, run)
+    stage.user = "root"
+    assert (await stage.call(2, run)).told[0].status == status
+
+
+async def test_a_run_is_forgotten_with_history(stage) -> None:
+    await stage.call(status="maintenance")
+    await stage.break_calls()
+    await stage.call(id="b")
+    await stage.node.propose(Compact(stage.node.state.revision), soon())
+    assert (await stage.call()).told[0].status == "passing"

@@ -7,6 +7,7 @@ import pytest
 from coordinator_client import aio
 from coordinator_client._services.instances import InstanceState
 from coordinator_client.errors import InvalidArgument, NotFound, SessionLost
+from tests.waiting import until
 
 DEFINITION, STATE = "/services/pay/instances/i-1", "/services/pay/state/i-1"
 
@@ -122,7 +123,7 @@ async def test_an_operator_deregisters_an_instance_and_the_cause_is_reported(
         assert caught.value.reason == "INSTANCE_NOT_FOUND"
         with pytest.raises(InvalidArgument):
             await client.deregister("pay", "a\nb")
-        # It only registers again after it has lost its session.
-        await client.close_session(mine.session.id)
-        change = await changes.next(20)
-        assert (change.type.value, change.instance.id) == ("added", "i-1")
+        lost = mine.session
+        await client.close_session(lost.id)
+        await until(lambda: mine.session is not lost and mine._watch is not None)
+        assert "removed" in repr(mine) and await client.instances("pay") == ()

@@ -1,6 +1,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import dataclasses
 import json
 import threading
@@ -255,6 +256,60 @@ async def test_an_instance_takes_back_the_keys_that_the_guard_kept(
         assert state is not None and definition is not None
         assert json.loads(state.value) == wanted
         assert state.session == definition.session == mine.session.id
+
+
+@contextlib.asynccontextmanager
+async def away(mine: aio.Registration):
+    """Lets a registration lose its session, whose id it yields. It only registers again after the block."""
+    lost, register, back = mine.session, mine._register, asyncio.Event()
+
+    async def later(timeout_s):
+        await back.wait()
+        await register(timeout_s)
+
+    await until(lambda: mine._watch is not None)
+    mine._register = later
+    lost.declare_lost("the network is down")
+    await until(lambda: mine._watch is None)
+    yield lost.id
+    back.set()
+    await until(lambda: mine.session is not lost and mine._watch is not None)
+
+
+async def end(client: aio.Client, session: int) -> None:
+    with contextlib.suppress(aio.SessionNotFound):
+        await client.close_session(session)
+
+
+async def test_runs_return_with_their_states_and_to_their_places(client: aio.Client) -> None:
+    async def listed():
+        return [(each.session, each.state.status) for each in await client.instances("pay")]
+
+    async with client.register("pay", "127.0.0.1", 80, id="i-1") as old:
+        await client.set_instance_state("pay", "i-1", "draining")
+        async with away(old) as session:
+            await end(client, session)
+            new = await client.register("pay", "127.0.0.1", 80, id="i-1").open()
+        assert await listed() == [(new.session.id, "passing")]
+        await client.set_instance_state("pay", "i-1", "maintenance")
+        async with away(new) as session:
+            await end(client, session)
+            assert await old.wait_registered(WAIT_S)
+            assert await listed() == [(old.session.id, "draining")]
+        await until(lambda: "replaced" in repr(old))
+        assert await listed() == [(new.session.id, "maintenance")]
+        await new.close()
+
+
+async def test_a_run_that_was_deregistered_while_it_was_away_stays_gone(
+    client: aio.Client, monkeypatch
+) -> None:
+    async with client.register("pay", "127.0.0.1", 80, id="i-1") as mine:
+        monkeypatch.setattr(mine, "_handle", lambda event, session: None)
+        await client.deregister("pay", "i-1")
+        async with away(mine) as session:
+            await end(client, session)
+        assert "removed" in repr(mine) and await client.instances("pay") == ()
 
 
 async def test_a_restarted_program_takes_over_its_id(client: aio.Client) -> None:

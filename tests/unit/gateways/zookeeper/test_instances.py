@@ -16,9 +16,11 @@ from coordinator.state.commands import (
     GrantPermission,
     GrantRole,
     Put,
+    SessionExpire,
+    SessionOpen,
     Write,
 )
-from coordinator.state.model import Access, Permission
+from coordinator.state.model import Access, Cause, Permission
 from tests.waiting import until
 from tests.zookeeper import messages
 from tests.zookeeper.messages import create, delete, set_data
@@ -52,6 +54,19 @@ async def test_an_instance_follows_its_znode_and_ends_with_its_session(members) 
     await talk.do((Op.CLOSE_SESSION, messages.fields()))
     state = members.bus.nodes[1].state
     assert state.get(b"/services/web/instances/a") is state.get(b"/services/web/state/a") is None
+
+
+async def test_only_the_same_run_returns_with_an_operators_state(members) -> None:
+    key, term = b"/services/web/state/a", members.bus.nodes[0].term
+    for session, started, status in ((1, 5, "passing"), (2, 5, "draining"), (3, 6, "passing")):
+        await members.propose(SessionOpen(session, 60_000))
+        data = spring(registrationTimeUTC=started)
+        await members.propose(Write(Put(b"/zk/services/web/a", data, session)))
+        await until(lambda: listed(members))
+        assert listed(members, key)["state"] == status
+        await members.propose(Write(Put(key, b'{"state":"draining"}', session)))
+        await members.propose(SessionExpire(term, (session,), Cause.SESSION_EXPIRED))
+        await until(lambda: not listed(members))
 
 
 async def test_an_instance_of_another_interface_is_left_alone(members) -> None:
